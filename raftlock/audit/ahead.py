@@ -12,8 +12,17 @@ from typing import Generic, TypeVar
 THREADS = "raftlock-ahead"
 """What the names of its threads begin with: at Ctrl-C a command does not wait for them (`raftlock.cli.main`)."""
 LEAVE_S = 2.0
+WAIT_SLICE_S = 0.1
 Item = TypeVar("Item")
 Result = TypeVar("Result")
+
+
+def result_of(future: Future[Result]) -> Result:
+    """Wait for another thread's work and return its result, or raise what it did. Ctrl-C ends the wait."""
+    # The system may give a signal to any thread. Python then only notes it for the main one, and does not wake that.
+    while not future.done():
+        wait([future], WAIT_SLICE_S)
+    return future.result()
 
 
 class Ahead(Generic[Item, Result]):
@@ -33,7 +42,7 @@ class Ahead(Generic[Item, Result]):
             item, result = self._begun.popleft()
             if item == wanted:
                 self._begin()
-                return result.result()
+                return result_of(result)
             result.cancel()
 
     def _begin(self) -> None:

@@ -19,7 +19,7 @@ from typing import Any
 import click
 
 from raftlock.audit import AuditDamaged
-from raftlock.audit.ahead import THREADS
+from raftlock.audit.ahead import THREADS, result_of
 from raftlock.audit.manifest import Shipped
 from raftlock.audit.names import Row
 from raftlock.audit.question import Cost, Question
@@ -102,7 +102,7 @@ class Engine:
 
     def ask(self, call: Callable[..., Any], *arguments: Any) -> Any:
         """Return what a call of the engine's returns."""
-        return self._thread.submit(call, *arguments).result()
+        return result_of(self._thread.submit(call, *arguments))
 
     def __enter__(self) -> "Engine":
         return self

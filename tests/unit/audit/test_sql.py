@@ -259,13 +259,15 @@ def test_the_process_ends_well_with_reads_under_way(
 
 
 SILENT = """
-import sys, threading
+import os, signal, sys, threading
 from raftlock.audit.tiers import FileTier
 from raftlock.cli.main import main
 read = FileTier.read
 def silently(self, key, *, start=0, size=None):
     if key.endswith(".parquet"):
-        print("asked", file=sys.stderr, flush=True)
+        os.write(2, b"asked\\n")
+        if os.read(0, 1):
+            signal.pthread_kill(threading.get_ident(), signal.SIGINT)
         threading.Event().wait()
     return read(self, key, start=start, size=size)
 FileTier.read = silently
@@ -273,8 +275,9 @@ main(sys.argv[1:])
 """
 
 
-def test_ctrl_c_ends_it_while_a_store_says_nothing(places: tuple[str, Path]) -> None:
-    """The engine hears no signal while it waits for an object. What was written beside it is removed."""
+@pytest.mark.parametrize("to", ["the process", "a reading thread"])
+def test_ctrl_c_ends_it_while_a_store_says_nothing(places: tuple[str, Path], to: str) -> None:
+    """Whichever thread the system gives the signal to. What was written beside the engine is removed."""
     pytest.importorskip("duckdb", reason="duckdb is not installed")
     url, data = places
     folder = data / "tmp"
@@ -282,13 +285,18 @@ def test_ctrl_c_ends_it_while_a_store_says_nothing(places: tuple[str, Path]) -> 
     command = [sys.executable, "-c", SILENT, "audit", "sql", "select sum(token) from records"]
     with subprocess.Popen(
         [*command, "--from", url, "--data", str(data)],
+        stdin=subprocess.PIPE,
         stderr=subprocess.PIPE,
         env={**os.environ, "TMPDIR": str(folder)},
     ) as asked:
+        assert asked.stdin is not None
         assert asked.stderr is not None
         first = asked.stderr.readline()
         written = len(list(folder.iterdir()))
-        asked.send_signal(signal.SIGINT)
+        if to == "the process":
+            asked.send_signal(signal.SIGINT)
+        else:
+            os.write(asked.stdin.fileno(), b"!")
         try:
             code = asked.wait(30)
         finally:
