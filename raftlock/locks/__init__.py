@@ -2,7 +2,8 @@
 
 from raftlock.locks.applied import Applied
 from raftlock.locks.life import setting_problem
-from raftlock.locks.reads import RenewalClass
+from raftlock.locks.packing import Stored
+from raftlock.locks.reads import OwnLease, RenewalClass, own_leases
 from raftlock.locks.records import Grant, PlainGrant, Session, Settings, Waiter
 from raftlock.locks.snapshot import SnapshotLoader, SnapshotStream
 from raftlock.locks.table import LockTable
@@ -20,15 +21,18 @@ __all__ = [
     "Applied",
     "Grant",
     "LockTable",
+    "OwnLease",
     "PlainGrant",
     "RenewalClass",
     "Session",
     "Settings",
     "SnapshotLoader",
     "SnapshotStream",
+    "Stored",
     "UnknownCommand",
     "UnknownVersion",
     "Versions",
     "Waiter",
+    "own_leases",
     "setting_problem",
 ]

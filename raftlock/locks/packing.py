@@ -13,7 +13,7 @@ from zlib import crc32
 
 from raftlock.locks.applied import Applied
 from raftlock.locks.records import Grant, PlainGrant, as_grant
-from raftlock_wire.codec import Encoder, array_header, unpack_own
+from raftlock_wire.codec import Encoder, array_header, pack, unpack_own
 from raftlock_wire.messages import GrantState
 
 Packed = bytes
@@ -22,6 +22,7 @@ Stored = Grant | PlainGrant | Packed
 _FIELDS = len(Grant._fields)
 _HEAD = array_header(_FIELDS)
 _REST_HEAD = array_header(_FIELDS - 1)
+_NAMELESS_HEAD = _HEAD + pack(None)
 _REST_AT = len(_REST_HEAD)
 _STATES = {int(state): state for state in GrantState}
 YOUNG_MAX = 16_384
@@ -38,11 +39,19 @@ def packed(grant: Sequence[Any], encode: Callable[[Any], bytes]) -> Packed:
     return encode(grant[1:])[_REST_AT:]
 
 
-def fields_of(resource: str, stored: Stored) -> PlainGrant:
-    """Return a grant's fields without their names: the state is a number, as a snapshot has it."""
-    if type(stored) is bytes:
-        return (resource, *unpack_own(_REST_HEAD + stored))
-    return stored  # type: ignore[return-value]  # mypy does not narrow by `type(...) is`, the faster test
+def fields_of(stored: Stored) -> PlainGrant:
+    """Return a grant's fields without their names. Of a packed one the resource is None, and the state a number."""
+    fields: PlainGrant = unpack_own(_NAMELESS_HEAD + stored) if type(stored) is bytes else stored  # type: ignore[assignment]  # mypy does not narrow by `type(...) is`, the faster test
+    return fields
+
+
+def fields_of_all(stored: Sequence[Any]) -> Sequence[PlainGrant | None]:
+    """Return `fields_of` each grant, and None for None. Decoded together they take half of the time."""
+    kept = [one for one in stored if type(one) is bytes]
+    if not kept:
+        return stored
+    rows = iter(unpack_own(_NAMELESS_HEAD.join([array_header(len(kept)), *kept])))
+    return [next(rows) if type(one) is bytes else one for one in stored]
 
 
 def grant_of(resource: str, stored: Stored) -> Grant:
@@ -95,9 +104,11 @@ class Young:
 
     def settle(self, buckets: Sequence[dict[str, Stored]], mask: int) -> int:
         """Pack the oldest of what is beyond the bound: a slice a call. Return how many were packed."""
-        beyond = min(len(self._grants) - self._count_max, SETTLE_SLICE)
+        beyond = len(self._grants) - self._count_max
+        if beyond <= 0:
+            return 0
         count = 0
-        for token in list(islice(self._grants, max(0, beyond))):
+        for token in list(islice(self._grants, min(beyond, SETTLE_SLICE))):
             grant = self._grants.pop(token)
             resource = grant[0]
             bucket = buckets[crc32(resource.encode()) & mask]

@@ -1,12 +1,14 @@
 """What the table answers without changing: renewals by class, checks, infos and lists, and the index of names."""
 
 import heapq
+from collections.abc import Sequence
 from enum import Enum, auto
 from itertools import dropwhile, islice
 from typing import TYPE_CHECKING, Any
 
 from sortedcontainers import SortedSet
 
+from raftlock.locks.packing import Stored, fields_of_all
 from raftlock.locks.records import Grant, Session, Waiter
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
@@ -15,6 +17,8 @@ if TYPE_CHECKING:
     from raftlock.locks.table import LockTable
 
 Answer = tuple[Any, ...]
+OwnLease = tuple[int, int, int, int]
+"""(position in its request, token, rev, ttl_ms) of a lease whose renewal is of the class OWN."""
 
 DELTA_MAX = 100_000
 """Names touched since the last merge; beyond it the index is dropped and built anew when a list asks for it."""
@@ -26,6 +30,9 @@ SLICE_DROPPED = 1_000
 """Names of a dropped index that a turn frees: under two milliseconds."""
 OWNER_STEPS_MAX = 1_000
 """Names that one page of a list by owner looks at; a page may then be short, and its cursor goes on."""
+_TOKEN, _REV, _STATE, _TTL_MS, _PRINCIPAL = map(
+    Grant._fields.index, ("token", "rev", "state", "ttl_ms", "principal")
+)
 
 
 class RenewalClass(Enum):
@@ -54,6 +61,28 @@ def renewal_class(table: "LockTable", grant: Grant | None, token: int) -> Renewa
     if not grant.ttl_ms:
         return RenewalClass.SESSION
     return RenewalClass.LOGGED if table.is_logged_class(grant) else RenewalClass.OWN
+
+
+def own_leases(
+    table: "LockTable",
+    asked: Sequence[tuple[str, int]],
+    stored: Sequence[Stored | None],
+    principal: str,
+) -> list[OwnLease]:
+    """Return those of a request's (resource, token) that a principal holds and renews without the log (L4, R8).
+
+    `stored` is what `stored_all` says of the resources.
+    """
+    held, logged_ttl_ms = int(GrantState.HELD), table.settings.logged_renewal_ttl_ms
+    return [
+        (position, grant[_TOKEN], grant[_REV], grant[_TTL_MS])
+        for position, grant in enumerate(fields_of_all(stored))
+        if grant is not None
+        and grant[_TOKEN] == asked[position][1]
+        and grant[_STATE] == held
+        and 0 < grant[_TTL_MS] < logged_ttl_ms
+        and grant[_PRINCIPAL] == principal
+    ]
 
 
 def renewal_answer(table: "LockTable", grant: Grant | None, token: int) -> Answer:

@@ -6,13 +6,13 @@ It owns locks, queues and sessions. Everything rare is in `commands`, `handover`
 import copy
 import hashlib
 from collections import OrderedDict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 from zlib import crc32
 
 from raftlock.locks import handover, reads
 from raftlock.locks.applied import Answer, Applied
-from raftlock.locks.packing import Stored, Young, fields_of, grant_of, grants_in
+from raftlock.locks.packing import Stored, Young, fields_of, fields_of_all, grant_of, grants_in
 from raftlock.locks.reads import NameIndex, RenewalClass
 from raftlock.locks.records import Grant, Session, Settings, Waiter
 from raftlock.locks.snapshot import SnapshotLoader, SnapshotStream, encode_state
@@ -224,7 +224,7 @@ class LockTable:
         stored = bucket.get(resource)
         if stored is None or resource in self.queues or resource in self.handing_on:
             return False
-        held = fields_of(resource, stored)
+        held = fields_of(stored)
         plain = held[1] == token and held[2] == rev and held[8]
         if not plain or held[15] or held[16]:
             return False
@@ -334,16 +334,18 @@ class LockTable:
                 return None
         return grant
 
-    def rev_of(self, resource: str, token: int) -> int | None:
-        """Return the rev of the current grant or offer of a resource if it has this token: for very many at a time."""
-        stored = self.buckets[crc32(resource.encode()) & _MASK].get(resource)
-        if stored is None:
-            return None
-        held = fields_of(resource, stored)
-        if held[1] != token or not (held[8] or self.lookup(resource)):
-            return None
-        rev: int = held[2]
-        return rev
+    def stored_all(self, resources: Iterable[str]) -> list[Stored | None]:
+        """Return what the buckets have of many resources. What is equal later on has not changed meanwhile."""
+        buckets = self.buckets
+        return [buckets[crc32(name.encode()) & _MASK].get(name) for name in resources]
+
+    def revs_of(self, leases: Sequence[tuple[int, str]]) -> list[int]:
+        """Return for each (token, resource) the rev of the current grant or offer; 0 unless that has this token."""
+        found = fields_of_all(self.stored_all([resource for _, resource in leases]))
+        return [
+            held[2] if held and held[1] == token and (held[8] or self.lookup(resource)) else 0
+            for (token, resource), held in zip(leases, found, strict=True)
+        ]
 
     def session(self, session_id: int) -> Session | None:
         """Return a session, ended ones that are not swept yet included."""

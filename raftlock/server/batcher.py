@@ -8,6 +8,7 @@ a time have little of the log together, so that the others' entries do not wait 
 Where nobody else has asked for a while, they have all of it.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -31,7 +32,6 @@ answer, while others ask too: their requests come after no more of them than tha
 ENTRIES_ALONE = 32
 """After so many entries without a request of anybody else, they may have as much as an entry takes."""
 
-_OWN_ENVELOPE = pack("") + pack("")
 _RENEWALS = int(Op.RENEWALS)
 _NAMES_TOKEN = frozenset(
     map(int, (Op.RELEASE, Op.CHANGE_TTL, Op.FORCE_RELEASE, Op.EXPIRE_LOCK, Op.LOGGED_RENEW))
@@ -116,6 +116,10 @@ class Batcher:
         """Add a command of the leader's own. Those of a turn go first, in order."""
         self._own.append((request, hook))
 
+    def commands(self, commands: Iterable[tuple[Request, Any]]) -> None:
+        """Add many commands of the leader's own, each with its hook."""
+        self._own += commands
+
     def take(self, renewals: dict[int, int] | None = None) -> Batch:
         """Remove and return what fits into one entry.
 
@@ -190,9 +194,7 @@ class Batcher:
         self._heavy_in_log = 0
         groups += self._take_all()
         if self._own:
-            requests = tuple(request for request, _ in self._own)
-            hooks = tuple(hook for _, hook in self._own)
-            groups.append(Group(None, ("", "", *requests), b"", 0, False, hooks))
+            groups.append(_own_group(self._own))
             self._own.clear()
         return groups
 
@@ -203,9 +205,9 @@ def alone(request: Request) -> bytes:
 
 
 def _own_group(own: list[tuple[Request, Any]]) -> Group:
-    requests = tuple(request for request, _ in own)
-    encoded = array_header(2 + len(own)) + _OWN_ENVELOPE + b"".join(map(pack, requests))
-    return Group(None, ("", "", *requests), encoded, 0, False, tuple(hook for _, hook in own))
+    requests, hooks = zip(*own, strict=True)
+    content = ("", "", *requests)
+    return Group(None, content, pack(content), 0, False, hooks)
 
 
 def _counts_of(groups: list[Group], renewals: dict[int, int]) -> list[tuple[int, int]]:

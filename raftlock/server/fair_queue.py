@@ -27,10 +27,11 @@ class FairQueue(Generic[Source, Item]):
     def __init__(self) -> None:
         self._lines: dict[Source, _Line[Source, Item]] = {}
         self._turns: deque[_Line[Source, Item]] = deque()
-        self._count = 0
+        self.count = 0
+        """As `len`, for what looks in every turn: a call takes ten times as long."""
 
     def __len__(self) -> int:
-        return self._count
+        return self.count
 
     def __contains__(self, source: Source) -> bool:
         """Return whether something of a source waits."""
@@ -43,7 +44,7 @@ class FairQueue(Generic[Source, Item]):
             self._lines[source] = line = _Line(source, share)
             self._turns.append(line)
         line.items.append(item)
-        self._count += 1
+        self.count += 1
 
     def take(self, share: int) -> tuple[Source, Item]:
         """Remove and return the next item. A line is served until its credit is used up, then the next one.
@@ -60,7 +61,7 @@ class FairQueue(Generic[Source, Item]):
                 self._turns.popleft()
             line = self._turns[0]
         item = line.items.popleft()
-        self._count -= 1
+        self.count -= 1
         if not line.items:
             self._turns.popleft()
             del self._lines[line.source]
@@ -77,10 +78,10 @@ class FairQueue(Generic[Source, Item]):
         line = self._lines.pop(source, None)
         if line is None:
             return []
-        self._count -= len(line.items)
+        self.count -= len(line.items)
         # Its turn comes and finds nothing. To look for it here would take long, and ten thousand may be dropped together.
         dropped, line.items = list(line.items), deque()
-        if not self._count:
+        if not self.count:
             self._turns.clear()
         return dropped
 

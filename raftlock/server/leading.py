@@ -1,16 +1,14 @@
 """What only a leader does: it lets requests in, keeps their leases, and sends results and events back.
 
-It owns the batcher, the reads, the leases and the push routes of one leadership, and whether it serves. It must not know
+It owns the batcher, the reads, the leases, their renewals and the push routes of one leadership, and whether it serves. It must not know
 about the disk, the network or elections: the driver tells it when leadership begins and ends.
 """
 
-from collections import deque
 from typing import Any, NamedTuple
 
-from raftlock.locks import Applied, LockTable, RenewalClass
+from raftlock.locks import Applied, LockTable
 from raftlock.server.batcher import Batch, Batcher, Group
 from raftlock.server.door import Sorted, no_quorum, overloaded, unknown
-from raftlock.server.fair_queue import FairQueue
 from raftlock.server.leases import Due, Leases
 from raftlock.server.origin import Origin
 from raftlock.server.outbox import Outbox
@@ -25,6 +23,7 @@ from raftlock.server.reads import (
     setting_answer,
     setting_refusal,
 )
+from raftlock.server.renewing import Renewing
 from raftlock.server.routes import Routes
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
@@ -44,22 +43,11 @@ OF_MEMBERS = frozenset(
 """Requests that rest on consensus and not on the table."""
 _OF_SESSIONS = frozenset({int(Op.KEEP_ALIVE), int(Op.ATTACH)})
 _OF_SETTINGS = frozenset({int(Op.SETTINGS), int(Op.CHANGE_SETTING)})
-_EXTENDING = (RenewalClass.OWN, RenewalClass.OFFER, RenewalClass.LOGGED)
-"""Renewals that let a lease last for longer. A tuple: an enum's hash is slower than three looks."""
 _NOT_LEADING = "this node does not lead any more"
 
 
 class SweepHook(NamedTuple):
     """Marks a Sweep of the leader's own: the next ones are proposed when these are applied."""
-
-
-class _Later(NamedTuple):
-    """A renew request that waits for its turn: one frame may hold 70,000 leases."""
-
-    renewal: Renewal
-    receipt_us: int
-    handled_us: int
-    """What came up to this time was handled when it came: leases end only up to there while it waits (L3)."""
 
 
 class Leading:
@@ -88,33 +76,34 @@ class Leading:
         """Confirmed requests about the members: the driver hands them on."""
         self.forbidden: list[tuple[Origin, tuple[Any, ...]]] = []
         """Answers of this turn that forbid something and are in no log: they are counted (`Refusals`)."""
-        self._blocked: dict[int, deque[Waiting]] = {}
+        self.renewing = Renewing(
+            leases=self.leases,
+            reads=self.reads,
+            batcher=self.batcher,
+            counters=counters,
+            forbidden=self.forbidden,
+            done=self._renewal_done,
+        )
+        self._blocked: dict[int, list[Read]] = {}
+        """Keep-alives that wait for an Expire of their session, by minus its id."""
         self._sweeps_in_flight = 0
-        self._later: FairQueue[Origin, _Later] = FairQueue()
         self._confirmed: list[Read] = []
         """What a majority has confirmed, and no turn had room to answer yet."""
-        self._renewals: list[RenewItem] = []
-        """The same of renewals: tens of thousands may be one client's, and others must not wait behind them."""
-        self._looks_left = self._answers_left = 0
-        self._handled_us = 0
+        self._answers_left = 0
 
     # requests
 
     def go_on(self, table: LockTable, now_us: int) -> None:
-        """Go on with the leases that the turns before had no room for, and give this turn its own room."""
-        self._looks_left = self._answers_left = limits.TURN_RENEWALS_MAX
-        if self._confirmed or self._renewals:
+        """Go on with what the turns before had no room for, and give this turn its own room."""
+        self._answers_left = limits.TURN_RENEWALS_MAX
+        self.renewing.go_on(table, now_us)
+        if self._confirmed:
             self._answer_confirmed(table, now_us)
-        while self._later and self._looks_left > 0:
-            origin, later = self._later.take(limits.RENEW_ITEMS_MAX)
-            self._later.charge(origin, len(later.renewal.items))
-            self._look_at(table, later.renewal, later.receipt_us)
 
     @property
     def wants_turn(self) -> bool:
-        """Return whether leases wait that this turn had no room for."""
-        waits = self._later or self._confirmed or self._renewals
-        return bool(waits) or self.leases.wants_turn
+        """Return whether something waits that this turn had no room for."""
+        return bool(self._confirmed) or self.renewing.wants_turn or self.leases.wants_turn
 
     def admit(self, table: LockTable, origin: Origin, sorted_: Sorted, receipt_us: int) -> None:
         """Take in what the door let through. `receipt_us` was read after the last input of the turn (L4)."""
@@ -148,13 +137,8 @@ class Leading:
     def _other(self, table: LockTable, origin: Origin, request: Request, receipt_us: int) -> None:
         code = request[0]
         if code == Op.RENEW:
-            renewal = Renewal(origin, request)
             self.requests += len(request[2]) - 1
-            if self._looks_left > 0:
-                self._look_at(table, renewal, receipt_us)
-            else:
-                later = _Later(renewal, receipt_us, self._handled_us)
-                self._later.add(origin, later, limits.RENEW_ITEMS_MAX)
+            self.renewing.admit(table, Renewal(origin, request), receipt_us)
         elif code == Op.KEEP_ALIVE:
             self._keep_alive(table, Read(origin, request, receipt_us))
         elif code == Op.CHANGE_SETTING and setting_refusal(table, request) is None:
@@ -163,51 +147,17 @@ class Leading:
             self.pages += code == Op.LIST
             self.reads.add(Read(origin, request, receipt_us))
 
-    def _look_at(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:
-        self._looks_left -= len(renewal.items)
-        for item in renewal.leases(receipt_us):
-            self._renew(table, item)
-
     def _keep_alive(self, table: LockTable, read: Read) -> None:
         session = read.request[2]
         # An Expire of the session is in flight: the keep-alive goes on by the state after it (L3).
         if self.leases.in_flight(-session):
-            self._blocked.setdefault(-session, deque()).append(read)
+            self._blocked.setdefault(-session, []).append(read)
             return
         view = table.session(session)
         if view is not None and not view.ended:
             self.routes.lead(session, read.origin)
             self.leases.keep_alive(session, view.ttl_ms, read.receipt_us)
         self.reads.add(read)
-
-    def _renew(self, table: LockTable, item: RenewItem) -> None:
-        # Expire, change of ttl, logged renewal or force-release of this lease is in flight: wait for it (L3).
-        if self.leases.in_flight(item.token):
-            self._blocked.setdefault(item.token, deque()).append(item)
-            return
-        grant = table.lookup(item.resource)
-        kind = table.renewal_class(grant, item.token)
-        rev = 0
-        if kind in _EXTENDING:
-            assert grant is not None
-            if grant.principal != item.renewal.origin.principal:
-                # Whose a grant is never changes: no round has to confirm it (R8).
-                self._forbid(item)
-                return
-            if kind is not RenewalClass.OWN:
-                self.leases.command_begins(item.token)
-                self.batcher.command((int(Op.LOGGED_RENEW), 0, item.resource, item.token), item)
-                return
-            self.leases.renew(grant, item.receipt_us)
-            rev = grant.rev
-        self.reads.add(item._replace(rev=rev))
-
-    def _forbid(self, item: RenewItem) -> None:
-        why = "the lock is another principal's"
-        renewal = item.renewal
-        answer = (renewal.request[1], int(Status.FORBIDDEN), True, why)
-        self.forbidden.append((renewal.origin, answer))
-        self._item_done(item, (int(Status.FORBIDDEN), why))
 
     # answers by the state, after a confirmed round
 
@@ -217,10 +167,11 @@ class Leading:
         if counters is not None:
             counters.round_confirmed(number)
         for waiting in self.reads.confirmed(number):
-            if isinstance(waiting, RenewItem):
-                self._renewals.append(waiting)
-            else:
+            if isinstance(waiting, Read):
                 self._confirmed.append(waiting)
+            else:
+                self.renewing.confirmed(waiting)
+        self.renewing.answer_confirmed(table, now_us)
         self._answer_confirmed(table, now_us)
 
     def _answer_confirmed(self, table: LockTable, now_us: int) -> None:
@@ -229,11 +180,7 @@ class Leading:
         answers: dict[Origin, list[Any]] = {}
         most = self._answers_left
         reads, self._confirmed = self._confirmed[:most], self._confirmed[most:]
-        most -= len(reads)
-        renewals, self._renewals = self._renewals[:most], self._renewals[most:]
-        self._answers_left = most - len(renewals)
-        for item in renewals:
-            self._renewed(table, item, now_us)
+        self._answers_left -= len(reads)
         for read in reads:
             if read.request[0] in OF_MEMBERS:
                 self.of_members.append(read)
@@ -245,37 +192,9 @@ class Leading:
         for origin, batch in answers.items():
             self._send(origin, batch)
 
-    def _renewed(self, table: LockTable, item: RenewItem, now_us: int) -> None:
-        grant = table.lookup(item.resource)
-        kind = table.renewal_class(grant, item.token)
-        if kind is RenewalClass.OWN or item.rev:
-            # The lease was changed in the log since the receipt, perhaps into the logged class, whose end an unlogged
-            # renewal does not move: answering OK now would let the client count past the lease's end.
-            if grant is not None and grant.token == item.token and grant.rev != item.rev:
-                self._renew(table, item)
-                return
-        elif kind in (RenewalClass.OFFER, RenewalClass.LOGGED):
-            self._renew(table, item)
-            return
-        answer = table.renewal_answer(grant, item.token)
-        if item.rev and answer[0] == Status.OK:
-            self.leases.renewed(item.token)
-        self._answer_item(item, answer, now_us)
-
-    def _answer_item(self, item: RenewItem, answer: tuple[Any, ...], now_us: int) -> None:
-        if answer[0] in (Status.OK, Status.ENDING):
-            answer = (*answer[:4], self.leases.expires_in_ms(item.token, now_us))
-        self._item_done(item, answer)
-
-    def _item_done(self, item: RenewItem, answer: tuple[Any, ...]) -> None:
-        """Take the answer to one item; the last one sends the whole."""
-        if self._counters is not None:
-            self._counters.operation(int(Op.RENEW), answer[0])
-        renewal = item.renewal
-        if renewal.answer(item.position, answer):
-            self._send(renewal.origin, [renewal.result()])
-        else:
-            self.requests -= 1
+    def _renewal_done(self, renewal: Renewal) -> None:
+        self.requests -= len(renewal.items) - 1
+        self._send(renewal.origin, [renewal.result()])
 
     def _send(self, origin: Origin, answers: list[Any]) -> None:
         self.requests -= len(answers)
@@ -328,7 +247,10 @@ class Leading:
             leases.sessions.disarm(session)
         if batch is not None:
             for group, answers in zip(batch.groups, applied.answers, strict=True):
-                self._group_applied(table, group, answers, now_us)
+                if group.origin is None:
+                    self._own_applied(table, group, answers, applied.ended, now_us)
+                else:
+                    self._group_applied(table, group.origin, group, answers)
         for event in applied.events:
             self._push(event)
         for session in applied.sessions_ended:
@@ -336,12 +258,8 @@ class Leading:
             self.routes.end(session)
 
     def _group_applied(
-        self, table: LockTable, group: Group, answers: list[Any], now_us: int
+        self, table: LockTable, origin: Origin, group: Group, answers: list[Any]
     ) -> None:
-        if group.origin is None:
-            for hook, answer in zip(group.hooks, answers, strict=True):
-                self._own_applied(table, hook, answer, now_us)
-            return
         self.ordinary -= group.ordinary
         if self._counters is not None:
             count = self._counters.plain_group if group.plain else self._counters.group
@@ -349,39 +267,32 @@ class Leading:
         if not group.plain:
             for request, answer in zip(group.requests[2:], answers, strict=True):
                 if request[0] in _ON_LEASE:
-                    self._command_ended(table, request[3])
+                    self.renewing.command_ended(table, request[3])
                 elif request[0] == Op.OPEN_SESSION and answer[1] == Status.OK:
-                    self.routes.lead(answer[3], group.origin)
-        self._send(group.origin, answers)
+                    self.routes.lead(answer[3], origin)
+        self.requests -= len(answers)
+        self._outbox.answers(origin, answers)
 
     def _own_applied(
-        self, table: LockTable, hook: Any, answer: tuple[Any, ...], now_us: int
+        self, table: LockTable, group: Group, answers: list[Any], ended: list[int], now_us: int
     ) -> None:
-        if isinstance(hook, RenewItem):
-            self._command_ended(table, hook.token)
-            self._answer_item(hook, answer, now_us)
-        elif isinstance(hook, Due):
-            if self.leases.expire_applied(table, hook):
-                self._unblock(table, hook.key)
-        elif isinstance(hook, SweepHook):
-            self._sweeps_in_flight -= 1
+        expires: list[Due] = []
+        for hook, answer in zip(group.hooks, answers, strict=True):
+            if isinstance(hook, Due):
+                expires.append(hook)
+            elif isinstance(hook, RenewItem):
+                self.renewing.logged(table, hook, answer, now_us)
+            elif isinstance(hook, SweepHook):
+                self._sweeps_in_flight -= 1
+        if expires:
+            self._unblock(table, self.leases.expires_applied(table, expires, ended))
 
-    def _command_ended(self, table: LockTable, key: int) -> None:
-        if self.leases.command_ends(key):
-            self._unblock(table, key)
-
-    def _unblock(self, table: LockTable, key: int) -> None:
-        """Let waiting renewals go on, by the new state, each with its own receipt (L3)."""
-        blocked = self._blocked.pop(key, None)
-        # Only up to the first that begins a command itself: the others would all be taken out and blocked again, for each.
-        while blocked and not self.leases.in_flight(key):
-            waiting = blocked.popleft()
-            if isinstance(waiting, RenewItem):
-                self._renew(table, waiting)
-            else:
-                self._keep_alive(table, waiting)
-        if blocked:
-            self._blocked[key] = blocked
+    def _unblock(self, table: LockTable, keys: list[int]) -> None:
+        """Let waiting renewals and keep-alives go on, by the new state, each with its own receipt (L3)."""
+        self.renewing.unblock(table, keys)
+        for key in filter(self._blocked.__contains__, keys):
+            for read in self._blocked.pop(key):
+                self._keep_alive(table, read)
 
     def _push(self, event: tuple[Any, ...]) -> None:
         origin = self.routes.of(event[2])
@@ -398,14 +309,11 @@ class Leading:
         `handled_until_us`: what came up to this time is handled. A renewal that came before its lease was due and still
         waits for its turn is not overtaken by the Expire.
         """
-        # What comes now came after this. Not after what waits: as long as anything did, nothing would ever be due.
-        self._handled_us = handled_until_us
-        for later in self._later.heads():
-            handled_until_us = min(handled_until_us, later.handled_us)
+        handled_until_us = self.renewing.handled_until_us(handled_until_us)
         due = self.leases.due(table, min(now_us, handled_until_us))
         waits = self.leases.waits_due(now_us, EXPIRIES_PER_ENTRY_MAX - len(due))
-        for item in due:
-            self.batcher.command(item.command, item)
+        if due:
+            self.batcher.commands([(item.command, item) for item in due])
         for command in waits:
             self.batcher.command(command)
         if self._counters is not None and (due or waits):
@@ -413,7 +321,7 @@ class Leading:
             self._counters.expiries["session"] += sessions
             self._counters.expiries["lock"] += len(due) - sessions
             self._counters.expiries["wait"] += len(waits)
-        if not self._sweeps_in_flight:
+        if (table.ending or table.handing_on) and not self._sweeps_in_flight:
             for command in table.open_sweeps():
                 self._sweeps_in_flight += 1
                 if self._counters is not None:
@@ -425,7 +333,7 @@ class Leading:
     def begin(self, elected_us: int) -> None:
         """Start a leadership: nothing is armed, nothing is in flight."""
         self.leases.begin(elected_us)
-        self._handled_us = elected_us
+        self.renewing.begin(elected_us)
         self._sweeps_in_flight = 0
 
     def serve(self, table: LockTable) -> None:
@@ -442,18 +350,14 @@ class Leading:
                 self._give_up(group, appended=True)
         for group in self.batcher.drain():
             self._give_up(group, appended=False)
-        for waiting in (*self.of_members, *self._confirmed, *self._renewals, *self.reads.drain()):
-            self._give_up_waiting(waiting, (int(Status.NO_QUORUM),))
-        while self._later:
-            _, later = self._later.take(limits.RENEW_ITEMS_MAX)
-            for item in later.renewal.leases(later.receipt_us):
-                self._give_up_waiting(item, (int(Status.NO_QUORUM),))
+        for waiting in (*self.of_members, *self._confirmed, *self.reads.drain()):
+            self._give_up_waiting(waiting, Status.NO_QUORUM)
+        self.renewing.end()
         for blocked in self._blocked.values():
-            for waiting in blocked:
-                self._give_up_waiting(waiting, (int(Status.UNKNOWN),))
+            for read in blocked:
+                self._give_up_waiting(read, Status.UNKNOWN)
         self._blocked.clear()
         self._confirmed.clear()
-        self._renewals.clear()
         self.of_members.clear()
         self.routes.clear()
         self.leases.end()
@@ -466,7 +370,7 @@ class Leading:
         if group.origin is None:
             for hook in group.hooks:
                 if isinstance(hook, RenewItem):
-                    self._give_up_waiting(hook, (int(status),))
+                    self.renewing.give_up(hook, status)
             return
         requests = group.requests[2:]
         answers: list[Any] = [
@@ -476,25 +380,22 @@ class Leading:
             self._counters.group(group.requests, answers)
         self._send(group.origin, answers)
 
-    def _give_up_waiting(self, waiting: Waiting, item: tuple[Any, ...]) -> None:
-        if isinstance(waiting, RenewItem):
-            self._item_done(waiting, item)
-            return
-        if self._counters is not None:
-            self._counters.operation(waiting.request[0], item[0])
-        if item[0] == Status.UNKNOWN:
-            self._send(waiting.origin, [unknown(waiting.request[1])])
+    def _give_up_waiting(self, waiting: Waiting, status: Status) -> None:
+        if not isinstance(waiting, Read):
+            self.renewing.give_up(waiting, status)
+        elif status is Status.UNKNOWN:
+            self.finish(waiting, unknown(waiting.request[1]))
         else:
-            self._send(waiting.origin, [no_quorum(waiting.request, _NOT_LEADING)])
+            self.finish(waiting, no_quorum(waiting.request, _NOT_LEADING))
 
     def queue_lengths(self) -> dict[str, int]:
         """Return how much waits where."""
-        confirmed = len(self.of_members) + len(self._confirmed) + len(self._renewals)
+        confirmed, later, blocked = self.renewing.queue_lengths()
         return {
             "groups_to_propose": len(self.batcher),
-            "reads": len(self.reads) + confirmed,
-            "renewals_later": len(self._later),
-            "renewals_blocked": sum(map(len, self._blocked.values())),
+            "reads": len(self.reads) + len(self.of_members) + len(self._confirmed) + confirmed,
+            "renewals_later": later,
+            "renewals_blocked": blocked + sum(map(len, self._blocked.values())),
             "requests_unanswered": self.requests,
             "ordinary_in_log": self.ordinary,
         }

@@ -5,10 +5,10 @@ means: only an applied command ends one (L2).
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from raftlock.locks import Grant, LockTable, PlainGrant
+from raftlock.locks import Grant, LockTable, OwnLease, PlainGrant
 from raftlock.server.far_timers import NEVER_US
 from raftlock.server.timers import Timers
 from raftlock_wire.limits import (
@@ -229,13 +229,23 @@ class Leases:
                 max(deadline_us, self._elected_us + grant.ttl_ms * 1_000),
             )
 
-    def renewed(self, token: int) -> None:
-        """Count a renewal without the log that is about to be answered OK."""
-        count = self.renewals.get(token)
-        if count is not None:
-            self.renewals[token] = count + 1
-        elif len(self.renewals) < RENEWALS_COUNTED_MAX:
-            self.renewals[token] = 1
+    def renew_all(self, leases: list[OwnLease], receipt_us: int) -> list[OwnLease]:
+        """Do as `renew` for those that are armed and have no logged command in flight (L3). Return these."""
+        if self._in_flight:
+            leases = [lease for lease in leases if lease[1] not in self._in_flight]
+        # One number for all of a ttl: a million of them take 32 MB.
+        ends = {ttl_ms: receipt_us + ttl_ms * 1_000 for ttl_ms in {lease[3] for lease in leases}}
+        unarmed = self.locks.extend_all({token: ends[ttl_ms] for _, token, _, ttl_ms in leases})
+        return [lease for lease in leases if lease[1] not in unarmed] if unarmed else leases
+
+    def renewed(self, tokens: Iterable[int]) -> None:
+        """Count renewals without the log that are about to be answered OK."""
+        renewals = self.renewals
+        for token in tokens:
+            if token in renewals:
+                renewals[token] += 1
+            elif len(renewals) < RENEWALS_COUNTED_MAX:
+                renewals[token] = 1
 
     def keep_alive(self, session: int, ttl_ms: int, receipt_us: int) -> None:
         """Re-arm a session from the receipt of a request of it (L4)."""
@@ -249,6 +259,12 @@ class Leases:
         """Return the estimate for an answer; None when the lease has no deadline of its own, or none is known."""
         deadline_us = self.locks.get(token)
         return None if deadline_us is None else max(0, (deadline_us - now_us) // 1_000)
+
+    def all_expire_in_ms(self, tokens: Iterable[int], now_us: int) -> list[int | None]:
+        """Return what `expires_in_ms` does for each token."""
+        deadlines = self.locks.get_all(tokens)
+        left = {us: max(0, (us - now_us) // 1_000) for us in set(deadlines) if us is not None}
+        return [None if us is None else left[us] for us in deadlines]
 
     def shown_ms(self, table: LockTable, resource: str, token: int, now_us: int) -> int | None:
         """Return what `expires_in_ms` does, also for a lease that the table held and that is not armed yet."""
@@ -287,21 +303,44 @@ class Leases:
             view = table.session(session)
             if view is not None and not view.ended:
                 found.append(Due(-session, now_us, (int(Op.EXPIRE_SESSION), 0, session, view.rev)))
-        steps = len(found)
-        for token, resource in self.locks.due(now_us, EXPIRIES_PER_ENTRY_MAX - len(found)):
+        locks = self.locks.due(now_us, EXPIRIES_PER_ENTRY_MAX - len(found))
+        if locks:
+            self._expire_locks(table, locks, found, now_us)
+        in_flight = self._in_flight
+        for key, _, _ in found:
+            in_flight[key] = in_flight.get(key, 0) + 1
+            self._expiring.add(key)
+        return found
+
+    def _expire_locks(
+        self, table: LockTable, locks: list[tuple[int, str]], found: list[Due], now_us: int
+    ) -> None:
+        """Add the commands for leases that are due. What is too much work for one entry stays due."""
+        steps, queues = len(found), table.queues
+        for (token, resource), rev in zip(locks, table.revs_of(locks), strict=True):
             if steps >= EXPIRIES_PER_ENTRY_MAX:
                 self.locks.arm(token, resource, now_us)
-                continue
-            rev = table.rev_of(resource, token)
-            if rev is not None:
+            elif rev:
                 found.append(Due(token, now_us, (_EXPIRE_LOCK, 0, resource, token, rev)))
                 # Each may pass over hundreds of dead waiters, and all nodes apply the entry in one go.
-                queue = table.queues.get(resource)
+                queue = queues.get(resource)
                 steps += min(STEPS_PER_COMMAND_MAX, 1 + len(queue)) if queue else 1
-        for item in found:
-            self.command_begins(item.key)
-            self._expiring.add(item.key)
-        return found
+
+    def expires_applied(
+        self, table: LockTable, items: list[Due], ended: Iterable[int]
+    ) -> list[int]:
+        """Do as `expire_applied` for an entry that `ended` these tokens. Return the keys whose renewals may go on."""
+        over, in_flight, free = set(ended), self._in_flight, []
+        for item in items:
+            key = item.key
+            if key in over and in_flight[key] == 1:
+                # Nearly all: nothing is left to look for in the table.
+                del in_flight[key]
+                self._expiring.discard(key)
+                free.append(key)
+            elif self.expire_applied(table, item):
+                free.append(key)
+        return free
 
     def expire_applied(self, table: LockTable, item: Due) -> bool:
         """Learn that an Expire was applied. One without effect leaves the lease due, to be proposed again (L3).

@@ -5,10 +5,9 @@ know how rounds are made.
 """
 
 from collections import deque
-from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from raftlock.locks import SETTINGS_SINCE, LockTable, setting_problem
+from raftlock.locks import SETTINGS_SINCE, LockTable, OwnLease, Stored, setting_problem
 from raftlock.server.door import overloaded
 from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
@@ -18,7 +17,7 @@ from raftlock_wire.status import Status
 Request = tuple[Any, ...]
 Item = tuple[Any, ...]
 
-_OPEN = (int(Status.UNKNOWN), int(Status.NO_QUORUM))
+_OPEN = frozenset({int(Status.UNKNOWN), int(Status.NO_QUORUM)})
 
 
 class Renewal:
@@ -32,10 +31,10 @@ class Renewal:
         self.items: list[Item] = [()] * len(request[2])
         self.missing = len(self.items)
 
-    def leases(self, receipt_us: int) -> "Iterator[RenewItem]":
-        """Yield each lease, to be renewed from `receipt_us`."""
-        for position, (resource, token) in enumerate(self.request[2]):
-            yield RenewItem(self, position, resource, token, receipt_us, 0)
+    def lease(self, position: int, receipt_us: int, *, rev: int = 0) -> "RenewItem":
+        """Return one lease, to be renewed from `receipt_us`."""
+        resource, token = self.request[2][position]
+        return RenewItem(self, position, resource, token, receipt_us, rev)
 
     def answer(self, position: int, item: Item) -> bool:
         """Set the answer of one lease. Return whether it was the last one missing."""
@@ -45,7 +44,7 @@ class Renewal:
 
     def result(self) -> tuple[Any, ...]:
         """Return the whole answer: final when each lease's is."""
-        final = all(item[0] not in _OPEN for item in self.items)
+        final = _OPEN.isdisjoint([item[0] for item in self.items])
         return (self.request[1], int(Status.OK), final, self.items)
 
 
@@ -61,6 +60,21 @@ class RenewItem(NamedTuple):
     """The lease's rev at the receipt: if it is another one at the answer, the lease is looked at anew."""
 
 
+class Together(NamedTuple):
+    """The leases of a renewal that were re-armed together, on their way."""
+
+    renewal: Renewal
+    receipt_us: int
+    leases: list[OwnLease]
+    stored: list[Stored | None]
+    """What the table had of each resource of the request at the receipt."""
+
+    def items(self) -> list[RenewItem]:
+        """Return each lease as if it had been re-armed alone."""
+        lease = self.renewal.lease
+        return [lease(position, self.receipt_us, rev=rev) for position, _, rev, _ in self.leases]
+
+
 class Read(NamedTuple):
     """A request that is answered by the state when its round is confirmed."""
 
@@ -69,7 +83,7 @@ class Read(NamedTuple):
     receipt_us: int
 
 
-Waiting = Read | RenewItem
+Waiting = Read | RenewItem | Together
 
 
 class Reads:
@@ -85,6 +99,11 @@ class Reads:
 
     def __len__(self) -> int:
         return len(self._fresh) + sum(len(batch) for _, batch in self._asked)
+
+    @property
+    def awaits_round(self) -> bool:
+        """Return whether a round is under way."""
+        return bool(self._asked)
 
     @property
     def wants_round(self) -> bool:

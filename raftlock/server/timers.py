@@ -79,6 +79,10 @@ class Timers(Generic[Item]):
         deadline_us = self._near.get(key)
         return self._far.get(key) if deadline_us is None and self._far else deadline_us
 
+    def get_all(self, keys: Iterable[int]) -> list[int | None]:
+        """Return what `get` does for each key."""
+        return list(map(self.get if self._far else self._near.get, keys))
+
     def items(self) -> Iterator[tuple[int, int]]:
         """Iterate over the armed keys and their deadlines."""
         return chain(self._near.items(), self._far.items())
@@ -113,6 +117,18 @@ class Timers(Generic[Item]):
         elif deadline_us > known_us:
             self._near[key] = deadline_us
 
+    def extend_all(self, deadlines: dict[int, int]) -> set[int]:
+        """Do as `extend` for each key that is armed. Return those that are not."""
+        near, unarmed = self._near, set()
+        for key, deadline_us in deadlines.items():
+            known_us = near.get(key)
+            if known_us is None:
+                if not self._far.extend(key, deadline_us):
+                    unarmed.add(key)
+            elif deadline_us > known_us:
+                near[key] = deadline_us
+        return unarmed
+
     def shorten(self, key: int, item: Item, deadline_us: int) -> None:
         """Give an armed key a deadline that may be earlier than the one it has."""
         self.disarm(key)
@@ -146,6 +162,8 @@ class Timers(Generic[Item]):
         looked_at = self._bring_near(now_us)
         self.behind = self._far.next_us <= now_us + FAR_US
         found: list[tuple[int, Item]] = []
+        later: dict[int, Item] = {}
+        later_us = now_us
         while self._order and len(found) < count_max:
             tick = self._order[0]
             # A bucket is looked at when its last deadline has passed, a wide one at its beginning: late by up to 10 ms,
@@ -164,11 +182,16 @@ class Timers(Generic[Item]):
                 deadline_us = self._near.get(key)
                 if deadline_us is None:
                     continue
-                if deadline_us > now_us:
-                    self._place(key, item, deadline_us)
-                else:
+                if deadline_us <= now_us:
                     del self._near[key]
                     found.append((key, item))
+                    continue
+                # What was renewed together moves together: its bucket is looked for once.
+                if deadline_us != later_us:
+                    later_us, later = deadline_us, self._bucket(self._tick(deadline_us))
+                if key not in later:
+                    later[key] = item
+                    self._entries += 1
             if not bucket:
                 self._drop_first()
         return found

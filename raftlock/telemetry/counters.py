@@ -60,9 +60,9 @@ class Counters:
 
     # operations
 
-    def operation(self, code: int, status: int) -> None:
-        """Count one answer; of a renew: one lease's."""
-        self.operations[code * _WIDTH + status] += 1
+    def operation(self, code: int, status: int, count: int = 1) -> None:
+        """Count answers; of a renew each lease's is one."""
+        self.operations[code * _WIDTH + status] += count
 
     def plain_group(self, group: Sequence[Any], answers: Sequence[tuple[Any, ...]]) -> None:
         """Count the answers of a group (principal, address, *requests) of nothing but acquires and releases."""

@@ -12,7 +12,16 @@ from unittest.mock import patch
 from raftlock.locks import handover, packing
 from raftlock.locks import snapshot as table_snapshots
 from raftlock.raft import log as raft_log
-from raftlock.server import applying, batcher, far_timers, leases, remains, snapshots, timers
+from raftlock.server import (
+    applying,
+    batcher,
+    far_timers,
+    leases,
+    remains,
+    renewing,
+    snapshots,
+    timers,
+)
 from raftlock.storage import leavings
 from raftlock.storage import snapshots as snapshot_files
 from raftlock_wire import limits
@@ -50,6 +59,7 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (snapshot_files, "SYNC_SIZE", (300, 4 << 20)),
     (leavings, "SLICE_SIZE", (1_000, 20_000, 4 << 20)),
     (leases, "AHEAD_US", (0, 300_000, 60_000_000)),
+    (renewing, "TOGETHER_MIN", (1, 1, 4)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

@@ -224,7 +224,7 @@ class LeaseChecks:
         left = {
             "requests": leading.requests,
             "ordinary": leading.ordinary,
-            "blocked": sum(map(len, leading._blocked.values())),
+            "blocked": leading.queue_lengths()["renewals_blocked"],
             "commands in flight": len(leading.leases._in_flight),
         }
         for origin in (*node.driver.clients.local.values(), *node.driver.clients.remote.values()):

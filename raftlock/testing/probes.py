@@ -21,7 +21,9 @@ from raftlock.server.driver import Driver
 from raftlock.server.front import Front
 from raftlock.server.leading import Leading
 from raftlock.server.leases import Leases
+from raftlock.server.reads import Together
 from raftlock.server.refusals import Refusals
+from raftlock.server.renewing import Renewing
 from raftlock.server.versions import MemberVersions
 from raftlock.server.writing import Writing
 from raftlock.testing.promise_checks import PromiseChecks
@@ -75,10 +77,19 @@ def watching(cluster: "SimCluster") -> Iterator[None]:
 
         _before(stack, Refusals, "count", count)
 
-        def answered(_: Leading, item: Any, answer: tuple[Any, ...], __: int) -> None:
+        def answered(renewing: Renewing, item: Any, answer: tuple[Any, ...], _: int) -> None:
             checks.not_counted[item.token] += bool(item.rev) and answer[0] == Status.OK
+            cluster.monitor.promises.renewed(renewing.leases, item, answer)
 
-        _before(stack, Leading, "_answer_item", answered)
+        def all_answered(
+            inner: Callable[..., None], renewing: Renewing, together: Together, now_us: int
+        ) -> None:
+            inner(renewing, together, now_us)
+            for item in together.items():
+                answered(renewing, item, item.renewal.items[item.position], now_us)
+
+        _before(stack, Renewing, "_answer_item", answered)
+        around(Renewing, "_answer_together", all_answered)
         if cluster.mixed is not None:
             around(MemberVersions, "to_raise", cluster.mixed.proposed)
         for owner, name, note in _notes(cluster.world):
@@ -89,17 +100,11 @@ def watching(cluster: "SimCluster") -> Iterator[None]:
 def _promises(promises: PromiseChecks) -> list[tuple[Any, str, Callable[..., Any]]]:
     """Return what the promises of leaders are learned and checked by."""
 
-    def renewed(
-        inner: Callable[..., None], leading: Leading, item: Any, answer: Any, now_us: int
-    ) -> None:
-        promises.renewed(leading, item, answer)
-        inner(leading, item, answer, now_us)
-
     def answered(
         inner: Callable[..., Any], leading: Leading, table: LockTable, read: Any, now_us: int
     ) -> Any:
         answer = inner(leading, table, read, now_us)
-        promises.kept_alive(leading, table, read, answer)
+        promises.kept_alive(leading.leases, table, read, answer)
         return answer
 
     def command(inner: Callable[..., Any], table: LockTable, request: Any, *rest: Any) -> Any:
@@ -113,7 +118,6 @@ def _promises(promises: PromiseChecks) -> list[tuple[Any, str, Callable[..., Any
         return applied
 
     return [
-        (Leading, "_answer_item", renewed),
         (Leading, "_answer", answered),
         (LockTable, "_command", command),
         (LockTable, "apply", apply),
@@ -198,15 +202,15 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         if grant.token not in leases.locks:
             saw("a new leader renews a lease that it has not armed yet")
 
-    def renew_item(leading: Leading, _: Any, item: Any) -> None:
-        if leading.leases.in_flight(item.token):
+    def renew_item(renewing: Renewing, _: Any, item: Any) -> None:
+        if renewing.leases.in_flight(item.token):
             saw("a renewal waits for a command on its lease")
 
-    def item_answered(_: Leading, __: Any, answer: tuple[Any, ...], ___: Any) -> None:
+    def item_answered(_: Renewing, __: Any, answer: tuple[Any, ...], ___: Any) -> None:
         if answer[0] == Status.ENDING:
             saw("a renewal is answered ENDING")
 
-    def renewed(_: Leading, table: LockTable, item: Any, __: int) -> None:
+    def renewed(_: Renewing, table: LockTable, item: Any, __: int) -> None:
         grant = table.lookup(item.resource)
         if item.rev and grant is not None and grant.token == item.token and grant.rev != item.rev:
             saw("a renewal is made again because its lease changed")
@@ -259,9 +263,9 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         (Leases, "renew", renew),
         (Leases, "start_arming", start_arming),
         (Leases, "ended", ended),
-        (Leading, "_renew", renew_item),
-        (Leading, "_renewed", renewed),
-        (Leading, "_answer_item", item_answered),
+        (Renewing, "_renew", renew_item),
+        (Renewing, "_renewed", renewed),
+        (Renewing, "_answer_item", item_answered),
         (Leading, "_keep_alive", keep_alive),
         (Leading, "end", end),
         (Clients, "leader_lost", leader_lost),

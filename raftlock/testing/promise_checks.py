@@ -15,7 +15,7 @@ from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
     from raftlock.locks import Applied, LockTable
-    from raftlock.server.leading import Leading
+    from raftlock.server.leases import Leases
     from raftlock.server.reads import Read, RenewItem
 
 Office = tuple[int, int, int]
@@ -31,11 +31,11 @@ class PromiseChecks:
         self._until_us: dict[int, int] = {}
         """Of the newest leadership that promised anything: token, or minus a session, to the lease clock's time."""
 
-    def _enter(self, leading: "Leading") -> bool:
+    def _enter(self, leases: "Leases") -> bool:
         """Turn to a leadership. Return False for one that is older than the newest."""
         for node in self._nodes.values():
             driver = node.driver
-            if driver is not None and driver.leading is leading:
+            if driver is not None and driver.leading.leases is leases:
                 office = (int(node.node_id), node.life, int(driver.raft.term))
                 if office != self._office and office[2] > self._office[2]:
                     self._office = office
@@ -43,16 +43,16 @@ class PromiseChecks:
                 return office == self._office
         return False
 
-    def renewed(self, leading: "Leading", item: "RenewItem", answer: tuple[Any, ...]) -> None:
+    def renewed(self, leases: "Leases", item: "RenewItem", answer: tuple[Any, ...]) -> None:
         """Learn of an answer to one lease of a renewal."""
-        if answer[0] == Status.OK and answer[3] and self._enter(leading):
+        if answer[0] == Status.OK and answer[3] and self._enter(leases):
             self._promise(item.token, item.receipt_us + answer[3] * 1_000)
 
     def kept_alive(
-        self, leading: "Leading", table: "LockTable", read: "Read", answer: tuple[Any, ...]
+        self, leases: "Leases", table: "LockTable", read: "Read", answer: tuple[Any, ...]
     ) -> None:
         """Learn of an answer by the state."""
-        if read.request[0] == Op.KEEP_ALIVE and answer[1] == Status.OK and self._enter(leading):
+        if read.request[0] == Op.KEEP_ALIVE and answer[1] == Status.OK and self._enter(leases):
             view = table.session(read.request[2])
             assert view is not None
             self._promise(-read.request[2], read.receipt_us + view.ttl_ms * 1_000)

@@ -21,8 +21,8 @@ from raftlock.raft.quorum import quorum_value
 from raftlock.raft.state import RaftState, Role
 from raftlock.server import leases
 from raftlock.server.driver import Driver
-from raftlock.server.leading import Leading
 from raftlock.server.reads import Reads
+from raftlock.server.renewing import Renewing
 from raftlock.testing.explore import __main__ as command
 from raftlock.testing.explore import parts
 from raftlock.testing.explore.lease_client import Act
@@ -67,7 +67,7 @@ def _change_at_once(self: core.Raft, new: Any, *, stamp_us: int, wall_us: int) -
 
 
 def _renewed_without_quorum(
-    self: Leading, table: Any, item: Any, inner: Callable[..., None] = Leading._renew
+    self: Renewing, table: Any, item: Any, inner: Callable[..., None] = Renewing._renew
 ) -> None:
     grant = table.lookup(item.resource)
     if grant is None or grant.offer or self.leases.in_flight(item.token):
@@ -185,7 +185,7 @@ PLANTED: dict[str, Planted] = {
         "leader completeness",
     ),
     "a renewal answered without a quorum": Planted(
-        lambda: [patch.object(Leading, "_renew", _renewed_without_quorum)],
+        lambda: [patch.object(Renewing, "_renew", _renewed_without_quorum)],
         _leases([[OWN]], steps=3, elections=1),
         "never early",
     ),

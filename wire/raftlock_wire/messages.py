@@ -282,7 +282,11 @@ def _renew(r: tuple[Any, ...]) -> None:
     for item in items:
         if type(item) is not tuple or len(item) != 2:
             raise BadField("leases", f"{_show(item)} is not a pair of resource and token")
-        _check_grant(item[0], item[1])
+        resource, token = item
+        # Nearly all are short and well formed, and four calls for each would cost as much as to renew it.
+        short = type(resource) is str and 0 < len(resource) <= 128
+        if not (short and type(token) is int and 0 < token <= limits.NUMBER_MAX):
+            _check_grant(resource, token)
 
 
 def _change_ttl(r: tuple[Any, ...]) -> None:

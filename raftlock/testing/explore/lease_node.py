@@ -18,6 +18,7 @@ from raftlock.server.effects import Effects
 from raftlock.server.leading import Leading
 from raftlock.server.lease_clock import STALL_US, LeaseClock
 from raftlock.server.peer_codec import encode_forward
+from raftlock.server.renewing import Renewing
 from raftlock.testing.explore.parts import Input
 from raftlock.testing.explore.picture import Painter, Way, draw, without
 from raftlock_wire.codec import pack
@@ -305,7 +306,8 @@ def _leave_out(painter: Painter, thing: Any) -> Any:
 WAYS: dict[type, Way] = {
     SmallTable: _draw_table,
     LeaseClock: without("longest_gap_us"),
-    Leading: without("_looks_left", "_answers_left", "_handled_us"),
+    Leading: without("_answers_left"),
+    Renewing: without("_looks_left", "_answers_left", "_handled_us"),
     DriverConfig: _leave_out,
     NameIndex: _leave_out,
 }

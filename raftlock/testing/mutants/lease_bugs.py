@@ -4,7 +4,9 @@ from raftlock.testing.mutants.planting import Edit, Mutant
 
 _DRIVER = "raftlock.server.driver:Driver"
 _LEADING = "raftlock.server.leading:Leading"
+_RENEWING = "raftlock.server.renewing:Renewing"
 _LEASES = "raftlock.server.leases:Leases"
+_TOGETHER = "unit/server/test_renewing.py::test_leases_fare_together_as_they_do_alone"
 _READS = "raftlock.server.reads:Reads"
 
 BUGS: tuple[Mutant, ...] = (
@@ -39,10 +41,28 @@ BUGS: tuple[Mutant, ...] = (
         breaks="it is answered OK, and the Expire that is on its way ends the lease all the same (L3)",
         edits=(
             Edit(
-                f"{_LEADING}._renew", "if self.leases.in_flight(item.token):", "if item.token < 0:"
+                f"{_RENEWING}._renew", "if self.leases.in_flight(item.token):", "if item.token < 0:"
             ),
         ),
         directed="unit/server/test_driver_leases.py::test_a_renewal_waits_for_the_expire_in_flight",
+    ),
+    Mutant(
+        name="leases renewed together while a command on one is in flight",
+        breaks="it is answered OK, and the command that is on its way ends or shortens it (L3)",
+        edits=(Edit(f"{_LEASES}.renew_all", "if self._in_flight:", "if not leases:"),),
+        directed=_TOGETHER,
+    ),
+    Mutant(
+        name="leases renewed together, answered by the state at their receipt",
+        breaks="one that ended before the round was confirmed is answered OK (L4)",
+        edits=(Edit(f"{_RENEWING}._renewed_together", "if stored != before:", "if not stored:"),),
+        directed=_TOGETHER,
+    ),
+    Mutant(
+        name="leases renewed together, and none re-armed",
+        breaks="they are answered OK, and end at their first deadlines (L4)",
+        edits=(Edit(f"{_LEASES}.renew_all", "receipt_us + ttl_ms * 1_000", "0"),),
+        directed=_TOGETHER,
     ),
     Mutant(
         name="a keep-alive while an Expire of its session is in flight",
@@ -162,12 +182,12 @@ BUGS: tuple[Mutant, ...] = (
         breaks="after a failover it ends by the stamp of its last logged renewal (L6)",
         edits=(
             Edit(
-                f"{_LEADING}._renew",
+                f"{_RENEWING}._renew",
                 "if kind is not RenewalClass.OWN:",
                 "if kind is RenewalClass.OFFER:",
             ),
             Edit(
-                f"{_LEADING}._renewed",
+                f"{_RENEWING}._renewed",
                 "kind in (RenewalClass.OFFER, RenewalClass.LOGGED)",
                 "kind is RenewalClass.OFFER",
             ),
@@ -179,12 +199,12 @@ BUGS: tuple[Mutant, ...] = (
         breaks="it is answered OK, and the offer passes on to the next (L10)",
         edits=(
             Edit(
-                f"{_LEADING}._renew",
+                f"{_RENEWING}._renew",
                 "if kind in _EXTENDING:",
                 "if kind in (RenewalClass.OWN, RenewalClass.LOGGED):",
             ),
             Edit(
-                f"{_LEADING}._renewed",
+                f"{_RENEWING}._renewed",
                 "kind in (RenewalClass.OFFER, RenewalClass.LOGGED)",
                 "kind is RenewalClass.LOGGED",
             ),
@@ -195,7 +215,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="it re-arms by the ttl that was, and is answered after the change (L3)",
         edits=(
             Edit(f"{_LEADING}.admit", "self.leases.command_begins(request[3])", "pass"),
-            Edit(f"{_LEADING}._renewed", " and grant.rev != item.rev", " and grant.rev < 0"),
+            Edit(f"{_RENEWING}._renewed", " and grant.rev != item.rev", " and grant.rev < 0"),
         ),
         directed="unit/server/test_driver_leases.py::test_a_renewal_waits_for_the_change_of_ttl_in_flight_and_keeps_its_receipt",
     ),
@@ -204,7 +224,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a deposed leader says NOT_HELD of a grant that it has not heard of (L4)",
         edits=(
             Edit(
-                f"{_LEADING}._renew",
+                f"{_RENEWING}._renew",
                 "    rev = 0",
                 "    if kind is RenewalClass.NOT_HELD:\n"
                 "        self._item_done(item, table.renewal_answer(grant, item.token))\n"

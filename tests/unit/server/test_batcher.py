@@ -3,7 +3,6 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftlock.server import batcher as module
 from raftlock.server.batcher import (
     BATCH_COMMANDS_MAX,
     BATCH_SIZE_MAX,
@@ -214,10 +213,7 @@ def test_an_envelope_of_the_leaders_own_has_no_principal() -> None:
     batcher = Batcher()
     batcher.command((35, 0, 1))
 
-    assert (unpack(batcher.take().data), module._OWN_ENVELOPE) == (
-        (("", "", (35, 0, 1)),),
-        b"\xa0\xa0",
-    )
+    assert unpack(batcher.take().data) == (("", "", (35, 0, 1)),)
 
 
 def test_counts_of_renewals_leave_with_the_commands_on_their_leases() -> None:

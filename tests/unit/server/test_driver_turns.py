@@ -8,8 +8,8 @@ import pytest
 from raftlock.locks import LockTable
 from raftlock.server import applying
 from raftlock.server.jobs import Job, WriteJob
-from raftlock.server.leading import Leading
 from raftlock.server.reads import RenewItem
+from raftlock.server.renewing import Renewing
 from raftlock.server.timers import BUCKET_US
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
@@ -251,14 +251,14 @@ def test_renewals_of_one_lease_wait_for_each_other_once(monkeypatch: pytest.Monk
     """Each goes through the log after the one before; the others are not looked at again for each of them."""
     nodes, _, conn, token = with_lock(ttl_ms=60_000, count=1)
     looks = 0
-    look = Leading._renew
+    look = Renewing._renew
 
-    def counted(leading: Leading, table: LockTable, item: RenewItem) -> None:
+    def counted(renewing: Renewing, table: LockTable, item: RenewItem) -> None:
         nonlocal looks
         looks += 1
-        look(leading, table, item)
+        look(renewing, table, item)
 
-    monkeypatch.setattr(Leading, "_renew", counted)
+    monkeypatch.setattr(Renewing, "_renew", counted)
     nodes.send(conn, renew(5, *[("r", token)] * 100))
     nodes.run(500)
 
@@ -275,13 +275,13 @@ def test_a_frame_of_renewals_is_the_work_of_many_turns(monkeypatch: pytest.Monke
     calls: Counter[str] = Counter()
 
     def count(name: str) -> None:
-        call = getattr(Leading, name)
+        call = getattr(Renewing, name)
 
         def counted(*arguments: Any) -> None:
             calls[name] += 1
             call(*arguments)
 
-        monkeypatch.setattr(Leading, name, counted)
+        monkeypatch.setattr(Renewing, name, counted)
 
     count("_renew")
     count("_renewed")

@@ -113,7 +113,7 @@ def test_the_leases_that_are_counted_have_a_bound(monkeypatch: Any) -> None:
     monkeypatch.setattr(module, "RENEWALS_COUNTED_MAX", 2)
     leases = module.Leases()
     for token in (1, 2, 3, 1, 3):
-        leases.renewed(token)
+        leases.renewed([token])
 
     assert leases.renewals == {1: 2, 2: 1}
 
@@ -121,7 +121,7 @@ def test_the_leases_that_are_counted_have_a_bound(monkeypatch: Any) -> None:
 def test_counts_end_with_their_leadership() -> None:
     """They are one leader's memory, as deadlines are (L1)."""
     leases = module.Leases()
-    leases.renewed(1)
+    leases.renewed([1])
     leases.end()
 
     assert leases.renewals == {}

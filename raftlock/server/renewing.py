@@ -1,0 +1,274 @@
+"""Renewals on a leader, from their receipt to their answer (rules L3, L4, L6, L10).
+
+It owns the leases of renew requests that are not answered yet: those that wait for their turn, for a logged command on
+them, or for room in a turn after their round. It must not know how answers get to clients.
+
+A lease goes its way alone (`_renew`, `_renewed`). The ordinary ones of a large request, which are held, armed and renewed
+without the log, go the same way together, in a fifth of the time (bench: renew). A property test holds the two together.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
+
+from raftlock.locks import LockTable, RenewalClass, own_leases
+from raftlock.server.batcher import Batcher
+from raftlock.server.fair_queue import FairQueue
+from raftlock.server.leases import Leases
+from raftlock.server.origin import Origin
+from raftlock.server.reads import Reads, Renewal, RenewItem, Together
+from raftlock.telemetry.counters import Counters
+from raftlock_wire import limits
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
+
+Answer = tuple[Any, ...]
+
+TOGETHER_MIN = 4
+"""Leases of one request from which on it pays to look at them together."""
+_EXTENDING = (RenewalClass.OWN, RenewalClass.OFFER, RenewalClass.LOGGED)
+"""Renewals that let a lease last for longer. A tuple: an enum's hash is slower than three looks."""
+_OK = int(Status.OK)
+
+
+class _Later(NamedTuple):
+    """A renew request that waits for its turn: one frame may hold 70,000 leases."""
+
+    renewal: Renewal
+    receipt_us: int
+    handled_us: int
+    """What came up to this time was handled when it came: leases end only up to there while it waits (L3)."""
+
+
+class Renewing:
+    """The renewals of one leadership."""
+
+    def __init__(
+        self,
+        *,
+        leases: Leases,
+        reads: Reads,
+        batcher: Batcher,
+        counters: Counters | None,
+        forbidden: list[tuple[Origin, Answer]],
+        done: Callable[[Renewal], None],
+    ) -> None:
+        """`done` gets each request when all its leases have their answers; what is forbidden is added to `forbidden`."""
+        self.leases = leases
+        self._reads = reads
+        self._batcher = batcher
+        self._counters = counters
+        self._forbidden = forbidden
+        self._done = done
+        self._later: FairQueue[Origin, _Later] = FairQueue()
+        self._blocked: dict[int, deque[RenewItem]] = {}
+        self._confirmed: deque[RenewItem | Together] = deque()
+        """What a majority has confirmed, and no turn had room to answer yet."""
+        self._looks_left = self._answers_left = 0
+        self._handled_us = 0
+
+    # turns
+
+    def go_on(self, table: LockTable, now_us: int) -> None:
+        """Go on with the leases that the turns before had no room for, and give this turn its own room."""
+        self._looks_left = self._answers_left = limits.TURN_RENEWALS_MAX
+        if self._confirmed:
+            self.answer_confirmed(table, now_us)
+        while self._later.count and self._looks_left > 0:
+            origin, later = self._later.take(limits.RENEW_ITEMS_MAX)
+            self._later.charge(origin, len(later.renewal.items))
+            self._look_at(table, later.renewal, later.receipt_us)
+
+    @property
+    def wants_turn(self) -> bool:
+        """Return whether leases wait that this turn had no room for."""
+        return bool(self._later.count or self._confirmed)
+
+    def handled_until_us(self, frames_us: int) -> int:
+        """Learn until when all frames that came are handled. Return until when the renewals in them are (L3)."""
+        # What comes now came after this. Not after what waits: as long as anything did, nothing would ever be due.
+        self._handled_us = frames_us
+        if not self._later.count:
+            return frames_us
+        return min(frames_us, *[later.handled_us for later in self._later.heads()])
+
+    # the receipt
+
+    def admit(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:
+        """Take a renew request. `receipt_us` was read after the last input of the turn (L4)."""
+        if self._looks_left > 0:
+            self._look_at(table, renewal, receipt_us)
+        else:
+            later = _Later(renewal, receipt_us, self._handled_us)
+            self._later.add(renewal.origin, later, limits.RENEW_ITEMS_MAX)
+
+    def _look_at(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:
+        count = len(renewal.items)
+        self._looks_left -= count
+        alone: Iterable[int] = range(count)
+        if count >= TOGETHER_MIN:
+            alone = self._renew_together(table, renewal, receipt_us)
+        for position in alone:
+            self._renew(table, renewal.lease(position, receipt_us))
+
+    def _renew_together(self, table: LockTable, renewal: Renewal, receipt_us: int) -> list[int]:
+        """Re-arm the ordinary leases of a request. Return the positions of the others."""
+        asked = renewal.request[2]
+        stored = table.stored_all([resource for resource, _ in asked])
+        own = own_leases(table, asked, stored, renewal.origin.principal)
+        renewed = self.leases.renew_all(own, receipt_us)
+        if renewed:
+            self._reads.add(Together(renewal, receipt_us, renewed, stored))
+        if len(renewed) == len(asked):
+            return []
+        return sorted(set(range(len(asked))) - {lease[0] for lease in renewed})
+
+    def _renew(self, table: LockTable, item: RenewItem) -> None:
+        # Expire, change of ttl, logged renewal or force-release of this lease is in flight: wait for it (L3).
+        if self.leases.in_flight(item.token):
+            self._blocked.setdefault(item.token, deque()).append(item)
+            return
+        grant = table.lookup(item.resource)
+        kind = table.renewal_class(grant, item.token)
+        rev = 0
+        if kind in _EXTENDING:
+            assert grant is not None
+            if grant.principal != item.renewal.origin.principal:
+                # Whose a grant is never changes: no round has to confirm it (R8).
+                self._forbid(item)
+                return
+            if kind is not RenewalClass.OWN:
+                self.leases.command_begins(item.token)
+                self._batcher.command((int(Op.LOGGED_RENEW), 0, item.resource, item.token), item)
+                return
+            self.leases.renew(grant, item.receipt_us)
+            rev = grant.rev
+        self._reads.add(item.renewal.lease(item.position, item.receipt_us, rev=rev))
+
+    def _forbid(self, item: RenewItem) -> None:
+        why = "the lock is another principal's"
+        renewal = item.renewal
+        answer = (renewal.request[1], int(Status.FORBIDDEN), True, why)
+        self._forbidden.append((renewal.origin, answer))
+        self._item_done(item, (int(Status.FORBIDDEN), why))
+
+    # logged commands on a lease
+
+    def logged(self, table: LockTable, item: RenewItem, answer: Answer, now_us: int) -> None:
+        """Take what apply answered to a renewal that went through the log."""
+        self.command_ended(table, item.token)
+        self._answer_item(item, answer, now_us)
+
+    def command_ended(self, table: LockTable, token: int) -> None:
+        """Learn that a logged command on a lease was applied."""
+        if self.leases.command_ends(token):
+            self.unblock(table, (token,))
+
+    def unblock(self, table: LockTable, tokens: Iterable[int]) -> None:
+        """Let waiting renewals of these leases go on, by the new state, each with its own receipt (L3)."""
+        for token in filter(self._blocked.__contains__, tokens):
+            blocked = self._blocked.pop(token)
+            # Only up to the first that begins a command itself: the others would all be taken out and blocked again, for each.
+            while blocked and not self.leases.in_flight(token):
+                self._renew(table, blocked.popleft())
+            if blocked:
+                self._blocked[token] = blocked
+
+    # answers by the state, after a confirmed round
+
+    def confirmed(self, waiting: RenewItem | Together) -> None:
+        """Take what a majority has confirmed (L4), for `answer_confirmed`."""
+        self._confirmed.append(waiting)
+
+    def answer_confirmed(self, table: LockTable, now_us: int) -> None:
+        """Answer as much as a turn may. A later state is as good as that of the round: it holds all that came before."""
+        while self._confirmed and self._answers_left > 0:
+            waiting = self._confirmed.popleft()
+            if isinstance(waiting, Together):
+                self._answers_left -= len(waiting.leases)
+                self._renewed_together(table, waiting, now_us)
+            else:
+                self._answers_left -= 1
+                self._renewed(table, waiting, now_us)
+
+    def _renewed_together(self, table: LockTable, together: Together, now_us: int) -> None:
+        renewal, receipt_us, same, before = together
+        stored = table.stored_all([resource for resource, _ in renewal.request[2]])
+        if stored != before:
+            # Ended or changed in the log since the receipt, or only packed: each of those is looked at anew.
+            same = [lease for lease in same if stored[lease[0]] == before[lease[0]]]
+            for item in together.items():
+                if stored[item.position] != before[item.position]:
+                    self._renewed(table, item, now_us)
+        if same:
+            self._answer_together(Together(renewal, receipt_us, same, stored), now_us)
+
+    def _answer_together(self, together: Together, now_us: int) -> None:
+        renewal, leases = together.renewal, together.leases
+        tokens = [lease[1] for lease in leases]
+        self.leases.renewed(tokens)
+        items, left = renewal.items, self.leases.all_expire_in_ms(tokens, now_us)
+        for (position, _, rev, ttl_ms), left_ms in zip(leases, left, strict=True):
+            items[position] = (_OK, None, rev, ttl_ms, left_ms)
+        if self._counters is not None:
+            self._counters.operation(int(Op.RENEW), _OK, len(leases))
+        renewal.missing -= len(leases)
+        if not renewal.missing:
+            self._done(renewal)
+
+    def _renewed(self, table: LockTable, item: RenewItem, now_us: int) -> None:
+        grant = table.lookup(item.resource)
+        kind = table.renewal_class(grant, item.token)
+        if kind is RenewalClass.OWN or item.rev:
+            # The lease was changed in the log since the receipt, perhaps into the logged class, whose end an unlogged
+            # renewal does not move: answering OK now would let the client count past the lease's end.
+            if grant is not None and grant.token == item.token and grant.rev != item.rev:
+                self._renew(table, item)
+                return
+        elif kind in (RenewalClass.OFFER, RenewalClass.LOGGED):
+            self._renew(table, item)
+            return
+        answer = table.renewal_answer(grant, item.token)
+        if item.rev and answer[0] == Status.OK:
+            self.leases.renewed((item.token,))
+        self._answer_item(item, answer, now_us)
+
+    def _answer_item(self, item: RenewItem, answer: Answer, now_us: int) -> None:
+        if answer[0] in (Status.OK, Status.ENDING):
+            answer = (*answer[:4], self.leases.expires_in_ms(item.token, now_us))
+        self._item_done(item, answer)
+
+    def _item_done(self, item: RenewItem, answer: Answer) -> None:
+        """Take the answer to one item; the last one sends the whole."""
+        if self._counters is not None:
+            self._counters.operation(int(Op.RENEW), answer[0])
+        if item.renewal.answer(item.position, answer):
+            self._done(item.renewal)
+
+    # the ends of leadership
+
+    def begin(self, elected_us: int) -> None:
+        """Start a leadership."""
+        self._handled_us = elected_us
+
+    def give_up(self, waiting: RenewItem | Together, status: Status) -> None:
+        """Answer what this leadership cannot answer any more: NO_QUORUM or UNKNOWN (R4)."""
+        for item in waiting.items() if isinstance(waiting, Together) else [waiting]:
+            self._item_done(item, (int(status),))
+
+    def end(self) -> None:
+        """Answer all that waits here: UNKNOWN behind a command in the log (L3), "not taken" for the rest."""
+        while self._confirmed:
+            self.give_up(self._confirmed.popleft(), Status.NO_QUORUM)
+        while self._later.count:
+            _, (renewal, receipt_us, _) = self._later.take(limits.RENEW_ITEMS_MAX)
+            for position in range(len(renewal.items)):
+                self.give_up(renewal.lease(position, receipt_us), Status.NO_QUORUM)
+        for blocked in self._blocked.values():
+            for item in blocked:
+                self.give_up(item, Status.UNKNOWN)
+        self._blocked.clear()
+
+    def queue_lengths(self) -> tuple[int, int, int]:
+        """Return how much waits: for room to be answered, for its turn, for a logged command."""
+        return len(self._confirmed), self._later.count, sum(map(len, self._blocked.values()))

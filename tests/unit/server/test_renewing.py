@@ -1,0 +1,122 @@
+"""Leases that are renewed together fare as they would alone, whatever else happens to them meanwhile."""
+
+from typing import Any
+from unittest.mock import patch
+
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from raftlock.locks import packing
+from raftlock.server import renewing
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
+from tests.unit.server.kit import RELEASE, Nodes, renew
+
+TTLS_MS = (150, 150, 400, 5_000, 0, 60_000)
+"""Of the locks: own leases, one in its session, one of the logged class."""
+EVERY = tuple(range(len(TTLS_MS)))
+NEVER_TOGETHER = 10_000
+
+Step = tuple[str, Any]
+locks = st.sampled_from(EVERY)
+steps = st.one_of(
+    st.tuples(
+        st.sampled_from(["renew", "renew", "renew as a stranger", "renew by other tokens"]),
+        st.lists(locks, min_size=1, max_size=8),
+    ),
+    st.tuples(st.sampled_from(["release", "shorten", "make logged", "let run out"]), locks),
+    st.tuples(st.just("wait"), st.sampled_from([1, 2, 3, 60, 130])),
+    st.tuples(st.sampled_from(["slow disks", "cut off"]), st.booleans()),
+)
+
+
+class Story:
+    """A leader with a lock of each kind, and what its clients are told."""
+
+    def __init__(self) -> None:
+        self.nodes = nodes = Nodes()
+        self.leader = nodes.lead()
+        self.conn, self.stranger = nodes.connect(self.leader), nodes.connect(self.leader)
+        nodes.drivers[self.leader].clients.local[self.stranger].name("eve")
+        session = nodes.open(self.conn, ttl_ms=60_000)
+        self.grants = [
+            (f"r{n}", *nodes.acquire(self.conn, session, f"r{n}", slot=n, ttl_ms=ttl_ms)[4:])
+            for n, ttl_ms in enumerate(TTLS_MS)
+        ]
+
+    def do(self, number: int, what: str, value: Any) -> None:
+        """Take a step; a request has `number` as its id."""
+        nodes = self.nodes
+        if what == "wait":
+            for _ in range(value):
+                nodes.step()
+        elif what == "slow disks":
+            nodes.slow_disks = set(nodes.drivers) if value else set()
+        elif what == "cut off":
+            nodes.cut = {(other, self.leader) for other in nodes.drivers if value}
+        elif what.startswith("renew"):
+            asked = [(f"r{n}", self.grants[n][1] + what.endswith("tokens")) for n in value]
+            conn = self.stranger if what.endswith("stranger") else self.conn
+            nodes.send(conn, renew(number, *asked))
+        else:
+            name, token, rev = self.grants[value]
+            code, *rest = {
+                "release": (RELEASE,),
+                "shorten": (int(Op.CHANGE_TTL), 100, rev),
+                "make logged": (int(Op.CHANGE_TTL), 70_000, rev),
+                "let run out": (int(Op.FORCE_RELEASE), "why", False),
+            }[what]
+            nodes.send(self.conn, (code, number, name, token, *rest))
+
+    def seen(self) -> tuple[Any, ...]:
+        """Return the answers since the last call, and what the leader remembers."""
+        leading = self.nodes.drivers[self.leader].leading
+        answers = self.nodes.took(self.conn) + self.nodes.took(self.stranger)
+        leases = leading.leases
+        return (
+            {answer[0]: answer for answer in answers if answer[0]},
+            dict(leases.locks.items()),
+            dict(leases.renewals),
+            leading.requests,
+        )
+
+
+def told(story: list[Step], *, together_min: int, young_max: int) -> list[tuple[Any, ...]]:
+    """Return what is seen after each step, and when all is well again."""
+    end: list[Step] = [("slow disks", False), ("cut off", False), ("wait", 80)]
+    with (
+        patch.object(renewing, "TOGETHER_MIN", together_min),
+        patch.object(packing, "YOUNG_MAX", young_max),
+    ):
+        world, seen = Story(), []
+        for number, step in enumerate([*story, *end], 10):
+            world.do(number, *step)
+            seen.append(world.seen())
+    return seen
+
+
+@given(story=st.lists(steps, max_size=10), young_max=st.sampled_from([0, 3, 100]))
+@example([("slow disks", True), ("shorten", 3), ("renew", EVERY[:4]), ("wait", 60)], 0)
+@example([("cut off", True), ("renew", EVERY), ("release", 3), ("wait", 3)], 0)
+@example([("cut off", True), ("renew", EVERY), ("wait", 400)], 100)
+@example([("renew as a stranger", EVERY), ("renew by other tokens", EVERY)], 3)
+@example([("let run out", 3), ("wait", 10), ("renew", EVERY)], 3)
+def test_leases_fare_together_as_they_do_alone(story: list[Step], young_max: int) -> None:
+    """The same answers at the same time, the same deadlines, and the same counts for the audit (L3, L4, L6, R8)."""
+    together = told(story, together_min=1, young_max=young_max)
+
+    assert together == told(story, together_min=NEVER_TOGETHER, young_max=young_max)
+
+
+def test_each_lease_of_a_large_request_has_its_own_answer() -> None:
+    """Those that go together and those that go alone stand in the order of the request."""
+    story: list[Step] = [("release", 1), ("let run out", 2), ("wait", 10), ("renew", EVERY)]
+
+    answers = told(story, together_min=1, young_max=0)[-1][0]
+
+    assert [item[0] for item in answers[13][3]] == [
+        Status.OK,
+        Status.NOT_HELD,
+        Status.ENDING,
+        *[Status.OK] * 3,
+    ]
