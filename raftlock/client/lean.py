@@ -37,6 +37,8 @@ class LeanConnection(asyncio.Protocol):
         self.session = 0
         self._transport: asyncio.Transport | None = None
         self._buffer = bytearray()
+        # Its own, and small to begin with: `packb` makes one of 256 KiB for each frame.
+        self._encode = msgpack.Packer(use_bin_type=True, buf_size=256).pack
         self._nonce = os.urandom(16)
         self.access_key: str | None = None
         self._own_in_flight = 0
@@ -55,7 +57,7 @@ class LeanConnection(asyncio.Protocol):
         """Send requests in one frame. On a connection that is gone they are gone too."""
         transport = self._transport
         if transport is not None and not transport.is_closing():
-            payload = msgpack.packb(frame, use_bin_type=True)
+            payload = self._encode(frame)
             transport.write(len(payload).to_bytes(FRAME_HEADER_SIZE, "big") + payload)
 
     def repeat(self, request: tuple[Any, ...]) -> None:

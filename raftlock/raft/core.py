@@ -29,6 +29,7 @@ TERM_JUMP_MAX = 1 << 32
 One message with the largest number there is would otherwise be the end of the cluster: it is taken over, made durable,
 and there is no next term.
 """
+_OF_A_LEADER = (AppendEntries, InstallSnapshot)
 
 
 class NotLeader(Exception):
@@ -80,23 +81,23 @@ class Raft:
             self.contradicted_by = sender
             return
         match message:
-            case RequestVote():
-                election.on_request_vote(state, sender, message, now_us)
-            case RequestVoteResult():
-                election.on_request_vote_result(state, sender, message, now_us)
             case AppendEntries():
                 if self._follow(message.term, sender, now_us):
                     replication.on_append_entries(state, sender, message, now_us)
                 else:
                     replication.stale_append(state, sender)
+            case AppendEntriesResult():
+                if self._leads(message.term, now_us):
+                    replication.on_append_entries_result(state, sender, message, now_us)
+            case RequestVote():
+                election.on_request_vote(state, sender, message, now_us)
+            case RequestVoteResult():
+                election.on_request_vote_result(state, sender, message, now_us)
             case InstallSnapshot():
                 if self._follow(message.term, sender, now_us):
                     snapshots.on_install(state, sender, message, now_us)
                 else:
                     replication.stale_append(state, sender)
-            case AppendEntriesResult():
-                if self._leads(message.term, now_us):
-                    replication.on_append_entries_result(state, sender, message, now_us)
             case InstallSnapshotResult():
                 if self._leads(message.term, now_us):
                     snapshots.on_install_result(state, sender, message, now_us)
@@ -104,18 +105,21 @@ class Raft:
                 if message.term == state.current_term and sender == state.leader_id:
                     transfer.on_timeout_now(state, now_us)
 
-    def is_echo(self, message: Message) -> bool:
-        """Return whether a message says only that a member hears this leader, which has nothing under way.
+    def is_echo(self, sender: NodeId, message: Message) -> bool:
+        """Return whether a message commits nothing, and lets this leader send nothing more.
 
-        Every heartbeat is answered, and the late answer to an entry that is committed says no more: the next turn is soon
-        enough for them.
+        Every heartbeat is answered, and so is every entry by the slower members, after it is committed: the next turn is
+        soon enough for these answers.
         """
         state = self._state
+        progress = state.progress.get(sender)
         return (
-            isinstance(message, AppendEntriesResult)
+            progress is not None
+            and isinstance(message, AppendEntriesResult)
             and message.success
             and message.term == state.current_term
-            and message.match_index == state.log.last_index == state.commit_index
+            and message.match_index <= state.commit_index
+            and progress.next_index > state.log.last_index
             and state.transfer_to == NO_NODE
         )
 
@@ -128,7 +132,7 @@ class Raft:
         state = self._state
         if state.role is not Role.LEADER or len(state.voters) == 1:
             return True
-        return any(one.match_index > state.commit_index for one in state.progress.values())
+        return replication.is_peer_ahead(state)
 
     def _contradicts(self, sender: NodeId, message: Message) -> bool:
         """Return whether a message breaks what every member keeps to: it is not taken, whoever is at fault.
@@ -138,7 +142,7 @@ class Raft:
         state = self._state
         if message.term > state.current_term + TERM_JUMP_MAX:
             return True
-        if not isinstance(message, AppendEntries | InstallSnapshot):
+        if not isinstance(message, _OF_A_LEADER):
             return False
         known = state.leader_id if message.term == state.current_term else NO_NODE
         return known not in (NO_NODE, sender)
@@ -178,9 +182,10 @@ class Raft:
         state = self._state
         was_due = now_us >= self.next_deadline_us
         election.tick(state, now_us)
-        if replication.left_cluster(state):
+        if state.memberships and replication.left_cluster(state):
             transfer.leave(state, now_us)
-        transfer.advance(state, now_us)
+        if state.transfer_to != NO_NODE:
+            transfer.advance(state, now_us)
         return was_due
 
     def begin_term(self, *, stamp_us: int, wall_us: int) -> Index:

@@ -67,6 +67,12 @@ def _leave_out_stall(state: RaftState, now_us: int) -> None:
 def has_quorum_contact(state: RaftState, now_us: int) -> bool:
     """Return whether a majority, this node counted, was heard within an election timeout (check-quorum)."""
     since = now_us - state.patience * state.config.election_min_us
+    for peer in state.progress.values():
+        if peer.heard_us < since:
+            break
+    else:
+        # Everybody was, as in nearly every turn: there is nothing to count.
+        return True
     heard = int(state.is_voter)
     for voter in state.voters:
         progress = state.progress.get(voter)

@@ -29,6 +29,7 @@ class Log:
         "base_wall_us",
         "dropped",
         "entries",
+        "last_index",
     )
 
     def __init__(self, snapshot: SnapshotMeta | None, entries: Sequence[Entry]) -> None:
@@ -37,6 +38,8 @@ class Log:
         self.base_stamp_us = snapshot.stamp_us if snapshot is not None else 0
         self.base_wall_us = snapshot.wall_us if snapshot is not None else 0
         self.entries: list[Entry] = []
+        self.last_index = self.base_index
+        """Of the last entry; the base's where there is none."""
         self.dropped: list[Entry] = []
         """No part of the log any more, and not freed yet."""
         self._sizes: dict[int, int] = {}
@@ -45,11 +48,6 @@ class Log:
             if entry.index > self.base_index:
                 check(entry.index == self.last_index + 1, "the recovered log has no gap")
                 self.append(entry)
-
-    @property
-    def last_index(self) -> Index:
-        """Return the index of the last entry."""
-        return Index(self.base_index + len(self.entries))
 
     @property
     def last_term(self) -> Term:
@@ -99,6 +97,7 @@ class Log:
     def append(self, entry: Entry) -> None:
         """Add the entry after the last one."""
         self.entries.append(entry)
+        self.last_index = entry.index
         block = entry.index // BLOCK
         self._sizes[block] = self._sizes.get(block, 0) + _size(entry)
 
@@ -108,6 +107,7 @@ class Log:
         for entry in self.entries[position:]:
             self._sizes[entry.index // BLOCK] -= _size(entry)
         del self.entries[position:]
+        self.last_index = Index(self.base_index + len(self.entries))
 
     def first_index_of_term(self, term: Term, until: int) -> Index:
         """Return the first index of the run of entries of `term` that reaches `until`."""
@@ -148,6 +148,7 @@ class Log:
         """Hold nothing but the state of a snapshot."""
         self._drop(len(self.entries))
         self._sizes.clear()
+        self.last_index = meta.index
         self.base_index, self.base_term = meta.index, meta.term
         self.base_stamp_us, self.base_wall_us = meta.stamp_us, meta.wall_us
 

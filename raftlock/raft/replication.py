@@ -21,7 +21,8 @@ def replicate(state: RaftState, now_us: int) -> None:
             progress.probe_from(progress.match_index + 1)
             progress.acked_us = now_us
         if progress.mode is Mode.REPLICATE:
-            sent = _send_window(state, peer, progress, now_us, made)
+            behind = progress.next_index <= state.log.last_index
+            sent = behind and _send_window(state, peer, progress, now_us, made)
         elif progress.mode is Mode.PROBE:
             sent = _send_probe(state, peer, progress, again=heartbeat)
         else:
@@ -51,7 +52,7 @@ def _send_window(
             progress.mode = Mode.SNAPSHOT
             return sent
         made[progress.next_index] = message
-        size = sum(len(entry.data) for entry in message.entries)
+        size = sum([len(entry.data) for entry in message.entries])
         if not progress.inflight:
             progress.acked_us = now_us
         progress.inflight.append((message.entries[-1].index, size))
@@ -167,11 +168,21 @@ def advance_commit(state: RaftState) -> None:
     """Commit what a majority holds durably, if it is of this term (Raft 5.4.2, figure 8)."""
     if state.role is not Role.LEADER or state.commit_index == state.log.last_index:
         return
+    if not is_peer_ahead(state) and len(state.voters) > 1:
+        return
     matched: dict[NodeId, int] = {peer: p.match_index for peer, p in state.progress.items()}
     matched[state.config.node_id] = state.durable_index
     index = Index(min(quorum_value(state.voters, matched), state.log.last_index))
     if index > state.commit_index and state.log.term_at(index) == state.current_term:
         state.commit_to(index)
+
+
+def is_peer_ahead(state: RaftState) -> bool:
+    """Return whether another member holds more than is committed: else only a single voter could commit anything."""
+    for progress in state.progress.values():  # noqa: SIM110 - a generator takes longer than this loop
+        if progress.match_index > state.commit_index:
+            return True
+    return False
 
 
 def confirmed_round(state: RaftState) -> int:

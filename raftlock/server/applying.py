@@ -4,7 +4,6 @@ It owns the table and how far it is. It must not know how entries get committed,
 """
 
 from collections import deque
-from collections.abc import Iterable
 from typing import Any
 
 from raftlock.locks import LockTable
@@ -54,15 +53,12 @@ class Applying:
         self._auditing = auditing
         self._effects = effects
         self._counters = counters
-        self._entries: deque[Entry] = deque()
+        self.entries: deque[Entry] = deque()
+        """Committed, and to be applied in this order."""
         self._remains = Remains()
 
     def __len__(self) -> int:
-        return len(self._entries)
-
-    def committed(self, entries: Iterable[Entry]) -> None:
-        """Take entries that are to be applied after those before them."""
-        self._entries.extend(entries)
+        return len(self.entries)
 
     def heard(self, commit_index: Index, now_us: int) -> None:
         """Learn how much the leader had committed."""
@@ -85,24 +81,25 @@ class Applying:
         self._remains.add(self.table.give_up())
         self.table = table
         self.applied_index = index
-        self._entries.clear()
+        self.entries.clear()
 
     @property
     def wants_turn(self) -> bool:
         """Return whether more could be applied, or freed, at once."""
-        return (bool(self._entries) and self._auditing.has_room) or len(self._remains) > 0
+        return (bool(self.entries) and self._auditing.has_room) or bool(self._remains.parts)
 
     def settle(self) -> None:
         """Do a slice of what tables need beside commands: pack the one in use, free the one before it."""
         self.table.settle()
-        self._remains.free()
+        if self._remains.parts:
+            self._remains.free()
 
     def apply(self, stamp_us: int) -> None:
         """Apply what is committed, as much of it as one turn may, and let the leader answer it."""
         leading = self._leading
         commands = 0
-        while self._entries and commands < APPLY_COMMANDS_MAX and self._auditing.has_room:
-            entry = self._entries.popleft()
+        while self.entries and commands < APPLY_COMMANDS_MAX and self._auditing.has_room:
+            entry = self.entries.popleft()
             check(entry.index == self.applied_index + 1, "entries are applied in order, each once")
             batch = self._proposals.applied(entry.index)
             if batch is not None:

@@ -81,15 +81,16 @@ class Batcher:
 
     def __bool__(self) -> bool:
         """Return whether the next entry would hold anything."""
-        return bool(self._came or self._own) or len(self._left) > 0 or self._takes_heavy
+        waits = self._came or self._own or self._left.count
+        return bool(waits or (self._heavy.count and self._takes_heavy))
 
     def __len__(self) -> int:
-        return len(self._came) + len(self._left) + len(self._heavy) + bool(self._own)
+        return len(self._came) + self._left.count + self._heavy.count + bool(self._own)
 
     @property
     def _takes_heavy(self) -> bool:
         most = HEAVY_COMMANDS_MAX if self._alone < ENTRIES_ALONE else BATCH_COMMANDS_MAX
-        return len(self._heavy) > 0 and self._heavy_in_log < most
+        return self._heavy.count > 0 and self._heavy_in_log < most
 
     def add(
         self,
@@ -105,7 +106,7 @@ class Batcher:
         content = (origin.principal, origin.address, *requests)
         group = Group(origin, content, encoded, ordinary, plain, ())
         # One whose earlier requests still wait there must not overtake itself.
-        if origin.in_flight > LIGHT_REQUESTS_MAX or origin in self._heavy:
+        if origin.in_flight > LIGHT_REQUESTS_MAX or (self._heavy.count and origin in self._heavy):
             self._heavy.add(origin, group, BATCH_SHARE)
             return
         self._came.append(group)
@@ -146,7 +147,7 @@ class Batcher:
         fits = (
             size + self._size <= BATCH_SIZE_MAX and commands + self._commands <= BATCH_COMMANDS_MAX
         )
-        if fits and not self._left:
+        if fits and not self._left.count:
             groups += self._take_all()
         else:
             self._take_shares(groups, size, commands)

@@ -22,6 +22,7 @@ from raftlock.server.applying import Applying
 from raftlock.server.audit_jobs import AuditJob
 from raftlock.server.auditing import Auditing
 from raftlock.server.clients import UNKNOWN_KEY, Clients
+from raftlock.server.disk_guard import DiskGuard, hand_over
 from raftlock.server.effects import Effects, PeerFrame
 from raftlock.server.front import Front
 from raftlock.server.jobs import Job, ReadChunkJob, StoreChunkJob, WriteJob
@@ -44,8 +45,6 @@ from raftlock_wire.ids import NO_NODE, Index, NodeId
 from raftlock_wire.membership import Membership
 from raftlock_wire.messages import Op
 
-HAND_OVER_EVERY_US = 60_000_000
-"""A leader whose disk is full hands over at most so often: where all disks are full, nobody else can do better."""
 CLOSED_AT_ONCE = 1_000
 """Connections that a new access file ends in one turn: ten thousand take a third of a second, and a leader could be lost."""
 TURN_EVERY_US = 30_000
@@ -153,6 +152,7 @@ class Driver:
             refusals=self.refusals,
             auditing=self.auditing,
             status=self.standing.status,
+            applying=self.applying,
             trace=config.trace,
         )
         self._peer_input: list[tuple[NodeId, Message | peer_codec.Forwarded]] = []
@@ -171,7 +171,7 @@ class Driver:
         """The end of the log at the start."""
         self._round_confirmed = 0
         self._leader_seen = (raft.term, NO_NODE)
-        self._handed_over_us: int | None = None
+        self.disk_guard = DiskGuard(raft=raft, writing=self.writing, stall_us=config.stall_us)
         self.removal = Removal(raft=raft, effects=self._effects, incarnation=config.incarnation)
         self.reaches: Callable[[NodeId], bool] = lambda _: True
         """Whether a member can be asked, and answer: a leader may be heard and out of reach."""
@@ -206,8 +206,8 @@ class Driver:
         self._peer_input.append((peer, message))
         return (
             isinstance(message, tuple)
-            or not self.raft.is_echo(message)
-            or len(self.leading.reads) > 0
+            or not self.raft.is_echo(peer, message)
+            or self.leading.reads.awaits_round
         )
 
     def link_made(self, peer: NodeId, version_max: int) -> None:
@@ -293,49 +293,52 @@ class Driver:
         if self._audit_jobs_done:
             self._take_audit_jobs()
         came = bool(self._peer_input or self._links_lost or self._link_made)
-        if self._jobs_done or came:
+        if self._jobs_done.came:
             self._jobs_done.turn(now_us)
+        if came:
             self._take_peers(now_us)
-        raft = self.raft
-        raft.applied(self.applying.applied_index)
-        if raft.tick(now_us) or came or len(self.applying) or raft.has_ready:
+        raft, applying = self.raft, self.applying
+        raft.applied(applying.applied_index)
+        if raft.tick(now_us) or came or applying.entries or raft.has_ready:
             self._consensus(now_us, wall_us)
             stamp_us = self.clock.stamp_us
         self.removal.turn()
         leader_id = self.clients.leader_id = self.leader_id
-        self.leading.go_on(self.table, stamp_us)
-        self.front.fresh_us = self.applying.fresh_us
-        self.front.turn(self.table, stamp_us, now_us)
-        if self.leading.serving and self.proposals.allowed:
-            # Only what the next entry takes with it: what is due while the log is written stays due, and can be renewed.
-            self.leading.propose_due(self.table, stamp_us, self.front.handled_until_us(stamp_us))
-            if self.versions.version_max > self.table.version:
-                self._raise_version()
+        leads = self.leading.serves_from is not None
+        if leads:
+            self.leading.go_on(applying.table, stamp_us)
+        self.front.turn(applying.table, stamp_us, now_us)
         self.refusals.turn(now_us, wall_us)
-        self.members.turn(stamp_us=stamp_us, wall_us=wall_us)
-        self.proposals.propose(self.table, stamp_us=stamp_us, wall_us=wall_us)
-        if raft.has_ready or len(self.applying):
+        if leads:
+            self._propose(applying.table, stamp_us, wall_us)
+        if applying.entries or (leads and raft.has_ready):
             self._consensus(now_us, wall_us)
             leader_id = self.leader_id
-        self._background(now_us)
+        self._background(applying.table, now_us)
         self._effects.audit_jobs += self.auditing.take_jobs(now_us)
         self._outbox.flush(leader_id, self._effects)
-        return self._effects.take(self._wake_us(now_us))
+        return self._effects.take(self._wake_us(applying.table, now_us))
 
-    def _wake_us(self, now_us: int) -> int:
+    def _propose(self, table: LockTable, stamp_us: int, wall_us: int) -> None:
+        """Add the leader's own commands to what clients asked for, and propose one entry of it."""
+        if self.leading.serving and self.proposals.allowed:
+            # Only what the next entry takes with it: what is due while the log is written stays due, and can be renewed.
+            self.leading.propose_due(table, stamp_us, self.front.handled_until_us(stamp_us))
+            if self.versions.version_max > table.version:
+                self._raise_version()
+        if self.leading.of_members:
+            self.members.turn(stamp_us=stamp_us, wall_us=wall_us)
+        self.proposals.propose(table, stamp_us=stamp_us, wall_us=wall_us)
+
+    def _wake_us(self, table: LockTable, now_us: int) -> int:
         """Return when the next turn is due if nothing comes before it."""
-        if (
-            self.front.wants_turn
-            or self.applying.wants_turn
-            or self.proposals.wants_turn
-            or self.members.wants_turn
-            or self.snapshots.wants_turn
-            or self.table.index.wants_turn(self.table)
-            or self.leading.wants_turn
-        ):
+        busy = self.front.wants_turn or self.applying.wants_turn or self.snapshots.wants_turn
+        if busy or table.index.wants_turn(table):
             return now_us
         wake = self.raft.next_deadline_us
-        if self.is_leader:
+        if self.leading.serves_from is not None:
+            if self.proposals.wants_turn or self.leading.wants_turn:
+                return now_us
             wake = min(wake, now_us + TURN_EVERY_US)
             due_us = self.leading.leases.next_us()
             # What is due already and was not proposed waits for the log, whose answer is what wakes the node.
@@ -383,10 +386,11 @@ class Driver:
                 self._elected(wall_us)
             self._carry_out(ready, now_us)
             self._leader_changed()
-            self.applying.apply(self.clock.stamp_us)
+            if self.applying.entries:
+                self.applying.apply(self.clock.stamp_us)
             if not ready.elected:
                 break
-        if self._round_confirmed and not len(self.applying) and self.leading.serving:
+        if self._round_confirmed and not self.applying.entries and self.leading.serving:
             self.leading.confirmed(self.table, self._round_confirmed, self.clock.stamp_us)
             self._round_confirmed = 0
 
@@ -446,48 +450,32 @@ class Driver:
             self._effects.jobs.append(ReadChunkJob(peer, meta, offset, size))
         for meta, offset, data, done, number in ready.snapshot_chunks:
             self._effects.jobs.append(StoreChunkJob(number, meta, offset, data, done))
-        self.applying.committed(ready.committed)
+        self.applying.entries += ready.committed
 
     # background
 
-    def _background(self, now_us: int) -> None:
+    def _background(self, table: LockTable, now_us: int) -> None:
         if self.leading.serving:
-            self.leading.leases.arm_slice(self.table, self.clock.stamp_us)
+            self.leading.leases.arm_slice(table, self.clock.stamp_us)
             self.leading.leases.tidy(self.clock.stamp_us)
         self.applying.settle()
+        applied_index = self.applying.applied_index
         # The log may hold a change that the table does not have yet: by the setting before it, a node that starts would
         # delete records that the cluster keeps.
-        if self.applied_index >= min(self._recovered_index, self.raft.last_index):
-            self.auditing.at_limit(self.table.settings.audit_full)
-        self._guard_disk(now_us)
+        if applied_index >= self._recovered_index or applied_index >= self.raft.last_index:
+            self.auditing.at_limit(table.settings.audit_full)
+        self.disk_guard.turn(now_us)
         if self.writing.seal(now_us):
-            self.table.merge_index(limits.STEPS_PER_COMMAND_MAX)
-        job = self.snapshots.next_part(self.table, self.applied_index)
+            table.merge_index(limits.STEPS_PER_COMMAND_MAX)
+        job = self.snapshots.next_part(table, applied_index)
         if job is not None:
             self._effects.jobs.append(job)
-
-    def _guard_disk(self, now_us: int) -> None:
-        """Hand leadership over when the disk is full or does not answer (decision 17)."""
-        self.writing.try_room(now_us)
-        if not self.is_leader or self.raft.transferring:
-            return
-        since, last_us = self.writing.since_us, self._handed_over_us
-        # Where every disk is that slow a hand-over only costs an election, again and again: another one must be faster.
-        if since is not None and now_us - since > self.config.stall_us and self.raft.disk_lags:
-            self.hand_over(now_us)
-        elif not self.writing.room and (last_us is None or now_us - last_us >= HAND_OVER_EVERY_US):
-            self._handed_over_us = now_us
-            self.hand_over(now_us)
 
     # the end
 
     def hand_over(self, now_us: int) -> bool:
         """Begin to transfer leadership to the member that is furthest. Return whether there is one to try."""
-        target = self.raft.transfer_target()
-        if not self.is_leader or target == NO_NODE:
-            return False
-        self.raft.transfer(target, now_us)
-        return True
+        return hand_over(self.raft, now_us)
 
     def stop(self) -> None:
         """Tell every client that this node goes away."""

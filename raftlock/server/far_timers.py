@@ -48,12 +48,12 @@ class FarTimers(Generic[Item]):
         self._blocks: list[Block[Item]] = []
         self._lasts: list[int] = []
         """For each block a key that none of its own is above, and all of the next one's are."""
-        self._count = 0
+        self.count = 0
         self.next_us = NEVER_US
         """Nothing here is due before."""
 
     def __len__(self) -> int:
-        return self._count
+        return self.count
 
     def get(self, key: int) -> int | None:
         """Return the deadline of a key, in microseconds; None: it is not here."""
@@ -79,7 +79,7 @@ class FarTimers(Generic[Item]):
                 for entry in entries[begin:end]:
                     self._insert(entry)
             begin = end
-        self._count += len(entries)
+        self.count += len(entries)
         self.next_us = min(self.next_us, *[deadline_us for _, _, deadline_us in entries])
 
     def _append(self, entries: Sequence[tuple[int, Item, int]]) -> None:
@@ -124,7 +124,7 @@ class FarTimers(Generic[Item]):
         if found is not None:
             block, at = found
             del block.keys[at], block.items[at], block.deadlines[at]
-            self._count -= 1
+            self.count -= 1
             if not block.keys:
                 number = bisect_left(self._lasts, key)
                 del self._blocks[number], self._lasts[number]
@@ -145,7 +145,7 @@ class FarTimers(Generic[Item]):
         """Forget everything."""
         self._blocks.clear()
         self._lasts.clear()
-        self._count = 0
+        self.count = 0
         self.next_us = NEVER_US
 
     def _find(self, key: int) -> tuple[Block[Item], int] | None:
@@ -161,7 +161,7 @@ class FarTimers(Generic[Item]):
         entries = block.entries()
         found = [entry for entry in entries if entry[2] <= until_us]
         left = [entry for entry in entries if entry[2] > until_us]
-        self._count -= len(found)
+        self.count -= len(found)
         number = bisect_left(self._lasts, entries[0][0])
         if left:
             self._blocks[number] = Block(left)

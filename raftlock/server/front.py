@@ -15,6 +15,7 @@ from typing import Any
 from raftlock.locks import LockTable
 from raftlock.raft import Raft, Role
 from raftlock.server import door, peer_codec
+from raftlock.server.applying import Applying
 from raftlock.server.auditing import Auditing
 from raftlock.server.clients import Clients, goodbye, refused_hello
 from raftlock.server.effects import CloseClient, Effects
@@ -37,6 +38,8 @@ from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 Answer = tuple[Any, ...]
+Frame = tuple[bytes, int]
+"""A payload, and the stamp of the turn before it came."""
 
 REQUESTS_MAX = limits.ORDINARY_REQUESTS_MAX + limits.RESERVED_REQUESTS_MAX
 
@@ -58,6 +61,7 @@ class Front:
         refusals: Refusals,
         auditing: Auditing,
         status: Callable[[], dict[str, int | str | bool]],
+        applying: Applying,
         trace: bool,
     ) -> None:
         """Answer NODE_STATUS with `status`. `trace`: note which way each frame goes."""
@@ -74,11 +78,10 @@ class Front:
         self._status = status
         self._trace = trace
         self.records = Records(clients=clients, outbox=outbox, effects=effects, counters=counters)
-        self.fresh_us = 0
-        """When the table had last all that the leader had committed: it is that old at most."""
-        self._came: list[tuple[Origin, tuple[bytes, int]]] = []
+        self._applying = applying
+        self._came: list[tuple[Origin, Frame]] = []
         """Frames since the last turn, each with that turn's stamp."""
-        self._waiting: FairQueue[Origin, tuple[bytes, int]] = FairQueue()
+        self._waiting: FairQueue[Origin, Frame] = FairQueue()
         """Frames that did not fit into the turns before, or came together with too many others."""
         self.waiting_size = 0
         """Bytes of all frames that wait or are held back."""
@@ -86,7 +89,7 @@ class Front:
         """Connections that were closed in this turn for what they sent."""
         self._excess: list[tuple[Origin, bytes]] = []
         self._turned_us = 0
-        self.unserved: list[tuple[Origin, tuple[bytes, int]]] = []
+        self.unserved: list[tuple[Origin, Frame]] = []
         """Frames that are held back until this leader serves."""
         self.leaderless = Leaderless()
         self._releases = False
@@ -175,6 +178,16 @@ class Front:
 
         `receipt_us` lies on the lease clock, `now_us` on the node's own.
         """
+        self.leaderless.look(now_us, leader_known=self._clients.leader_id != NO_NODE)
+        self._releases = False
+        if self.waiting_size or self._excess:
+            self._take_frames(table, receipt_us, now_us)
+        self._ended.clear()
+        self._turned_us = receipt_us
+        self.records.turn(table.applied_index)
+        self._sending_on.turn(self._clients.leader_id, self._clients.numbers_over)
+
+    def _take_frames(self, table: LockTable, receipt_us: int, now_us: int) -> None:
         # Those of earlier turns that wait for a majority are answered together, perhaps in this turn.
         self._pages_left = max(0, limits.PAGES_PER_TURN_MAX - self._leading.pages)
         self._pages_of.clear()
@@ -184,19 +197,16 @@ class Front:
         excess, self._excess = self._excess, []
         for origin, payload in excess:
             self._refuse_whole(origin, payload)
-        self._look_for_leader(table, receipt_us, now_us)
+        if self.leaderless and not (self.leaderless.hopes or self._holds_back):
+            self._release(table, receipt_us)
         came, self._came = self._came, []
-        if not self._waiting and self._is_few(came):
+        if not self._waiting.count and self._is_few(came):
             # Nearly always: together they are less than a turn's work, so it does not matter whose turn it is.
             self._take_in_order(table, came, receipt_us, now_us)
         else:
             self._take_turns(table, came, receipt_us, now_us)
-        self._ended.clear()
-        self._turned_us = receipt_us
-        self.records.turn(table.applied_index)
-        self._sending_on.turn(self._clients.leader_id, self._clients.numbers_over)
 
-    def _is_few(self, came: list[tuple[Origin, tuple[bytes, int]]]) -> bool:
+    def _is_few(self, came: list[tuple[Origin, Frame]]) -> bool:
         """Return whether all that came is about the work of one turn, and nobody has much more of it than others."""
         count = len(came)
         if count > limits.TURN_FRAMES_FEW or self.waiting_size > limits.TURN_SIZE_FEW:
@@ -205,12 +215,8 @@ class Front:
             return True
         return 2 * len({origin for origin, _ in came}) > count
 
-    def _look_for_leader(self, table: LockTable, receipt_us: int, now_us: int) -> None:
-        """Let what has waited for a leader go on when there is one, or when it has waited for long enough."""
-        self.leaderless.look(now_us, leader_known=self._clients.leader_id != NO_NODE)
-        self._releases = False
-        if self.leaderless.hopes or self._holds_back:
-            return
+    def _release(self, table: LockTable, receipt_us: int) -> None:
+        """Let what has waited for a leader go on: there is one, or it has waited for long enough."""
         left = 4 * limits.TURN_WORK_MAX
         while len(self.leaderless) and left > 0:
             origin, sorted_ = self.leaderless.take()
@@ -230,11 +236,7 @@ class Front:
         origin.waiting_size += size
 
     def _take_in_order(
-        self,
-        table: LockTable,
-        came: list[tuple[Origin, tuple[bytes, int]]],
-        receipt_us: int,
-        now_us: int,
+        self, table: LockTable, came: list[tuple[Origin, Frame]], receipt_us: int, now_us: int
     ) -> None:
         """Handle all frames that came."""
         holds_back = self._holds_back
@@ -250,11 +252,7 @@ class Front:
             self._frame(table, origin, payload, receipt_us, now_us)
 
     def _take_turns(
-        self,
-        table: LockTable,
-        came: list[tuple[Origin, tuple[bytes, int]]],
-        receipt_us: int,
-        now_us: int,
+        self, table: LockTable, came: list[tuple[Origin, Frame]], receipt_us: int, now_us: int
     ) -> None:
         """Handle as many frames as a turn takes on, each connection in its turn."""
         waiting, left = self._waiting, limits.TURN_WORK_MAX
@@ -267,12 +265,7 @@ class Front:
             left -= work
 
     def _take(
-        self,
-        table: LockTable,
-        origin: Origin,
-        item: tuple[bytes, int],
-        receipt_us: int,
-        now_us: int,
+        self, table: LockTable, origin: Origin, item: Frame, receipt_us: int, now_us: int
     ) -> int:
         """Handle a frame, or hold it back. Return how much work it was."""
         if self._holds_back and (origin.greeted or not origin.local):
@@ -293,11 +286,12 @@ class Front:
     @property
     def wants_turn(self) -> bool:
         """Return whether frames wait that this turn had no room for."""
-        return len(self._waiting) > 0 or self._releases
+        return self._waiting.count > 0 or self._releases
 
     def handled_until_us(self, stamp_us: int) -> int:
         """Return until when all that came is handled: what ends by the clock ends only up to there (L3)."""
-        handled_us = min((seen_us for _, seen_us in self._waiting.heads()), default=stamp_us)
+        waiting = self._waiting
+        handled_us = min(seen_us for _, seen_us in waiting.heads()) if waiting.count else stamp_us
         return min(handled_us, self._elected_us) if self._releases else handled_us
 
     def _frame(
@@ -428,7 +422,7 @@ class Front:
                 answers.append((request[1], int(Status.OK), True, self._status_now))
             elif (code == Op.GET and request[3]) or (code == Op.LIST and request[6]):
                 serving = self._leading.serving
-                age_ms = 0 if serving else max(0, (now_us - self.fresh_us) // 1_000)
+                age_ms = 0 if serving else max(0, (now_us - self._applying.fresh_us) // 1_000)
                 answers.append(
                     read_answer(table, request, age_ms=age_ms, leases=None, now_us=now_us)
                 )

@@ -44,18 +44,15 @@ class JobsDone:
         self._auditing = auditing
         self._snapshots = snapshots
         self._effects = effects
-        self._came: list[tuple[Job, Any]] = []
-
-    def __len__(self) -> int:
-        return len(self._came)
+        self.came: list[tuple[Job, Any]] = []
 
     def add(self, job: Job, result: Any) -> None:
         """Take a job back, done."""
-        self._came.append((job, result))
+        self.came.append((job, result))
 
     def turn(self, now_us: int) -> None:
         """Go on with what was done."""
-        came, self._came = self._came, []
+        came, self.came = self.came, []
         for job, result in came:
             match job:
                 case WriteJob():

@@ -103,7 +103,8 @@ class Leading:
     @property
     def wants_turn(self) -> bool:
         """Return whether something waits that this turn had no room for."""
-        return bool(self._confirmed) or self.renewing.wants_turn or self.leases.wants_turn
+        waits = bool(self._confirmed or self.of_members)
+        return waits or self.renewing.wants_turn or self.leases.wants_turn
 
     def admit(self, table: LockTable, origin: Origin, sorted_: Sorted, receipt_us: int) -> None:
         """Take in what the door let through. `receipt_us` was read after the last input of the turn (L4)."""

@@ -13,15 +13,11 @@ class LeaseClock:
     """A clock that stands still over stalls of the loop, and never goes back within a leadership."""
 
     def __init__(self) -> None:
-        self._stamp_us = 0
+        self.stamp_us = 0
+        """The latest reading."""
         self.read_us: int | None = None
         """The machine's time at the latest reading."""
         self.longest_gap_us = 0
-
-    @property
-    def stamp_us(self) -> int:
-        """Return the latest reading."""
-        return self._stamp_us
 
     def read(self, now_us: int) -> int:
         """Advance to the machine's monotonic time `now_us`, read after the last input of the turn. Return the stamp."""
@@ -30,9 +26,9 @@ class LeaseClock:
             check(gap_us >= 0, "the monotonic clock does not go back")
             self.longest_gap_us = max(self.longest_gap_us, gap_us)
             if gap_us <= STALL_US:
-                self._stamp_us += gap_us
+                self.stamp_us += gap_us
         self.read_us = now_us
-        return self._stamp_us
+        return self.stamp_us
 
     def continue_from(self, stamp_us: int) -> int:
         """Go on from the highest stamp in a new leader's log. Return the stamp.
@@ -41,5 +37,5 @@ class LeaseClock:
         over stalls and elections, and a lease of the logged class would end early by the difference (seed 0 of the
         simulator: 62 ms).
         """
-        self._stamp_us = stamp_us
-        return self._stamp_us
+        self.stamp_us = stamp_us
+        return self.stamp_us

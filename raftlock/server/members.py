@@ -161,11 +161,6 @@ class Members:
         self._told_behind: tuple[Any, ...] | None = None
         """Who was refused last because a learner is behind, and which learner."""
 
-    @property
-    def wants_turn(self) -> bool:
-        """Return whether a request could be answered or proposed at once."""
-        return bool(self._leading.of_members)
-
     def turn(self, *, stamp_us: int, wall_us: int) -> None:
         """Answer or propose what was confirmed: this node led when it came, and leads now."""
         reads, self._leading.of_members = self._leading.of_members, []

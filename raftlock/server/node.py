@@ -390,7 +390,9 @@ class Node:
         if self._driver is not None and connection.tag:
             self.meter.from_clients.add(len(payload))
             # Nothing more is read from one with too much without an answer (decision 16).
-            connection.want_input(self._driver.client_frame(connection.tag, payload))
+            wanted = self._driver.client_frame(connection.tag, payload)
+            if wanted != connection.wanted:
+                connection.want_input(wanted)
             self.wake()
 
     def complain(self, address: str, reason: str, why: str) -> None:

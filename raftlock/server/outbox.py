@@ -4,15 +4,15 @@ It owns the way from an Origin to a frame: straight to a connection of this node
 it. It must not know why an answer is what it is.
 """
 
-from collections.abc import Iterator, Sequence
-from itertools import chain
+from collections import defaultdict
+from collections.abc import Sequence
 from typing import Any
 
 from raftlock.server.effects import Effects, PeerFrame
 from raftlock.server.origin import Origin
 from raftlock.server.peer_codec import encode_forward_result
 from raftlock_wire.codec import Encoder, array_body_offset, array_header, pack
-from raftlock_wire.ids import NO_NODE, NodeId
+from raftlock_wire.ids import NodeId
 from raftlock_wire.limits import FRAME_MESSAGES_MAX, SESSION_TTL_MS_MAX
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
@@ -24,8 +24,7 @@ class Outbox:
     """What goes out to clients at the end of the turn."""
 
     def __init__(self) -> None:
-        self._parts: dict[Origin, list[Sequence[Answer]]] = {}
-        """In order. The lists are whose they were: apply's, mostly."""
+        self._messages: defaultdict[Origin, list[Answer]] = defaultdict(list)
         self._pages: list[tuple[Origin, bytes]] = []
         # An encoder of its own: `pack` makes a new one each time, which is two thirds of what a small frame costs.
         self._encode = Encoder().pack
@@ -35,7 +34,7 @@ class Outbox:
         origin.in_flight -= len(answers)
         if origin.opening:
             note_attached(origin, answers)
-        self._add(origin, answers)
+        self._messages[origin] += answers
 
     def page(self, origin: Origin, encoded: bytes) -> None:
         """Add one answer that is encoded already, as an array that holds nothing else."""
@@ -46,39 +45,30 @@ class Outbox:
         """Add a pushed event."""
         if event[1] == Event.SESSION_ENDED:
             origin.attached.discard(event[2])
-        self._add(origin, (event,))
-
-    def _add(self, origin: Origin, messages: Sequence[Answer]) -> None:
-        parts = self._parts.get(origin)
-        if parts is None:
-            self._parts[origin] = [messages]
-        else:
-            parts.append(messages)
+        self._messages[origin].append(event)
 
     def flush(self, leader_id: NodeId, effects: Effects) -> None:
         """Move everything into the effects: one payload a connection, or more where one would hold too many messages."""
+        if not (self._messages or self._pages):
+            return
         forwarded: dict[NodeId, list[tuple[int, bytes]]] = {}
-        for origin, payload in self._frames(leader_id):
-            if origin.node == NO_NODE:
-                effects.client_frames.append((origin.conn_id, payload))
-            else:
-                forwarded.setdefault(origin.node, []).append((origin.conn_id, payload))
-        for node, results in forwarded.items():
-            effects.peer_frames.append(PeerFrame(node, encode_forward_result(results)))
-
-    def _frames(self, leader_id: NodeId) -> Iterator[tuple[Origin, bytes]]:
-        """Yield the frames of the turn, and forget them."""
-        encode = self._encode
-        for origin, parts in self._parts.items():
-            messages = parts[0] if len(parts) == 1 else [*chain.from_iterable(parts)]
+        own, encode = effects.client_frames, self._encode
+        for origin, messages in self._messages.items():
+            frames = own if origin.local else forwarded.setdefault(origin.node, [])
+            if 0 < len(messages) <= FRAME_MESSAGES_MAX:
+                frames.append((origin.conn_id, encode((leader_id, *messages))))
+                continue
             for start in range(0, len(messages), FRAME_MESSAGES_MAX):
                 some = messages[start : start + FRAME_MESSAGES_MAX]
-                yield origin, encode((leader_id, *some))
-        self._parts.clear()
+                frames.append((origin.conn_id, encode((leader_id, *some))))
         for origin, encoded in self._pages:
+            frames = own if origin.local else forwarded.setdefault(origin.node, [])
             body = memoryview(encoded)[array_body_offset(encoded) :]
-            yield origin, b"".join((array_header(2), pack(leader_id), body))
+            frames.append((origin.conn_id, b"".join((array_header(2), pack(leader_id), body))))
+        self._messages.clear()
         self._pages.clear()
+        for node, results in forwarded.items():
+            effects.peer_frames.append(PeerFrame(node, encode_forward_result(results)))
 
 
 def note_attached(origin: Origin, answers: Sequence[Answer]) -> None:

@@ -99,7 +99,7 @@ def decode(payload: bytes) -> Message | Forwarded:
     kind = _KINDS_OF_MESSAGES.get(code)
     if kind is None:
         raise BadFrame(f"{code} is no message between members")
-    _check_types(f"member message {code}", fields, _SHAPES[code])
+    _check_types(_NAMES[code], fields, _SHAPES[code])
     if kind is AppendEntries:
         return _decode_append(fields)
     named = dict(zip(kind.__slots__, fields, strict=True))
@@ -161,7 +161,7 @@ def _check_types(what: str, values: Any, types: tuple[type, ...]) -> None:
 
 
 def _fields(code: int, message: Any) -> list[Any]:
-    return [code, *(getattr(message, name) for name in message.__slots__)]
+    return [code, *[getattr(message, name) for name in message.__slots__]]
 
 
 def _encode_append(message: AppendEntries) -> bytes:
@@ -223,6 +223,7 @@ _SHAPES: dict[int, tuple[type, ...]] = {
     INSTALL_SNAPSHOT_RESULT: (int, int, bytes, int, int),
     TIMEOUT_NOW: (int,),
 }
+_NAMES = {code: f"member message {code}" for code in _SHAPES}
 _ENTRY = (int, int, int, int, bytes)
 _META = (int, int, int, int, bytes, int, bytes)
 _FORWARDED: dict[int, tuple[type, ...]] = {

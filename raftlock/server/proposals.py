@@ -66,7 +66,7 @@ class Proposals:
             index = self._append(batch.data, stamp_us, wall_us)
             self._batches[index] = batch
             if counters is not None:
-                requests = sum(len(group.requests) - 2 for group in batch.groups)
+                requests = sum([len(group.requests) - 2 for group in batch.groups])
                 counters.proposed(index, requests, len(batch.data))
         elif table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US:
             self._append(_NO_GROUPS, stamp_us, wall_us)

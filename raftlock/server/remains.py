@@ -14,23 +14,23 @@ class Remains:
     """Containers of dead items, on their way out."""
 
     def __init__(self) -> None:
-        self._parts: list[Any] = []
+        self.parts: list[Any] = []
 
     def __len__(self) -> int:
-        return len(self._parts)
+        return len(self.parts)
 
     def add(self, parts: Iterable[Any]) -> None:
         """Take containers whose items nobody needs: dicts, lists, sorted sets."""
-        self._parts += filter(None, parts)
+        self.parts += filter(None, parts)
 
     def free(self) -> None:
         """Free a slice of the items."""
         left = FREE_SLICE
-        while self._parts and left > 0:
-            part = self._parts[-1]
+        while self.parts and left > 0:
+            part = self.parts[-1]
             if len(part) <= left:
                 left -= len(part)
-                self._parts.pop()
+                self.parts.pop()
                 continue
             take = part.popitem if isinstance(part, dict) else part.pop
             for _ in range(left):

@@ -72,12 +72,12 @@ class Timers(Generic[Item]):
         return len(self._near) + len(self._far)
 
     def __contains__(self, key: int) -> bool:
-        return self.get(key) is not None
+        return key in self._near or self.get(key) is not None
 
     def get(self, key: int) -> int | None:
         """Return the deadline of a key, in microseconds; None: it is not armed."""
         deadline_us = self._near.get(key)
-        return self._far.get(key) if deadline_us is None and self._far else deadline_us
+        return self._far.get(key) if deadline_us is None and self._far.count else deadline_us
 
     def get_all(self, keys: Iterable[int]) -> list[int | None]:
         """Return what `get` does for each key."""
@@ -94,7 +94,7 @@ class Timers(Generic[Item]):
 
     def arm(self, key: int, item: Item, deadline_us: int) -> None:
         """Make `key` due at `deadline_us`; if it is armed already, at a later deadline than it has."""
-        if self._far and self._far.extend(key, deadline_us):
+        if self._far.count and self._far.extend(key, deadline_us):
             return
         known = key in self._near
         self._near[key] = deadline_us
@@ -144,7 +144,7 @@ class Timers(Generic[Item]):
         for key in keys:
             deadline_us = forget(key, None)
             if deadline_us is None:
-                if far:
+                if far.count:
                     far.remove(key)
                 continue
             tick = deadline_us // BUCKET_US
@@ -159,8 +159,10 @@ class Timers(Generic[Item]):
     def due(self, now_us: int, count_max: int) -> list[tuple[int, Item]]:
         """Return up to `count_max` keys whose deadline has passed, and disarm them. Never one early."""
         self._seen_us = now_us
-        looked_at = self._bring_near(now_us)
-        self.behind = self._far.next_us <= now_us + FAR_US
+        looked_at, self.behind = 0, False
+        if self._far.next_us <= now_us + FAR_US:
+            looked_at = self._bring_near(now_us)
+            self.behind = self._far.next_us <= now_us + FAR_US
         found: list[tuple[int, Item]] = []
         later: dict[int, Item] = {}
         later_us = now_us
@@ -198,8 +200,6 @@ class Timers(Generic[Item]):
 
     def _bring_near(self, now_us: int) -> int:
         """Take out of the columns what is due soon, a block a call. Return how many keys that were."""
-        if self._far.next_us > now_us + FAR_US:
-            return 0
         # More than must be: else a block of many deadlines would be made anew for each of them.
         entries = self._far.take(now_us + 2 * FAR_US)
         for key, item, deadline_us in entries:
@@ -210,13 +210,13 @@ class Timers(Generic[Item]):
     def next_us(self) -> int | None:
         """Return a time before which `due` has nothing to look at, or None if it never has."""
         order, buckets = self._order, self._buckets
-        for _ in range(EMPTY_SLICE):
-            if not order or buckets.get(order[0]):
-                break
+        left = EMPTY_SLICE
+        while order and left and not buckets.get(order[0]):
+            left -= 1
             # All that was due in it was disarmed, or moved: nobody need wake up for that.
             self._drop_first()
         next_us = (order[0] + 1) * BUCKET_US if order else NEVER_US
-        if self._far:
+        if self._far.count:
             next_us = min(next_us, self._far.next_us - FAR_US)
         return None if next_us == NEVER_US else next_us
 
@@ -232,7 +232,7 @@ class Timers(Generic[Item]):
     def tidy(self) -> None:
         """Drop dead entries when they outnumber the living: a slice a call, so that no turn stalls."""
         if not self._to_tidy:
-            if self.dead <= len(self._near) + DEAD_ALLOWED:
+            if self._entries <= DEAD_ALLOWED or self.dead <= len(self._near) + DEAD_ALLOWED:
                 return
             self._to_tidy = list(self._buckets)
         looked_at = 0

@@ -15,9 +15,8 @@ from raftlock.locks import LockTable
 from raftlock.locks.snapshot import SnapshotLoader
 from raftlock.raft import Role, replication, snapshots, transfer
 from raftlock.raft.state import RaftState
-from raftlock.server import door
+from raftlock.server import disk_guard, door
 from raftlock.server.clients import Clients
-from raftlock.server.driver import Driver
 from raftlock.server.front import Front
 from raftlock.server.leading import Leading
 from raftlock.server.leases import Leases
@@ -250,12 +249,6 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         if not writing.room:
             saw("a node is without room for the next segment")
 
-    def hand_over(driver: Driver, now_us: int) -> None:
-        since = driver.writing.since_us
-        stuck = since is not None and now_us - since > driver.config.stall_us
-        if driver.is_leader and (stuck or not driver.writing.room):
-            saw("a leader hands over because of its disk")
-
     def overloaded(_: Any, reason: str) -> None:
         saw("OVERLOADED for the disk" if reason == "disk" else "OVERLOADED for the queue")
 
@@ -271,7 +264,7 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         (Clients, "leader_lost", leader_lost),
         (Front, "_go_on_with_unserved", go_on),
         (Writing, "try_room", try_room),
-        (Driver, "hand_over", hand_over),
+        (disk_guard, "hand_over", lambda *_: saw("a leader hands over because of its disk")),
         (door, "overloaded", overloaded),
         (Refusals, "reported", lambda *_: saw("a follower reports what it refused")),
     ]

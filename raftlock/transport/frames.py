@@ -4,6 +4,7 @@ It owns the cutting of a byte stream into payloads. It must not know what a payl
 """
 
 import asyncio
+import struct
 import sys
 from typing import Final
 
@@ -15,6 +16,7 @@ from raftlock_wire.limits import FRAME_HEADER_SIZE
 _SCRATCH: Final = bytearray(256 << 10)
 _SCRATCH_VIEW: Final = memoryview(_SCRATCH)
 _TLS_HANDSHAKE: Final = 0x1603
+_size_at: Final = struct.Struct(">I").unpack_from
 
 
 def read_view(size: int) -> memoryview:
@@ -100,7 +102,7 @@ class FramedProtocol(asyncio.BufferedProtocol):
         left = self.frames_at_once
         self.holds = False
         while end - start >= FRAME_HEADER_SIZE and not self.discarding:
-            size = int.from_bytes(view[start : start + FRAME_HEADER_SIZE], "big")
+            (size,) = _size_at(view, start)
             if size > self.frame_size_max:
                 self.frame_refused(FrameTooLarge(size=size, size_max=self.frame_size_max))
                 return end
@@ -111,6 +113,6 @@ class FramedProtocol(asyncio.BufferedProtocol):
                 self.holds = True
                 break
             left -= 1
-            self.frame_received(bytes(view[start + FRAME_HEADER_SIZE : after]))
+            self.frame_received(view[start + FRAME_HEADER_SIZE : after].tobytes())
             start = after
         return end if self.discarding else start

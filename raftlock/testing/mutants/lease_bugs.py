@@ -104,8 +104,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 "raftlock.server.lease_clock:LeaseClock.continue_from",
-                "self._stamp_us = stamp_us",
-                "self._stamp_us = max(self._stamp_us, stamp_us)",
+                "self.stamp_us = stamp_us",
+                "self.stamp_us = max(self.stamp_us, stamp_us)",
             ),
         ),
         directed="unit/server/test_lease_clock.py::test_a_new_leader_goes_on_from_the_log",
@@ -116,8 +116,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 "raftlock.server.lease_clock:LeaseClock.continue_from",
-                "self._stamp_us = stamp_us",
-                "self._stamp_us = 0",
+                "self.stamp_us = stamp_us",
+                "self.stamp_us = 0",
             ),
         ),
     ),
@@ -171,8 +171,8 @@ BUGS: tuple[Mutant, ...] = (
             ),
             Edit(
                 f"{_DRIVER}.turn",
-                "self.front.turn(self.table, stamp_us, now_us)",
-                "self.front.turn(self.table, early_us, now_us)",
+                "self.front.turn(applying.table, stamp_us, now_us)",
+                "self.front.turn(applying.table, early_us, now_us)",
             ),
         ),
         profiles=("default", "clock"),
@@ -254,9 +254,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="the client's margin is eaten up (guarantee 3)",
         edits=(
             Edit(
-                f"{_DRIVER}.turn",
-                "self.leading.propose_due(self.table, stamp_us, self.front.handled_until_us(stamp_us))",
-                "self.leading.propose_due(self.table, stamp_us + 50_000, stamp_us + 50_000)",
+                f"{_DRIVER}._propose",
+                "self.leading.propose_due(table, stamp_us, self.front.handled_until_us(stamp_us))",
+                "self.leading.propose_due(table, stamp_us + 50_000, stamp_us + 50_000)",
             ),
         ),
         profiles=("clock", "everything"),

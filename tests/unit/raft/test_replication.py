@@ -359,8 +359,11 @@ def test_an_answer_without_news_can_wait() -> None:
     raft = windowed()
     same = AppendEntriesResult(term=raft.term, success=True, match_index=raft.last_index)
     refusal = AppendEntriesResult(term=raft.term, success=False, match_index=Index(0))
-    idle = [raft.is_echo(message) for message in (same, refusal)]
-    raft.propose(EntryKind.BATCH, b"x", stamp_us=0, wall_us=0)
-    behind = raft.is_echo(same)
+    idle = [raft.is_echo(NodeId(2), message) for message in (same, refusal)]
+    index = raft.propose(EntryKind.BATCH, b"x", stamp_us=0, wall_us=0)
+    unsent = raft.is_echo(NodeId(2), same)
+    raft.ready()
+    news = AppendEntriesResult(term=raft.term, success=True, match_index=index)
+    sent = [raft.is_echo(NodeId(2), message) for message in (same, news)]
 
-    assert (idle, behind) == ([True, False], False)
+    assert (idle, unsent, sent) == ([True, False], False, [True, False])

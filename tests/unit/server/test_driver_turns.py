@@ -268,20 +268,24 @@ def test_renewals_of_one_lease_wait_for_each_other_once(monkeypatch: pytest.Monk
 
 
 @replaces_a_method
-def test_a_frame_of_renewals_is_the_work_of_many_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("way", "each"), [("", 1), ("_together", 5)])
+def test_a_frame_of_renewals_is_the_work_of_many_turns(
+    monkeypatch: pytest.MonkeyPatch, way: str, each: int
+) -> None:
     """One frame may hold 70,000 leases: neither is all of it looked at in one turn, nor answered in one."""
     monkeypatch.setattr(limits, "TURN_RENEWALS_MAX", 10)
     nodes, leader, conn, token = with_lock(ttl_ms=10_000)
+    monkeypatch.setattr("raftlock.server.renewing.TOGETHER_MIN", 5 if way else 6)
     calls: Counter[str] = Counter()
 
     def count(name: str) -> None:
-        call = getattr(Renewing, name)
+        call = getattr(Renewing, name + way)
 
-        def counted(*arguments: Any) -> None:
-            calls[name] += 1
-            call(*arguments)
+        def counted(*arguments: Any) -> Any:
+            calls[name] += each
+            return call(*arguments)
 
-        monkeypatch.setattr(Renewing, name, counted)
+        monkeypatch.setattr(Renewing, name + way, counted)
 
     count("_renew")
     count("_renewed")
