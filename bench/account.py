@@ -24,8 +24,7 @@ import uvloop
 from prometheus_client.parser import text_string_to_metric_families
 
 from bench.cluster import OwnCluster, own_cluster
-from bench.cost import node_pids
-from bench.process import TICKS
+from bench.process import TICKS, statuses
 from bench.report import add_common, count, machine_line, table, write
 from bench.throughput import WORKLOADS, names_of
 from raftlock.client.load import find_leader
@@ -158,7 +157,7 @@ def measure(workload: str, seconds: int) -> dict[str, Any]:
     with own_cluster() as cluster:
         leader = uvloop.run(find_leader(cluster.endpoints))
         at = cluster.endpoints.index(leader)
-        pids = node_pids(cluster)
+        pids = [node.pid for node in uvloop.run(statuses(cluster.endpoints)).values()]
         followers = [pid for i, pid in enumerate(pids) if i != at]
         # A second for each sampler to attach: the load must outlast all three.
         with load(cluster, workload, SETTLE_S + 4 * seconds + 6) as generator:

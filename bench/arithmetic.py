@@ -4,6 +4,7 @@ import bisect
 import itertools
 import math
 import random
+import statistics
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
@@ -11,6 +12,8 @@ from hdrh.histogram import HdrHistogram
 
 LATENCY_US_MAX = 600_000_000
 SIGNIFICANT_DIGITS = 3
+STUDENT_T = {1: 12.706, 2: 4.303, 3: 3.182, 4: 2.776, 5: 2.571, 7: 2.365, 9: 2.262, 19: 2.093}
+"""Two-sided, 95 %, by degrees of freedom. In between, the next fewer give an interval that is a little too wide."""
 
 
 def latency_summary(seconds: Iterable[float]) -> dict[str, float]:
@@ -74,6 +77,17 @@ def slope(at: Sequence[float], values: Sequence[float]) -> float:
     if not spread:
         return 0.0
     return sum((x - mean_at) * (y - mean) for x, y in zip(at, values, strict=True)) / spread
+
+
+def mean_ratio(ratios: Sequence[float]) -> tuple[float, float | None, float | None]:
+    """Return the geometric mean of independent ratios, and the ends of its 95 % confidence interval; one ratio has none."""
+    logs = [math.log(ratio) for ratio in ratios]
+    mean = math.exp(statistics.fmean(logs))
+    if len(logs) == 1:
+        return round(mean, 3), None, None
+    t = STUDENT_T[max(freedom for freedom in STUDENT_T if freedom < len(logs))]
+    spread = math.exp(t * statistics.stdev(logs) / math.sqrt(len(logs)))
+    return round(mean, 3), round(mean / spread, 3), round(mean * spread, 3)
 
 
 def jain(shares: Sequence[float]) -> float:

@@ -1,137 +1,126 @@
 """`python -m bench cost`: what the audit and the metrics cost, each against a cluster without it.
 
-Every variant gets a cluster of its own, one after the other, in rounds whose order turns, so that noise hits all alike.
-Two figures: operations a second, and processor time of the three nodes an operation, which a busy machine disturbs less.
+A shared machine changes its speed by a tenth from one second to the next, and the cost is less than that. So two clusters
+are up at once, and the load goes to each in turn, in many short slices. Each round has two new clusters; the confidence
+interval is over the rounds.
 """
 
 import argparse
-import json
-import os
+import contextlib
 import statistics
-import urllib.request
-from pathlib import Path
+from collections import Counter
 from typing import Any
 
 import uvloop
 
-from bench.cluster import OwnCluster, own_cluster
+from bench.arithmetic import mean_ratio
+from bench.cluster import own_cluster
+from bench.process import cpu_s, statuses
 from bench.report import add_common, count, machine_line, table, write
-from bench.throughput import WORKLOADS, measure, names_of
-from raftlock.client.load import find_leader
+from bench.throughput import WORKLOADS
+from raftlock.client.load import find_leader, run_load
 
 HELP = "what the audit and the metrics cost"
-VARIANTS = {
-    "all on": {},
-    "audit off": {"RAFTLOCK_AUDIT": "off"},
-    "metrics off": {"RAFTLOCK_METRICS": "off"},
-    "both off": {"RAFTLOCK_AUDIT": "off", "RAFTLOCK_METRICS": "off"},
+OFF = {"audit": {"RAFTLOCK_AUDIT": "off"}, "metrics": {"RAFTLOCK_METRICS": "off"}, "nothing": {}}
+"""What is turned off, and by which settings. Two clusters that differ in nothing show what the method itself gives."""
+FIGURES = {
+    "operations_per_second": "op/s",
+    "p50_ms": "p50 ms",
+    "p99_ms": "p99 ms",
+    "nodes_us_per_operation": "nodes us/op",
 }
-"""Name to the settings of the nodes."""
-BASE = "all on"
+WARM_UP_S = 0.1
+Round = dict[str, dict[str, float]]
+"""The figures of one pair of clusters, under "on" and "off"."""
 
 
-def node_pids(cluster: OwnCluster) -> list[int]:
-    """Return the process of each node."""
-    pids = []
-    for endpoint in cluster.endpoints:
-        port = int(endpoint.rpartition(":")[2]) + 20
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/statusz", timeout=10) as answer:
-            pids.append(int(json.load(answer)["pid"]))
-    return pids
+async def one_slice(
+    endpoints: list[str], options: argparse.Namespace, errors: Counter[str]
+) -> dict[str, float]:
+    """Load a cluster for one slice. Add what went wrong to `errors`."""
+    connections, depth = WORKLOADS[options.workload]
+    leader = await find_leader(endpoints)
+    pids = [node.pid for node in (await statuses(endpoints)).values()]
+    before_s = sum(map(cpu_s, pids))
+    tally, took = await run_load(
+        leader, connections=connections, depth=depth, seconds=options.seconds, warmup=WARM_UP_S
+    )
+    cores = (sum(map(cpu_s, pids)) - before_s) / (took + WARM_UP_S)
+    errors += Counter({**tally.statuses, "a token did not grow": tally.token_errors})
+    p50_ms, p99_ms = tally.percentiles_ms(0.5, 0.99)
+    return {"rate": tally.operations / took, "p50_ms": p50_ms, "p99_ms": p99_ms, "cores": cores}
 
 
-def processor_s(pids: list[int]) -> float:
-    """Return the processor time of some processes so far, in seconds (proc(5): utime and stime)."""
-    ticks = 0
-    for pid in pids:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return ticks / os.sysconf("SC_CLK_TCK")
+def figures(slices: list[dict[str, float]]) -> dict[str, float]:
+    """Return the figures of one cluster. Means: work that comes only now and then is a part of the cost."""
+    mean = {key: statistics.fmean(one[key] for one in slices) for key in slices[0]}
+    return {
+        "operations_per_second": round(mean["rate"]),
+        "p50_ms": round(mean["p50_ms"], 3),
+        "p99_ms": round(mean["p99_ms"], 3),
+        "nodes_us_per_operation": round(mean["cores"] / max(1, mean["rate"]) * 1e6, 3),
+    }
 
 
-def measure_variant(name: str, workloads: list[str], seconds: float) -> dict[str, dict[str, Any]]:
-    """Run the workloads on a cluster with the variant's settings."""
-    found = {}
-    with own_cluster(VARIANTS[name]) as cluster:
-        pids = node_pids(cluster)
-        for workload in workloads:
-            connections, depth = WORKLOADS[workload]
-            leader = uvloop.run(find_leader(cluster.endpoints))
-            before_s = processor_s(pids)
-            job = measure(leader, connections=connections, depth=depth, seconds=seconds)
-            one = uvloop.run(job)
-            # Warming up is in the processor's time and not in the operations: the same share for every variant.
-            spent_s = processor_s(pids) - before_s
-            operations = max(1, one["operations_per_second"] * seconds)
-            found[workload] = one | {"nodes_us_per_operation": round(spent_s / operations * 1e6, 2)}
-    return found
+def one_round(what: str, number: int, options: argparse.Namespace, errors: Counter[str]) -> Round:
+    """Measure a new pair of clusters in the order on, off, off, on, …: a steady drift then hits both alike."""
+    settings = {"on": {}, "off": OFF[what]}
+    order = sorted(settings, reverse=number % 2 == 0)
+    slices: dict[str, list[dict[str, float]]] = {side: [] for side in settings}
+    with contextlib.ExitStack() as stack:
+        clusters = {side: stack.enter_context(own_cluster(settings[side])) for side in order}
+        for _ in range(1 + options.slices):
+            for side in order:
+                job = one_slice(clusters[side].endpoints, options, errors)
+                slices[side].append(uvloop.run(job))
+            order.reverse()
+    # In its first slice a new cluster still preallocates its log.
+    return {side: figures(measured[1:]) for side, measured in slices.items()}
 
 
-def compare(rounds: list[dict[str, dict[str, Any]]], workload: str) -> dict[str, dict[str, Any]]:
-    """Return each variant's medians, and the median of its ratios to the base in the same round."""
-    found = {}
-    for name in rounds[0]:
-        measured = [(one[name][workload], one[BASE][workload]) for one in rounds]
-        rates = [mine["operations_per_second"] for mine, _ in measured]
-        found[name] = {
-            "operations_per_second": round(statistics.median(rates)),
-            "least": min(rates),
-            "most": max(rates),
-            **{
-                f"{key}_ratio": round(statistics.median(m[key] / max(1e-9, b[key]) for m, b in measured), 3)
-                for key in ("operations_per_second", "nodes_us_per_operation")
-            },
-            **{
-                key: statistics.median(mine[key] for mine, _ in measured)
-                for key in ("p50_ms", "p99_ms", "nodes_us_per_operation")
-            },
-        }  # fmt: skip
+def compare(rounds: list[Round]) -> dict[str, dict[str, float | None]]:
+    """Return for each figure its medians, and on over off within a round, with a confidence interval of 95 %."""
+    found: dict[str, dict[str, float | None]] = {}
+    for key in FIGURES:
+        on, off = ([one[side][key] for one in rounds] for side in ("on", "off"))
+        ratio, low, high = mean_ratio([a / b for a, b in zip(on, off, strict=True)])
+        medians = {"on": statistics.median(on), "off": statistics.median(off)}
+        found[key] = {**medians, "ratio": ratio, "low": low, "high": high}
     return found
 
 
 def show(results: dict[str, dict[str, dict[str, Any]]]) -> str:
-    """Return the table of all workloads and variants."""
-    keys = ("operations_per_second", "least", "most", "operations_per_second_ratio")
-    more = ("p50_ms", "p99_ms", "nodes_us_per_operation", "nodes_us_per_operation_ratio")
-    return table(
-        ("workload", "variant", "op/s", "least", "most", "ratio", "p50 ms", "p99 ms", "nodes us/op", "ratio"),
-        [
-            (workload, name, *(one[key] for key in keys), *(float(one[key]) for key in more))
-            for workload, variants in results.items()
-            for name, one in variants.items()
-        ],
-    )  # fmt: skip
+    """Return the table of all that was turned off."""
+    rows = [
+        (what, FIGURES[key], *one.values())
+        for what, compared in results.items()
+        for key, one in compared.items()
+    ]
+    return table(("what", "figure", "on", "off", "on / off", "95 %: from", "to"), rows)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Measure every variant in each round, print the table, and write JSON."""
-    workloads = names_of(options.workloads)
-    if workloads is None:
-        return 2
-    order = list(VARIANTS)
-    rounds: list[dict[str, dict[str, Any]]] = []
-    for number in range(options.rounds):
-        turned = order[number % len(order) :] + order[: number % len(order)]
-        measured = {name: measure_variant(name, workloads, options.seconds) for name in turned}
-        rounds.append({name: measured[name] for name in order})
-    results = {workload: compare(rounds, workload) for workload in workloads}
+    """Measure each pair in each round, print the table, and write JSON. Return 1 if an answer was refused or wrong."""
+    errors: Counter[str] = Counter()
+    rounds = {
+        what: [one_round(what, number, options, errors) for number in range(options.rounds)]
+        for what in options.of
+    }
+    results = {what: compare(measured) for what, measured in rounds.items()}
     print(show(results))
     print(
-        f"medians of {options.rounds} rounds of {options.seconds:g} s; ratios to all on in the same round; {machine_line()}"
+        f"{options.workload}; {options.rounds} pairs of clusters, {options.slices} slices of {options.seconds:g} s each; "
+        f"errors {dict(errors) or 'none'}; {machine_line()}"
     )
-    write(options, {"medians": results, "rounds": rounds})
-    wrong = [
-        one for measured in rounds for variant in measured.values() for one in variant.values()
-    ]
-    return 1 if any(one["token_errors"] or one["errors"] for one in wrong) else 0
+    write(options, {"figures": results, "rounds": rounds, "errors": errors})
+    return 1 if errors else 0
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
-    add_common(parser, seconds=5.0, endpoints=False)
-    parser.add_argument("--rounds", type=count, default=5, help="default: 5")
-    parser.add_argument(
-        "--workloads",
-        default="pipelined",
-        help=f"of {', '.join(WORKLOADS)} (default: pipelined)",
-    )
+    add_common(parser, seconds=0.6, endpoints=False)
+    add = parser.add_argument
+    add("--of", nargs="+", choices=OFF, default=["audit", "metrics"], help="default: audit metrics")
+    add("--rounds", type=count, default=8, help="pairs of clusters (default: 8)")
+    add("--slices", type=count, default=20, help="for each cluster (default: 20)")
+    add("--workload", choices=WORKLOADS, default="pipelined", help="default: pipelined")

@@ -124,31 +124,16 @@ def test_unknown_workload_names_what_is_allowed(
     assert (code, "'fast' is none of pipelined, closed_1000" in said) == (2, True)
 
 
-def test_a_variant_is_compared_with_the_base_of_its_own_round() -> None:
-    """The median of the rounds' ratios, not a ratio of medians: noise that hits a whole round cancels out."""
-
-    def one(rate: int, spent_us: float) -> dict[str, object]:
-        return {
-            "operations_per_second": rate,
-            "p50_ms": 1.0,
-            "p99_ms": 2.0,
-            "nodes_us_per_operation": spent_us,
-        }
-
+def test_a_cluster_is_compared_with_the_other_of_its_own_round() -> None:
+    """Noise that hits a whole round cancels out. Ratios of 1/2, 1 and 2 give 2 ** (4.303 / sqrt(3)) either way."""
     rounds = [
-        {"all on": {"w": one(base, 10.0)}, "audit off": {"w": one(off, 9.0)}}
-        for base, off in [(100, 110), (50, 60), (200, 210)]
+        {"on": dict.fromkeys(cost.FIGURES, on), "off": dict.fromkeys(cost.FIGURES, off)}
+        for on, off in [(100.0, 200.0), (7.0, 7.0), (600.0, 300.0)]
     ]
 
-    found = cost.compare(rounds, "w")["audit off"]
+    found = [cost.compare(some)["operations_per_second"] for some in (rounds, rounds[:1])]
 
-    assert found == {
-        "operations_per_second": 110,
-        "least": 60,
-        "most": 210,
-        "operations_per_second_ratio": 1.1,
-        "nodes_us_per_operation_ratio": 0.9,
-        "p50_ms": 1.0,
-        "p99_ms": 2.0,
-        "nodes_us_per_operation": 9.0,
-    }
+    assert found == [
+        {"on": 100, "off": 200, "ratio": 1.0, "low": 0.179, "high": 5.596},
+        {"on": 100, "off": 200, "ratio": 0.5, "low": None, "high": None},
+    ]
