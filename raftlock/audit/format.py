@@ -158,7 +158,9 @@ def encode_block(raw: bytes) -> bytes:
     """Return a block of the file."""
     packed = lz4.block.compress(raw, mode="fast", acceleration=4, store_size=False)
     head = _BLOCK.pack(BLOCK_MAGIC, len(raw), len(packed))
-    return b"".join((head, _CRC.pack(crc32c(packed, crc32c(head))), packed))
+    # It takes microseconds; to get the interpreter back would interrupt the loop.
+    crc = crc32c(packed, crc32c(head), gil_release_mode=0)
+    return b"".join((head, _CRC.pack(crc), packed))
 
 
 def block_size(head: bytes) -> int:

@@ -5,7 +5,7 @@ It owns the records of a turn and the bound on those under way. It must not know
 
 from typing import Any
 
-from raftlock.audit import DROPPED, Finished, Held, Recorded, encode_results
+from raftlock.audit import DROPPED, CutRule, Finished, Held, Recorded, encode_results
 from raftlock.locks import Applied
 from raftlock.server.audit_jobs import (
     AtLimitJob,
@@ -24,6 +24,7 @@ SHOW_AFTER_US = 500_000
 """What was applied is on the disk for readers at the latest so long afterwards, and the time of one job."""
 JOB_SIZE = 512 << 10
 """Several turns make one job: to hand a job over and back costs more than what it does for a small batch."""
+_BLOCK_SIZE = CutRule().block_size
 
 
 class Auditing:
@@ -55,6 +56,8 @@ class Auditing:
         self._checkpoint: int | None = None
         self._state: bytes | None = None
         self._show_due_us: int | None = None
+        self._tail_us = 0
+        """What was applied until then has a block's worth of records behind it when the job under way is full."""
         self.recorded_index = 0
         """Up to which index the audit thread has taken what was applied, since the start of the process."""
         self.entries_recorded = 0
@@ -178,15 +181,19 @@ class Auditing:
 
     def take_jobs(self, now_us: int) -> list[AuditJob]:
         """Return what this turn wants done."""
-        if self._records:
-            if self._size >= JOB_SIZE:
-                self._flush()
-            if self._show_due_us is None:
-                self._show_due_us = now_us + SHOW_AFTER_US
+        if self._size >= JOB_SIZE:
+            self._flush()
+            # Readers find all but its tail in full blocks. Under load the next job comes before that must be shown, which
+            # takes a new file and a rename each time.
+            self._show_due_us = self._tail_us + SHOW_AFTER_US
+        elif self._records and self._show_due_us is None:
+            self._show_due_us = now_us + SHOW_AFTER_US
         if self._show_due_us is not None and now_us >= self._show_due_us:
             self._show_due_us = None
             self._flush()
             self._jobs.append(ShowJob())
+        if self.on and self._size <= JOB_SIZE - _BLOCK_SIZE:
+            self._tail_us = now_us
         jobs, self._jobs = self._jobs, []
         return jobs
 
