@@ -388,6 +388,8 @@ class Acquire:
         self._state = _State.DONE
         if self._ask is not None and not self._ask.over:
             self.client.asking.finish(self._ask)
+        # It refers back to this: both would be left to the garbage collector.
+        self._ask = None
         if self._session is not None:
             self._session.slots.give_back(self.slot, self)
         self._on_done(result)

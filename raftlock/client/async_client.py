@@ -258,7 +258,7 @@ class AsyncClient(Questions):
         )
         self._core.acquire(wanted, now_us)
         self._waiting.add(future)
-        self._link.flush()
+        self._link.flush_soon()
         try:
             await asyncio.wait({future}, timeout=self._timeout_ms / 1_000)
             # A key that is not known by then is a wrong one: with it there is nothing to wait for.
@@ -378,7 +378,7 @@ class AsyncClient(Questions):
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         begin(resolver(future))
         self._waiting.add(future)
-        self._link.flush()
+        self._link.flush_soon()
         result = await future
         if isinstance(result, RaftlockError):
             raise self._explained(result)

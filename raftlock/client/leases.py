@@ -203,6 +203,8 @@ class Leases:
         handle.release_owed = False
         if handle.state is HandleState.HELD:
             handle.state = HandleState.RELEASED
+            # It cannot be lost any more, and who listens refers back to it.
+            handle.on_lost = None
             self._drop(handle)
         self._ask_release(handle.resource, handle.token, done, now_us, self._lease_end_us(handle))
 

@@ -57,6 +57,7 @@ class Link:
         self._rng = rng
         self._dialer = Dialer()
         self._timer: asyncio.TimerHandle | None = None
+        self._soon: asyncio.Handle | None = None
         self._runner: asyncio.Task[None] | None = None
         self._follow_from = 0.0
         self.wire: Connection | None = None
@@ -209,8 +210,16 @@ class Link:
         self._core.received(leader_id, messages, client_now_us())
         self.flush()
 
+    def flush_soon(self) -> None:
+        """Flush after the tasks that are ready to run: what they ask goes in the same frame."""
+        if self._soon is None:
+            self._soon = asyncio.get_running_loop().call_soon(self.flush)
+
     def flush(self) -> None:
         """Send what the core wants to say, and set the timer for its next deadline."""
+        if self._soon is not None:
+            self._soon.cancel()
+            self._soon = None
         outbox = self._core.asking.outbox
         if outbox and self.wire is not None:
             self.wire.send(outbox)
