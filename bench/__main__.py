@@ -1,6 +1,7 @@
 """`python -m bench COMMAND`: what a cluster does, what it costs, and who waits. Each command has a module."""
 
 import argparse
+import gc
 import signal
 import sys
 
@@ -77,4 +78,6 @@ def main(arguments: list[str] | None = None) -> int:
 if __name__ == "__main__":
     # In order, as by Ctrl-C: it ends its cluster and takes the folder away.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    # A full collection over all that was imported stops the load for 100 ms, which would count against the servers.
+    gc.freeze()
     sys.exit(main())

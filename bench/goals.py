@@ -117,6 +117,27 @@ def at_locks(locks: int, key: str) -> Measure:
     return at("scale", "locks", str(locks), key)
 
 
+def keeping_cost(what: str) -> Measure:
+    """Return what reads the share of the throughput that it costs to keep a million locks. Not where some were lost."""
+
+    def read(results: Results) -> float | None:
+        one = results.get("scale", {}).get(what, {}).get(str(LEASES))
+        if one is None or one["errors"] or one["counted"]["locks"] < LEASES:
+            return None
+        return round(
+            1 - float(one["operations_per_second"] / one["empty_operations_per_second"]), 3
+        )
+
+    return read
+
+
+def false_elections(results: Results) -> float | None:
+    """Return the elections of a soak of at least half an hour of full load."""
+    soak = results.get("soak", {})
+    seconds = sum(one["seconds"] for one in soak.get("samples", ()) if one["rate"] is None)
+    return float(soak["elections"]) if seconds >= 1_800 else None
+
+
 def struck(fault: str, key: str, system: str = "raftlock") -> Measure:
     """Return what reads a gap: of `failover`, else of the kills in `compare`."""
     path = ("systems", system, fault, key)
@@ -154,6 +175,9 @@ GOALS = (
     Goal("10 M locks", "restart s", 30, at_locks(LOCKS, "restart_s"), at_most=True),
     Goal("1 M leases expire together", "the last late by ms", 5_000, expiry("last_late_ms"), at_most=True),
     Goal("1 M leases expire together", "others p99 ms", 50, expiry("others_meanwhile", "p99_ms"), at_most=True),
+    Goal("1 M leases of 10 s, renewed", "share of the throughput", 0.2, keeping_cost("renewed"), at_most=True),
+    Goal("1 M locks in 1,000 sessions", "share of the throughput", 0.01, keeping_cost("in-sessions"), at_most=True),
+    Goal("half an hour of full load", "elections", 0, false_elections, at_most=True),
     Goal("one contended lock", "handovers, x etcd's", 5, ratio("contended", "etcd")),
 )  # fmt: skip
 

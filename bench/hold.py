@@ -1,17 +1,18 @@
-"""What `scale` holds: locks, waiters, connections or sessions that do nothing, made as fast as a cluster takes them.
+"""What `scale` holds: locks, waiters, connections or sessions that are only kept, made as fast as a cluster takes them.
 
 It owns the connections that made them, for as long as they are to stay.
 """
 
 import asyncio
+import itertools
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from bench.leases import filled
+from bench.leases import RENEWALS_PER_TTL, Renewals, filled
 from raftlock.client.lean import LeanConnection, open_all
-from raftlock_wire.limits import SESSIONS_PER_CONNECTION_MAX, SLOTS_MAX
+from raftlock_wire.limits import RENEW_ITEMS_MAX, SESSIONS_PER_CONNECTION_MAX, SLOTS_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
@@ -19,8 +20,13 @@ TTL_MS = 12 * 3_600_000
 WAIT_MS = 12 * 3_600_000
 WAITERS_A_LOCK = 10
 WAITERS_A_CONNECTION = 4_000
-SESSIONS_AT_ONCE = 1_000
+IN_FLIGHT = 8_192
 SESSION_TTL_MS = 300_000
+LOCKS_A_SESSION = 1_000
+KEPT_TTL_S = 10.0
+"""Of what is renewed, or kept alive, as clients do by default."""
+IDLE_EVERY_S = 20.0
+"""How often the sessions of idle connections are kept alive."""
 MAKE_TIMEOUT_S = 900.0
 _OK, _QUEUED = int(Status.OK), int(Status.QUEUED)
 
@@ -31,9 +37,13 @@ class Held:
 
     connections: list[LeanConnection]
     errors: Counter[str] = field(default_factory=Counter)
+    keeping: asyncio.Task[None] | None = None
+    """What renews it, or keeps its sessions alive."""
 
     def close(self) -> None:
         """Let go of the connections."""
+        if self.keeping is not None:
+            self.keeping.cancel()
         for connection in self.connections:
             connection.close()
 
@@ -61,6 +71,7 @@ class Asker(LeanConnection):
         if frame:
             self.send(frame)
         elif not self._open_count and not self.done.done():
+            self._requests = []
             self.done.set_result(None)
 
     def answered(self, messages: list[tuple[Any, ...]]) -> None:
@@ -86,10 +97,24 @@ class Asker(LeanConnection):
             self.done.set_exception(ConnectionResetError("lost while asking"))
 
 
-async def _asked(askers: list[Asker]) -> Held:
+async def _keep_alive(connections: Sequence[LeanConnection], every_s: float) -> None:
+    """Keep each connection's session alive so often, a hundredth of them at a time."""
+    for part in itertools.cycle(range(100)):
+        await asyncio.sleep(every_s / 100)
+        for connection in connections[part::100]:
+            connection.keep_alive()
+
+
+async def _asked(askers: list[Asker], every_s: float = IDLE_EVERY_S) -> Held:
+    keeping = asyncio.create_task(_keep_alive(askers, every_s))
     async with asyncio.timeout(MAKE_TIMEOUT_S):
         await asyncio.gather(*(asker.done for asker in askers))
-    return Held(list(askers), sum((asker.errors for asker in askers), Counter()))
+    return Held(list(askers), sum((asker.errors for asker in askers), Counter()), keeping)
+
+
+def _share(askers: list[Asker]) -> int:
+    """Return how many requests each may have in flight, so that together they are not refused."""
+    return max(1, min(1_000, IN_FLIGHT // len(askers)))
 
 
 async def hold_locks(endpoint: str, number: int) -> Held:
@@ -101,6 +126,30 @@ async def hold_locks(endpoint: str, number: int) -> Held:
     return Held([], errors)
 
 
+async def hold_renewed(endpoint: str, number: int) -> Held:
+    """Hold short leases, each renewed three times a ttl in batches. Raise NotKept if they are too many."""
+    renewals = Renewals(batch=RENEW_ITEMS_MAX, ttl_s=KEPT_TTL_S)
+    ttl_ms = round(KEPT_TTL_S * 1_000)
+    fillers, _ = await filled(endpoint, number, ttl_ms=ttl_ms, meanwhile=renewals.go_on)
+    errors = sum((filler.statuses for filler in fillers), Counter())
+    for filler in fillers:
+        filler.statuses = errors
+    renewals.spread()
+    return Held(list(fillers), errors, asyncio.create_task(renewals.go_on(fillers)))
+
+
+async def hold_in_sessions(endpoint: str, number: int) -> Held:
+    """Hold locks that live in sessions, a thousand in each; each session has a connection, and is kept alive."""
+    askers = await open_all(endpoint, lambda _: Asker(), -(-number // LOCKS_A_SESSION))
+    for index, asker in enumerate(askers):
+        part = range(min(LOCKS_A_SESSION, number - index * LOCKS_A_SESSION))
+        # Few slots, as a client uses them: each remembers its last acquire.
+        slots = _share(askers)
+        requests = [_acquire(asker, n + 1, n % slots, f"in:{index}:{n}", 0, ttl_ms=0) for n in part]
+        asker.ask(requests, at_once=slots, wanted=frozenset((_OK,)))
+    return await _asked(askers, KEPT_TTL_S / RENEWALS_PER_TTL)
+
+
 async def hold_waiters(endpoint: str, number: int, *, of_one: bool) -> Held:
     """Let acquires wait: ten for each of many locks, or all for one."""
     resources = 1 if of_one else max(1, number // WAITERS_A_LOCK)
@@ -108,7 +157,7 @@ async def hold_waiters(endpoint: str, number: int, *, of_one: bool) -> Held:
     acquires = [_acquire(holders[0], n + 1, n, f"wait:{n}", 0) for n in range(resources)]
     # A slot is free again after each answer: a handful are in flight at once.
     holders[0].ask(acquires, at_once=256, wanted=frozenset((_OK,)))
-    await _asked(holders)
+    (await _asked(holders)).close()
     count = -(-number // WAITERS_A_CONNECTION)
     askers = await open_all(endpoint, lambda _: Asker(), count)
     for index, asker in enumerate(askers):
@@ -118,22 +167,22 @@ async def hold_waiters(endpoint: str, number: int, *, of_one: bool) -> Held:
             _acquire(asker, n - first + 1, n - first, f"wait:{n % resources}", WAIT_MS)
             for n in part
         ]
-        asker.ask(requests, at_once=SLOTS_MAX, wanted=frozenset((_QUEUED,)))
+        asker.ask(requests, at_once=_share(askers), wanted=frozenset((_QUEUED,)))
     # QUEUED is not final: each is answered once here, and its end never comes.
-    held = await _asked(askers)
-    return Held([*holders, *held.connections], held.errors)
+    return await _asked(askers)
 
 
 def _acquire(
-    asker: Asker, request_id: int, slot: int, resource: str, wait_ms: int
+    asker: Asker, request_id: int, slot: int, resource: str, wait_ms: int, ttl_ms: int = TTL_MS
 ) -> tuple[Any, ...]:
     key = (asker.session, slot % SLOTS_MAX, request_id)
-    return (int(Op.ACQUIRE), request_id, *key, resource, "bench", TTL_MS, wait_ms, None)
+    return (int(Op.ACQUIRE), request_id, *key, resource, "bench", ttl_ms, wait_ms, None)
 
 
 async def hold_connections(endpoint: str, number: int) -> Held:
     """Hold connections, each with a session."""
-    return Held(list(await open_all(endpoint, lambda _: LeanConnection(), number)))
+    connections = await open_all(endpoint, lambda _: LeanConnection(), number)
+    return Held(connections, keeping=asyncio.create_task(_keep_alive(connections, IDLE_EVERY_S)))
 
 
 async def hold_sessions(endpoint: str, number: int) -> Held:
@@ -151,12 +200,14 @@ async def hold_sessions(endpoint: str, number: int) -> Held:
             )
             for n in range(part)
         ]
-        asker.ask(requests, at_once=SESSIONS_AT_ONCE, wanted=frozenset((_OK,)))
+        asker.ask(requests, at_once=_share(askers), wanted=frozenset((_OK,)))
     return await _asked(askers)
 
 
 HOLD: dict[str, Callable[[str, int], Awaitable[Held]]] = {
     "locks": hold_locks,
+    "renewed": hold_renewed,
+    "in-sessions": hold_in_sessions,
     "waiters": lambda endpoint, number: hold_waiters(endpoint, number, of_one=False),
     "waiters-of-one": lambda endpoint, number: hold_waiters(endpoint, number, of_one=True),
     "connections": hold_connections,

@@ -1,6 +1,7 @@
 """`python -m bench scale`: what is held and idle, and what it costs those who work. Each size on a cluster of its own.
 
-locks: leases of twelve hours, so none ends. waiters: in queues of many locks, or of one (those in tens of thousands).
+locks: leases of twelve hours, so none ends. renewed: leases of 10 s. in-sessions: a thousand locks a session.
+waiters: in queues of many locks, or of one (those in tens of thousands).
 connections: attached and silent, each with its session. sessions: many of one connection. Beside what is held runs the
 load of `throughput pipelined`, once before and once after on the same cluster: cost must not grow with what is idle.
 
@@ -12,6 +13,7 @@ import asyncio
 import json
 import os
 import signal
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -21,6 +23,8 @@ import uvloop
 
 from bench.cluster import OwnCluster, own_cluster
 from bench.hold import HOLD, Held
+from bench.leases import NotKept
+from bench.peers.base import free_ports, servers
 from bench.process import age_s, available, cpu_s, rss, statuses
 from bench.report import add_common, count, machine_line, table, write
 from bench.throughput import measure
@@ -30,6 +34,8 @@ from raftlock.client.load import find_leader
 HELP = "op/s, memory, stalls, snapshot and restart over what is held"
 SIZES = {
     "locks": (10_000, 100_000, 1_000_000),
+    "renewed": (100_000,),
+    "in-sessions": (100_000,),
     "waiters": (100, 10_000, 100_000),
     "waiters-of-one": (100, 10_000),
     "connections": (10, 1_000),
@@ -37,10 +43,18 @@ SIZES = {
 }
 FULL = {
     "locks": (10_000_000,),
+    "renewed": (1_000_000,),
+    "in-sessions": (1_000_000,),
     "waiters": (1_000_000,),
     "connections": (10_000,),
 }
 """Only with --full: gigabytes, or more open files than many machines allow."""
+COUNTED_AS = {
+    "renewed": "locks",
+    "in-sessions": "locks",
+    "waiters-of-one": "waiters",
+    "connections": "sessions",
+}
 BYTES_PER_ITEM = 1_000
 """What three nodes are expected to need for each, to stop before the machine is out of memory."""
 RESTART_TIMEOUT_S = 300.0
@@ -66,6 +80,30 @@ async def restart(cluster: OwnCluster) -> float | None:
     return None
 
 
+async def catch_up(cluster: OwnCluster) -> float | None:
+    """Add an empty node as a learner. Return the seconds from its process' start until it has applied what the leader had."""
+    target = max(node.applied_index for node in (await statuses(cluster.endpoints)).values())
+    client, peer, http = (f"127.0.0.1:{port}" for port in free_ports(3))
+    raftlock = [sys.executable, "-m", "raftlock.cli.main"]
+    server = [*raftlock, "server", "--node-id", "4", "--data-dir", str(cluster.folder / "empty")]
+    server += ["--client", client, "--peer", peer, "--http", http]
+    add = [*raftlock, "members", "add", peer, "--reason", "bench"]
+    add += ["--endpoints", ",".join(cluster.endpoints)]
+    until = time.monotonic() + RESTART_TIMEOUT_S
+    with servers([server], cluster.folder):
+        added = False
+        while time.monotonic() < until:
+            if not added:
+                # It fails until the new node listens.
+                done = await asyncio.to_thread(subprocess.run, add, capture_output=True)
+                added = done.returncode == 0
+            node = (await statuses([client])).get(client)
+            if node and node.applied_index >= target:
+                return round(age_s(node.pid), 2)
+            await asyncio.sleep(POLL_S)
+    return None
+
+
 async def caught_up(cluster: OwnCluster) -> dict[str, NodeStatus]:
     """Wait until all nodes have applied the same, so that their memory can be compared."""
     until = time.monotonic() + SETTLE_TIMEOUT_S
@@ -86,10 +124,13 @@ async def idle_share(nodes: dict[str, NodeStatus]) -> float:
 
 async def measure_size(cluster: OwnCluster, what: str, size: int, seconds: float) -> dict[str, Any]:
     """Fill a fresh cluster, and measure."""
+    nodes = await caught_up(cluster)
+    term = max(node.term for node in nodes.values())
     first = await measure(
         await find_leader(cluster.endpoints), connections=8, depth=256, seconds=seconds
     )
     empty = {e: rss(node.pid) for e, node in (await caught_up(cluster)).items()}
+    empty_idle = await idle_share(nodes)
     began = time.perf_counter()
     held: Held = await HOLD[what](await find_leader(cluster.endpoints), size)
     fill_s = time.perf_counter() - began
@@ -111,6 +152,7 @@ async def measure_size(cluster: OwnCluster, what: str, size: int, seconds: float
             "operations_per_second": load["operations_per_second"],
             "p50_ms": load["p50_ms"],
             "p99_ms": load["p99_ms"],
+            "empty_idle_cores": empty_idle,
             "idle_cores": idle,
             "longest_stall_ms": round(max(m[STALL] for m in metrics) * 1e3, 1),
             "rss_bytes": max(full.values()),
@@ -118,6 +160,8 @@ async def measure_size(cluster: OwnCluster, what: str, size: int, seconds: float
             "snapshots": round(snapshots),
             "snapshot_s": round(taken / snapshots, 3) if snapshots else None,
             "restart_s": await restart(cluster),
+            "catch_up_s": await catch_up(cluster),
+            "terms_passed": max(node.term for node in nodes.values()) - term,
             "counted": {
                 "locks": min(node.locks for node in nodes.values()),
                 "waiters": min(node.waiters for node in nodes.values()),
@@ -131,8 +175,13 @@ async def measure_size(cluster: OwnCluster, what: str, size: int, seconds: float
 
 def missing(one: dict[str, Any], what: str) -> int:
     """Return how many of the items the nodes do not count."""
-    kind = {"waiters-of-one": "waiters", "connections": "sessions"}.get(what, what)
+    kind = COUNTED_AS.get(what, what)
     return max(0, int(one["size"] - one["counted"][kind]))
+
+
+def came_back(one: dict[str, Any]) -> bool:
+    """Return whether the killed follower and the empty node caught up in time, as far as that was tried."""
+    return None not in (one["restart_s"], one.get("catch_up_s", 0))
 
 
 def known(options: argparse.Namespace) -> dict[str, dict[str, dict[str, Any]]]:
@@ -146,9 +195,9 @@ def known(options: argparse.Namespace) -> dict[str, dict[str, dict[str, Any]]]:
 
 def show(what: str, rows: list[dict[str, Any]]) -> str:
     """Return the table of one kind."""
-    keys = ("size", "fill_per_second", "empty_operations_per_second", "operations_per_second", "p50_ms", "p99_ms", "idle_cores", "longest_stall_ms", "rss_bytes_per_item", "snapshots", "snapshot_s", "restart_s", "errors")  # fmt: skip
-    heads = (what, "made/s", "op/s empty", "op/s", "p50 ms", "p99 ms", "idle cores", "stall ms", "B/item", "snapshots", "each s", "restart s", "errors")  # fmt: skip
-    return table(heads, [[one[key] for key in keys] for one in rows])
+    keys = ("size", "fill_per_second", "empty_operations_per_second", "operations_per_second", "p50_ms", "p99_ms", "idle_cores", "longest_stall_ms", "rss_bytes_per_item", "snapshots", "snapshot_s", "restart_s", "catch_up_s", "terms_passed", "errors")  # fmt: skip
+    heads = (what, "made/s", "op/s empty", "op/s", "p50 ms", "p99 ms", "idle cores", "stall ms", "B/item", "snapshots", "each s", "restart s", "empty node s", "elections", "errors")  # fmt: skip
+    return table(heads, [[one.get(key) for key in keys] for one in rows])
 
 
 def run(options: argparse.Namespace) -> int:
@@ -165,15 +214,18 @@ def run(options: argparse.Namespace) -> int:
             if available() < need:
                 print(f"{what} {size:,}: left out: it needs {need >> 20:,} MiB, and {available() >> 20:,} are free", file=sys.stderr)  # fmt: skip
                 continue
-            with own_cluster(settings) as cluster:
-                done[str(size)] = uvloop.run(measure_size(cluster, what, size, options.seconds))
+            try:
+                with own_cluster(settings) as cluster:
+                    done[str(size)] = uvloop.run(measure_size(cluster, what, size, options.seconds))
+            except NotKept as error:
+                print(f"{what} {size:,}: left out: {error.leases:,} were too many", file=sys.stderr)
             write(options, results)
     bad = False
     for what, done in results.items():
         rows = sorted(done.values(), key=lambda one: one["size"])
         if rows:
             print(show(what, rows))
-        bad |= any(one["errors"] or missing(one, what) or one["restart_s"] is None for one in rows)
+        bad |= any(one["errors"] or missing(one, what) or not came_back(one) for one in rows)
     print(
         f"op/s: acquire and release, 8 x 256 in flight, {options.seconds:g} s, before and beside what is held; idle cores: "
         f"what all nodes take of one core meanwhile; the longest stall of any node's loop since its start; B/item: growth of "
@@ -188,7 +240,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_common(parser, seconds=5.0, endpoints=False)
     parser.add_argument("--hold", nargs="+", choices=HOLD, default=["locks"], metavar="WHAT", help=f"of {', '.join(HOLD)} (default: locks)")  # fmt: skip
     parser.add_argument("--sizes", type=count, nargs="+", metavar="N", help="how many of each (default: some for each kind)")  # fmt: skip
-    parser.add_argument("--full", action="store_true", help="also the largest sizes: 1e7 locks, 1e6 waiters, 10,000 connections")  # fmt: skip
+    parser.add_argument("--full", action="store_true", help="also the largest sizes: 1e7 locks, 1e6 renewed, in sessions, waiters, 10,000 connections")  # fmt: skip
     parser.add_argument("--memory-left", type=count, default=4 << 30, metavar="BYTES", help="a size that would leave less is left out (default: 4294967296)")  # fmt: skip
     parser.add_argument(
         "--snapshot-log-size",

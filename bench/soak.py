@@ -2,7 +2,8 @@
 
 Each minute is one line of a file: an open loop at a steady rate over new connections and sessions, whose last locks are
 left to expire. A run goes on where the file ends, on a new cluster, so evidence grows over several runs; memory is
-judged within a run, since each begins with an empty node.
+judged within a run, since each begins with an empty node. With --full the load is all that the cluster takes: nothing fails,
+so every election is a false one.
 """
 
 import argparse
@@ -18,7 +19,8 @@ from bench.cluster import OwnCluster, own_cluster
 from bench.open_loop import OpenTally, open_loop
 from bench.process import descriptors, rss, statuses
 from bench.report import add_common, count, machine_line, positive, table, write
-from raftlock.client.load import find_leader
+from bench.throughput import WORKLOADS
+from raftlock.client.load import Tally, find_leader, run_load
 
 HELP = "hours at half load with churn: are memory, descriptors and latency flat?"
 WARM_UP_MINUTES = 3
@@ -27,20 +29,36 @@ GROWTH_MAX = 0.02
 """Growth over an hour, as a share of the mean, that counts as flat for memory and descriptors."""
 LATENCY_GROWTH_MAX = 0.25
 """The same for latency, which a busy machine moves."""
+LATENCIES_MAX = 100_000
 STALL = "raftlock_loop_longest_stall_seconds"
 
 
+async def load(
+    leader: str, *, rate: float | None, connections: int, seconds: float
+) -> Tally | OpenTally:
+    """Offer an open loop at a rate; without one, the closed loop of `throughput pipelined`."""
+    if rate is None:
+        connections, depth = WORKLOADS["pipelined"]
+        done, _ = await run_load(
+            leader, connections=connections, depth=depth, seconds=seconds, warmup=0
+        )
+        return done
+    tally = OpenTally()
+    await open_loop(leader, rate=rate, connections=connections, seconds=seconds, tally=tally)
+    return tally
+
+
 async def minute(
-    cluster: OwnCluster, *, number: int, rate: float, connections: int, seconds: float
+    cluster: OwnCluster, *, number: int, rate: float | None, connections: int, seconds: float
 ) -> dict[str, Any]:
     """Run one minute's load on new connections, and look at the nodes after it."""
-    tally = OpenTally()
     leader = await find_leader(cluster.endpoints)
     began = time.time()
-    await open_loop(leader, rate=rate, connections=connections, seconds=seconds, tally=tally)
+    tally = await load(leader, rate=rate, connections=connections, seconds=seconds)
     nodes = await statuses(cluster.endpoints)
     pids = [node.pid for node in nodes.values()]
-    latency = latency_summary(tally.latencies)
+    # A sample: the nodes would rest for seconds while millions are looked at.
+    latency = latency_summary(tally.latencies[:: 1 + len(tally.latencies) // LATENCIES_MAX])
     return {
         "minute": number,
         "began": round(began),
@@ -49,7 +67,7 @@ async def minute(
         "seconds": seconds,
         "p50_ms": latency["p50_ms"],
         "p99_ms": latency["p99_ms"],
-        "max_ms": latency["max_ms"],
+        "max_ms": round(max(tally.latencies, default=0) * 1e3, 3),
         "rss_bytes": max(rss(pid) for pid in pids),
         "descriptors": max(descriptors(pid) for pid in pids),
         "locks": max(node.locks for node in nodes.values()),
@@ -114,6 +132,7 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
     before = recorded(file)
     run_number = max((one["run"] for one in before), default=0) + 1
     file.write_text("".join(json.dumps(one) + "\n" for one in before))
+    term = max(node.term for node in uvloop.run(statuses(cluster.endpoints)).values())
     for of_run, number in enumerate(range(len(before), options.minutes)):
         sample = uvloop.run(
             minute(
@@ -124,7 +143,8 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
                 seconds=options.minute_seconds,
             )
         )
-        sample |= {"run": run_number, "minute_of_run": of_run}
+        sample |= {"run": run_number, "minute_of_run": of_run, "elections": sample["term"] - term}
+        term = sample["term"]
         with file.open("a") as lines:
             lines.write(json.dumps(sample) + "\n")
         print(
@@ -135,7 +155,7 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Soak, judge, print, write JSON. Return 1 if something grows or was refused, 2 if it is too short to say."""
+    """Soak, judge, print, write JSON. Return 1 if something grows, was refused or a leader was lost, 2 if it is too short to say."""
     file = Path(options.samples)
     if len(recorded(file)) < options.minutes:
         with own_cluster() as cluster:
@@ -157,15 +177,16 @@ def run(options: argparse.Namespace) -> int:
     for sample in samples:
         for name, number in sample["errors"].items():
             errors[name] = errors.get(name, 0) + number
+    elections = sum(sample.get("elections", 0) for sample in samples)
     print(table(("what", "first", "last", "growth an hour", "flat"), rows))
     print(
-        f"{said}; {len(samples)} minutes in {samples[-1]['run']} runs, errors {errors or 'none'}; {machine_line()}"
+        f"{said}; {len(samples)} minutes in {samples[-1]['run']} runs, {elections} elections, errors {errors or 'none'}; {machine_line()}"
     )
     results = {"rate": options.rate, "verdict": said, "judged": judged, "errors": errors}
-    write(options, {**results, "samples": samples})
+    write(options, {**results, "elections": elections, "samples": samples})
     if any(one["flat"] is None for one in judged.values()):
         return 2
-    return 0 if said == "flat" and not errors else 1
+    return 0 if said == "flat" and not errors and not elections else 1
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -174,5 +195,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--minutes", type=count, default=30, help="in all, those in the file included (default: 30)")  # fmt: skip
     parser.add_argument("--minute-seconds", type=positive, default=60.0, metavar="S", help="of load in each (default: 60)")  # fmt: skip
     parser.add_argument("--rate", type=positive, default=30_000.0, help="operations a second: half of what the machine does (default: 30000)")  # fmt: skip
+    parser.add_argument("--full", dest="rate", action="store_const", const=None, help="as much as the cluster takes, 8 x 256 in flight")  # fmt: skip
     parser.add_argument("--connections", type=count, default=50, help="new ones each minute (default: 50)")  # fmt: skip
     parser.add_argument("--samples", default="soak.jsonl", metavar="FILE", help="a line a minute; a run goes on where it ends (default: soak.jsonl)")  # fmt: skip

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from bench import plot, scale, soak
+from bench import goals, plot, scale, soak
 from bench.arithmetic import slope
 
 
@@ -103,3 +103,23 @@ def test_both_have_a_picture(tmp_path: Path) -> None:
     ]
 
     assert files == ["scale.svg", "scale.png", "soak.svg", "soak.png"]
+
+
+@pytest.mark.parametrize(("locks", "cost"), [(1_000_000, 0.25), (999_999, None)])
+def test_keeping_leases_has_a_cost_only_if_they_were_kept(locks: int, cost: float | None) -> None:
+    """Leases that ran out cost nothing."""
+    one = size(locks, operations_per_second=75, empty_operations_per_second=100)
+
+    assert goals.keeping_cost("renewed")({"scale": {"renewed": {"1000000": one}}}) == cost
+
+
+@pytest.mark.parametrize(
+    ("minutes", "rate", "found"), [(30, None, 2), (29, None, None), (30, 9, None)]
+)
+def test_false_elections_count_after_half_an_hour_of_full_load(
+    minutes: int, rate: int | None, found: int | None
+) -> None:
+    """A shorter or a lighter soak says nothing of that goal."""
+    samples = [sample(n, rate=rate) for n in range(minutes)]
+
+    assert goals.false_elections({"soak": {"samples": samples, "elections": 2}}) == found
