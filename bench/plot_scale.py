@@ -48,7 +48,8 @@ def draw_soak(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> 
     lines = [*axes.get_lines(), *right.get_lines()]
     axes.legend(lines, [line.get_label() for line in lines], loc="upper center", ncols=3)
     del options
-    return f"Soak at {results['rate']:,.0f} operations a second: {results['verdict']}"
+    load = f"{results['rate']:,.0f} operations a second" if results["rate"] else "full load"
+    return f"Soak at {load}: {results['verdict']}"
 
 
 def draw_outage(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> str:

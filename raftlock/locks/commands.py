@@ -133,8 +133,7 @@ def acquire(
         # granted to nobody.
         drop_waiter(table, session, slot, outcome.n, applied)
     grant = table.grant(resource)
-    grant = table.grant(resource)
-    if grant is not None and table.lookup(resource) is None:
+    if grant is not None and table.ending and table.lookup(resource) is None:
         # It died with its session and was not swept yet: hand it on first (decision 9).
         end_grant(table, grant, applied)
         grant = table.grant(resource)

@@ -20,8 +20,8 @@ from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index
 from raftlock_wire.invariant import check
 
-APPLY_COMMANDS_MAX = 1_000
-"""Commands applied in one turn, about three milliseconds of them: a node that catches up must go on answering its leader, and
+APPLY_COMMANDS_MAX = 500
+"""A turn that has applied so many commands begins no further entry: a node that catches up must go on answering its leader, and
 candidates, whose elections take four of its turns (decision 17)."""
 
 
@@ -55,7 +55,7 @@ class Applying:
         self._counters = counters
         self.entries: deque[Entry] = deque()
         """Committed, and to be applied in this order."""
-        self._remains = Remains()
+        self.remains = Remains()
 
     def __len__(self) -> int:
         return len(self.entries)
@@ -78,7 +78,7 @@ class Applying:
 
     def installed(self, table: LockTable, index: Index) -> None:
         """Go on from the table of a snapshot that the leader sent."""
-        self._remains.add(self.table.give_up())
+        self.remains.add(self.table.give_up())
         self.table = table
         self.applied_index = index
         self.entries.clear()
@@ -86,13 +86,13 @@ class Applying:
     @property
     def wants_turn(self) -> bool:
         """Return whether more could be applied, or freed, at once."""
-        return (bool(self.entries) and self._auditing.has_room) or bool(self._remains.parts)
+        return (bool(self.entries) and self._auditing.has_room) or bool(self.remains.parts)
 
     def settle(self) -> None:
         """Do a slice of what tables need beside commands: pack the one in use, free the one before it."""
         self.table.settle()
-        if self._remains.parts:
-            self._remains.free()
+        if self.remains.parts:
+            self.remains.free()
 
     def apply(self, stamp_us: int) -> None:
         """Apply what is committed, as much of it as one turn may, and let the leader answer it."""

@@ -22,15 +22,17 @@ Request = tuple[Any, ...]
 
 BATCH_SIZE_MAX = 1 << 20
 """A batch ends after the group that reaches this size; a group is at most a frame."""
-BATCH_COMMANDS_MAX = 4_096
-"""Apply stops for nothing within a batch: at 5 to 10 us a command this is far below an election timeout."""
+BATCH_COMMANDS_MAX = 1_024
+"""Apply stops for nothing within a batch, and an acquire that waits takes 25 us on a slow machine."""
+BATCHES_A_WRITE = 4
+"""Entries that are proposed at once, and synced together: a slow disk takes as many commands as a fast one."""
 BATCH_SHARE = 256
 """Commands of one connection before the next connection has its turn, while there are others."""
 HEAVY_COMMANDS_MAX = 512
 """Commands in the log and not applied yet, of all connections with more than LIGHT_REQUESTS_MAX requests without an
 answer, while others ask too: their requests come after no more of them than that, and a frame."""
 ENTRIES_ALONE = 32
-"""After so many entries without a request of anybody else, they may have as much as an entry takes."""
+"""After so many entries without a request of anybody else, they may have as much as a write takes."""
 
 _RENEWALS = int(Op.RENEWALS)
 _NAMES_TOKEN = frozenset(
@@ -89,7 +91,8 @@ class Batcher:
 
     @property
     def _takes_heavy(self) -> bool:
-        most = HEAVY_COMMANDS_MAX if self._alone < ENTRIES_ALONE else BATCH_COMMANDS_MAX
+        alone = self._alone >= ENTRIES_ALONE
+        most = BATCHES_A_WRITE * BATCH_COMMANDS_MAX if alone else HEAVY_COMMANDS_MAX
         return self._heavy.count > 0 and self._heavy_in_log < most
 
     def add(
@@ -138,7 +141,7 @@ class Batcher:
             size, commands = len(groups[0].encoded), len(own)
         self._alone = 0 if self._came or self._left else self._alone + 1
         heavy = 0
-        while self._takes_heavy and size < BATCH_SIZE_MAX // 2:
+        while self._takes_heavy and size < BATCH_SIZE_MAX // 2 and heavy < BATCH_COMMANDS_MAX:
             group = self._take_share(self._heavy, groups)
             size += len(group.encoded)
             heavy += len(group.requests) - 2

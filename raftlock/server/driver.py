@@ -170,6 +170,8 @@ class Driver:
         self._recovered_index = raft.last_index
         """The end of the log at the start."""
         self._round_confirmed = 0
+        self._read_index = Index(0)
+        """What was committed when that round was confirmed: its reads wait until this is applied (thesis 6.4)."""
         self._leader_seen = (raft.term, NO_NODE)
         self.disk_guard = DiskGuard(raft=raft, writing=self.writing, stall_us=config.stall_us)
         self.removal = Removal(raft=raft, effects=self._effects, incarnation=config.incarnation)
@@ -311,8 +313,9 @@ class Driver:
         self.refusals.turn(now_us, wall_us)
         if leads:
             self._propose(applying.table, stamp_us, wall_us)
-        if applying.entries or (leads and raft.has_ready):
-            self._consensus(now_us, wall_us)
+        if leads and raft.has_ready:
+            # What is left to apply was too much for this turn.
+            self._consensus(now_us, wall_us, applies=not applying.entries)
             leader_id = self.leader_id
         self._background(applying.table, now_us)
         self._effects.audit_jobs += self.auditing.take_jobs(now_us)
@@ -320,7 +323,7 @@ class Driver:
         return self._effects.take(self._wake_us(applying.table, now_us))
 
     def _propose(self, table: LockTable, stamp_us: int, wall_us: int) -> None:
-        """Add the leader's own commands to what clients asked for, and propose one entry of it."""
+        """Add the leader's own commands to what clients asked for, and propose it."""
         if self.leading.serving and self.proposals.allowed:
             # Only what the next entry takes with it: what is due while the log is written stays due, and can be renewed.
             self.leading.propose_due(table, stamp_us, self.front.handled_until_us(stamp_us))
@@ -376,7 +379,7 @@ class Driver:
 
     # consensus
 
-    def _consensus(self, now_us: int, wall_us: int) -> None:
+    def _consensus(self, now_us: int, wall_us: int, *, applies: bool = True) -> None:
         """Carry out what raft is ready for, and again while that makes it ready for more."""
         while True:
             ready = self.raft.ready()
@@ -386,13 +389,17 @@ class Driver:
                 self._elected(wall_us)
             self._carry_out(ready, now_us)
             self._leader_changed()
-            if self.applying.entries:
+            if applies and self.applying.entries:
                 self.applying.apply(self.clock.stamp_us)
             if not ready.elected:
                 break
-        if self._round_confirmed and not self.applying.entries and self.leading.serving:
+        if (
+            self._round_confirmed
+            and self.applied_index >= self._read_index
+            and self.leading.serving
+        ):
             self.leading.confirmed(self.table, self._round_confirmed, self.clock.stamp_us)
-            self._round_confirmed = 0
+            self._round_confirmed, self._read_index = 0, Index(0)
 
     def _elected(self, wall_us: int) -> None:
         # A new leader continues the lease clock from the highest stamp in its log, not the highest applied (L7), and
@@ -420,6 +427,7 @@ class Driver:
 
     def _stepped_down(self) -> None:
         self.members.end()
+        self.applying.remains.add(self.leading.leases.parts())
         self.leading.end(self.proposals.end())
         self.front.stepped_down()
         self._round_confirmed = 0
@@ -446,6 +454,7 @@ class Driver:
             self.writing.send(PeerFrame(to, payload), after_write)
         if ready.round_confirmed:
             self._round_confirmed = max(self._round_confirmed, ready.round_confirmed)
+            self._read_index = self.raft.commit_index
         for peer, meta, offset, size in ready.snapshot_wanted:
             self._effects.jobs.append(ReadChunkJob(peer, meta, offset, size))
         for meta, offset, data, done, number in ready.snapshot_chunks:

@@ -141,6 +141,10 @@ class FarTimers(Generic[Item]):
         self.next_us = min(map(_earliest, self._blocks), default=NEVER_US)
         return found
 
+    def parts(self) -> list[list[Item]]:
+        """Return the items, block by block."""
+        return [block.items for block in self._blocks]
+
     def clear(self) -> None:
         """Forget everything."""
         self._blocks.clear()

@@ -68,6 +68,10 @@ class Leases:
         self.end()
         self._elected_us = elected_us
 
+    def parts(self) -> list[Any]:
+        """Return the containers of the deadlines: who keeps them beyond `end` can free them in slices."""
+        return [*self.locks.parts(), *self.sessions.parts(), *self.waits.parts()]
+
     def end(self) -> None:
         """Drop all deadlines: they belong to one node and term (L1)."""
         self.locks.clear()

@@ -5,7 +5,7 @@ It owns the batches that are in the log and not applied yet. It must not know wh
 
 from raftlock.locks import LockTable
 from raftlock.raft import Raft, Role
-from raftlock.server.batcher import Batch
+from raftlock.server.batcher import BATCH_SIZE_MAX, BATCHES_A_WRITE, Batch
 from raftlock.server.leading import Leading
 from raftlock.server.writing import Writing
 from raftlock.telemetry.counters import Counters
@@ -18,7 +18,7 @@ _NO_GROUPS = b"\x90"
 
 
 class Proposals:
-    """The proposals of this node's leadership, one batch a turn."""
+    """The proposals of this node's leadership."""
 
     def __init__(
         self, *, raft: Raft, leading: Leading, writing: Writing, counters: Counters | None
@@ -52,7 +52,7 @@ class Proposals:
         return self.allowed and (bool(leading.batcher) or leading.leases.behind)
 
     def propose(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
-        """Begin a round if one is wanted, and propose one batch, or else a stamp that is due."""
+        """Begin a round if one is wanted, and propose what has gathered, or else a stamp that is due."""
         leading, counters = self._leading, self._counters
         if leading.serving and leading.reads.wants_round:
             number = self._raft.start_round()
@@ -62,14 +62,23 @@ class Proposals:
         if not self.allowed:
             return
         if leading.batcher:
+            self._propose_batches(stamp_us, wall_us)
+        elif table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US:
+            self._append(_NO_GROUPS, stamp_us, wall_us)
+
+    def _propose_batches(self, stamp_us: int, wall_us: int) -> None:
+        """Propose as much as one write of the log takes: nearly always that is one entry."""
+        leading, size = self._leading, 0
+        for _ in range(BATCHES_A_WRITE):
             batch = leading.batcher.take(leading.leases.renewals)
             index = self._append(batch.data, stamp_us, wall_us)
             self._batches[index] = batch
-            if counters is not None:
+            if self._counters is not None:
                 requests = sum([len(group.requests) - 2 for group in batch.groups])
-                counters.proposed(index, requests, len(batch.data))
-        elif table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US:
-            self._append(_NO_GROUPS, stamp_us, wall_us)
+                self._counters.proposed(index, requests, len(batch.data))
+            size += len(batch.data)
+            if size >= BATCH_SIZE_MAX or not leading.batcher:
+                break
 
     def _append(self, data: bytes, stamp_us: int, wall_us: int) -> Index:
         return self._raft.propose(

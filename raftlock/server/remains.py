@@ -1,4 +1,4 @@
-"""What a table that is out of use leaves in memory, freed a slice a turn (decision 17).
+"""What a table that is out of use, or a leadership that is over, leaves in memory, freed a slice a turn (decision 17).
 
 It owns the containers that it is given: nobody else may look at them any more. It must not know what is in them.
 """

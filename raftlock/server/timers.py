@@ -14,7 +14,7 @@ into buckets before they are due.
 import heapq
 from collections.abc import Iterable, Iterator
 from itertools import chain
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from raftlock.server.far_timers import NEVER_US, FarTimers
 
@@ -289,11 +289,15 @@ class Timers(Generic[Item]):
             self._far.add(moved)
         return len(entries)
 
+    def parts(self) -> list[Any]:
+        """Return the large containers that it is made of."""
+        return [self._near, *self._buckets.values(), *self._far.parts()]
+
     def clear(self) -> None:
-        """Forget everything."""
+        """Forget everything, and leave what `parts` returned as it is."""
         self._far.clear()
         self._to_settle.clear()
-        self._near.clear()
+        self._near = {}
         self._buckets.clear()
         self._order.clear()
         self._entries = 0

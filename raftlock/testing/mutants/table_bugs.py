@@ -167,7 +167,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_COMMANDS}:acquire",
-                "if grant is not None and table.lookup(resource) is None:",
+                "if grant is not None and table.ending and table.lookup(resource) is None:",
                 "if grant is not None and n < 0:",
             ),
         ),

@@ -118,7 +118,7 @@ def test_each_connection_has_its_share_of_the_next_batch() -> None:
     while batcher:
         batches.append([g.origin.conn_id for g in batcher.take().groups if g.origin])
 
-    assert batches == [[1, 2, 1, 1, 1, 1, 1, 1, 1], [1] * 8, [1] * 4]
+    assert batches == [[1, 2, 1], *[[1, 1]] * 9]
 
 
 def heavy(number: int) -> Origin:
@@ -164,7 +164,7 @@ def test_who_asks_for_much_has_all_of_the_log_when_nobody_else_asks() -> None:
         sizes.append(batch.heavy)
 
     bounded = [HEAVY_COMMANDS_MAX] * (ENTRIES_ALONE - 1)
-    assert sizes == [*bounded, *[BATCH_COMMANDS_MAX] * 8, 5 * HEAVY_COMMANDS_MAX]
+    assert sizes == [*bounded, *[BATCH_COMMANDS_MAX] * 34, HEAVY_COMMANDS_MAX]
 
 
 def test_a_connection_does_not_overtake_itself() -> None:

@@ -227,7 +227,7 @@ def test_a_leaders_disk_wakes_it_for_the_locks_of_a_session_that_ended() -> None
 def test_a_renewal_that_may_go_on_asks_the_majority_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It waited for a logged change of its lease, which a turn applied after it had begun its round."""
+    """It waited for a logged change of its lease, and the turn that applies that begins its round."""
     monkeypatch.setattr(applying, "APPLY_COMMANDS_MAX", 1)
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
     grant = nodes.table().lookup("r")
@@ -242,9 +242,10 @@ def test_a_renewal_that_may_go_on_asks_the_majority_at_once(
         nodes.run(3)
     nodes.frozen.clear()
     reads = nodes.drivers[leader].leading.reads
-    nodes.until(lambda: reads.wants_round)
+    before = reads.awaits_round
+    nodes.until(lambda: nodes.table().lookup("r") != grant)
 
-    assert nodes.wakes[leader] <= nodes.now_us
+    assert (before, reads.awaits_round) == (False, True)
 
 
 def test_renewals_of_one_lease_wait_for_each_other_once(monkeypatch: pytest.MonkeyPatch) -> None:
