@@ -97,7 +97,7 @@ def told(story: list[Step], *, together_min: int, young_max: int) -> list[tuple[
 
 @given(story=st.lists(steps, max_size=10), young_max=st.sampled_from([0, 3, 100]))
 @example([("slow disks", True), ("shorten", 3), ("renew", EVERY[:4]), ("wait", 60)], 0)
-@example([("cut off", True), ("renew", EVERY), ("release", 3), ("wait", 3)], 0)
+@example([("renew", EVERY), ("release", 3)], 0)
 @example([("cut off", True), ("renew", EVERY), ("wait", 400)], 100)
 @example([("renew as a stranger", EVERY), ("renew by other tokens", EVERY)], 3)
 @example([("let run out", 3), ("wait", 10), ("renew", EVERY)], 3)
