@@ -184,6 +184,8 @@ class Raft:
         election.tick(state, now_us)
         if state.memberships and replication.left_cluster(state):
             transfer.leave(state, now_us)
+        if state.gave_way and self.own_term_committed:
+            transfer.give_way(state, now_us)
         if state.transfer_to != NO_NODE:
             transfer.advance(state, now_us)
         return was_due

@@ -18,7 +18,8 @@ def tick(state: RaftState, now_us: int) -> None:
     elif now_us >= state.election_deadline_us:
         if _overslept(state, now_us):
             return
-        gives_way = state.leader_id != NO_NODE and _would_serve_late(state)
+        gives_way = state.leader_id != NO_NODE and would_serve_late(state)
+        state.gave_way |= gives_way
         state.leader_id = NO_NODE
         state.leader_heard_us = None
         state.reset_election_timer(now_us)
@@ -40,7 +41,7 @@ def _overslept(state: RaftState, now_us: int) -> bool:
     return True
 
 
-def _would_serve_late(state: RaftState) -> bool:
+def would_serve_late(state: RaftState) -> bool:
     """Return whether much of the log is still to be applied here: others are better leaders, and go first once."""
     size = 0
     first = max(state.applied_index, state.log.base_index) + 1

@@ -164,6 +164,8 @@ class RaftState:
         self.election_deadline_us = 0
         self.overslept = False
         """Whether the leader got a last moment to be heard, as this node came late to its own timeout."""
+        self.gave_way = False
+        """Whether it let others campaign first because it would serve late, and has not led since."""
         self.heartbeat_due_us = 0
         self.ticked_us = 0
         """When a leader's timers ran last."""

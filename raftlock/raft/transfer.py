@@ -45,6 +45,18 @@ def leave(state: RaftState, now_us: int) -> None:
         state.become_follower(state.current_term, NO_NODE, now_us)
 
 
+def give_way(state: RaftState, now_us: int) -> None:
+    """Hand over a leadership that would serve late, now that a majority has the whole log.
+
+    The last leader died between its sends to two followers. The one with the longer log had to win, however much of it was
+    left to apply. Once, since the other may be as late.
+    """
+    state.gave_way = False
+    target = best_target(state, now_us)
+    if target != NO_NODE and election.would_serve_late(state):
+        begin(state, target, now_us)
+
+
 def on_timeout_now(state: RaftState, now_us: int) -> None:
     """Campaign at once, without asking first whether votes would be given."""
     if state.is_voter:

@@ -21,8 +21,12 @@ from raftlock_wire.ids import Index
 from raftlock_wire.invariant import check
 
 APPLY_COMMANDS_MAX = 500
-"""A turn that has applied so many commands begins no further entry: a node that catches up must go on answering its leader, and
-candidates, whose elections take four of its turns (decision 17)."""
+"""A turn that has applied so many commands begins no further entry: a node must go on answering its leader, and candidates,
+whose elections take four of its turns (decision 17)."""
+FAR_BEHIND = 64
+CATCH_UP_FACTOR = 4
+"""With more than FAR_BEHIND entries to apply, as after a start, a turn applies so many times as much: until the node has caught
+up it could lead only late."""
 
 
 class Applying:
@@ -97,8 +101,10 @@ class Applying:
     def apply(self, stamp_us: int) -> None:
         """Apply what is committed, as much of it as one turn may, and let the leader answer it."""
         leading = self._leading
-        commands = 0
-        while self.entries and commands < APPLY_COMMANDS_MAX and self._auditing.has_room:
+        commands, most = 0, APPLY_COMMANDS_MAX
+        if len(self.entries) > FAR_BEHIND and not leading.serving:
+            most *= CATCH_UP_FACTOR
+        while self.entries and commands < most and self._auditing.has_room:
             entry = self.entries.popleft()
             check(entry.index == self.applied_index + 1, "entries are applied in order, each once")
             batch = self._proposals.applied(entry.index)

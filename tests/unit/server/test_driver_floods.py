@@ -64,3 +64,22 @@ def test_deadlines_of_a_leadership_are_freed_in_slices(monkeypatch: pytest.Monke
     nodes.until(lambda: not driver.applying.wants_turn)
 
     assert (at_once, len(deadlines) <= 10) == ((0, True), True)
+
+
+def test_a_node_far_behind_applies_more_in_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Until it has caught up it could lead only late: the next failover would take seconds (bench: failover)."""
+    nodes, _, conn, _ = with_lock(ttl_ms=50_000)
+    late = nodes.follower()
+    with monkeypatch.context() as patched:
+        patched.setattr(nodes.drivers[late].auditing, "_under_way_size", 1 << 40)
+        for _ in range(100):
+            nodes.send(conn, *((RELEASE, 10 + n, "q", 1) for n in range(250)))
+            nodes.run(5)
+    counts = []
+
+    for _ in range(20):
+        before = nodes.drivers[late].applied_index
+        nodes.step()
+        counts.append(nodes.drivers[late].applied_index - before)
+
+    assert (counts[1], counts[-1]) == (8, 2)
