@@ -4,7 +4,7 @@ It owns the leases of renew requests that are not answered yet: those that wait 
 them, or for room in a turn after their round. It must not know how answers get to clients.
 
 A lease goes its way alone (`_renew`, `_renewed`). The ordinary ones of a large request, which are held, armed and renewed
-without the log, go the same way together, in a fifth of the time (bench: renew). A property test holds the two together.
+without the log, go the same way together, which is much faster (bench/PROFILE.md). A property test holds the two together.
 """
 
 from collections import deque

@@ -2,9 +2,10 @@
 
 import pytest
 
-from raftlock.raft import Raft, RequestVote
+from raftlock.raft import AppendEntriesResult, Raft, RequestVote, TimeoutNow
+from raftlock.raft.election import LATE_BYTES
 from raftlock_wire.ids import Index, NodeId
-from tests.unit.raft.kit import ELECTION_US, append, entry, node, sent, settle
+from tests.unit.raft.kit import ELECTION_US, append, elect, entry, node, sent, settle
 
 ENTRIES = 5
 HALF_A_MIB = b"x" * (512 << 10)
@@ -48,3 +49,33 @@ def test_a_cluster_that_was_started_again_does_not_wait() -> None:
     raft = node(log=[entry(i, 1, HALF_A_MIB) for i in range(1, ENTRIES + 1)])
 
     assert asks(raft, ELECTION_US)
+
+
+@pytest.mark.parametrize(
+    ("had_leader", "applied", "handed_over"),
+    [(True, 0, [1, 0]), (True, 1, [0, 0]), (False, 0, [0, 0])],
+    ids=["late", "caught up meanwhile", "all nodes start together"],
+)
+def test_a_leader_that_would_serve_late_hands_over_once(
+    had_leader: bool, applied: int, handed_over: list[int]
+) -> None:
+    """Clients would wait seconds for its table. Only once: the others may be as late."""
+    raft = node(log=[entry(1, 1, bytes(LATE_BYTES + 1))])
+    if had_leader:
+        raft.step(NodeId(2), append(prev=(1, 1)), 0)
+        raft.tick(raft.next_deadline_us)
+    elected_us = raft.next_deadline_us
+    elect(raft, now_us=elected_us, voters=[3])
+    index = raft.begin_term(stamp_us=0, wall_us=0)
+    settle(raft)
+    raft.applied(Index(applied))
+    answer = AppendEntriesResult(term=raft.term, success=True, match_index=index)
+    counts = []
+
+    for now_us in (elected_us, elected_us + 1_000_000):
+        raft.step(NodeId(3), answer, now_us)
+        raft.tick(now_us)
+        raft.tick(now_us)
+        counts.append(sent(raft, to=3).count(TimeoutNow(term=raft.term)))
+
+    assert counts == handed_over
