@@ -6,6 +6,7 @@ since noise only adds. Stages of the leader and of a follower are told apart; th
 
 import argparse
 import gc
+import sys
 import time
 from collections.abc import Callable
 from typing import Any
@@ -17,7 +18,7 @@ from raftlock.raft.messages import AppendEntries
 from raftlock.server import peer_codec
 from raftlock.server.audit_jobs import AuditRunner
 from raftlock.server.auditing import Auditing
-from raftlock.server.batcher import Batch, Batcher
+from raftlock.server.batcher import BATCH_COMMANDS_MAX, Batch, Batcher
 from raftlock.server.door import Sorted, decode_frame, sort_out
 from raftlock.server.effects import Effects
 from raftlock.server.leases import Leases
@@ -311,6 +312,10 @@ def measure(*, connections: int, depth: int, rounds: int) -> dict[str, dict[str,
 
 def run(options: argparse.Namespace) -> int:
     """Print a line a stage, and the sums for a pair of acquire and release."""
+    if options.connections * options.depth > BATCH_COMMANDS_MAX:
+        why = f"--connections times --depth: one entry holds at most {BATCH_COMMANDS_MAX} requests"
+        print(why, file=sys.stderr)
+        return 2
     results = measure(connections=options.connections, depth=options.depth, rounds=options.rounds)
     rows = [(node, stage, us) for node, stages in results.items() for stage, us in stages.items()]
     print(table(("node", "stage", "us/operation"), rows))
@@ -331,7 +336,7 @@ def run(options: argparse.Namespace) -> int:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
-    parser.add_argument("--connections", type=count, default=8, help="default: 8")
+    parser.add_argument("--connections", type=count, default=4, help="default: 4")
     parser.add_argument("--depth", type=count, default=256, help="requests a frame (default: 256)")
     parser.add_argument("--rounds", type=count, default=300, help="default: 300")
     add_common(parser, endpoints=False)
