@@ -175,8 +175,8 @@ class LockTable:
                     _, request_id, resource, token = request
                     number = crc32(resource.encode()) & _MASK
                     bucket = buckets[number]
-                    held = bucket.get(resource)
-                    # One that is packed is no record of this principal: its bytes are numbers.
+                    stored = bucket.get(resource)
+                    held = fields_of(stored) if type(stored) is bytes else stored
                     if (
                         held is not None
                         and held[1] == token
@@ -186,7 +186,7 @@ class LockTable:
                         and resource not in queues
                     ):
                         if number >= unsaved:
-                            before[number].setdefault(resource, held)
+                            before[number].setdefault(resource, stored)
                         del bucket[resource]
                         self.lock_count -= 1
                         if held[8] >= logged_ttl_ms:
@@ -455,7 +455,7 @@ def _count_after(count: int, code: int, answer: Answer, grants: int) -> int:
     """Return the sessions' count of a group's answers so far, after a command of it that made so many grants.
 
     _NO_GRANT: none of them has one. _NOT_BRIEF: they are not those of `Applied.brief`. It must not matter whether a command
-    took the hot path: the release of a grant that is packed does not, and another node may have it as a record.
+    took the hot path: on a node of another build it may not.
     """
     if answer[1] == _OK and code == _RELEASE and not grants:
         return count

@@ -303,8 +303,8 @@ BUGS: tuple[Mutant, ...] = (
             ),
             Edit(
                 f"{_TABLE}._apply_groups",
-                "number = crc32(resource.encode()) & _MASK\n                bucket = buckets[number]\n                held",
-                "number = hash(resource) & _MASK\n                bucket = buckets[number]\n                held",
+                "number = crc32(resource.encode()) & _MASK\n                bucket = buckets[number]\n                stored",
+                "number = hash(resource) & _MASK\n                bucket = buckets[number]\n                stored",
             ),
         ),
         directed="sim/test_directed.py::test_a_bucket_is_that_of_the_bytes",

@@ -69,6 +69,7 @@ def test_packed_or_not_answers_and_state_are_the_same(seed: int) -> None:
         assert said[0].answers == said[1].answers
         assert said[0].effects == said[1].effects
         assert said[0].made == said[1].made
+        assert [said[0].owners, said[0].brief] == [said[1].owners, said[1].brief]
         assert [said[0].granted, said[0].ended] == [said[1].granted, said[1].ended]
 
     assert plain.digest() == packing.digest()
@@ -90,6 +91,22 @@ def test_only_what_stays_is_packed() -> None:
 
     stored = {name: type(log.table.bucket(name)[name]) for name in ("few", "kept", "young")}
     assert (before, stored) == (tuple, {"few": tuple, "kept": bytes, "young": tuple})
+
+
+def test_a_snapshot_keeps_a_packed_lease_that_is_released_meanwhile() -> None:
+    """It is of its own index, byte for byte."""
+    log = Log()
+    log.table.young = Young(0)
+    log.acquire(log.open(), "r", ttl_ms=5_000)
+    log.table.settle()
+    undisturbed = log.table.clone().begin_snapshot()
+    stream = log.table.begin_snapshot()
+    assert type(log.table.bucket("r")["r"]) is bytes
+
+    log.release("r", log.token("r"))
+
+    saved = [b"".join(iter(one.next_step, None)) for one in (stream, undisturbed)]
+    assert (saved[0], log.table.grant("r")) == (saved[1], None)
 
 
 def kept_grant(log: Log, name: str) -> Grant:
