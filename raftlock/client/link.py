@@ -29,6 +29,9 @@ OUT_OF_REACH_S = 60.0
 LEADERLESS_S = 0.6
 """A node that knows no leader for so long, twice an election timeout, may be cut off from the others: another is tried."""
 LOOK_S = 0.1
+"""A connection is looked at so often, and besides when its node's silence, or the time for a probe, is over."""
+TIMER_STEP_S = 0.001
+"""uvloop rounds its timers to that: a look that came early would have to be repeated."""
 SILENT_US = 200_000
 """A node that has said nothing for so long, while something is asked, is asked how it is."""
 PROBE_S = 0.3
@@ -172,9 +175,10 @@ class Link:
         looked_at = max(led_at, self._follow_from)
         probed_at: float | None = None
         begun_size = 0
+        left_s = LOOK_S
         while True:
             try:
-                async with asyncio.timeout(LOOK_S):
+                async with asyncio.timeout(min(LOOK_S, left_s + TIMER_STEP_S)):
                     await asyncio.shield(wire.lost)
                 return None
             except TimeoutError:
@@ -184,13 +188,14 @@ class Link:
             begun_size = wire.begun_size
             # The way there and back may be long. A hello is answered at once, as a probe is.
             way_s = min(hello_s, self._core.asking.quickest_us / 1e6)
-            if self._core.asking.silence_us(client_now_us()) < SILENT_US:
+            left_s = (SILENT_US - self._core.asking.silence_us(client_now_us())) / 1e6
+            if left_s > 0:
                 probed_at = None
             elif probed_at is None:
-                probed_at = now
+                probed_at, left_s = now, PROBE_S
                 self._core.asking.probe()
                 self.flush()
-            elif now - probed_at >= max(PROBE_S, 2 * way_s):
+            elif (left_s := probed_at + max(PROBE_S, 2 * way_s) - now) <= 0:
                 self.trouble = "the node that was asked says nothing any more"
                 return None
             if self._core.leader_id or not self._core.busy:
