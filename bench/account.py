@@ -132,7 +132,8 @@ def load(cluster: OwnCluster, workload: str, seconds: float) -> Iterator[int]:
     try:
         yield process.pid
     finally:
-        process.terminate()
+        # It has nothing to take away, and asked to end within a read it prints a traceback.
+        process.kill()
         process.wait(20)
 
 
