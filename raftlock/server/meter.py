@@ -58,7 +58,10 @@ class Meter:
 
     def turn(self, began_us: int, ended_us: int, counters: Counters | None) -> None:
         """Count a turn, what was sent at its end included."""
-        self.turns.observe(ended_us - began_us)
+        took_us = ended_us - began_us
+        self.turns.observe(took_us)
+        # The watch sees only the part of a stall that lies after its time: up to 50 ms less.
+        self.longest_stall_us = max(self.longest_stall_us, took_us)
         if counters is not None and counters.answered_since:
             counters.turn_ended(ended_us)
 

@@ -110,7 +110,7 @@ METRICS = (
     Metric("raftlock_turns_total", _C, "Turns of the core."),
     Metric("raftlock_turn_duration_seconds", _H, "One turn of the core and the sending of what it decided."),
     Metric("raftlock_loop_stall_seconds", _H, "How late the event loop is with a timer of 50 ms."),
-    Metric("raftlock_loop_longest_stall_seconds", _G, "The latest that the event loop was with it since the start."),
+    Metric("raftlock_loop_longest_stall_seconds", _G, "The longest turn, or the latest that the event loop was with its timer, since the start."),
     # connections
     Metric("raftlock_tls_expiry_timestamp_seconds", _G, "When the first certificate in the file of this field ends: from then on no new connection comes about.", ("field",)),
     Metric("raftlock_client_connections_open", _G, "Clients: connections, and HTTP requests under way."),
