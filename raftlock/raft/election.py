@@ -123,6 +123,8 @@ def on_request_vote(state: RaftState, sender: NodeId, message: RequestVote, now_
     )
     if message.pre_vote:
         _answer(state, sender, message, granted=up_to_date and message.term > state.current_term)
+        if state.role is Role.PRE_CANDIDATE and message.term > state.current_term:
+            _meet_rival(state, sender, now_us, up_to_date=up_to_date)
         return
     if message.term > state.current_term:
         state.become_follower(message.term, NO_NODE, now_us)
@@ -134,6 +136,16 @@ def on_request_vote(state: RaftState, sender: NodeId, message: RequestVote, now_
             state.elections += 1
         state.reset_election_timer(now_us)
     _answer(state, sender, message, granted=granted)
+
+
+def _meet_rival(state: RaftState, rival: NodeId, now_us: int, *, up_to_date: bool) -> None:
+    """Settle which of two pre-candidates goes on. If both did, or neither, it would cost an election timeout."""
+    if not up_to_date:
+        if state.votes.get(rival) is False:
+            # It refused while it still heard the leader. Now it does not, and only this node can win.
+            campaign(state, now_us, pre_vote=True)
+    elif rival < state.config.node_id:
+        state.become_follower(state.current_term, NO_NODE, now_us)
 
 
 def _hears_leader(state: RaftState, now_us: int) -> bool:

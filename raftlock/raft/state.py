@@ -19,7 +19,7 @@ from raftlock_wire.membership import Membership, decode_membership
 
 ELECTION_BACKOFF_MAX = 3
 """How often election timeouts double, at the most: eight times their length."""
-LINK_LOST_PAUSE_US = 50_000
+LINK_LOST_PAUSE_US = 10_000
 """A follower whose leader's link closed campaigns after a random part of this (decision 18)."""
 
 

@@ -155,8 +155,8 @@ class Driver:
             applying=self.applying,
             trace=config.trace,
         )
-        self._peer_input: list[tuple[NodeId, Message | peer_codec.Forwarded]] = []
-        self._links_lost: list[NodeId] = []
+        self._peer_input: list[tuple[NodeId, Message | peer_codec.Forwarded | None]] = []
+        """In the order of arrival. None is the end of a link: what came before it must not pass for a sign of life."""
         self._link_made = False
         self._jobs_done = JobsDone(
             raft=raft,
@@ -220,7 +220,7 @@ class Driver:
     def link_lost(self, peer: NodeId) -> None:
         """Learn that the link from a peer, or ours to it, is closed or reset (decision 18)."""
         self.versions.lost(peer)
-        self._links_lost.append(peer)
+        self._peer_input.append((peer, None))
 
     def job_done(self, job: Job, result: Any) -> bool:
         """Take a job back, done. Jobs come back in the order in which they were given. Return whether it wants a turn."""
@@ -294,7 +294,7 @@ class Driver:
         # Most turns are for one thing: what has no input costs nothing but a look (bench: closed_1).
         if self._audit_jobs_done:
             self._take_audit_jobs()
-        came = bool(self._peer_input or self._links_lost or self._link_made)
+        came = bool(self._peer_input or self._link_made)
         if self._jobs_done.came:
             self._jobs_done.turn(now_us)
         if came:
@@ -361,21 +361,20 @@ class Driver:
     # peers
 
     def _take_peers(self, now_us: int) -> None:
-        lost, self._links_lost = self._links_lost, []
-        for peer in lost:
-            self.front.peer_lost(peer)
-            self.raft.link_lost(peer, now_us)
         if self._link_made:
             self._link_made = False
             self.raft.link_made(now_us)
         messages, self._peer_input = self._peer_input, []
         for peer, message in messages:
-            if isinstance(message, tuple):
+            if message is None:
+                self.front.peer_lost(peer)
+                self.raft.link_lost(peer, now_us)
+            elif isinstance(message, tuple):
                 self.front.forwarded(peer, message)
-                continue
-            if isinstance(message, AppendEntries) and peer == self.raft.leader_id:
-                self.applying.heard(message.leader_commit, now_us)
-            self.raft.step(peer, message, now_us)
+            else:
+                if isinstance(message, AppendEntries) and peer == self.raft.leader_id:
+                    self.applying.heard(message.leader_commit, now_us)
+                self.raft.step(peer, message, now_us)
 
     # consensus
 

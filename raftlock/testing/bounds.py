@@ -11,6 +11,7 @@ from unittest.mock import patch
 
 from raftlock.locks import handover, packing
 from raftlock.locks import snapshot as table_snapshots
+from raftlock.raft import election
 from raftlock.raft import log as raft_log
 from raftlock.server import (
     applying,
@@ -60,6 +61,8 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (leavings, "SLICE_SIZE", (1_000, 20_000, 4 << 20)),
     (leases, "AHEAD_US", (0, 300_000, 60_000_000)),
     (renewing, "TOGETHER_MIN", (1, 1, 4)),
+    (election, "LATE_BYTES", (0, 300, 1 << 20)),
+    (applying, "FAR_BEHIND", (2, 64)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

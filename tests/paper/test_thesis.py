@@ -88,7 +88,7 @@ def test_who_hears_a_leader_refuses_votes() -> None:
 
 
 def test_a_lost_link_is_not_having_heard() -> None:
-    """A closed link from the leader: pre-vote within 50 ms, and no more refusals (decision 18)."""
+    """A closed link from the leader: pre-vote within 10 ms, and no more refusals (decision 18)."""
     raft = node(term=1)
     raft.step(NodeId(2), append(), 0)
     settle(raft)
@@ -98,7 +98,7 @@ def test_a_lost_link_is_not_having_heard() -> None:
     due = raft.next_deadline_us
     raft.step(NodeId(3), request(2, pre_vote=True), 2_000)
 
-    assert (unmoved >= 150_000, due <= 51_000, grants(raft)) == (True, True, [True])
+    assert (unmoved >= 150_000, due <= 11_000, grants(raft)) == (True, True, [True])
 
 
 def test_a_leader_without_a_majority_steps_down() -> None:

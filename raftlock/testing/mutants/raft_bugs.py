@@ -232,6 +232,7 @@ BUGS: tuple[Mutant, ...] = (
                 "granted = (up_to_date or message.transfer) and",
             ),
         ),
+        directed="paper/test_thesis.py::test_a_transfer_waits_until_the_target_has_everything",
         profiles=("default", "everything"),
     ),
     Mutant(

@@ -2,12 +2,26 @@
 
 import pytest
 
+from raftlock.raft.state import LINK_LOST_PAUSE_US
 from raftlock.server.driver import Driver
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 from tests.unit.server.kit import LATE_MS, MS, RELEASE, Nodes, fail_over, held, renew, with_lock
 
 # failovers (L5, L6)
+
+
+def test_a_leaders_last_words_do_not_undo_the_end_of_its_link() -> None:
+    """A busy follower reads both in one turn, and must not wait an election timeout for more."""
+    nodes, _, _, _ = with_lock(ttl_ms=10_000)
+    old = nodes.leader()
+    nodes.frozen = set(nodes.drivers) - {old}
+    nodes.run(60)
+    for follower in nodes.frozen:
+        nodes.link_lost(follower, old)
+    nodes.frozen = {old}
+
+    assert nodes.until(nodes.leader) <= LINK_LOST_PAUSE_US // MS + 20
 
 
 def test_after_a_failover_a_lease_has_its_full_ttl_from_the_election() -> None:

@@ -1,0 +1,56 @@
+"""Followers that lose their leader together agree on the next one without waiting for a timeout."""
+
+from collections import deque
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from raftlock.raft import Message, Raft, Role
+from raftlock.raft.state import LINK_LOST_PAUSE_US
+from raftlock_wire.ids import NodeId
+from tests.unit.raft.kit import append, log_of, node, settle
+
+OTHER = {1: 3, 3: 1}
+STEPS = ("notices", "waits", "hears")
+
+
+class Survivors:
+    """Nodes 1 and 3 after the death of leader 2. Each notices it, waits out its pause and reads in its own time."""
+
+    def __init__(self, lengths: tuple[int, int]) -> None:
+        self.nodes: dict[int, Raft] = {}
+        for i, length in zip(OTHER, lengths, strict=True):
+            self.nodes[i] = node(i, log=log_of(*[1] * length))
+            self.nodes[i].step(NodeId(2), append(prev=(length, 1)), 0)
+        self._inbox: dict[int, deque[Message]] = {i: deque() for i in OTHER}
+        self._now_us: dict[int, int] = {}
+        """Of those that have noticed."""
+
+    def step(self, i: int, what: str) -> None:
+        """Let a node take one turn."""
+        raft = self.nodes[i]
+        if what == "notices" and i not in self._now_us:
+            self._now_us[i] = 0
+            raft.link_lost(NodeId(2), 0)
+        elif what == "waits" and i in self._now_us:
+            self._now_us[i] = LINK_LOST_PAUSE_US
+        elif what == "hears" and self._inbox[i]:
+            raft.step(NodeId(OTHER[i]), self._inbox[i].popleft(), self._now_us.get(i, 0))
+        raft.tick(self._now_us.get(i, 0))
+        self._inbox[OTHER[i]] += [m.message for m in settle(raft).messages if m.to == OTHER[i]]
+
+
+@given(
+    lengths=st.tuples(st.integers(1, 2), st.integers(1, 2)),
+    order=st.permutations([(i, what) for i in OTHER for what in STEPS] * 3),
+)
+def test_one_of_two_survivors_leads_the_next_term(
+    lengths: tuple[int, int], order: list[tuple[int, str]]
+) -> None:
+    """Whoever notices first, whoever has the longer log, and also if their pre-votes cross."""
+    survivors = Survivors(lengths)
+
+    for i, what in order + sorted(set(order)) * 10:
+        survivors.step(i, what)
+
+    assert [raft.term for raft in survivors.nodes.values() if raft.role is Role.LEADER] == [2]
