@@ -15,7 +15,7 @@ from typing import Any, cast
 
 import uvloop
 
-from bench import failover, goals, latency, native, one_lock
+from bench import failover, floor, goals, latency, native, one_lock
 from bench.faults import Kill
 from bench.open_loop import OpenTally
 from bench.peers.base import Peer, Replicated, alone
@@ -121,7 +121,10 @@ def closed(
     if options.curve:
         shapes |= {f"curve_{depth}": (CURVE_CONNECTIONS, depth) for depth in CURVE_DEPTHS}
     rounds: Rounds = {name: {peer.name: [] for peer in systems} for name in shapes}
+    floors = []
     for number in range(options.rounds if shapes else 0):
+        if goals.ONE in shapes:
+            floors.append(floor.measure())
         first = number % len(systems)
         for peer in (*systems[first:], *systems[:first]):
             with alone(peer) as running:
@@ -134,6 +137,10 @@ def closed(
                     )
                     rounds[name][peer.name].append(uvloop.run(job))
     results = show(rounds, systems, options) if shapes else {}
+    if floors:
+        results["floor"] = {key: statistics.median(one[key] for one in floors) for key in floors[0]}
+        heads = ("fdatasync ms", "round trip ms", "one sync and two trips ms")
+        print(table(heads, [list(results["floor"].values())]))
     if options.curve:
         results["curve"] = curve(rounds)
     # Errors of a peer are in the table; those of raftlock fail the run.

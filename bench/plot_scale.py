@@ -6,8 +6,10 @@ PER_MIB = 1 << 20
 
 
 def draw_scale(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> str:
-    """Draw memory and restart time over the number of held locks."""
-    axes = one_axes(figure)
+    """Draw memory and restart time over the number of held locks, and the speed over all that was held."""
+    axes, speed = figure.subplots(1, 2)
+    _draw_speed(speed, results)
+    axes.grid(alpha=0.3)
     rows = sorted(results["locks"].values(), key=lambda one: one["size"])
     sizes = [one["size"] for one in rows]
     axes.plot(sizes, [one["rss_bytes"] / PER_MIB for one in rows], marker="o", label="memory of a node")  # fmt: skip
@@ -27,7 +29,20 @@ def draw_scale(figure: Any, results: dict[str, Any], options: dict[str, Any]) ->
     axes.legend(lines, [line.get_label() for line in lines], loc="upper left")
     largest = rows[-1]
     del options
-    return f"Memory and restart over held locks ({largest['rss_bytes_per_item']} B a lock at {largest['size']:,})"
+    return f"Memory, restart and speed over what is held ({largest['rss_bytes_per_item']} B a lock at {largest['size']:,})"
+
+
+def _draw_speed(axes: Any, results: dict[str, Any]) -> None:
+    for what, sizes in results.items():
+        points = sorted((one["size"], one["of_twin"]) for one in sizes.values())
+        # Renewals are not idle: they slow the twin too.
+        if points and what != "renewed":
+            axes.plot(*zip(*points, strict=True), marker="o", label=what)
+    axes.axhline(1.0, color="0.4", linewidth=0.8)
+    axes.set(xscale="log", xlabel="held and idle", ylabel="op/s, times an empty cluster's")
+    axes.set_ylim(bottom=0)
+    axes.grid(alpha=0.3)
+    axes.legend(loc="lower left")
 
 
 def draw_soak(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> str:

@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import platform
+import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from importlib.metadata import version
 from pathlib import Path
@@ -35,6 +36,15 @@ def machine() -> dict[str, Any]:
         "fsync": True,
         "load_on_the_same_machine": True,
     }
+
+
+def commit() -> str | None:
+    """Return the commit that is measured, with "-dirty" if files differ from it; None outside a repository."""
+    command = ["git", "-C", str(Path(__file__).parent), "describe", "--always", "--dirty"]
+    try:
+        return subprocess.check_output(command, text=True, stderr=subprocess.DEVNULL).strip()
+    except (OSError, subprocess.CalledProcessError):
+        return None
 
 
 def machine_line(what: str = "3 nodes, fsync on, load on the same machine") -> str:
@@ -77,13 +87,19 @@ def _is_number(cell: str) -> bool:
 
 
 def document(command: str, options: argparse.Namespace, results: Any) -> dict[str, Any]:
-    """Return what a run's JSON holds: the command and its options, the machine, the results."""
+    """Return what a run's JSON holds: the command and its options, the commit, the machine, the results."""
     given = {
         name: value
         for name, value in vars(options).items()
         if name not in ("command", "json", "run")
     }
-    return {"command": command, "options": given, "machine": machine(), "results": results}
+    return {
+        "command": command,
+        "options": given,
+        "commit": commit(),
+        "machine": machine(),
+        "results": results,
+    }
 
 
 def write(

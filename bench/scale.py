@@ -4,6 +4,8 @@ locks: leases of twelve hours, so none ends. renewed: leases of 10 s. in-session
 waiters: in queues of many locks, or of one (those in tens of thousands).
 connections: attached and silent, each with its session. sessions: many of one connection. Beside what is held runs the
 load of `throughput pipelined`, once before and once after on the same cluster: cost must not grow with what is idle.
+The machine's speed changes between the two, so the same load also goes to the cluster and to an empty twin in short turns.
+What a cluster does unasked, such as renewals, slows its twin too: that shows in `idle cores`, and in before and after.
 
 With --json FILE a run goes on where one was cut off: a size that the file has is not measured again.
 """
@@ -16,6 +18,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +32,7 @@ from bench.process import age_s, available, cpu_s, rss, statuses
 from bench.report import add_common, count, machine_line, table, write
 from bench.throughput import measure
 from raftlock.client import NodeStatus
-from raftlock.client.load import find_leader
+from raftlock.client.load import find_leader, run_load
 
 HELP = "op/s, memory, stalls, snapshot and restart over what is held"
 SIZES = {
@@ -60,7 +63,9 @@ BYTES_PER_ITEM = 1_000
 RESTART_TIMEOUT_S = 300.0
 SETTLE_TIMEOUT_S = 120.0
 POLL_S = 0.05
-IDLE_S = 5.0
+IDLE_S = 2.0
+TURNS = 10
+TURN_WARM_UP_S = 0.1
 STALL = "raftlock_loop_longest_stall_seconds"
 SNAPSHOT = "raftlock_snapshot_duration_seconds"
 
@@ -122,7 +127,26 @@ async def idle_share(nodes: dict[str, NodeStatus]) -> float:
     return round((sum(cpu_s(node.pid) for node in nodes.values()) - before) / IDLE_S, 4)
 
 
-async def measure_size(cluster: OwnCluster, what: str, size: int, seconds: float) -> dict[str, Any]:
+async def of_twin(leader: str, twin: str, seconds: float, errors: Counter[str]) -> float:
+    """Return one leader's op/s over another's, each loaded for `seconds` in all. Add what was refused to `errors`.
+
+    The order is a, b, b, a, …: a steady drift of the machine hits both alike.
+    """
+    order, rates = [leader, twin], {leader: 0.0, twin: 0.0}
+    for _ in range(TURNS):
+        for endpoint in order:
+            tally, took = await run_load(
+                endpoint, connections=8, depth=256, seconds=seconds / TURNS, warmup=TURN_WARM_UP_S
+            )
+            rates[endpoint] += tally.operations / took
+            errors.update(tally.statuses)
+        order.reverse()
+    return round(rates[leader] / rates[twin], 3)
+
+
+async def measure_size(
+    cluster: OwnCluster, twin: OwnCluster, what: str, size: int, seconds: float
+) -> dict[str, Any]:
     """Fill a fresh cluster, and measure."""
     nodes = await caught_up(cluster)
     term = max(node.term for node in nodes.values())
@@ -141,6 +165,8 @@ async def measure_size(cluster: OwnCluster, what: str, size: int, seconds: float
         load = await measure(
             await find_leader(cluster.endpoints), connections=8, depth=256, seconds=seconds
         )
+        leader, other = await find_leader(cluster.endpoints), await find_leader(twin.endpoints)
+        ratio = await of_twin(leader, other, seconds, held.errors)
         nodes = await statuses(cluster.endpoints)
         metrics = [cluster.metrics(endpoint) for endpoint in nodes]
         snapshots = sum(m.get(f"{SNAPSHOT}_count", 0.0) for m in metrics)
@@ -150,6 +176,7 @@ async def measure_size(cluster: OwnCluster, what: str, size: int, seconds: float
             "fill_per_second": round(size / fill_s),
             "empty_operations_per_second": first["operations_per_second"],
             "operations_per_second": load["operations_per_second"],
+            "of_twin": ratio,
             "p50_ms": load["p50_ms"],
             "p99_ms": load["p99_ms"],
             "empty_idle_cores": empty_idle,
@@ -195,8 +222,8 @@ def known(options: argparse.Namespace) -> dict[str, dict[str, dict[str, Any]]]:
 
 def show(what: str, rows: list[dict[str, Any]]) -> str:
     """Return the table of one kind."""
-    keys = ("size", "fill_per_second", "empty_operations_per_second", "operations_per_second", "p50_ms", "p99_ms", "idle_cores", "longest_stall_ms", "rss_bytes_per_item", "snapshots", "snapshot_s", "restart_s", "catch_up_s", "terms_passed", "errors")  # fmt: skip
-    heads = (what, "made/s", "op/s empty", "op/s", "p50 ms", "p99 ms", "idle cores", "stall ms", "B/item", "snapshots", "each s", "restart s", "empty node s", "elections", "errors")  # fmt: skip
+    keys = ("size", "fill_per_second", "empty_operations_per_second", "operations_per_second", "of_twin", "p50_ms", "p99_ms", "idle_cores", "longest_stall_ms", "rss_bytes_per_item", "snapshots", "snapshot_s", "restart_s", "catch_up_s", "terms_passed", "errors")  # fmt: skip
+    heads = (what, "made/s", "op/s empty", "op/s", "x twin", "p50 ms", "p99 ms", "idle cores", "stall ms", "B/item", "snapshots", "each s", "restart s", "empty node s", "elections", "errors")  # fmt: skip
     return table(heads, [[one.get(key) for key in keys] for one in rows])
 
 
@@ -215,8 +242,9 @@ def run(options: argparse.Namespace) -> int:
                 print(f"{what} {size:,}: left out: it needs {need >> 20:,} MiB, and {available() >> 20:,} are free", file=sys.stderr)  # fmt: skip
                 continue
             try:
-                with own_cluster(settings) as cluster:
-                    done[str(size)] = uvloop.run(measure_size(cluster, what, size, options.seconds))
+                with own_cluster(settings) as cluster, own_cluster(settings) as twin:
+                    job = measure_size(cluster, twin, what, size, options.seconds)
+                    done[str(size)] = uvloop.run(job)
             except NotKept as error:
                 print(f"{what} {size:,}: left out: {error.leases:,} were too many", file=sys.stderr)
             write(options, results)
@@ -227,7 +255,8 @@ def run(options: argparse.Namespace) -> int:
             print(show(what, rows))
         bad |= any(one["errors"] or missing(one, what) or not came_back(one) for one in rows)
     print(
-        f"op/s: acquire and release, 8 x 256 in flight, {options.seconds:g} s, before and beside what is held; idle cores: "
+        f"op/s: acquire and release, 8 x 256 in flight, {options.seconds:g} s, before and beside what is held; "
+        "x twin: over an empty cluster's, in turns; idle cores: "
         f"what all nodes take of one core meanwhile; the longest stall of any node's loop since its start; B/item: growth of "
         f"the largest node; restart of a killed follower until it has caught up; snapshots after "
         f"{options.snapshot_log_size:,} B of log; {machine_line()}"

@@ -46,7 +46,7 @@ def test_json_has_the_chief_figures_at_its_top(tmp_path: Path) -> None:
 
     read = json.loads(file.read_text())
     assert {name: read[name] for name in QUICK_KEYS} == results
-    assert set(read) == {"command", "options", "machine", "results", *QUICK_KEYS}
+    assert set(read) == {"command", "options", "commit", "machine", "results", *QUICK_KEYS}
 
 
 def test_workloads_are_named_or_all() -> None:

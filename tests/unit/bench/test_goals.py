@@ -89,8 +89,7 @@ def test_scale_and_expiry_are_read_as_their_commands_write_them() -> None:
             "rss_bytes": 2.4e9,
             "longest_stall_ms": 80.0,
             "restart_s": None,
-            "operations_per_second": 95_000,
-            "empty_operations_per_second": 100_000,
+            "of_twin": 0.95,
         },
     }
     late = {

@@ -9,7 +9,7 @@ import pytest
 from bench import cost
 from bench.__main__ import COMMANDS, main
 from bench.ratios import ratios
-from bench.report import count, positive, table, write
+from bench.report import commit, count, positive, table, write
 from bench.throughput import summary
 
 
@@ -35,6 +35,7 @@ def test_json_holds_command_options_machine_and_results(tmp_path: Path) -> None:
     read = json.loads(file.read_text())
 
     machine = read.pop("machine")
+    assert read.pop("commit") == commit()
     assert read == {"command": "mix", "options": {"seconds": 2.0}, "results": {"x": [1]}}
     assert {"cpu", "cores", "python", "uvloop", "msgpack", "load_average"} <= set(machine)
 

@@ -1,7 +1,10 @@
 """What scale and soak say of what they measured, without a cluster."""
 
 import argparse
+import asyncio
+import itertools
 import json
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +12,7 @@ import pytest
 
 from bench import goals, plot, scale, soak
 from bench.arithmetic import slope
+from raftlock.client.load import Tally
 
 
 def sample(number: int, *, run: int = 1, **changes: Any) -> dict[str, Any]:
@@ -20,7 +24,7 @@ def sample(number: int, *, run: int = 1, **changes: Any) -> dict[str, Any]:
 def size(number: int, **changes: Any) -> dict[str, Any]:
     """Return what a size measured."""
     counted = {"locks": number, "waiters": 0, "sessions": 0}
-    return {"size": number, "rss_bytes": number * 500, "rss_bytes_per_item": 500, "restart_s": 2.0, "counted": counted, "errors": {}, **changes}  # fmt: skip
+    return {"size": number, "rss_bytes": number * 500, "rss_bytes_per_item": 500, "restart_s": 2.0, "of_twin": 1.0, "counted": counted, "errors": {}, **changes}  # fmt: skip
 
 
 def test_slope_of_a_line() -> None:
@@ -123,3 +127,17 @@ def test_false_elections_count_after_half_an_hour_of_full_load(
     samples = [sample(n, rate=rate) for n in range(minutes)]
 
     assert goals.false_elections({"soak": {"samples": samples, "elections": 2}}) == found
+
+
+def test_a_drifting_machine_leaves_the_ratio_to_the_twin_alone(monkeypatch: Any) -> None:
+    """Half as fast is 0.5, though the machine gets three times as fast meanwhile; refusals of both count."""
+    speeds = itertools.count(1_000, 100)
+    errors: Counter[str] = Counter()
+
+    async def load(endpoint: str, **_: Any) -> tuple[Tally, float]:
+        return Tally(next(speeds), statuses={endpoint: 1}), 2.0 if endpoint == "full" else 1.0
+
+    monkeypatch.setattr(scale, "run_load", load)
+
+    assert asyncio.run(scale.of_twin("full", "empty", 1.0, errors)) == 0.5
+    assert errors == {"full": scale.TURNS, "empty": scale.TURNS}
