@@ -1,6 +1,7 @@
 """`python -m bench COMMAND`: what a cluster does, what it costs, and who waits. Each command has a module."""
 
 import argparse
+import asyncio
 import gc
 import signal
 import sys
@@ -75,9 +76,17 @@ def main(arguments: list[str] | None = None) -> int:
     return code
 
 
+def leave(number: int, _frame: object) -> None:
+    """Exit on a signal. Not from within a protocol's callback: uvloop would only close that connection, and go on."""
+    try:
+        asyncio.get_running_loop().call_soon_threadsafe(sys.exit, 128 + number)
+    except RuntimeError:
+        sys.exit(128 + number)
+
+
 if __name__ == "__main__":
     # In order, as by Ctrl-C: it ends its cluster and takes the folder away.
-    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    signal.signal(signal.SIGTERM, leave)
     # A full collection over all that was imported stops the load for 100 ms, which would count against the servers.
     gc.freeze()
     sys.exit(main())

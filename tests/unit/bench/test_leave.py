@@ -1,0 +1,33 @@
+"""A bench that is told to end does."""
+
+import asyncio
+import signal
+import socket
+
+import pytest
+import uvloop
+
+from bench.__main__ import leave
+
+
+def test_a_signal_while_answers_are_read_ends_the_run() -> None:
+    """That is where a load generator spends most of its time."""
+
+    class Interrupted(asyncio.Protocol):
+        def data_received(self, data: bytes) -> None:
+            leave(signal.SIGTERM, data)
+
+    async def load() -> None:
+        loop = asyncio.get_running_loop()
+        ours, theirs = socket.socketpair()
+        transport, _ = await loop.create_connection(Interrupted, sock=ours)
+        with theirs:
+            theirs.send(b"answer")
+            theirs.setblocking(False)
+            try:
+                await loop.sock_recv(theirs, 1)
+            finally:
+                transport.close()
+
+    with pytest.raises(SystemExit, match="143"):
+        uvloop.run(load())
