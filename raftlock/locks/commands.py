@@ -176,9 +176,10 @@ def _grant(
         cut=False,
     )
     table.put(grant)
-    # As the hot path leaves it: one plain tuple for bucket, slot and leases.
+    # As the hot path makes it: one plain tuple for table, slot and leases.
     plain = tuple(grant)
     table.bucket(resource)[resource] = session.slots[slot] = plain
+    table.young.add(plain)
     if not ttl_ms:
         session.locks[grant.token] = resource
     applied.made.append(plain)

@@ -68,7 +68,7 @@ def hand_on(table: "LockTable", resource: str, applied: "Applied", steps: int) -
         break
     if not queue:
         del table.queues[resource]
-    free = resource not in table.bucket(resource)
+    free = table.stored(resource) is None
     if queue and free:
         # Too many dead waiters for one command: a Sweep goes on, and a new acquire queues behind (decision 9).
         table.handing_on[resource] = None

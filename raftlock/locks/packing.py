@@ -25,8 +25,10 @@ _REST_HEAD = array_header(_FIELDS - 1)
 _NAMELESS_HEAD = _HEAD + pack(None)
 _REST_AT = len(_REST_HEAD)
 _STATES = {int(state): state for state in GrantState}
+NURSERY_MAX = 8_192
+"""Grants that stay out of the buckets: most locks are released before as many others are held, and never packed."""
 YOUNG_MAX = 16_384
-"""Grants that stay records: most locks are released before as many others were granted, and never packed."""
+"""Grants that stay records in their buckets."""
 SETTLE_SLICE = 5_000
 """Grants packed in one call of `settle`, some milliseconds: as many as a turn applies, so that it keeps up."""
 _token = itemgetter(1)
@@ -77,8 +79,17 @@ def encode_whole(names: Sequence[str], stored: Sequence[Packed]) -> bytes:
     return array_header(len(names)) + b"".join(parts)
 
 
+def take_oldest(nursery: dict[str, PlainGrant]) -> Iterable[tuple[str, Packed]]:
+    """Remove what a nursery has beyond its bound, a slice a call. Return it by resource, packed."""
+    beyond = len(nursery) - NURSERY_MAX
+    if beyond <= 0:
+        return ()
+    resources = list(islice(nursery, min(beyond, SETTLE_SLICE)))
+    return zip(resources, packed_all(map(nursery.pop, resources)), strict=True)
+
+
 class Young:
-    """The living grants that were made or changed last, the oldest first: those beyond the bound are packed."""
+    """The living grants that were put into buckets last, the oldest first: those beyond the bound are packed."""
 
     def __init__(self, count_max: int | None = None) -> None:
         self._count_max = YOUNG_MAX if count_max is None else count_max
@@ -90,15 +101,18 @@ class Young:
         # A copy's grants are other records: they stay young until they change.
         return Young(self._count_max)
 
+    def add(self, grant: PlainGrant) -> None:
+        """Take a grant that was made at once, and is in its bucket now."""
+        self._grants[_token(grant)] = grant
+
     def applied(self, applied: Applied, *, held: int) -> None:
-        """Take what an entry made, changed and ended. `held`: how many grants the table has."""
+        """Take what an entry handed on, changed and ended. `held`: how many grants the table has."""
         if held <= self._count_max:
             # All of them may stay records.
             if self._grants:
                 self._grants = {}
             return
-        for grants in (applied.made, applied.granted):
-            self._grants.update(zip(map(_token, grants), grants, strict=True))
+        self._grants.update(zip(map(_token, applied.granted), applied.granted, strict=True))
         # In C, and without a result: `deque` is what consumes an iterator so.
         deque(map(self._grants.pop, applied.ended, repeat(None)), maxlen=0)
 

@@ -281,7 +281,7 @@ class NameIndex:
         touched = list(islice(self.delta, steps))
         for name in touched:
             del self.delta[name]
-            if name in table.bucket(name):
+            if table.stored(name) is not None:
                 self._names.add(name)
             else:
                 self._names.discard(name)
@@ -304,6 +304,7 @@ class NameIndex:
     def _begin(self, table: "LockTable") -> None:
         if self._names is None:
             self._names = SortedSet()
+            table.empty_nursery()
             self._buckets_left = len(table.buckets)
 
     def _missing(self, table: "LockTable") -> int:

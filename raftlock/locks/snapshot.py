@@ -56,11 +56,11 @@ class SnapshotStream:
         self._buckets = table.buckets
         self._sessions = table.sessions
         self._all_queues = table.queues
-        self.before: list[dict[str, Stored | None]] = [{} for _ in table.buckets]
+        self._before: list[dict[str, Stored | None]] = [{} for _ in table.buckets]
         """By bucket: what the resources that have changed since had at the index, None for nothing."""
         self._queues_before: dict[int, dict[str, list[Waiter]]] = {}
         """By bucket: the queues of those among them that had one."""
-        self.done_buckets = 0
+        self._done_buckets = 0
         """Buckets before this one are in the stream: what changes there needs no note."""
         self._session_copies: list[dict[int, Session | None]] = [{} for _ in table.sessions]
         """By bucket: sessions as they were before they changed, None for one that was not there."""
@@ -90,12 +90,12 @@ class SnapshotStream:
         # What makes the chunks refers to this stream, and so to the table: a cycle that is old when the collector looks.
         self._parts.close()
         queues = [queue for noted in self._queues_before.values() for queue in noted.values()]
-        return [*self._session_copies, *self.before, *queues]
+        return [*self._session_copies, *self._before, *queues]
 
     def before_resource(self, number: int, resource: str) -> None:
-        """Note what a resource of this bucket has, as it is about to change. The hot path of apply does the same in line."""
-        noted = self.before[number]
-        if number >= self.done_buckets and resource not in noted:
+        """Note what a resource of this bucket has, as it is about to change."""
+        noted = self._before[number]
+        if number >= self._done_buckets and resource not in noted:
             noted[resource] = self._buckets[number].get(resource)
             queue = self._all_queues.get(resource)
             if queue:
@@ -116,7 +116,7 @@ class SnapshotStream:
             self._session_copies[session_id & 255][session_id] = None
 
     def _bucket(self, number: int) -> Bucket:
-        held, noted = self._buckets[number], self.before[number]
+        held, noted = self._buckets[number], self._before[number]
         # Who waits, waits for a grant or until the resource is handed on: no look at every queue there is.
         waited_for = {*(self._all_queues.keys() & held.keys()), *self._handing_on.get(number, ())}
         queues = {
@@ -127,17 +127,17 @@ class SnapshotStream:
         queues.update(self._queues_before.pop(number, {}))
         if noted:
             held = {name: kept for name, kept in (held | noted).items() if kept is not None}
-            self.before[number] = {}
+            self._before[number] = {}
         return Bucket(held, queues)
 
     def _stream(self) -> Generator[bytes, None, None]:
         yield self._head
         for number, held in enumerate(self._buckets):
-            if not (held or self.before[number] or number in self._handing_on):
-                self.done_buckets = number + 1
+            if not (held or self._before[number] or number in self._handing_on):
+                self._done_buckets = number + 1
                 continue
             bucket = self._bucket(number)
-            self.done_buckets = number + 1
+            self._done_buckets = number + 1
             if bucket.grants:
                 yield _encode_grants(bucket.grants, self._version)
             for name, waiters in sorted(bucket.queues.items()):
@@ -162,6 +162,7 @@ class SnapshotStream:
 
 def encode_state(table: "LockTable") -> Iterator[bytes]:
     """Encode the whole state in an order that does not depend on how it came about, but where order is meaning."""
+    table.empty_nursery()
     yield _head(table)
     for bucket in table.buckets:
         if bucket:

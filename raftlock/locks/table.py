@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 from zlib import crc32
 
-from raftlock.locks import handover, reads
+from raftlock.locks import handover, packing, reads
 from raftlock.locks.applied import Answer, Applied
 from raftlock.locks.packing import Stored, Young, fields_of, fields_of_all, grant_of, grants_in
 from raftlock.locks.reads import NameIndex, RenewalClass
-from raftlock.locks.records import Grant, Session, Settings, Waiter
+from raftlock.locks.records import Grant, PlainGrant, Session, Settings, Waiter
 from raftlock.locks.snapshot import SnapshotLoader, SnapshotStream, encode_state
 from raftlock.locks.versions import OWNERS_SINCE, VERSIONS, UnknownCommand, Versions, known
 from raftlock_wire.effects import Effect
@@ -59,6 +59,8 @@ class LockTable:
         self.refuse_until_us = 0
         self.settings = Settings()
         self.buckets: list[dict[str, Stored]] = [{} for _ in range(self.bucket_count)]
+        self.nursery: dict[str, PlainGrant] = {}
+        """The latest grants that the hot path made and nothing changed since, the oldest first. They are in no bucket."""
         self.young = Young()
         self.queues: dict[str, OrderedDict[tuple[int, int], Waiter]] = {}
         self.handing_on: dict[str, None] = {}
@@ -104,7 +106,7 @@ class LockTable:
     def _apply_groups(self, groups: Sequence[tuple[Any, ...]], applied: Applied) -> None:
         # The hot loop: locals instead of attributes, and the two common cases in line, 1.1 us an acquire and 0.7 us a
         # release instead of 1.9 and 1.2 through methods (python -m bench micro).
-        buckets = self.buckets
+        buckets, nursery = self.buckets, self.nursery
         index, stamp_us, wall_us = self.applied_index, self.stamp_us, self.wall_us
         made, ended = applied.made.append, applied.ended.append
         owners: Callable[[Any], None] = applied.owners.append
@@ -114,9 +116,7 @@ class LockTable:
         session: Session | None = None
         session_id = 0
         plain, slots_max = self._is_plain(), self.settings.slots_max
-        # A snapshot under way needs what the buckets from `unsaved` on had at its index.
         stream = self.stream
-        before, unsaved = ([], BUCKETS) if stream is None else (stream.before, stream.done_buckets)
         for group in groups:
             answers: list[Answer] = []
             answer = answers.append
@@ -135,8 +135,6 @@ class LockTable:
                             stream.before_session(session)
                     if session is not None and not session.ended:
                         known = session.slots.get(slot)
-                        number = crc32(resource.encode()) & _MASK
-                        bucket = buckets[number]
                         if (
                             (
                                 known is None
@@ -147,17 +145,16 @@ class LockTable:
                                 )
                             )
                             and slot < slots_max
-                            and resource not in bucket
+                            and resource not in nursery
+                            and resource not in buckets[crc32(resource.encode()) & _MASK]
                             and resource not in self.handing_on
                         ):
-                            if number >= unsaved:
-                                before[number].setdefault(resource)
                             self.token = token = self.token + 1
                             grant = (
                                 resource, token, index, _HELD, owner, sid, slot, n, ttl_ms, wait_ms, metadata,
                                 principal, address, wall_us, stamp_us, False, False,
                             )  # fmt: skip
-                            bucket[resource] = session.slots[slot] = grant
+                            nursery[resource] = session.slots[slot] = grant
                             self.lock_count += 1
                             if not ttl_ms:
                                 session.locks[token] = resource
@@ -173,9 +170,8 @@ class LockTable:
                             continue
                 elif code == _RELEASE and plain:
                     _, request_id, resource, token = request
-                    number = crc32(resource.encode()) & _MASK
-                    bucket = buckets[number]
-                    stored = bucket.get(resource)
+                    home = nursery if resource in nursery else self.bucket_to_change(resource)
+                    stored = home.get(resource)
                     held = fields_of(stored) if type(stored) is bytes else stored
                     if (
                         held is not None
@@ -185,9 +181,7 @@ class LockTable:
                         and held[11] == principal
                         and resource not in queues
                     ):
-                        if number >= unsaved:
-                            before[number].setdefault(resource, stored)
-                        del bucket[resource]
+                        del home[resource]
                         self.lock_count -= 1
                         if held[8] >= logged_ttl_ms:
                             self.logged_count -= 1
@@ -261,11 +255,23 @@ class LockTable:
         return self.buckets[crc32(resource.encode()) & _MASK]
 
     def bucket_to_change(self, resource: str) -> dict[str, Stored]:
-        """Return the bucket of a resource that is about to change, after a snapshot under way has noted what it had."""
+        """Return the bucket of a resource that is about to change, with its grant in it.
+
+        A snapshot under way notes first what the bucket had: all that is in the nursery came after its index.
+        """
         number = crc32(resource.encode()) & _MASK
         if self.stream is not None:
             self.stream.before_resource(number, resource)
-        return self.buckets[number]
+        bucket = self.buckets[number]
+        if resource in self.nursery:
+            bucket[resource] = grant = self.nursery.pop(resource)
+            self.young.add(grant)
+        return bucket
+
+    def empty_nursery(self) -> None:
+        """Put every grant into its bucket, before the buckets are gone through."""
+        for resource in list(self.nursery):
+            self.bucket_to_change(resource)
 
     def session_to_change(self, session_id: int) -> Session | None:
         """Return a session that is about to change, after a snapshot under way has its copy; None if there is none."""
@@ -315,14 +321,20 @@ class LockTable:
 
     def settle(self) -> None:
         """Pack grants that have been held for a while, and go on with the index that a list waits for: a slice a call."""
+        for resource, stored in packing.take_oldest(self.nursery):
+            self.bucket_to_change(resource)[resource] = stored
         self.young.settle(self.buckets, _MASK)
         self.index.go_on(self)
 
     # reads
 
+    def stored(self, resource: str) -> Stored | None:
+        """Return the grant of a resource in the form in which it is kept."""
+        return self.nursery.get(resource) or self.bucket(resource).get(resource)
+
     def grant(self, resource: str) -> Grant | None:
-        """Return the grant of a resource as its bucket has it, also if it died with its session."""
-        stored = self.bucket(resource).get(resource)
+        """Return the grant of a resource, also if it died with its session."""
+        stored = self.stored(resource)
         return None if stored is None else grant_of(resource, stored)
 
     def lookup(self, resource: str) -> Grant | None:
@@ -335,9 +347,9 @@ class LockTable:
         return grant
 
     def stored_all(self, resources: Iterable[str]) -> list[Stored | None]:
-        """Return what the buckets have of many resources. What is equal later on has not changed meanwhile."""
-        buckets = self.buckets
-        return [buckets[crc32(name.encode()) & _MASK].get(name) for name in resources]
+        """Return what is `stored` of many resources. What is equal later on has not changed meanwhile."""
+        buckets, new = self.buckets, self.nursery.get
+        return [new(name) or buckets[crc32(name.encode()) & _MASK].get(name) for name in resources]
 
     def revs_of(self, leases: Sequence[tuple[int, str]]) -> list[int]:
         """Return for each (token, resource) the rev of the current grant or offer; 0 unless that has this token."""
@@ -396,6 +408,7 @@ class LockTable:
 
     def iter_grants(self, bucket: int) -> list[Grant]:
         """Return the grants of one bucket, for a new leader to arm."""
+        self.empty_nursery()
         return grants_in(self.buckets[bucket])
 
     def iter_sessions(self) -> Iterator[tuple[int, int]]:
@@ -418,13 +431,14 @@ class LockTable:
     def begin_snapshot(self) -> SnapshotStream:
         """Begin a snapshot of the state now: one at a time."""
         check(self.stream is None, "one snapshot at a time")
+        self.empty_nursery()
         self.stream = SnapshotStream(self)
         return self.stream
 
     def give_up(self) -> list[Any]:
         """End the use of this table, and a snapshot under way. Return what it is made of, to be freed part by part."""
         parts = [self.nonces, self.queues, *self.queues.values(), *self.sessions, *self.buckets]
-        parts += self.index.parts()
+        parts += [self.nursery, *self.index.parts()]
         if self.stream is not None:
             parts += self.stream.close()
             self.stream = None

@@ -352,7 +352,8 @@ class TableChecks:
 
 def all_grants(table: "LockTable") -> "list[Grant]":
     """Return every grant of a table. Nearly all of a run's 4,096 buckets are empty, and a call for each takes a while."""
-    return [grant for bucket in table.buckets if bucket for grant in grants_in(bucket)]
+    homes = filter(None, table.buckets)
+    return grants_in(table.nursery) + [grant for bucket in homes for grant in grants_in(bucket)]
 
 
 def _stops(table: "LockTable", groups: "Sequence[tuple[Any, ...]]") -> bool:

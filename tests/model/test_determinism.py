@@ -125,7 +125,7 @@ def test_counts_are_those_of_the_content() -> None:
     for entry in random_log(3, 800):
         apply(table, entry)
         counted = (
-            sum(map(len, table.buckets)),
+            sum(map(len, table.buckets)) + len(table.nursery),
             sum(map(len, table.queues.values())),
             sum(not s.ended for bucket in table.sessions for s in bucket.values()),
             sum(

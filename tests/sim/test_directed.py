@@ -43,6 +43,7 @@ def granted(*names: str) -> LockTable:
 def test_a_bucket_is_that_of_the_bytes() -> None:
     """A resource lies in the bucket of its bytes' CRC-32 on every node, whatever the process's hash seed (decision 6)."""
     table = granted(*NAMES)
+    table.empty_nursery()
 
     found = {name: number for number, bucket in enumerate(table.buckets) for name in bucket}
 

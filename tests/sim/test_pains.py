@@ -130,7 +130,11 @@ def test_released_locks_leave_nothing() -> None:
         log.release(f"name:{n}", token)
     merging = sum(log.table.merge_index(500) for _ in range(100))
 
-    leftover = (sum(map(len, log.table.buckets)), len(log.table.queues), len(log.table.index.delta))
+    leftover = (
+        sum(map(len, [*log.table.buckets, log.table.nursery])),
+        len(log.table.queues),
+        len(log.table.index.delta),
+    )
     assert (size(log.table) - before < 64, leftover, merging < 100) == (True, (0, 0, 0), True)
 
 

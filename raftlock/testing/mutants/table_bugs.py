@@ -255,16 +255,10 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/locks/test_snapshot.py::test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_interleave",
     ),
     Mutant(
-        name="a snapshot with locks that were made meanwhile",
-        breaks="the hot path does not note what a resource had before it changes (decision 14)",
-        edits=(
-            Edit(
-                f"{_TABLE}._apply_groups",
-                "before[number].setdefault(resource)\n",
-                "pass\n",
-            ),
-        ),
-        directed="unit/locks/test_snapshot.py::test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_interleave",
+        name="a snapshot without the latest locks",
+        breaks="what is in the nursery at its index is in no bucket (decision 14)",
+        edits=(Edit(f"{_TABLE}.begin_snapshot", "self.empty_nursery()", "pass"),),
+        directed="unit/locks/test_packing.py::test_a_snapshot_has_the_nursery_of_its_index",
     ),
     Mutant(
         name="a session of a later index in the snapshot",
@@ -296,16 +290,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(f"{_TABLE}.bucket", "crc32(resource.encode())", "hash(resource)"),
             Edit(f"{_TABLE}.bucket_to_change", "crc32(resource.encode())", "hash(resource)"),
-            Edit(
-                f"{_TABLE}._apply_groups",
-                "number = crc32(resource.encode()) & _MASK\n                    bucket = buckets[number]\n                    if",
-                "number = hash(resource) & _MASK\n                    bucket = buckets[number]\n                    if",
-            ),
-            Edit(
-                f"{_TABLE}._apply_groups",
-                "number = crc32(resource.encode()) & _MASK\n                bucket = buckets[number]\n                stored",
-                "number = hash(resource) & _MASK\n                bucket = buckets[number]\n                stored",
-            ),
+            Edit(f"{_TABLE}._apply_groups", "crc32(resource.encode())", "hash(resource)"),
         ),
         directed="sim/test_directed.py::test_a_bucket_is_that_of_the_bytes",
     ),

@@ -14,6 +14,12 @@ from tests.model.logs import random_log
 from tests.unit.locks.kit import Log
 
 
+@pytest.fixture(autouse=True)
+def small_nursery(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a table that settles keep one grant out of its buckets."""
+    monkeypatch.setattr("raftlock.locks.packing.NURSERY_MAX", 1)
+
+
 def grant(**changes: Any) -> Grant:
     """Return a grant with a metadata, so that each kind of field is in it."""
     made = Grant(
@@ -57,7 +63,7 @@ def test_what_is_no_grant_is_not_packed(bad: Any) -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_packed_or_not_answers_and_state_are_the_same(seed: int) -> None:
-    """Of two tables that apply one log, one packs every grant after each entry: nothing that they say differs."""
+    """Of two tables that apply one log, one packs nearly every grant after each entry: nothing that they say differs."""
     log = random_log(seed, 150)
     plain, packing = LockTable(), LockTable()
     packing.young = Young(0)
@@ -78,19 +84,54 @@ def test_packed_or_not_answers_and_state_are_the_same(seed: int) -> None:
 def test_only_what_stays_is_packed() -> None:
     """A lock that is released among the next few thousand costs nothing for it; one that stays is packed."""
     log = Log()
-    log.table.young = Young(1)
     session = log.open()
-    log.acquire(session, "few")
     log.acquire(session, "kept", slot=1)
     log.acquire(session, "gone", slot=2)
     log.release("gone", log.token("gone"))
     log.table.settle()
-    before = type(log.table.bucket("kept")["kept"])
+    before = type(log.table.stored("kept"))
     log.acquire(session, "young", slot=3)
     log.table.settle()
 
-    stored = {name: type(log.table.bucket(name)[name]) for name in ("few", "kept", "young")}
-    assert (before, stored) == (tuple, {"few": tuple, "kept": bytes, "young": tuple})
+    stored = {name: type(log.table.stored(name)) for name in ("kept", "young")}
+    assert (before, stored) == (tuple, {"kept": bytes, "young": tuple})
+
+
+def test_a_short_lock_leaves_the_buckets_alone() -> None:
+    """Also while it is looked at: in a large table they are in no cache."""
+    log = Log()
+    log.acquire(log.open(), "r", ttl_ms=5_000)
+    log.table.settle()
+
+    assert log.table.stored_all(["r"]) == [kept_grant(log, "r")]
+    assert not any(log.table.buckets)
+
+
+def test_a_snapshot_has_the_nursery_of_its_index() -> None:
+    """And nothing that leaves the nursery for a bucket later."""
+    log = Log()
+    session = log.open()
+    log.acquire(session, "before")
+    digest = log.table.clone().digest()
+    stream = log.table.begin_snapshot()
+    log.acquire(session, "packed meanwhile", slot=1)
+    log.acquire(session, "after", slot=2)
+    log.table.settle()
+    loader = LockTable.loader()
+
+    for chunk in iter(stream.next_chunk, None):
+        loader.feed(chunk)
+
+    assert loader.finish().digest() == digest
+
+
+def test_an_index_that_is_built_anew_has_the_nursery() -> None:
+    """No name was noted while there was none."""
+    log = Log()
+    log.table.index.drop()
+    log.acquire(log.open(), "r")
+
+    assert list(log.table.index.names_from(log.table, "", after=False)) == ["r"]
 
 
 def test_a_snapshot_keeps_a_packed_lease_that_is_released_meanwhile() -> None:
@@ -98,6 +139,7 @@ def test_a_snapshot_keeps_a_packed_lease_that_is_released_meanwhile() -> None:
     log = Log()
     log.table.young = Young(0)
     log.acquire(log.open(), "r", ttl_ms=5_000)
+    log.table.empty_nursery()
     log.table.settle()
     undisturbed = log.table.clone().begin_snapshot()
     stream = log.table.begin_snapshot()
@@ -122,8 +164,8 @@ def test_a_grant_that_changed_since_is_not_packed_as_it_was() -> None:
     log.acquire(log.open(), "r")
     old = kept_grant(log, "r")
     young = Young(0)
-    young.applied(log.last, held=1)
-    log.table.bucket("r")["r"] = old._replace(rev=99)
+    young.add(log.last.made[0])
+    log.table.put(old._replace(rev=99))
 
     count = young.settle(log.table.buckets, 4_095)
 
