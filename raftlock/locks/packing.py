@@ -6,7 +6,7 @@ is packed is what a snapshot holds of the grant beside its resource, so that nei
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import chain, islice, repeat
+from itertools import chain, islice, repeat, takewhile
 from operator import itemgetter
 from typing import Any
 from zlib import crc32
@@ -25,13 +25,17 @@ _REST_HEAD = array_header(_FIELDS - 1)
 _NAMELESS_HEAD = _HEAD + pack(None)
 _REST_AT = len(_REST_HEAD)
 _STATES = {int(state): state for state in GrantState}
-NURSERY_MAX = 8_192
+NURSERY_MAX = 32_768
 """Grants that stay out of the buckets: most locks are released before as many others are held, and never packed."""
+NURSERY_FEW = 4_096
+NURSERY_US = 1_000_000
+"""Beyond NURSERY_FEW, grants stay no longer than that: a nursery that is full of idle ones is in no cache either."""
 YOUNG_MAX = 16_384
 """Grants that stay records in their buckets."""
 SETTLE_SLICE = 5_000
 """Grants packed in one call of `settle`, some milliseconds: as many as a turn applies, so that it keeps up."""
 _token = itemgetter(1)
+_stamp_us = itemgetter(Grant._fields.index("stamp_us"))
 
 
 def packed(grant: Sequence[Any], encode: Callable[[Any], bytes]) -> Packed:
@@ -79,12 +83,17 @@ def encode_whole(names: Sequence[str], stored: Sequence[Packed]) -> bytes:
     return array_header(len(names)) + b"".join(parts)
 
 
-def take_oldest(nursery: dict[str, PlainGrant]) -> Iterable[tuple[str, Packed]]:
-    """Remove what a nursery has beyond its bound, a slice a call. Return it by resource, packed."""
-    beyond = len(nursery) - NURSERY_MAX
-    if beyond <= 0:
+def take_oldest(nursery: dict[str, PlainGrant], stamp_us: int) -> Iterable[tuple[str, Packed]]:
+    """Remove what is too much or too old for a nursery, a slice a call. Return it by resource, packed."""
+    if len(nursery) > NURSERY_MAX:
+        resources = list(islice(nursery, min(len(nursery) - NURSERY_MAX, SETTLE_SLICE)))
+    elif len(nursery) > NURSERY_FEW:
+        oldest = islice(nursery, min(len(nursery) - NURSERY_FEW, SETTLE_SLICE))
+        resources = list(
+            takewhile(lambda name: stamp_us - _stamp_us(nursery[name]) > NURSERY_US, oldest)
+        )
+    else:
         return ()
-    resources = list(islice(nursery, min(beyond, SETTLE_SLICE)))
     return zip(resources, packed_all(map(nursery.pop, resources)), strict=True)
 
 

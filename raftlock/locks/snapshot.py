@@ -54,6 +54,7 @@ class SnapshotStream:
         self._version = table.version
         self._order = (list(table.handing_on), list(table.ending))
         self._buckets = table.buckets
+        self._nursery = table.nursery.copy()
         self._sessions = table.sessions
         self._all_queues = table.queues
         self._before: list[dict[str, Stored | None]] = [{} for _ in table.buckets]
@@ -90,7 +91,7 @@ class SnapshotStream:
         # What makes the chunks refers to this stream, and so to the table: a cycle that is old when the collector looks.
         self._parts.close()
         queues = [queue for noted in self._queues_before.values() for queue in noted.values()]
-        return [*self._session_copies, *self._before, *queues]
+        return [self._nursery, *self._session_copies, *self._before, *queues]
 
     def before_resource(self, number: int, resource: str) -> None:
         """Note what a resource of this bucket has, as it is about to change."""
@@ -130,8 +131,18 @@ class SnapshotStream:
             self._before[number] = {}
         return Bucket(held, queues)
 
+    def _note_nursery(self) -> Iterator[bytes]:
+        """Note what the nursery had under its buckets, and yield b"" after each step but the last."""
+        while self._nursery:
+            resource, grant = self._nursery.popitem()
+            # Over what was noted if it has moved since: then its bucket had nothing.
+            self._before[_number(resource)][resource] = grant
+            if self._nursery and not len(self._nursery) % (STEP_WORK * _LOCKS_TO_A_SLOT):
+                yield b""
+
     def _stream(self) -> Generator[bytes, None, None]:
         yield self._head
+        yield from self._note_nursery()
         for number, held in enumerate(self._buckets):
             if not (held or self._before[number] or number in self._handing_on):
                 self._done_buckets = number + 1

@@ -257,7 +257,7 @@ class LockTable:
     def bucket_to_change(self, resource: str) -> dict[str, Stored]:
         """Return the bucket of a resource that is about to change, with its grant in it.
 
-        A snapshot under way notes first what the bucket had: all that is in the nursery came after its index.
+        A snapshot under way notes first what the bucket had. Of the nursery it has a copy.
         """
         number = crc32(resource.encode()) & _MASK
         if self.stream is not None:
@@ -321,7 +321,7 @@ class LockTable:
 
     def settle(self) -> None:
         """Pack grants that have been held for a while, and go on with the index that a list waits for: a slice a call."""
-        for resource, stored in packing.take_oldest(self.nursery):
+        for resource, stored in packing.take_oldest(self.nursery, self.stamp_us):
             self.bucket_to_change(resource)[resource] = stored
         self.young.settle(self.buckets, _MASK)
         self.index.go_on(self)
@@ -431,7 +431,6 @@ class LockTable:
     def begin_snapshot(self) -> SnapshotStream:
         """Begin a snapshot of the state now: one at a time."""
         check(self.stream is None, "one snapshot at a time")
-        self.empty_nursery()
         self.stream = SnapshotStream(self)
         return self.stream
 

@@ -30,7 +30,8 @@ from raftlock_wire import limits
 SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (handover, "STEPS_PER_COMMAND_MAX", (2, 2, 4, 500)),
     (handover, "SWEEP_STEPS_AT_ONCE", (1, 6, 2_000)),
-    (packing, "NURSERY_MAX", (0, 2, 8_192)),
+    (packing, "NURSERY_MAX", (0, 2, 32_768)),
+    (packing, "NURSERY_FEW", (0, 4_096)),
     (packing, "YOUNG_MAX", (0, 3, 16_384)),
     (leases, "ARM_SLICE", (1, 40, 2_000)),
     (leases, "EXPIRIES_PER_ENTRY_MAX", (2, 5, 500)),

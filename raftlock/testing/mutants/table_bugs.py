@@ -257,7 +257,13 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a snapshot without the latest locks",
         breaks="what is in the nursery at its index is in no bucket (decision 14)",
-        edits=(Edit(f"{_TABLE}.begin_snapshot", "self.empty_nursery()", "pass"),),
+        edits=(
+            Edit(
+                "raftlock.locks.snapshot:SnapshotStream._stream",
+                "yield from self._note_nursery()",
+                "pass",
+            ),
+        ),
         directed="unit/locks/test_packing.py::test_a_snapshot_has_the_nursery_of_its_index",
     ),
     Mutant(

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from raftlock.locks import LockTable
-from raftlock.locks.packing import Young, grant_of, packed
+from raftlock.locks.packing import NURSERY_US, Young, grant_of, packed, take_oldest
 from raftlock.locks.records import Grant
 from raftlock_wire.codec import Encoder
 from raftlock_wire.messages import GrantState
@@ -97,6 +97,18 @@ def test_only_what_stays_is_packed() -> None:
     assert (before, stored) == (tuple, {"kept": bytes, "young": tuple})
 
 
+@pytest.mark.parametrize(("later_us", "taken"), [(0, ""), (2, "ab"), (9, "abc")])
+def test_what_is_old_leaves_the_nursery_but_for_a_few(
+    monkeypatch: pytest.MonkeyPatch, later_us: int, taken: str
+) -> None:
+    """And nothing younger with it: to pack locks of half a second made an open loop ten times slower."""
+    monkeypatch.setattr("raftlock.locks.packing.NURSERY_MAX", 4)
+    monkeypatch.setattr("raftlock.locks.packing.NURSERY_FEW", 1)
+    nursery: Any = {name: tuple(grant(stamp_us=us)) for us, name in enumerate("abcd")}
+
+    assert "".join(dict(take_oldest(nursery, NURSERY_US + later_us))) == taken
+
+
 def test_a_short_lock_leaves_the_buckets_alone() -> None:
     """Also while it is looked at: in a large table they are in no cache."""
     log = Log()
@@ -111,9 +123,12 @@ def test_a_snapshot_has_the_nursery_of_its_index() -> None:
     """And nothing that leaves the nursery for a bucket later."""
     log = Log()
     session = log.open()
-    log.acquire(session, "before")
+    for name in ("released", "waited for", "before"):
+        log.acquire(session, name, ttl_ms=5_000)
     digest = log.table.clone().digest()
     stream = log.table.begin_snapshot()
+    log.release("released", log.token("released"))
+    log.acquire(session, "waited for", slot=3, wait_ms=1_000)
     log.acquire(session, "packed meanwhile", slot=1)
     log.acquire(session, "after", slot=2)
     log.table.settle()

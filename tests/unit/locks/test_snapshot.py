@@ -323,6 +323,7 @@ def test_a_session_with_many_locks_is_made_in_several_turns_and_as_it_was(
     for n in range(count):
         log.acquire(session, f"r{n}", n=n + 1, ttl_ms=0)
     other = log.table.clone()
+    log.table.empty_nursery()
     stream = log.table.begin_snapshot()
     chunks = []
     turns = 0
