@@ -116,6 +116,8 @@ def on_request_vote(state: RaftState, sender: NodeId, message: RequestVote, now_
     if message.term < state.current_term or (_hears_leader(state, now_us) and not message.transfer):
         # A voter that hears a leader keeps it (thesis 4.2.3), and says its term so that nobody is stuck behind.
         _answer(state, sender, message, granted=False)
+        if message.pre_vote:
+            state.turned_down = (sender, message)
         return
     up_to_date = (message.last_log_term, message.last_log_index) >= (
         state.log.last_term,
@@ -123,7 +125,7 @@ def on_request_vote(state: RaftState, sender: NodeId, message: RequestVote, now_
     )
     if message.pre_vote:
         _answer(state, sender, message, granted=up_to_date and message.term > state.current_term)
-        if state.role is Role.PRE_CANDIDATE and message.term > state.current_term:
+        if state.is_voter and message.term > state.current_term:
             _meet_rival(state, sender, now_us, up_to_date=up_to_date)
         return
     if message.term > state.current_term:
@@ -139,13 +141,17 @@ def on_request_vote(state: RaftState, sender: NodeId, message: RequestVote, now_
 
 
 def _meet_rival(state: RaftState, rival: NodeId, now_us: int, *, up_to_date: bool) -> None:
-    """Settle which of two pre-candidates goes on. If both did, or neither, it would cost an election timeout."""
-    if not up_to_date:
-        if state.votes.get(rival) is False:
-            # It refused while it still heard the leader. Now it does not, and only this node can win.
+    """Settle whether this node goes on or one that asks for pre-votes. Both, or neither, would cost an election timeout."""
+    if state.role is Role.PRE_CANDIDATE:
+        if up_to_date and rival < state.config.node_id:
+            state.become_follower(state.current_term, NO_NODE, now_us)
+    elif state.role is Role.FOLLOWER and not up_to_date:
+        gives_way = state.gave_way or state.leader_id != NO_NODE
+        if gives_way and would_serve_late(state):
+            # Who was to go first lacks entries. It gets them from here, and then the leadership (`transfer.give_way`).
+            state.gave_way = True
+            state.reset_election_timer(now_us)
             campaign(state, now_us, pre_vote=True)
-    elif rival < state.config.node_id:
-        state.become_follower(state.current_term, NO_NODE, now_us)
 
 
 def _hears_leader(state: RaftState, now_us: int) -> bool:
@@ -233,3 +239,7 @@ def on_link_lost(state: RaftState, peer: NodeId, now_us: int) -> None:
         state.election_deadline_us = min(
             state.election_deadline_us, now_us + state.rng.randrange(0, LINK_LOST_PAUSE_US)
         )
+        asked, state.turned_down = state.turned_down, None
+        if asked is not None:
+            # That one noticed it sooner. As safe as a request that the network has doubled.
+            on_request_vote(state, *asked, now_us)

@@ -10,7 +10,7 @@ from enum import Enum, auto
 from typing import Protocol
 
 from raftlock.raft.log import Log
-from raftlock.raft.messages import Message
+from raftlock.raft.messages import Message, RequestVote
 from raftlock.raft.ready import Outgoing, SnapshotChunk, SnapshotWanted
 from raftlock_wire.entry import Entry, EntryKind, HardState, SnapshotMeta, Write
 from raftlock_wire.ids import NO_INDEX, NO_NODE, Index, NodeId, Term
@@ -164,6 +164,8 @@ class RaftState:
         self.election_deadline_us = 0
         self.overslept = False
         """Whether the leader got a last moment to be heard, as this node came late to its own timeout."""
+        self.turned_down: tuple[NodeId, RequestVote] | None = None
+        """The last pre-vote that was refused for the sake of the leader, and who asked."""
         self.gave_way = False
         """Whether it let others campaign first because it would serve late, and has not led since."""
         self.heartbeat_due_us = 0

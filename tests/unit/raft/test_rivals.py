@@ -6,9 +6,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.raft import Message, Raft, Role
+from raftlock.raft.election import LATE_BYTES
 from raftlock.raft.state import LINK_LOST_PAUSE_US
-from raftlock_wire.ids import NodeId
-from tests.unit.raft.kit import append, log_of, node, settle
+from raftlock_wire.ids import Index, NodeId
+from tests.unit.raft.kit import append, entry, node, settle
 
 OTHER = {1: 3, 3: 1}
 STEPS = ("notices", "waits", "hears")
@@ -17,11 +18,14 @@ STEPS = ("notices", "waits", "hears")
 class Survivors:
     """Nodes 1 and 3 after the death of leader 2. Each notices it, waits out its pause and reads in its own time."""
 
-    def __init__(self, lengths: tuple[int, int]) -> None:
+    def __init__(self, lengths: tuple[int, int], late: int | None) -> None:
+        """`late`: the one that has much of its log still to apply."""
+        log = [entry(1, 1, bytes(LATE_BYTES + 1)), entry(2, 1)]
         self.nodes: dict[int, Raft] = {}
         for i, length in zip(OTHER, lengths, strict=True):
-            self.nodes[i] = node(i, log=log_of(*[1] * length))
-            self.nodes[i].step(NodeId(2), append(prev=(length, 1)), 0)
+            self.nodes[i] = node(i, log=log[:length])
+            self.nodes[i].step(NodeId(2), append(prev=(length, 1), commit=1), 0)
+            self.nodes[i].applied(Index(0 if i == late else 1))
         self._inbox: dict[int, deque[Message]] = {i: deque() for i in OTHER}
         self._now_us: dict[int, int] = {}
         """Of those that have noticed."""
@@ -42,13 +46,14 @@ class Survivors:
 
 @given(
     lengths=st.tuples(st.integers(1, 2), st.integers(1, 2)),
+    late=st.sampled_from([None, *OTHER]),
     order=st.permutations([(i, what) for i in OTHER for what in STEPS] * 3),
 )
 def test_one_of_two_survivors_leads_the_next_term(
-    lengths: tuple[int, int], order: list[tuple[int, str]]
+    lengths: tuple[int, int], late: int | None, order: list[tuple[int, str]]
 ) -> None:
-    """Whoever notices first, whoever has the longer log, and also if their pre-votes cross."""
-    survivors = Survivors(lengths)
+    """Whoever notices first, whoever has the longer log or would serve late, and also if their pre-votes cross."""
+    survivors = Survivors(lengths, late)
 
     for i, what in order + sorted(set(order)) * 10:
         survivors.step(i, what)
