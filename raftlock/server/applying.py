@@ -27,6 +27,9 @@ FAR_BEHIND = 64
 CATCH_UP_FACTOR = 4
 """With more than FAR_BEHIND entries to apply, as after a start, a turn applies so many times as much: until the node has caught
 up it could lead only late."""
+REST_US = 100_000
+"""So long a node that is far behind applies nothing when its leader is gone: the next one needs its vote and its disk, and each
+step of those would wait for a long turn."""
 
 
 class Applying:
@@ -60,6 +63,8 @@ class Applying:
         self.entries: deque[Entry] = deque()
         """Committed, and to be applied in this order."""
         self.remains = Remains()
+        self.wake_us: int | None = None
+        """Until when it rests; None: it does not."""
 
     def __len__(self) -> int:
         return len(self.entries)
@@ -87,10 +92,24 @@ class Applying:
         self.applied_index = index
         self.entries.clear()
 
+    def leader_lost(self, now_us: int) -> None:
+        """Learn that a link with the leader has ended."""
+        if len(self.entries) > FAR_BEHIND and self.wake_us is None:
+            self.wake_us = now_us + REST_US
+
+    def tick(self, now_us: int) -> None:
+        """End a rest when its time is over, or this node leads after all."""
+        if self.wake_us and (now_us >= self.wake_us or self._leading.serves_from is not None):
+            self.wake_us = None
+
+    @property
+    def _may_apply(self) -> bool:
+        return self.wake_us is None and self._auditing.has_room
+
     @property
     def wants_turn(self) -> bool:
         """Return whether more could be applied, or freed, at once."""
-        return (bool(self.entries) and self._auditing.has_room) or bool(self.remains.parts)
+        return (bool(self.entries) and self._may_apply) or bool(self.remains.parts)
 
     def settle(self) -> None:
         """Do a slice of what tables need beside commands: pack the one in use, free the one before it."""
@@ -104,7 +123,7 @@ class Applying:
         commands, most = 0, APPLY_COMMANDS_MAX
         if len(self.entries) > FAR_BEHIND and not leading.serving:
             most *= CATCH_UP_FACTOR
-        while self.entries and commands < most and self._auditing.has_room:
+        while self.entries and commands < most and self._may_apply:
             entry = self.entries.popleft()
             check(entry.index == self.applied_index + 1, "entries are applied in order, each once")
             batch = self._proposals.applied(entry.index)

@@ -300,6 +300,7 @@ class Driver:
         if came:
             self._take_peers(now_us)
         raft, applying = self.raft, self.applying
+        applying.tick(now_us)
         raft.applied(applying.applied_index)
         if raft.tick(now_us) or came or applying.entries or raft.has_ready:
             self._consensus(now_us, wall_us)
@@ -347,7 +348,8 @@ class Driver:
             # What is due already and was not proposed waits for the log, whose answer is what wakes the node.
             if due_us is not None and due_us > self.clock.stamp_us:
                 wake = min(wake, now_us + due_us - self.clock.stamp_us)
-        for part in (self.front.leaderless, self.writing, self.auditing, self.refusals):
+        parts = self.front.leaderless, self.writing, self.auditing, self.refusals, self.applying
+        for part in parts:
             part_us = part.wake_us
             if part_us is not None and part_us < wake:
                 wake = part_us
@@ -367,6 +369,8 @@ class Driver:
         messages, self._peer_input = self._peer_input, []
         for peer, message in messages:
             if message is None:
+                if peer == self.raft.leader_id:
+                    self.applying.leader_lost(now_us)
                 self.front.peer_lost(peer)
                 self.raft.link_lost(peer, now_us)
             elif isinstance(message, tuple):

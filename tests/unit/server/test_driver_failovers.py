@@ -3,6 +3,7 @@
 import pytest
 
 from raftlock.raft.state import LINK_LOST_PAUSE_US
+from raftlock.server import applying
 from raftlock.server.driver import Driver
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
@@ -22,6 +23,23 @@ def test_a_leaders_last_words_do_not_undo_the_end_of_its_link() -> None:
     nodes.frozen = {old}
 
     assert nodes.until(nodes.leader) <= LINK_LOST_PAUSE_US // MS + 20
+
+
+def test_a_follower_that_is_far_behind_rests_for_an_election(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Its vote must not wait for long turns. Afterwards it goes on."""
+    nodes, _, _, _ = with_lock(ttl_ms=10_000, logged_renewal_ttl_ms=1_000)
+    leader, follower = nodes.leader(), nodes.follower()
+    behind = nodes.drivers[follower].applying
+    monkeypatch.setattr(applying, "FAR_BEHIND", 2)
+    with monkeypatch.context() as stuck:
+        stuck.setattr(behind, "apply", lambda _: None)
+        nodes.until(lambda: len(behind) > 2)
+
+    nodes.link_lost(follower, leader)
+
+    assert nodes.until(lambda: not behind.entries) == 1 + applying.REST_US // MS
 
 
 def test_after_a_failover_a_lease_has_its_full_ttl_from_the_election() -> None:
