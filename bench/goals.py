@@ -192,13 +192,19 @@ def by_command(documents: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
         command, results = document["command"], document["results"]
         before = found.get(command)
         if isinstance(before, dict) and isinstance(results, dict):
-            found[command] = before | results
+            found[command] = _merged(before, results)
         elif isinstance(before, list) and isinstance(results, list):
             # Runs of one command at several sizes or rates: the later ones are looked at first.
             found[command] = results + before
         else:
             found[command] = results
     return found
+
+
+def _merged(before: Any, later: Any) -> Any:
+    if not (isinstance(before, dict) and isinstance(later, dict) and later):
+        return later
+    return before | {key: _merged(before.get(key), value) for key, value in later.items()}
 
 
 def judged(documents: Sequence[Mapping[str, Any]]) -> list[tuple[Goal, float | None, str]]:

@@ -148,3 +148,12 @@ def test_command_refuses_what_is_no_result(
     file.write_text("[]")
 
     assert (main(["goals", str(file)]), "not a result" in capsys.readouterr().err) == (1, True)
+
+
+def test_a_later_run_of_one_system_leaves_the_figures_of_the_others() -> None:
+    """Who measures only raftlock's kills again still has etcd's beside them."""
+    again = {"systems": {"raftlock": {"kill": {"gap_median_ms": 75.0}}}}
+
+    found = verdicts(*({"command": "failover", "results": one} for one in (FAILOVER, again)))
+
+    assert found["failover, kill -9", "x etcd's"] == (0.05, "met")
