@@ -34,7 +34,7 @@ def test_a_follower_that_is_far_behind_rests_for_an_election(
     behind = nodes.drivers[follower].applying
     monkeypatch.setattr(applying, "FAR_BEHIND", 2)
     with monkeypatch.context() as stuck:
-        stuck.setattr(behind, "apply", lambda _: None)
+        stuck.setattr(applying, "APPLY_COMMANDS_MAX", 0)
         nodes.until(lambda: len(behind) > 2)
 
     nodes.link_lost(follower, leader)
