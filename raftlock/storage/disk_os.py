@@ -108,8 +108,9 @@ class OsDisk:
         """See Disk."""
         os.rename(source, target, src_dir_fd=self._dir_fd, dst_dir_fd=self._dir_fd)
         self._drop(target)
-        # Most files get their name when they are finished, and are never used again.
-        self._drop(source)
+        fd = self._fds.pop(source, None)
+        if fd is not None:
+            self._fds[target] = fd
 
     def unlink(self, name: str) -> None:
         """See Disk."""
