@@ -165,7 +165,7 @@ async def fetch_status(
                         raise Unavailable(str(message[3]))
                     if message[0] == 2:
                         return node_status(message[3])
-        except asyncio.IncompleteReadError as error:
+        except (asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError) as error:
             raise Unavailable(f"{address}: {CLOSED}") from error
         except Unavailable as error:
             raise Unavailable(f"{address}: {error}") from error

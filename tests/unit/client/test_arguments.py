@@ -1,9 +1,11 @@
 """What a client refuses by itself: each error names the argument, what was given and what is allowed. Nothing is sent."""
 
+import asyncio
 import getpass
 import os
 import re
 import socket
+import struct
 import threading
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
@@ -210,3 +212,19 @@ async def test_a_port_of_something_else_is_called_none_of_a_client(wrong_port: s
             await client.get("a")
     with pytest.raises(Unavailable, match=f"{wrong_port}: .*client port"):
         await fetch_status(wrong_port)
+
+
+async def test_a_port_that_resets_the_connection_is_called_none_of_a_client() -> None:
+    """A server that closes with a request unread resets the connection: that is told as its closing is."""
+
+    async def reset(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.read(1)
+        at_once = struct.pack("ii", 1, 0)
+        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, at_once)
+        writer.transport.abort()
+
+    async with await asyncio.start_server(reset, "127.0.0.1", 0) as server:
+        address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+        with pytest.raises(Unavailable, match=f"{address}: it closed the connection .*client port"):
+            await fetch_status(address)
