@@ -34,8 +34,21 @@ YOUNG_MAX = 16_384
 """Grants that stay records in their buckets."""
 SETTLE_SLICE = 5_000
 """Grants packed in one call of `settle`, some milliseconds: as many as a turn applies, so that it keeps up."""
+AGED_SLICE = 1_000
+"""And of those that are only old, with which nothing has to keep up."""
 _token = itemgetter(1)
 _stamp_us = itemgetter(Grant._fields.index("stamp_us"))
+
+
+def new_bucket() -> dict[str, Stored]:
+    """Return an empty bucket that Python's collector knows from now on.
+
+    It learns of a dict when the first container is put in, and then looks through all of it as if it were young. Buckets of
+    nothing but bytes would be large by then: with ten million locks, 2,000 leases that ended were a stall of 130 ms.
+    """
+    bucket: dict[str, Any] = {"": []}
+    bucket.clear()
+    return bucket
 
 
 def packed(grant: Sequence[Any], encode: Callable[[Any], bytes]) -> Packed:
@@ -88,7 +101,7 @@ def take_oldest(nursery: dict[str, PlainGrant], stamp_us: int) -> Iterable[tuple
     if len(nursery) > NURSERY_MAX:
         resources = list(islice(nursery, min(len(nursery) - NURSERY_MAX, SETTLE_SLICE)))
     elif len(nursery) > NURSERY_FEW:
-        oldest = islice(nursery, min(len(nursery) - NURSERY_FEW, SETTLE_SLICE))
+        oldest = islice(nursery, min(len(nursery) - NURSERY_FEW, AGED_SLICE))
         resources = list(
             takewhile(lambda name: stamp_us - _stamp_us(nursery[name]) > NURSERY_US, oldest)
         )

@@ -1,23 +1,32 @@
 """The table's state, and apply: the loop over an entry's commands, with the two that are nearly all of the load.
 
-It owns locks, queues and sessions. Everything rare is in `commands`, `handover` and `snapshot`, which work on it.
+It owns locks, queues and sessions. Everything else is in `commands`, `expiry`, `handover` and `snapshot`, which work on it.
 """
 
 import copy
 import hashlib
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Any
 from zlib import crc32
 
 from raftlock.locks import handover, packing, reads
 from raftlock.locks.applied import Answer, Applied
-from raftlock.locks.packing import Stored, Young, fields_of, fields_of_all, grant_of, grants_in
+from raftlock.locks.expiry import expire_all
+from raftlock.locks.packing import (
+    Stored,
+    Young,
+    fields_of,
+    fields_of_all,
+    grant_of,
+    grants_in,
+    new_bucket,
+)
 from raftlock.locks.reads import NameIndex, RenewalClass
 from raftlock.locks.records import Grant, PlainGrant, Session, Settings, Waiter
 from raftlock.locks.snapshot import SnapshotLoader, SnapshotStream, encode_state
 from raftlock.locks.versions import OWNERS_SINCE, VERSIONS, UnknownCommand, Versions, known
-from raftlock_wire.effects import Effect
 from raftlock_wire.invariant import check
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
@@ -29,7 +38,6 @@ SESSION_BUCKETS = 256
 _ACQUIRE = int(Op.ACQUIRE)
 _RELEASE = int(Op.RELEASE)
 _EXPIRE_LOCK = int(Op.EXPIRE_LOCK)
-_ENDED = int(Effect.ENDED)
 _HELD = GrantState.HELD
 _OK = int(Status.OK)
 _QUEUED = int(Status.QUEUED)
@@ -58,7 +66,7 @@ class LockTable:
         self.session_counter = 0
         self.refuse_until_us = 0
         self.settings = Settings()
-        self.buckets: list[dict[str, Stored]] = [{} for _ in range(self.bucket_count)]
+        self.buckets: list[dict[str, Stored]] = [new_bucket() for _ in range(self.bucket_count)]
         self.nursery: dict[str, PlainGrant] = {}
         """The latest grants that the hot path made and nothing changed since, the oldest first. They are in no bucket."""
         self.young = Young()
@@ -122,7 +130,8 @@ class LockTable:
             answer = answers.append
             principal, address = group[0], group[1]
             token_before, count = self.token, _NO_GRANT
-            for request in group[2:]:
+            requests = iter(group[2:])
+            for request in requests:
                 code = request[0]
                 if code == _ACQUIRE and plain:
                     _, request_id, sid, slot, n, resource, owner, ttl_ms, wait_ms, metadata = (
@@ -192,15 +201,16 @@ class LockTable:
                         answer((request_id, _OK, True))
                         continue
                 elif code == _EXPIRE_LOCK and plain:
-                    at = (len(applied.answers), len(answers))
-                    if self._expire_plain(request, at, applied):
-                        answer(_EXPIRED)
-                        count = _NOT_BRIEF
-                        continue
+                    run = [request]
+                    run += islice(requests, _expires_from(group, 3 + len(answers)))
+                    expire_all(self, run, len(answers), applied)
+                    answers += [_EXPIRED] * len(run)
+                    count = _NOT_BRIEF
+                    continue
                 session_id = 0
                 self.command_at = (len(applied.answers), len(answers))
                 token = self.token
-                given = self._command(request, principal, address, applied)
+                given = self.command(request, principal, address, applied)
                 answer(given)
                 count = _count_after(count, code, given, self.token - token)
                 plain, slots_max = self._is_plain(), self.settings.slots_max
@@ -209,34 +219,14 @@ class LockTable:
             applied.brief.append(None if count == _NOT_BRIEF else (token_before, max(count, 0)))
         self.index.bound()
 
-    def _expire_plain(
-        self, request: tuple[Any, ...], at: tuple[int, int], applied: Applied
-    ) -> bool:
-        """End a lease that nobody waits for. Return whether it was one: a million may end at the same moment."""
-        _, _, resource, token, rev = request
-        bucket = self.bucket_to_change(resource)
-        stored = bucket.get(resource)
-        if stored is None or resource in self.queues or resource in self.handing_on:
-            return False
-        held = fields_of(stored)
-        plain = held[1] == token and held[2] == rev and held[8]
-        if not plain or held[15] or held[16]:
-            return False
-        del bucket[resource]
-        self.lock_count -= 1
-        self.logged_count -= held[8] >= self.settings.logged_renewal_ttl_ms
-        self.index.touch(resource)
-        applied.ended.append(token)
-        applied.effects.append((_ENDED, *at, resource, token, held[4], held[5]))
-        return True
-
     def _is_plain(self) -> bool:
         """Return whether the hot path may be taken: nothing is on that it does not look at."""
         return self.initialised and self.stamp_us >= self.refuse_until_us
 
-    def _command(
+    def command(
         self, request: tuple[Any, ...], principal: str, address: str, applied: Applied
     ) -> Answer:
+        """Apply the command at `command_at` the long way, by its handler. Raise UnknownCommand."""
         handler = self._commands.get(request[0])
         if handler is None:
             raise UnknownCommand(
@@ -347,7 +337,7 @@ class LockTable:
         return grant
 
     def stored_all(self, resources: Iterable[str]) -> list[Stored | None]:
-        """Return what is `stored` of many resources. What is equal later on has not changed meanwhile."""
+        """Return what is `stored` of many resources."""
         buckets, new = self.buckets, self.nursery.get
         return [new(name) or buckets[crc32(name.encode()) & _MASK].get(name) for name in resources]
 
@@ -462,6 +452,14 @@ class LockTable:
         for chunk in encode_state(self):
             digest.update(chunk)
         return digest.digest()
+
+
+def _expires_from(group: tuple[Any, ...], start: int) -> int:
+    """Return how many Expire commands of leases follow one another in a group from this element on."""
+    end = start
+    while end < len(group) and group[end][0] == _EXPIRE_LOCK:
+        end += 1
+    return end - start
 
 
 def _count_after(count: int, code: int, answer: Answer, grants: int) -> int:

@@ -7,8 +7,10 @@ collection would find nothing, and stand still for as long as the table is large
 import asyncio
 import gc
 
-LOOK_EVERY_S = 0.25
-"""What came since the last time is looked at: at 100,000 locks a second ten seconds of it took 0.5 s."""
+LOOK_EVERY_S = 0.05
+"""What came since the last time is looked at: at 67,000 operations a second a quarter of a second of it took up to 19 ms."""
+LOOKS_A_GENERATION = 5
+"""What outlives one look is looked at once more, with the next of so many: a request over HTTP may leave cycles when it ends."""
 YOUNG_MAX = 20_000
 """With so many more objects than at the last look it looks at the end of a turn. Where as many go as come, only the time
 bounds a look."""
@@ -16,7 +18,8 @@ bounds a look."""
 
 def begin(loop: asyncio.AbstractEventLoop) -> None:
     """Take the collector over: what there is now lives as long as the process, and is never looked at again."""
-    gc.collect()
+    # No full collection: it would go through the whole table, and forget its buckets (`packing.new_bucket`).
+    gc.collect(1)
     gc.freeze()
     gc.disable()
     _look_later(loop)
@@ -30,7 +33,7 @@ def after_turn() -> None:
 
 def _look_later(loop: asyncio.AbstractEventLoop) -> None:
     def look() -> None:
-        gc.collect(1)
+        gc.collect(int(gc.get_count()[1] + 1 >= LOOKS_A_GENERATION))
         _look_later(loop)
 
     loop.call_later(LOOK_EVERY_S, look)

@@ -55,7 +55,7 @@ def watching(cluster: "SimCluster") -> Iterator[None]:
         if cluster.mixed is not None:
             checks.mixed = cluster.mixed.applied
         around(LockTable, "apply", checks.apply)
-        around(LockTable, "_command", checks.command)
+        around(LockTable, "command", checks.command)
         for owner, name, check in _promises(cluster.monitor.promises):
             around(owner, name, check)
         around(LockTable, "begin_snapshot", checks.begin_snapshot)
@@ -118,7 +118,7 @@ def _promises(promises: PromiseChecks) -> list[tuple[Any, str, Callable[..., Any
 
     return [
         (Leading, "_answer", answered),
-        (LockTable, "_command", command),
+        (LockTable, "command", command),
         (LockTable, "apply", apply),
     ]
 

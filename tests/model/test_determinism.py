@@ -1,6 +1,7 @@
 """Apply is a function of (state, entry): hash seeds, grouping, snapshots and copies change nothing (decision 6, 14)."""
 
 import os
+import random
 import subprocess
 import sys
 
@@ -8,7 +9,7 @@ import pytest
 
 from raftlock.locks import LockTable
 from raftlock_wire.messages import Op
-from tests.model.logs import LongWay, apply, fresh, random_log
+from tests.model.logs import NAMES, LongWay, apply, fresh, random_log
 
 DIGEST = """
 from tests.model.logs import fresh, random_log
@@ -103,6 +104,29 @@ def test_the_hot_path_and_the_long_way_are_one(seed: int) -> None:
         )
 
     assert [row for row in seen if not all(row)] == []
+
+
+@pytest.mark.parametrize("packed", [False, True])
+@pytest.mark.parametrize("seed", range(4))
+def test_leases_end_together_as_they_do_alone(seed: int, packed: bool) -> None:
+    """Runs of Expire commands, with wrong ones and the same lease twice, between the commands of any log."""
+    rng, fast, slow = random.Random(seed), LockTable(), LongWay()
+    differ, ended = [], 0
+    for index, stamp_us, wall_us, groups in random_log(seed, 300):
+        grants = [grant for name in NAMES if (grant := slow.grant(name))]
+        run = [
+            (int(Op.EXPIRE_LOCK), 0, g.resource, g.token - (rng.random() < 0.2), g.rev - (rng.random() < 0.2))
+            for g in rng.choices(grants, k=4 if grants and index % 3 == 0 else 0)
+        ]  # fmt: skip
+        entry = (index, stamp_us, wall_us, ((*groups[0][:2], *run, *groups[0][2:]), *groups[1:]))
+        if packed:
+            fast = load(list(iter(fast.begin_snapshot().next_chunk, None)))
+        one, other = apply(fast, entry), apply(slow, entry)
+        differ += [(index, n) for n in type(one).__slots__ if getattr(one, n) != getattr(other, n)]
+        differ += [(index, "state")] * (fast.digest() != slow.digest())
+        ended += len(one.ended) * bool(run)
+
+    assert (differ, ended > 20) == ([], True)
 
 
 @pytest.mark.parametrize("seed", range(4))

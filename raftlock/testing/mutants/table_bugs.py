@@ -305,7 +305,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a node that does not know a command goes on with another state than those that do (decision 7)",
         edits=(
             Edit(
-                f"{_TABLE}._command",
+                f"{_TABLE}.command",
                 "    if handler is None:",
                 "    if handler is None:\n        return (request[1], int(Status.OK), True)\n    if handler is None:",
             ),

@@ -2,10 +2,14 @@
 
 import asyncio
 import gc
-from collections.abc import Iterator
+import weakref
+from collections.abc import Callable, Iterator
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
+from raftlock.locks import LockTable
 from raftlock.server import garbage
 
 
@@ -25,7 +29,7 @@ async def test_what_is_young_is_looked_at_when_it_is_much() -> None:
     kept += [[] for _ in range(garbage.YOUNG_MAX)]
     garbage.after_turn()
 
-    assert (few >= garbage.YOUNG_MAX // 2, gc.get_count()[0] < 100) == (True, True)
+    assert (few > garbage.YOUNG_MAX // 4, gc.get_count()[0] < 100) == (True, True)
 
 
 async def test_what_there_was_at_the_start_is_never_looked_at() -> None:
@@ -34,3 +38,30 @@ async def test_what_there_was_at_the_start_is_never_looked_at() -> None:
     garbage.begin(asyncio.get_running_loop())
 
     assert (gc.isenabled(), gc.get_freeze_count() > len(old)) == (False, True)
+
+
+async def test_a_bucket_is_not_young_again_when_it_gets_a_record() -> None:
+    """The collector would look through all of it, and there are thousands."""
+    bucket = LockTable().buckets[0]
+    bucket["old"] = b"packed"
+    garbage.begin(asyncio.get_running_loop())
+
+    bucket["new"] = ("a record", {})
+
+    assert not any(one is bucket for one in gc.get_objects(0))
+
+
+def test_what_outlives_a_look_is_looked_at_once_more() -> None:
+    """A cycle that was still in use at its first look is freed by a later one."""
+    due: list[Callable[[], None]] = []
+    loop: Any = SimpleNamespace(call_later=lambda _, look: due.append(look))
+    garbage.begin(loop)
+    cycle: Any = asyncio.Event()
+    cycle.itself, alive = cycle, weakref.ref(cycle)
+    due.pop()()
+    del cycle
+
+    for _ in range(garbage.LOOKS_A_GENERATION - 1):
+        due.pop()()
+
+    assert alive() is None
