@@ -2,7 +2,6 @@
 
 from raftlock.locks.applied import Applied
 from raftlock.locks.life import setting_problem
-from raftlock.locks.packing import Stored
 from raftlock.locks.reads import OwnLease, RenewalClass, own_leases
 from raftlock.locks.records import Grant, PlainGrant, Session, Settings, Waiter
 from raftlock.locks.snapshot import SnapshotLoader, SnapshotStream
@@ -28,7 +27,6 @@ __all__ = [
     "Settings",
     "SnapshotLoader",
     "SnapshotStream",
-    "Stored",
     "UnknownCommand",
     "UnknownVersion",
     "Versions",

@@ -1,14 +1,14 @@
 """What the table answers without changing: renewals by class, checks, infos and lists, and the index of names."""
 
 import heapq
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import Enum, auto
 from itertools import dropwhile, islice
 from typing import TYPE_CHECKING, Any
 
 from sortedcontainers import SortedSet
 
-from raftlock.locks.packing import Stored, fields_of_all
+from raftlock.locks.packing import fields_of_all
 from raftlock.locks.records import Grant, Session, Waiter
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from raftlock.locks.table import LockTable
 
 Answer = tuple[Any, ...]
-OwnLease = tuple[int, int, int, int]
-"""(position in its request, token, rev, ttl_ms) of a lease whose renewal is of the class OWN."""
+OwnLease = tuple[str, int, int, str]
+"""(resource, rev, ttl_ms, principal) of a lease whose renewal is of the class OWN."""
 
 DELTA_MAX = 100_000
 """Names touched since the last merge; beyond it the index is dropped and built anew when a list asks for it."""
@@ -63,26 +63,25 @@ def renewal_class(table: "LockTable", grant: Grant | None, token: int) -> Renewa
     return RenewalClass.LOGGED if table.is_logged_class(grant) else RenewalClass.OWN
 
 
-def own_leases(
-    table: "LockTable",
-    asked: Sequence[tuple[str, int]],
-    stored: Sequence[Stored | None],
-    principal: str,
-) -> list[OwnLease]:
-    """Return those of a request's (resource, token) that a principal holds and renews without the log (L4, R8).
-
-    `stored` is what `stored_all` says of the resources.
-    """
+def own_leases(table: "LockTable", asked: Sequence[tuple[str, int]]) -> dict[int, OwnLease]:
+    """Return by token those of these (resource, token) that are held, and renewed without the log (L4)."""
     held, logged_ttl_ms = int(GrantState.HELD), table.settings.logged_renewal_ttl_ms
-    return [
-        (position, grant[_TOKEN], grant[_REV], grant[_TTL_MS])
-        for position, grant in enumerate(fields_of_all(stored))
+    grants = fields_of_all(table.stored_all([resource for resource, _ in asked]))
+    # Leases that were made together have equal values here. Whoever keeps the result keeps one copy of each.
+    shared: Callable[[Any, Any], Any] = {}.setdefault
+    return {
+        token: (
+            resource,
+            shared(grant[_REV], grant[_REV]),
+            shared(grant[_TTL_MS], grant[_TTL_MS]),
+            shared(grant[_PRINCIPAL], grant[_PRINCIPAL]),
+        )
+        for (resource, token), grant in zip(asked, grants, strict=True)
         if grant is not None
-        and grant[_TOKEN] == asked[position][1]
+        and grant[_TOKEN] == token
         and grant[_STATE] == held
         and 0 < grant[_TTL_MS] < logged_ttl_ms
-        and grant[_PRINCIPAL] == principal
-    ]
+    }
 
 
 def renewal_answer(table: "LockTable", grant: Grant | None, token: int) -> Answer:

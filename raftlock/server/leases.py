@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from raftlock.locks import Grant, LockTable, OwnLease, PlainGrant
 from raftlock.server.far_timers import NEVER_US
+from raftlock.server.known_leases import KnownLeases
 from raftlock.server.timers import Timers
 from raftlock_wire.limits import (
     EXPIRIES_PER_ENTRY_MAX,
@@ -49,6 +50,7 @@ class Leases:
         self.locks: Timers[str] = Timers()
         self.sessions: Timers[int] = Timers()
         self.waits: Timers[Wait] = Timers()
+        self.own = KnownLeases()
         self._in_flight: dict[int, int] = {}
         self._expiring: set[int] = set()
         """Keys whose Expire is in flight: arming them again would lead to a second one of the same rev (L3)."""
@@ -70,13 +72,15 @@ class Leases:
 
     def parts(self) -> list[Any]:
         """Return the containers of the deadlines: who keeps them beyond `end` can free them in slices."""
-        return [*self.locks.parts(), *self.sessions.parts(), *self.waits.parts()]
+        wholes = self.locks, self.sessions, self.waits, self.own
+        return [part for whole in wholes for part in whole.parts()]
 
     def end(self) -> None:
         """Drop all deadlines: they belong to one node and term (L1)."""
         self.locks.clear()
         self.sessions.clear()
         self.waits.clear()
+        self.own = KnownLeases()
         self._in_flight.clear()
         self._expiring.clear()
         self.renewals.clear()
@@ -187,6 +191,7 @@ class Leases:
 
     def granted(self, table: LockTable, grants: Sequence[Grant], now_us: int) -> None:
         """Arm grants just made out of a queue, taken up, changed or renewed in the log."""
+        self.own.forget([grant.token for grant in grants])
         for grant in grants:
             if grant.state == GrantState.HELD and grant.token not in self.locks:
                 if grant.ttl_ms:
@@ -214,6 +219,7 @@ class Leases:
     def ended(self, tokens: Sequence[int]) -> None:
         """Forget grants that are over."""
         self.locks.disarm_all(tokens)
+        self.own.forget(tokens)
         renewals = self.renewals
         if renewals:
             for token in tokens:
@@ -233,14 +239,18 @@ class Leases:
                 max(deadline_us, self._elected_us + grant.ttl_ms * 1_000),
             )
 
-    def renew_all(self, leases: list[OwnLease], receipt_us: int) -> list[OwnLease]:
-        """Do as `renew` for those that are armed and have no logged command in flight (L3). Return these."""
-        if self._in_flight:
-            leases = [lease for lease in leases if lease[1] not in self._in_flight]
+    def renew_all(self, tokens: Sequence[int], leases: list[OwnLease], receipt_us: int) -> set[int]:
+        """Do as `renew` for those that are armed and have no logged command in flight (L3). Return the others."""
+        waiting = self._in_flight.keys() & tokens if self._in_flight else set()
+        if waiting:
+            leases = [
+                one for token, one in zip(tokens, leases, strict=True) if token not in waiting
+            ]
+            tokens = [token for token in tokens if token not in waiting]
         # One number for all of a ttl: a million of them take 32 MB.
-        ends = {ttl_ms: receipt_us + ttl_ms * 1_000 for ttl_ms in {lease[3] for lease in leases}}
-        unarmed = self.locks.extend_all({token: ends[ttl_ms] for _, token, _, ttl_ms in leases})
-        return [lease for lease in leases if lease[1] not in unarmed] if unarmed else leases
+        ttls = [lease[2] for lease in leases]
+        ends = {ttl_ms: receipt_us + ttl_ms * 1_000 for ttl_ms in set(ttls)}
+        return self.locks.extend_all(tokens, map(ends.__getitem__, ttls)) | waiting
 
     def renewed(self, tokens: Iterable[int]) -> None:
         """Count renewals without the log that are about to be answered OK."""
@@ -264,11 +274,11 @@ class Leases:
         deadline_us = self.locks.get(token)
         return None if deadline_us is None else max(0, (deadline_us - now_us) // 1_000)
 
-    def all_expire_in_ms(self, tokens: Iterable[int], now_us: int) -> list[int | None]:
+    def all_expire_in_ms(self, tokens: Sequence[int], now_us: int) -> list[int | None]:
         """Return what `expires_in_ms` does for each token."""
         deadlines = self.locks.get_all(tokens)
-        left = {us: max(0, (us - now_us) // 1_000) for us in set(deadlines) if us is not None}
-        return [None if us is None else left[us] for us in deadlines]
+        left = {us: us and max(0, (us - now_us) // 1_000) for us in set(deadlines)}
+        return list(map(left.__getitem__, deadlines))
 
     def shown_ms(self, table: LockTable, resource: str, token: int, now_us: int) -> int | None:
         """Return what `expires_in_ms` does, also for a lease that the table held and that is not armed yet."""
@@ -420,6 +430,7 @@ class Leases:
         self.locks.tidy()
         self.sessions.tidy()
         self.waits.tidy()
+        self.own.tidy()
 
 
 def has_deadline(grant: Grant) -> bool:

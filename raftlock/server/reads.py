@@ -5,9 +5,11 @@ know how rounds are made.
 """
 
 from collections import deque
+from collections.abc import Sequence
+from itertools import compress
 from typing import Any, NamedTuple
 
-from raftlock.locks import SETTINGS_SINCE, LockTable, OwnLease, Stored, setting_problem
+from raftlock.locks import SETTINGS_SINCE, LockTable, OwnLease, setting_problem
 from raftlock.server.door import overloaded
 from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
@@ -42,6 +44,16 @@ class Renewal:
         self.missing -= 1
         return self.missing == 0
 
+    def answer_all(self, positions: Sequence[int], items: list[Item]) -> bool:
+        """Set the answers of several leases, whose positions are in order. Return whether they were the last ones missing."""
+        if len(items) == len(self.items):
+            self.items = items
+        else:
+            for position, item in zip(positions, items, strict=True):
+                self.items[position] = item
+        self.missing -= len(items)
+        return self.missing == 0
+
     def result(self) -> tuple[Any, ...]:
         """Return the whole answer: final when each lease's is."""
         final = _OPEN.isdisjoint([item[0] for item in self.items])
@@ -61,18 +73,32 @@ class RenewItem(NamedTuple):
 
 
 class Together(NamedTuple):
-    """The leases of a renewal that were re-armed together, on their way."""
+    """Leases of a renewal that go their way together, in columns."""
 
     renewal: Renewal
     receipt_us: int
+    positions: Sequence[int]
+    """In the request, in order."""
+    tokens: Sequence[int]
     leases: list[OwnLease]
-    stored: list[Stored | None]
-    """What the table had of each resource of the request at the receipt."""
+    """As they were at the receipt."""
+
+    def only(self, wanted: Sequence[object]) -> "Together":
+        """Return those for which `wanted` has something true."""
+        if all(wanted):
+            return self
+        return self._replace(
+            positions=list(compress(self.positions, wanted)),
+            tokens=list(compress(self.tokens, wanted)),
+            leases=list(compress(self.leases, wanted)),
+        )
 
     def items(self) -> list[RenewItem]:
         """Return each lease as if it had been re-armed alone."""
-        lease = self.renewal.lease
-        return [lease(position, self.receipt_us, rev=rev) for position, _, rev, _ in self.leases]
+        return [
+            self.renewal.lease(position, self.receipt_us, rev=rev)
+            for position, (_, rev, _, _) in zip(self.positions, self.leases, strict=True)
+        ]
 
 
 class Read(NamedTuple):

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from raftlock.locks import LockTable, RenewalClass, own_leases
+from raftlock.locks import LockTable, RenewalClass
 from raftlock.server.batcher import Batcher
 from raftlock.server.fair_queue import FairQueue
 from raftlock.server.leases import Leases
@@ -113,15 +113,23 @@ class Renewing:
 
     def _renew_together(self, table: LockTable, renewal: Renewal, receipt_us: int) -> list[int]:
         """Re-arm the ordinary leases of a request. Return the positions of the others."""
-        asked = renewal.request[2]
-        stored = table.stored_all([resource for resource, _ in asked])
-        own = own_leases(table, asked, stored, renewal.origin.principal)
-        renewed = self.leases.renew_all(own, receipt_us)
-        if renewed:
-            self._reads.add(Together(renewal, receipt_us, renewed, stored))
-        if len(renewed) == len(asked):
+        asked, principal = renewal.request[2], renewal.origin.principal
+        tokens = [token for _, token in asked]
+        leases = self.leases.own.learn(table, asked, tokens)
+        together = Together(renewal, receipt_us, range(len(asked)), tokens, leases).only(
+            [
+                lease[0] == pair[0] and lease[3] == principal
+                for lease, pair in zip(leases, asked, strict=True)
+            ]
+        )
+        left_out = self.leases.renew_all(together.tokens, together.leases, receipt_us)
+        if left_out:
+            together = together.only([token not in left_out for token in together.tokens])
+        if together.tokens:
+            self._reads.add(together)
+        if len(together.tokens) == len(asked):
             return []
-        return sorted(set(range(len(asked))) - {lease[0] for lease in renewed})
+        return sorted(set(range(len(asked))).difference(together.positions))
 
     def _renew(self, table: LockTable, item: RenewItem) -> None:
         # Expire, change of ttl, logged renewal or force-release of this lease is in flight: wait for it (L3).
@@ -192,28 +200,27 @@ class Renewing:
                 self._renewed(table, waiting, now_us)
 
     def _renewed_together(self, table: LockTable, together: Together, now_us: int) -> None:
-        renewal, receipt_us, same, before = together
-        stored = table.stored_all([resource for resource, _ in renewal.request[2]])
-        if stored != before:
-            # Ended or changed in the log since the receipt, or only packed: each of those is looked at anew.
-            same = [lease for lease in same if stored[lease[0]] == before[lease[0]]]
-            for item in together.items():
-                if stored[item.position] != before[item.position]:
-                    self._renewed(table, item, now_us)
-        if same:
-            self._answer_together(Together(renewal, receipt_us, same, stored), now_us)
+        leases = self.leases.own.get_all(together.tokens)
+        if leases != together.leases:
+            # Ended or changed in the log since the receipt: each of those is looked at anew.
+            same = [now == then for now, then in zip(leases, together.leases, strict=True)]
+            for item in together.only([not one for one in same]).items():
+                self._renewed(table, item, now_us)
+            together = together.only(same)
+        if together.tokens:
+            self._answer_together(together, now_us)
 
     def _answer_together(self, together: Together, now_us: int) -> None:
-        renewal, leases = together.renewal, together.leases
-        tokens = [lease[1] for lease in leases]
+        renewal, _, positions, tokens, leases = together
         self.leases.renewed(tokens)
-        items, left = renewal.items, self.leases.all_expire_in_ms(tokens, now_us)
-        for (position, _, rev, ttl_ms), left_ms in zip(leases, left, strict=True):
-            items[position] = (_OK, None, rev, ttl_ms, left_ms)
+        left = self.leases.all_expire_in_ms(tokens, now_us)
+        items: list[Answer] = [
+            (_OK, None, lease[1], lease[2], left_ms)
+            for lease, left_ms in zip(leases, left, strict=True)
+        ]
         if self._counters is not None:
-            self._counters.operation(int(Op.RENEW), _OK, len(leases))
-        renewal.missing -= len(leases)
-        if not renewal.missing:
+            self._counters.operation(int(Op.RENEW), _OK, len(items))
+        if renewal.answer_all(positions, items):
             self._done(renewal)
 
     def _renewed(self, table: LockTable, item: RenewItem, now_us: int) -> None:

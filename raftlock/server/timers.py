@@ -12,11 +12,12 @@ into buckets before they are due.
 """
 
 import heapq
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Any, Generic, TypeVar
 
 from raftlock.server.far_timers import NEVER_US, FarTimers
+from raftlock.server.key_ranges import KeyRanges
 
 BUCKET_US = 10_000
 WIDE = 100
@@ -47,7 +48,7 @@ class Timers(Generic[Item]):
     """
 
     def __init__(self) -> None:
-        self._near: dict[int, int] = {}
+        self._near: KeyRanges[int] = KeyRanges()
         """Key to deadline, in microseconds: the truth. Buckets only say where to look."""
         self._far: FarTimers[Item] = FarTimers()
         """The truth about keys that are not in `_near`."""
@@ -72,16 +73,18 @@ class Timers(Generic[Item]):
         return len(self._near) + len(self._far)
 
     def __contains__(self, key: int) -> bool:
-        return key in self._near or self.get(key) is not None
+        return self.get(key) is not None
 
     def get(self, key: int) -> int | None:
         """Return the deadline of a key, in microseconds; None: it is not armed."""
-        deadline_us = self._near.get(key)
+        deadline_us = self._near.of(key).get(key)
         return self._far.get(key) if deadline_us is None and self._far.count else deadline_us
 
-    def get_all(self, keys: Iterable[int]) -> list[int | None]:
+    def get_all(self, keys: Sequence[int]) -> list[int | None]:
         """Return what `get` does for each key."""
-        return list(map(self.get if self._far else self._near.get, keys))
+        if self._far.count:
+            return list(map(self.get, keys))
+        return list(map(dict.get, self._near.of_all(keys), keys))
 
     def items(self) -> Iterator[tuple[int, int]]:
         """Iterate over the armed keys and their deadlines."""
@@ -96,8 +99,9 @@ class Timers(Generic[Item]):
         """Make `key` due at `deadline_us`; if it is armed already, at a later deadline than it has."""
         if self._far.count and self._far.extend(key, deadline_us):
             return
-        known = key in self._near
-        self._near[key] = deadline_us
+        near = self._near.of(key)
+        known = key in near
+        near[key] = deadline_us
         if not known:
             self._place(key, item, deadline_us)
 
@@ -111,16 +115,17 @@ class Timers(Generic[Item]):
 
     def extend(self, key: int, deadline_us: int) -> None:
         """Move the deadline of an armed key, but never back (rule L3: nothing moves a receipt back)."""
-        known_us = self._near.get(key)
+        near = self._near.of(key)
+        known_us = near.get(key)
         if known_us is None:
             self._far.extend(key, deadline_us)
         elif deadline_us > known_us:
-            self._near[key] = deadline_us
+            near[key] = deadline_us
 
-    def extend_all(self, deadlines: dict[int, int]) -> set[int]:
-        """Do as `extend` for each key that is armed. Return those that are not."""
-        near, unarmed = self._near, set()
-        for key, deadline_us in deadlines.items():
+    def extend_all(self, keys: Sequence[int], deadlines: Iterable[int]) -> set[int]:
+        """Do as `extend` for each key that is armed, with its deadline. Return those that are not."""
+        unarmed = set()
+        for key, deadline_us, near in zip(keys, deadlines, self._near.of_all(keys), strict=True):
             known_us = near.get(key)
             if known_us is None:
                 if not self._far.extend(key, deadline_us):
@@ -138,11 +143,11 @@ class Timers(Generic[Item]):
         """Forget `key`; nothing happens if it is not armed."""
         self.disarm_all((key,))
 
-    def disarm_all(self, keys: Iterable[int]) -> None:
+    def disarm_all(self, keys: Collection[int]) -> None:
         """Forget these keys, as far as they are armed."""
-        forget, buckets, far, untidy = self._near.pop, self._buckets, self._far, self._untidy
-        for key in keys:
-            deadline_us = forget(key, None)
+        buckets, far, untidy = self._buckets, self._far, self._untidy
+        for key, near in zip(keys, self._near.of_all(keys), strict=True):
+            deadline_us = near.pop(key, None)
             if deadline_us is None:
                 if far.count:
                     far.remove(key)
@@ -181,11 +186,12 @@ class Timers(Generic[Item]):
                 looked_at += 1
                 key, item = bucket.popitem()
                 self._entries -= 1
-                deadline_us = self._near.get(key)
+                near = self._near.of(key)
+                deadline_us = near.get(key)
                 if deadline_us is None:
                     continue
                 if deadline_us <= now_us:
-                    del self._near[key]
+                    del near[key]
                     found.append((key, item))
                     continue
                 # What was renewed together moves together: its bucket is looked for once.
@@ -203,7 +209,7 @@ class Timers(Generic[Item]):
         # More than must be: else a block of many deadlines would be made anew for each of them.
         entries = self._far.take(now_us + 2 * FAR_US)
         for key, item, deadline_us in entries:
-            self._near[key] = deadline_us
+            self._near.of(key)[key] = deadline_us
             self._place(key, item, deadline_us)
         return len(entries)
 
@@ -231,6 +237,7 @@ class Timers(Generic[Item]):
 
     def tidy(self) -> None:
         """Drop dead entries when they outnumber the living: a slice a call, so that no turn stalls."""
+        self._near.balance()
         if not self._to_tidy:
             if self._entries <= DEAD_ALLOWED or self.dead <= len(self._near) + DEAD_ALLOWED:
                 return
@@ -251,7 +258,7 @@ class Timers(Generic[Item]):
         entries = [self._untidy.popitem() for _ in range(min(len(self._untidy), count_max))]
         self._entries -= len(entries)
         for key, item in entries:
-            deadline_us = self._near.get(key)
+            deadline_us = self._near.of(key).get(key)
             if deadline_us is not None:
                 self._place(key, item, deadline_us)
         return len(entries)
@@ -282,8 +289,10 @@ class Timers(Generic[Item]):
         """Move up to `count_max` entries of a bucket, and drop the dead among them. Return how many it looked at."""
         entries = [bucket.popitem() for _ in range(min(len(bucket), count_max))]
         self._entries -= len(entries)
-        forget = self._near.pop
-        moved = [(key, item, us) for key, item in entries if (us := forget(key, None)) is not None]
+        near = self._near.of
+        moved = [
+            (key, item, us) for key, item in entries if (us := near(key).pop(key, None)) is not None
+        ]
         if moved:
             moved.sort(key=_key)
             self._far.add(moved)
@@ -291,13 +300,13 @@ class Timers(Generic[Item]):
 
     def parts(self) -> list[Any]:
         """Return the large containers that it is made of."""
-        return [self._near, *self._buckets.values(), *self._far.parts()]
+        return [*self._near.dicts, *self._buckets.values(), *self._far.parts()]
 
     def clear(self) -> None:
         """Forget everything, and leave what `parts` returned as it is."""
         self._far.clear()
         self._to_settle.clear()
-        self._near = {}
+        self._near = KeyRanges()
         self._buckets.clear()
         self._order.clear()
         self._entries = 0

@@ -17,6 +17,7 @@ from raftlock.server import (
     applying,
     batcher,
     far_timers,
+    key_ranges,
     leases,
     remains,
     renewing,
@@ -65,6 +66,7 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (renewing, "TOGETHER_MIN", (1, 1, 4)),
     (election, "LATE_BYTES", (0, 300, 1 << 20)),
     (applying, "FAR_BEHIND", (2, 64)),
+    (key_ranges, "RANGE_MAX", (2, 4, 32_768)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

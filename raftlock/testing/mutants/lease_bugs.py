@@ -49,13 +49,23 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="leases renewed together while a command on one is in flight",
         breaks="it is answered OK, and the command that is on its way ends or shortens it (L3)",
-        edits=(Edit(f"{_LEASES}.renew_all", "if self._in_flight:", "if not leases:"),),
+        edits=(Edit(f"{_LEASES}.renew_all", "if self._in_flight else", "if not leases else"),),
         directed=_TOGETHER,
     ),
     Mutant(
         name="leases renewed together, answered by the state at their receipt",
         breaks="one that ended before the round was confirmed is answered OK (L4)",
-        edits=(Edit(f"{_RENEWING}._renewed_together", "if stored != before:", "if not stored:"),),
+        edits=(
+            Edit(
+                f"{_RENEWING}._renewed_together", "if leases != together.leases:", "if not leases:"
+            ),
+        ),
+        directed=_TOGETHER,
+    ),
+    Mutant(
+        name="a lease renewed by what the leader knew before its change",
+        breaks="it is answered OK with a ttl that it has no more, or after an administrator let it run out (L3)",
+        edits=(Edit(f"{_LEASES}.granted", "for grant in grants])", "for grant in grants[:0]])"),),
         directed=_TOGETHER,
     ),
     Mutant(

@@ -6,8 +6,8 @@ from unittest.mock import patch
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raftlock.locks import packing
-from raftlock.server import renewing
+from raftlock.locks import LockTable, packing
+from raftlock.server import key_ranges, renewing
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.server.kit import RELEASE, Nodes, renew
@@ -102,6 +102,9 @@ def told(story: list[Step], *, together_min: int, young_max: int) -> list[tuple[
 @example([("cut off", True), ("renew", EVERY), ("wait", 400)], 100)
 @example([("renew as a stranger", EVERY), ("renew by other tokens", EVERY)], 3)
 @example([("let run out", 3), ("wait", 10), ("renew", EVERY)], 3)
+@example([("renew", EVERY), ("wait", 10), ("let run out", 3), ("wait", 10), ("renew", EVERY)], 0)
+@example([("renew", EVERY), ("wait", 10), ("shorten", 3), ("wait", 10), ("renew", EVERY)], 0)
+@example([("renew", EVERY), ("renew as a stranger", EVERY), ("renew by other tokens", EVERY)], 0)
 def test_leases_fare_together_as_they_do_alone(story: list[Step], young_max: int) -> None:
     """The same answers at the same time, the same deadlines, and the same counts for the audit (L3, L4, L6, R8)."""
     together = told(story, together_min=1, young_max=young_max)
@@ -121,3 +124,31 @@ def test_each_lease_of_a_large_request_has_its_own_answer() -> None:
         Status.ENDING,
         *[Status.OK] * 3,
     ]
+
+
+def test_a_lease_is_read_in_the_table_once_and_forgotten_at_its_end() -> None:
+    """However often it is renewed: a large table is in no cache."""
+    world = Story()
+    world.do(10, "renew", EVERY[:4])
+    world.do(11, "wait", 10)
+    known = world.nodes.drivers[world.leader].leading.leases.own
+    with patch.object(LockTable, "stored_all", side_effect=AssertionError):
+        world.do(12, "renew", EVERY[:4])
+        world.do(13, "wait", 10)
+    renewed = [item[0] for item in world.seen()[0][12][3]], len(known)
+    world.do(14, "wait", 500)
+
+    assert (renewed, len(known)) == (([Status.OK] * 4, 4), 1)
+
+
+def test_no_dict_of_a_leader_grows_with_its_leases() -> None:
+    """Turns split them: one with a million tokens stalled the loop whenever it was made anew."""
+    with patch.object(key_ranges, "RANGE_MAX", 2):
+        world = Story()
+        world.do(10, "renew", EVERY)
+        world.do(11, "wait", 10)
+    leases = world.nodes.drivers[world.leader].leading.leases
+
+    sizes = [len(one) for one in (*leases.own.parts(), *leases.locks._near.dicts)]
+
+    assert sizes == [1] * (4 + 5)

@@ -8,7 +8,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from raftlock.server import timers
+from raftlock.server import key_ranges, timers
 from raftlock.server.timers import BUCKET_US, Timers
 
 keys = st.integers(0, 2)
@@ -107,7 +107,19 @@ class AgainstTwin(RuleBasedStateMachine):
         buckets = [*self.timers._buckets.values(), self.timers._untidy]
         near = self.timers._near
         assert self.timers.dead == sum(map(len, buckets)) - len(near)
-        assert all(any(key in bucket for bucket in buckets) for key in near)
+        assert all(any(key in bucket for bucket in buckets) for key, _ in near.items())
+
+
+class Splitting(AgainstTwin):
+    """The same with a dict for each key or two."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._before, key_ranges.RANGE_MAX = key_ranges.RANGE_MAX, 2
+
+    def teardown(self) -> None:
+        """Put the bound back."""
+        key_ranges.RANGE_MAX = self._before
 
 
 class Tidying(AgainstTwin):
@@ -144,6 +156,8 @@ class Settling(AgainstTwin):
 
 TestAgainstTwin: Any = AgainstTwin.TestCase
 TestAgainstTwin.settings = settings(max_examples=120, stateful_step_count=50, deadline=None)
+TestSplitting: Any = Splitting.TestCase
+TestSplitting.settings = TestAgainstTwin.settings
 TestTidying: Any = Tidying.TestCase
 TestTidying.settings = settings(max_examples=80, stateful_step_count=50, deadline=None)
 TestSettling: Any = Settling.TestCase

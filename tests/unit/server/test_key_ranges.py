@@ -1,0 +1,39 @@
+"""Dicts for ranges of keys are one dict to their user, and none of them is large."""
+
+from unittest.mock import patch
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from raftlock.server import key_ranges
+from raftlock.server.key_ranges import KeyRanges
+
+RANGE_MAX = 16
+keys = st.one_of(
+    st.lists(st.integers(0, 200), max_size=20),
+    st.builds(lambda first, count: [*range(first, first + count)], *[st.integers(0, 100)] * 2),
+)
+
+
+@given(steps=st.lists(st.tuples(st.booleans(), keys), max_size=20))
+@patch.object(key_ranges, "RANGE_MAX", RANGE_MAX)
+def test_ranges_hold_what_one_dict_does(steps: list[tuple[bool, list[int]]]) -> None:
+    """Through splits and merges; and when there is nothing left to balance, the dicts are small and not many."""
+    ranges: KeyRanges[int] = KeyRanges()
+    twin: dict[int, int] = {}
+    for number, (adds, some) in enumerate(steps):
+        found = list(map(dict.get, ranges.of_all(some), some))
+        assert found == [ranges.of(key).get(key) for key in some] == list(map(twin.get, some))
+        if adds:
+            ranges.update(dict.fromkeys(some, number))
+            twin.update(dict.fromkeys(some, number))
+        else:
+            for key in some:
+                ranges.of(key).pop(key, None)
+                twin.pop(key, None)
+        for _ in range(len(some)):
+            ranges.balance()
+
+        assert (sorted(ranges.items()), len(ranges)) == (sorted(twin.items()), len(twin))
+        assert max(map(len, ranges.dicts)) < RANGE_MAX
+        assert len(ranges.dicts) <= max(1, len(twin) * key_ranges.SPARSE // RANGE_MAX)
