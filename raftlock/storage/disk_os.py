@@ -94,7 +94,7 @@ class OsDisk:
 
     def size(self, name: str) -> int:
         """See Disk."""
-        return os.fstat(self._fd(name)).st_size
+        return os.stat(name, dir_fd=self._dir_fd).st_size
 
     def fdatasync(self, name: str) -> None:
         """See Disk."""
@@ -108,9 +108,8 @@ class OsDisk:
         """See Disk."""
         os.rename(source, target, src_dir_fd=self._dir_fd, dst_dir_fd=self._dir_fd)
         self._drop(target)
-        fd = self._fds.pop(source, None)
-        if fd is not None:
-            self._fds[target] = fd
+        # Most files get their name when they are finished, and are never used again.
+        self._drop(source)
 
     def unlink(self, name: str) -> None:
         """See Disk."""

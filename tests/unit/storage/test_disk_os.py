@@ -22,18 +22,20 @@ def open_files(path: Path) -> list[str]:
 
 
 def test_no_descriptor_is_left_open(tmp_path: Path) -> None:
-    """A file has one while it is used, none when it is replaced, renamed over or removed, and close leaves none."""
+    """A file has one while it is used, none when it is replaced, renamed, measured or removed, and close leaves none."""
     disk = OsDisk(tmp_path)
     disk.lock()
     for name in ("a", "b", "c", "a"):
         disk.create(name)
     disk.rename("a", "b")
+    disk.size("b")
     disk.unlink("c")
+    disk.create("d")
     during = open_files(tmp_path)
 
     disk.close()
 
-    assert (during, open_files(tmp_path)) == (["", "/b", "/lock"], [])
+    assert (during, open_files(tmp_path)) == (["", "/d", "/lock"], [])
 
 
 def test_a_second_close_closes_nothing_of_others(tmp_path: Path) -> None:
