@@ -10,12 +10,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import uvloop
 
 from bench.latency import measure as measure_open
+from bench.process import cpu_s
 from bench.report import add_common, machine_line, positive, table, write
 from bench.throughput import DEFAULT, WORKLOADS, measure, names_of
 
@@ -40,12 +40,6 @@ def stub() -> Iterator[tuple[str, int]]:
         process.wait(START_TIMEOUT_S)
 
 
-def cpu_seconds(pid: int) -> float:
-    """Return the processor time that a process has used."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / 100
-
-
 def run(options: argparse.Namespace) -> int:
     """Measure the generator on each workload, and its open loop; print a table, write JSON."""
     names = names_of(options.workloads)
@@ -68,11 +62,11 @@ def run(options: argparse.Namespace) -> int:
         rate = measure_open(address, rate=options.rate, connections=8, seconds=options.seconds)
         jobs.append((f"open {options.rate:g}/s", rate))
         for name, job in jobs:
-            began, own, its = time.perf_counter(), time.process_time(), cpu_seconds(pid)
+            began, own, its = time.perf_counter(), time.process_time(), cpu_s(pid)
             result = uvloop.run(job)
             took = time.perf_counter() - began
             result["generator_cores"] = round((time.process_time() - own) / took, 2)
-            result["stub_cores"] = round((cpu_seconds(pid) - its) / took, 2)
+            result["stub_cores"] = round((cpu_s(pid) - its) / took, 2)
             results[name] = result
     rows = [
         (

@@ -4,9 +4,10 @@ It owns the connections that made them, for as long as they are to stay.
 """
 
 import asyncio
+import contextlib
 import itertools
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -30,6 +31,8 @@ IDLE_EVERY_S = 20.0
 MAKE_TIMEOUT_S = 900.0
 _OK, _QUEUED = int(Status.OK), int(Status.QUEUED)
 
+Pause = Callable[[], contextlib.AbstractContextManager[None]]
+
 
 @dataclass(slots=True)
 class Held:
@@ -39,6 +42,8 @@ class Held:
     errors: Counter[str] = field(default_factory=Counter)
     keeping: asyncio.Task[None] | None = None
     """What renews it, or keeps its sessions alive."""
+    paused: Pause | None = None
+    """Stops that for a moment, where its cost is of interest."""
 
     def close(self) -> None:
         """Let go of the connections."""
@@ -97,19 +102,40 @@ class Asker(LeanConnection):
             self.done.set_exception(ConnectionResetError("lost while asking"))
 
 
-async def _keep_alive(connections: Sequence[LeanConnection], every_s: float) -> None:
-    """Keep each connection's session alive so often, a hundredth of them at a time."""
-    for part in itertools.cycle(range(100)):
-        await asyncio.sleep(every_s / 100)
-        for connection in connections[part::100]:
-            connection.keep_alive()
+class KeepAlives:
+    """Keeps each connection's session alive so often, a hundredth of them at a time."""
+
+    def __init__(self, connections: Sequence[LeanConnection], every_s: float) -> None:
+        self._connections = connections
+        self._every_s = every_s
+        self._paused = False
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Send nothing meanwhile."""
+        self._paused = True
+        try:
+            yield
+        finally:
+            self._paused = False
+
+    async def go_on(self) -> None:
+        """Do it until cancelled."""
+        parts = itertools.cycle(range(100))
+        while True:
+            await asyncio.sleep(self._every_s / 100)
+            if not self._paused:
+                for connection in self._connections[next(parts) :: 100]:
+                    connection.keep_alive()
 
 
 async def _asked(askers: list[Asker], every_s: float = IDLE_EVERY_S) -> Held:
-    keeping = asyncio.create_task(_keep_alive(askers, every_s))
+    alive = KeepAlives(askers, every_s)
+    keeping = asyncio.create_task(alive.go_on())
     async with asyncio.timeout(MAKE_TIMEOUT_S):
         await asyncio.gather(*(asker.done for asker in askers))
-    return Held(list(askers), sum((asker.errors for asker in askers), Counter()), keeping)
+    errors = sum((asker.errors for asker in askers), Counter())
+    return Held(list(askers), errors, keeping, alive.paused if every_s < IDLE_EVERY_S else None)
 
 
 def _share(askers: list[Asker]) -> int:
@@ -135,7 +161,9 @@ async def hold_renewed(endpoint: str, number: int) -> Held:
     for filler in fillers:
         filler.statuses = errors
     renewals.spread()
-    return Held(list(fillers), errors, asyncio.create_task(renewals.go_on(fillers)))
+    return Held(
+        list(fillers), errors, asyncio.create_task(renewals.go_on(fillers)), renewals.paused
+    )
 
 
 async def hold_in_sessions(endpoint: str, number: int) -> Held:
@@ -182,7 +210,9 @@ def _acquire(
 async def hold_connections(endpoint: str, number: int) -> Held:
     """Hold connections, each with a session."""
     connections = await open_all(endpoint, lambda _: LeanConnection(), number)
-    return Held(connections, keeping=asyncio.create_task(_keep_alive(connections, IDLE_EVERY_S)))
+    return Held(
+        connections, keeping=asyncio.create_task(KeepAlives(connections, IDLE_EVERY_S).go_on())
+    )
 
 
 async def hold_sessions(endpoint: str, number: int) -> Held:

@@ -6,6 +6,7 @@ expiry: N leases that end at one moment: how late the last one is, and what an o
 
 import argparse
 import asyncio
+import contextlib
 import math
 import os
 import time
@@ -194,6 +195,17 @@ class Renewals:
         self._keep_alive_at = time.perf_counter() + KEEP_ALIVE_EVERY_S
         self.sent = 0
         self.late_max = 0.0
+        self._paused = False
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Renew nothing meanwhile, and do not make up for it: all times are put off by as much."""
+        began, self._paused = time.perf_counter(), True
+        try:
+            yield
+        finally:
+            took, self._paused = time.perf_counter() - began, False
+            self._due = deque((at + took, filler, first) for at, filler, first in self._due)
 
     def spread(self) -> None:
         """Give the batches times at even distances: so far they have those at which their leases were acquired."""
@@ -213,7 +225,7 @@ class Renewals:
                 ):
                     self._due.append((now + self._every_s, filler, filler.batched))
                     filler.batched += self._batch
-            while self._due and self._due[0][0] <= now:
+            while self._due and self._due[0][0] <= now and not self._paused:
                 intended, filler, first = self._due.popleft()
                 self._due.append((intended + self._every_s, filler, first))
                 self.sent += 1

@@ -3,11 +3,13 @@
 import contextlib
 import os
 import shutil
+import time
 from pathlib import Path
 
 from raftlock.client import NodeStatus, Unavailable
 from raftlock.client.connection import fetch_status
 
+CPUCLOCK_SCHED = 2
 TICKS = os.sysconf("SC_CLK_TCK")
 DYING = ("setpriv", "--pdeathsig", "KILL") if shutil.which("setpriv") else ()
 """Before a command: a run that is killed leaves no servers behind. (Not by `preexec_fn`: grpc does not bear a fork.)"""
@@ -41,9 +43,9 @@ def age_s(pid: int) -> float:
 
 
 def cpu_s(pid: int) -> float:
-    """Return the processor time that a process has used."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS
+    """Return the processor time that a process has used, all threads together."""
+    # The clock that clock_getcpuclockid(3) names, which Python lacks: /proc counts in hundredths of a second.
+    return time.clock_gettime(~pid << 3 | CPUCLOCK_SCHED)
 
 
 async def statuses(endpoints: list[str]) -> dict[str, NodeStatus]:

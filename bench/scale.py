@@ -5,7 +5,7 @@ waiters: in queues of many locks, or of one (those in tens of thousands).
 connections: attached and silent, each with its session. sessions: many of one connection. Beside what is held runs the
 load of `throughput pipelined`, once before and once after on the same cluster: cost must not grow with what is idle.
 The machine's speed changes between the two, so the same load also goes to the cluster and to an empty twin in short turns.
-What a cluster does unasked, such as renewals, slows its twin too: that shows in `idle cores`, and in before and after.
+What a cluster does unasked, such as renewals, slows its twin too: that is measured by itself, with pauses in turns.
 
 With --json FILE a run goes on where one was cut off: a size that the file has is not measured again.
 """
@@ -13,19 +13,22 @@ With --json FILE a run goes on where one was cut off: a size that the file has i
 import argparse
 import asyncio
 import json
+import operator
 import os
 import signal
+import statistics
 import subprocess
 import sys
 import time
 from collections import Counter
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
 import uvloop
 
 from bench.cluster import OwnCluster, own_cluster
-from bench.hold import HOLD, Held
+from bench.hold import HOLD, Held, Pause
 from bench.leases import NotKept
 from bench.peers.base import free_ports, servers
 from bench.process import age_s, available, cpu_s, rss, statuses
@@ -64,7 +67,9 @@ RESTART_TIMEOUT_S = 300.0
 SETTLE_TIMEOUT_S = 120.0
 POLL_S = 0.05
 IDLE_S = 2.0
+IDLE_TURN_S = 0.5
 TURNS = 10
+KEEPING_TURNS = 30
 TURN_WARM_UP_S = 0.1
 STALL = "raftlock_loop_longest_stall_seconds"
 SNAPSHOT = "raftlock_snapshot_duration_seconds"
@@ -120,28 +125,69 @@ async def caught_up(cluster: OwnCluster) -> dict[str, NodeStatus]:
         await asyncio.sleep(POLL_S)
 
 
-async def idle_share(nodes: dict[str, NodeStatus]) -> float:
+async def idle_share(nodes: dict[str, NodeStatus], seconds: float = IDLE_S) -> float:
     """Return how much of one core all nodes take while nothing is asked."""
     before = sum(cpu_s(node.pid) for node in nodes.values())
-    await asyncio.sleep(IDLE_S)
-    return round((sum(cpu_s(node.pid) for node in nodes.values()) - before) / IDLE_S, 4)
+    await asyncio.sleep(seconds)
+    return round((sum(cpu_s(node.pid) for node in nodes.values()) - before) / seconds, 4)
 
 
-async def of_twin(leader: str, twin: str, seconds: float, errors: Counter[str]) -> float:
-    """Return one leader's op/s over another's, each loaded for `seconds` in all. Add what was refused to `errors`.
+async def in_turns(
+    leaders: tuple[str, str],
+    *,
+    turns: int,
+    seconds: float,
+    errors: Counter[str],
+    beside_second: Pause = nullcontext,
+) -> tuple[list[float], list[float]]:
+    """Return the op/s of two leaders in each of their turns of `seconds`. Add what was refused to `errors`.
 
     The order is a, b, b, a, …: a steady drift of the machine hits both alike.
     """
-    order, rates = [leader, twin], {leader: 0.0, twin: 0.0}
-    for _ in range(TURNS):
-        for endpoint in order:
-            tally, took = await run_load(
-                endpoint, connections=8, depth=256, seconds=seconds / TURNS, warmup=TURN_WARM_UP_S
-            )
-            rates[endpoint] += tally.operations / took
+    rates: tuple[list[float], list[float]] = [], []
+    sides = list(zip(leaders, rates, (nullcontext, beside_second), strict=True))
+    for _ in range(turns):
+        for leader, seen, beside in sides:
+            with beside():
+                tally, took = await run_load(
+                    leader, connections=8, depth=256, seconds=seconds, warmup=TURN_WARM_UP_S
+                )
+            seen.append(tally.operations / took)
             errors.update(tally.statuses)
-        order.reverse()
-    return round(rates[leader] / rates[twin], 3)
+        sides.reverse()
+    return rates
+
+
+async def of_twin(leader: str, twin: str, seconds: float, errors: Counter[str]) -> float:
+    """Return one leader's op/s over another's, each loaded for `seconds` in all."""
+    own, its = await in_turns((leader, twin), turns=TURNS, seconds=seconds / TURNS, errors=errors)
+    return round(sum(own) / sum(its), 3)
+
+
+async def keeping_cost(cluster: OwnCluster, held: Held, seconds: float) -> dict[str, float] | None:
+    """Return what it costs to renew what is held, or to keep its sessions alive: the same cluster with and without, in turns.
+
+    As a share of the throughput, which is good to some percent; and of the processors of an idle machine, which is finer.
+    """
+    if held.paused is None:
+        return None
+    nodes, more = await caught_up(cluster), []
+    for _ in range(TURNS):
+        busy = await idle_share(nodes, IDLE_TURN_S)
+        with held.paused():
+            more.append(busy - await idle_share(nodes, IDLE_TURN_S))
+    leader = await find_leader(cluster.endpoints)
+    kept, paused = await in_turns(
+        (leader, leader),
+        turns=KEEPING_TURNS,
+        seconds=seconds / TURNS,
+        errors=held.errors,
+        beside_second=held.paused,
+    )
+    # The median of neighbours: a snapshot halves the rate for some turns, of whichever side they are.
+    ratio = statistics.median(map(operator.truediv, kept, paused))
+    of_processors = statistics.median(more) / len(os.sched_getaffinity(0))
+    return {"of_throughput": round(1 - ratio, 3), "of_processors": round(of_processors, 4)}
 
 
 async def measure_size(
@@ -167,6 +213,7 @@ async def measure_size(
         )
         leader, other = await find_leader(cluster.endpoints), await find_leader(twin.endpoints)
         ratio = await of_twin(leader, other, seconds, held.errors)
+        keeping = await keeping_cost(cluster, held, seconds)
         nodes = await statuses(cluster.endpoints)
         metrics = [cluster.metrics(endpoint) for endpoint in nodes]
         snapshots = sum(m.get(f"{SNAPSHOT}_count", 0.0) for m in metrics)
@@ -177,6 +224,7 @@ async def measure_size(
             "empty_operations_per_second": first["operations_per_second"],
             "operations_per_second": load["operations_per_second"],
             "of_twin": ratio,
+            "keeping": keeping,
             "p50_ms": load["p50_ms"],
             "p99_ms": load["p99_ms"],
             "empty_idle_cores": empty_idle,
@@ -224,7 +272,14 @@ def show(what: str, rows: list[dict[str, Any]]) -> str:
     """Return the table of one kind."""
     keys = ("size", "fill_per_second", "empty_operations_per_second", "operations_per_second", "of_twin", "p50_ms", "p99_ms", "idle_cores", "longest_stall_ms", "rss_bytes_per_item", "snapshots", "snapshot_s", "restart_s", "catch_up_s", "terms_passed", "errors")  # fmt: skip
     heads = (what, "made/s", "op/s empty", "op/s", "x twin", "p50 ms", "p99 ms", "idle cores", "stall ms", "B/item", "snapshots", "each s", "restart s", "empty node s", "elections", "errors")  # fmt: skip
-    return table(heads, [[one.get(key) for key in keys] for one in rows])
+    lines = [table(heads, [[one.get(key) for key in keys] for one in rows])]
+    lines += [
+        f"to keep {one['size']:,} costs {one['keeping']['of_throughput']:.1%} of the op/s; "
+        f"without other load the nodes take {one['keeping']['of_processors']:.1%} of the processors for it"
+        for one in rows
+        if one.get("keeping")
+    ]
+    return "\n".join(lines)
 
 
 def run(options: argparse.Namespace) -> int:

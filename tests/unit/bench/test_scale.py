@@ -6,12 +6,14 @@ import itertools
 import json
 from collections import Counter
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from bench import goals, plot, scale, soak
 from bench.arithmetic import slope
+from bench.leases import Renewals
 from raftlock.client.load import Tally
 
 
@@ -112,9 +114,11 @@ def test_both_have_a_picture(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("locks", "cost"), [(1_000_000, 0.25), (999_999, None)])
 def test_keeping_leases_has_a_cost_only_if_they_were_kept(locks: int, cost: float | None) -> None:
     """Leases that ran out cost nothing."""
-    one = size(locks, operations_per_second=75, empty_operations_per_second=100)
+    one = size(locks, keeping={"of_throughput": 0.25})
 
-    assert goals.keeping_cost("renewed")({"scale": {"renewed": {"1000000": one}}}) == cost
+    read = goals.keeping_cost("renewed", "of_throughput")
+
+    assert read({"scale": {"renewed": {"1000000": one}}}) == cost
 
 
 @pytest.mark.parametrize(
@@ -141,3 +145,23 @@ def test_a_drifting_machine_leaves_the_ratio_to_the_twin_alone(monkeypatch: Any)
 
     assert asyncio.run(scale.of_twin("full", "empty", 1.0, errors)) == 0.5
     assert errors == {"full": scale.TURNS, "empty": scale.TURNS}
+
+
+def test_renewals_are_paused_in_the_turns_of_one_side(monkeypatch: Any) -> None:
+    """A load that is a fifth slower beside them says so, and what was put off is not made up for in its own turns."""
+    now = [0.0]
+    monkeypatch.setattr("bench.leases.time", SimpleNamespace(perf_counter=lambda: now[0]))
+    renewals = Renewals(batch=1, ttl_s=3.0)
+    renewals._due.append((1.0, None, 0))  # type: ignore[arg-type]
+
+    async def load(*_: Any, **__: Any) -> tuple[Tally, float]:
+        now[0] += 1.0
+        return Tally(100 if renewals._paused else 80), 1.0
+
+    monkeypatch.setattr(scale, "run_load", load)
+    turns = scale.in_turns(
+        ("a", "a"), turns=3, seconds=1.0, errors=Counter(), beside_second=renewals.paused
+    )
+    rates = asyncio.run(turns)
+
+    assert (rates, renewals._due[0][0]) == (([80] * 3, [100] * 3), 4.0)
