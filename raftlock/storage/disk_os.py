@@ -13,7 +13,7 @@ OPEN_MAX = 32
 
 
 class OsDisk:
-    """A directory of the file system. The files that were used last stay open."""
+    """A directory of the file system. The files that were written last stay open."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -80,16 +80,16 @@ class OsDisk:
             offset += written
 
     def pread(self, name: str, offset: int, size: int) -> bytes:
-        """See Disk."""
-        fd = self._fd(name)
+        """See Disk. It leaves no file open: the audit looks once at the head of each segment that it has finished."""
+        fd = os.open(name, os.O_RDONLY | os.O_CLOEXEC, dir_fd=self._dir_fd)
         parts = []
-        while size > 0:
-            part = os.pread(fd, size, offset)
-            if not part:
-                break
-            parts.append(part)
-            offset += len(part)
-            size -= len(part)
+        try:
+            while size > 0 and (part := os.pread(fd, size, offset)):
+                parts.append(part)
+                offset += len(part)
+                size -= len(part)
+        finally:
+            os.close(fd)
         return b"".join(parts)
 
     def size(self, name: str) -> int:

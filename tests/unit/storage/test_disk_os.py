@@ -22,13 +22,14 @@ def open_files(path: Path) -> list[str]:
 
 
 def test_no_descriptor_is_left_open(tmp_path: Path) -> None:
-    """A file has one while it is used, none when it is replaced, renamed, measured or removed, and close leaves none."""
+    """A file has one while it is written, none when it is replaced, renamed, measured, read or removed, and close leaves none."""
     disk = OsDisk(tmp_path)
     disk.lock()
     for name in ("a", "b", "c", "a"):
         disk.create(name)
     disk.rename("a", "b")
     disk.size("b")
+    disk.pread("b", 0, 1)
     disk.unlink("c")
     disk.create("d")
     during = open_files(tmp_path)
@@ -88,13 +89,12 @@ def test_short_writes_are_continued(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     disk.close()
 
 
-def test_only_the_files_that_were_used_last_stay_open(tmp_path: Path) -> None:
-    """The audit finishes a segment an hour at the least, and keeps it for as long as it is told to."""
+def test_only_the_files_that_were_written_last_stay_open(tmp_path: Path) -> None:
+    """However many there are: clients need the descriptors."""
     disk = OsDisk(tmp_path)
     for i in range(200):
-        disk.create("new")
-        disk.pwrite("new", 0, b"x")
-        disk.rename("new", f"{i}")
+        disk.create(f"{i}")
+        disk.pwrite(f"{i}", 0, b"x")
     during = open_files(tmp_path)
     read = {disk.pread(f"{i}", 0, 1) for i in range(200)}
     disk.close()
