@@ -21,6 +21,7 @@ from bench.arithmetic import latency_summary
 from bench.cluster import own_or
 from bench.open_loop import PACE_S, OpenTally, open_loop, slots_each
 from bench.report import add_common, count, machine_line, positive, table, write
+from bench.throughput import WORKLOADS, measure
 from raftlock.client.connection import fetch_status
 from raftlock.client.lean import LeanConnection, open_all, sleep_and_keep_alive
 from raftlock.client.load import find_leader
@@ -246,18 +247,18 @@ class Renewals:
 async def renew(endpoints: list[str], options: argparse.Namespace) -> dict[str, Any]:
     """Fill and renew; measure for `seconds` once all leases are there."""
     renewals = Renewals(batch=options.batch, ttl_s=options.ttl)
+    leader = await find_leader(endpoints)
     fillers, fill_s = await filled(
-        await find_leader(endpoints),
-        options.leases,
-        ttl_ms=round(options.ttl * 1_000),
-        meanwhile=renewals.go_on,
+        leader, options.leases, ttl_ms=round(options.ttl * 1_000), meanwhile=renewals.go_on
     )
     try:
         for filler in fillers:
             filler.count_anew()
         renewals.spread()
         sent_before, renewals.late_max = renewals.sent, 0.0
-        await renewals.go_on(fillers, options.seconds)
+        _, beside = await asyncio.gather(
+            renewals.go_on(fillers, options.seconds), _beside(leader, options)
+        )
         until = time.perf_counter() + LATE_TIMEOUT_S
         while any(filler.renewing for filler in fillers) and time.perf_counter() < until:  # noqa: ASYNC110 - answers of many connections, with a limit
             await asyncio.sleep(0.01)
@@ -275,8 +276,17 @@ async def renew(endpoints: list[str], options: argparse.Namespace) -> dict[str, 
         "renewals_per_second": round(sum(f.items_ok for f in fillers) / options.seconds),
         **latency_summary(latency for filler in fillers for latency in filler.renewed),
         "sent_late_max_ms": round(renewals.late_max * 1e3, 3),
+        "beside": beside,
         "errors": dict(statuses) | ({"unanswered": unanswered} if unanswered else {}),
     }
+
+
+async def _beside(leader: str, options: argparse.Namespace) -> dict[str, Any] | None:
+    """Run the workload that was asked for beside the renewals, if any."""
+    if options.beside is None:
+        return None
+    connections, depth = WORKLOADS[options.beside]
+    return await measure(leader, connections=connections, depth=depth, seconds=options.seconds)
 
 
 async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str, Any]:
@@ -362,10 +372,10 @@ def run(options: argparse.Namespace) -> int:
 
     Where so many leases cannot be kept, it says with how many that showed.
     """
-    measure = {"renew": renew, "expiry": expiry}[options.command]
+    command = {"renew": renew, "expiry": expiry}[options.command]
     with own_or(options.endpoints) as endpoints:
         try:
-            result = uvloop.run(measure(endpoints, options))
+            result = uvloop.run(command(endpoints, options))
         except NotKept as error:
             print(f"of {options.leases:,} leases of {options.ttl:g} s, {error.leases:,} were more than can be renewed in time; {machine_line()}")  # fmt: skip
             write(options, {"leases": options.leases, "not_kept": error.leases})
@@ -374,6 +384,8 @@ def run(options: argparse.Namespace) -> int:
         row = [result[key] for key in ("leases", "batch", "fill_per_second", "renewals_per_second", "p50_ms", "p99_ms", "max_ms", "sent_late_max_ms", "errors")]  # fmt: skip
         print(table(("leases", "batch", "filled/s", "renewals/s", "p50 ms", "p99 ms", "max ms", "sent late ms", "errors"), [row]))  # fmt: skip
         print(f"every lease of {options.ttl:g} s three times a ttl, for {options.seconds:g} s; latency is a batch's, from its intended time; {machine_line()}")  # fmt: skip
+        if beside := result["beside"]:
+            print(f"beside them, {options.beside}: {beside['operations_per_second']:,} op/s, p50 {beside['p50_ms']:.1f} ms, p99 {beside['p99_ms']:.1f} ms")  # fmt: skip
         failed = bool(result["errors"])
     else:
         quiet, busy = result["others_before"], result["others_meanwhile"]
@@ -399,6 +411,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         )
         parser.add_argument(
             "--ttl", type=positive, default=10.0, help="of each lease, in seconds (default: 10)"
+        )
+        parser.add_argument(
+            "--beside", choices=WORKLOADS, help="a workload of `throughput` that runs meanwhile"
         )
         add_common(parser, seconds=10.0)
     else:

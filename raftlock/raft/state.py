@@ -65,7 +65,7 @@ class RaftConfig:
     snapshot_chunk_size: int = 256 << 10
     incarnation: str = ""
     """Of this node's directory; empty: it is not looked at. Under another incarnation the same id was another node."""
-    compact_keep_bytes: int = 16 << 20
+    compact_keep_bytes: int = 64 << 20
     """Memory of the log kept behind a snapshot, so that a follower that is a little late needs no snapshot."""
 
 

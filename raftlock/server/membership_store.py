@@ -139,6 +139,7 @@ class NodeStore:
                 heartbeat_us=config.heartbeat_ms * 1_000,
                 election_min_us=config.election_min_ms * 1_000,
                 election_max_us=config.election_max_ms * 1_000,
+                compact_keep_bytes=config.snapshot_log_size // 2,
             ),
             hard_state=recovered.hard_state,
             membership=first,

@@ -16,6 +16,16 @@ PART_SIZE = 256 << 10
 LOG_SHARE = 2
 """The log may grow to half of the last snapshot. With ten million locks a start takes 120 ns to apply a byte of the log, and 3 ns
 to load one of a snapshot; to save one takes 8 ns."""
+SMALL_TABLE_FACTOR = 16
+SMALL_TABLE_SHARE = 8
+"""A small table is saved when the log is 16 times its size, but not before an eighth of the log's bound. That costs next to
+nothing, and a node that starts has little to apply: two of three that did so for seconds left the cluster without service."""
+
+
+def log_size_due(log_size_max: int, last_size: int) -> int:
+    """Return after how many bytes of log the next snapshot is saved, the last one being of `last_size` bytes."""
+    early = max(log_size_max // SMALL_TABLE_SHARE, last_size * SMALL_TABLE_FACTOR, 1)
+    return max(min(early, log_size_max), last_size // LOG_SHARE)
 
 
 class Snapshots:
@@ -87,7 +97,7 @@ class Snapshots:
         if self._part_under_way:
             return None
         if self._stream is None:
-            if self._log_size < max(self._log_size_max, self._last_size // LOG_SHARE):
+            if self._log_size < log_size_due(self._log_size_max, self._last_size):
                 return None
             self._begin(table, applied_index)
         assert self._stream is not None

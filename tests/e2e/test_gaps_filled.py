@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("gaps_filled")]
 
 
 FRAMES = 30
-"""More than the log that is kept behind a snapshot (16 MiB)."""
+"""More than the log that is kept behind a snapshot."""
 
 
 @pytest.fixture

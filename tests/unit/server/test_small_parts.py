@@ -17,7 +17,7 @@ from raftlock.server.origin import Origin
 from raftlock.server.outbox import Outbox
 from raftlock.server.peer_codec import FORWARD_RESULT, decode
 from raftlock.server.reads import Read, Reads, Renewal, RenewItem
-from raftlock.server.snapshots import PART_SIZE, Snapshots
+from raftlock.server.snapshots import PART_SIZE, Snapshots, log_size_due
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import ENTRY_OVERHEAD_SIZE, Entry, EntryKind, SnapshotMeta
 from raftlock_wire.ids import NO_NODE, Index, NodeId, Term
@@ -259,6 +259,7 @@ def test_a_snapshot_is_begun_when_the_log_has_grown_enough() -> None:
     table = Log().table
     snapshots = Snapshots(
         log_size_max=2 * (100 + ENTRY_OVERHEAD_SIZE),
+        last_size=100,
         membership=members_of(1),
         auditing=Auditing(on=False),
     )
@@ -268,6 +269,14 @@ def test_a_snapshot_is_begun_when_the_log_has_grown_enough() -> None:
         seen.append(len(saved(snapshots, table, index)))
 
     assert seen == [0, 1, 0, 1, 0]
+
+
+@pytest.mark.parametrize(
+    ("last_mib", "due_mib"), [(0, 16), (1, 16), (4, 64), (8, 128), (256, 128), (1_000, 500)]
+)
+def test_a_small_table_is_saved_early(last_mib: int, due_mib: int) -> None:
+    """What a start has to apply grows with the table, as the cost of a snapshot does."""
+    assert log_size_due(128 << 20, last_mib << 20) == due_mib << 20
 
 
 @pytest.mark.parametrize("came", ["at the start", "from the leader"])
