@@ -2,7 +2,7 @@
 
 from raftlock.locks.applied import Applied
 from raftlock.locks.life import setting_problem
-from raftlock.locks.reads import OwnLease, RenewalClass, own_leases
+from raftlock.locks.reads import OwnLease, RenewalClass, Terms, own_leases
 from raftlock.locks.records import Grant, PlainGrant, Session, Settings, Waiter
 from raftlock.locks.snapshot import SnapshotLoader, SnapshotStream
 from raftlock.locks.table import LockTable
@@ -27,6 +27,7 @@ __all__ = [
     "Settings",
     "SnapshotLoader",
     "SnapshotStream",
+    "Terms",
     "UnknownCommand",
     "UnknownVersion",
     "Versions",

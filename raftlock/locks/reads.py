@@ -1,8 +1,10 @@
 """What the table answers without changing: renewals by class, checks, infos and lists, and the index of names."""
 
 import heapq
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from dataclasses import dataclass
 from enum import Enum, auto
+from functools import cache
 from itertools import dropwhile, islice
 from typing import TYPE_CHECKING, Any
 
@@ -17,8 +19,19 @@ if TYPE_CHECKING:
     from raftlock.locks.table import LockTable
 
 Answer = tuple[Any, ...]
-OwnLease = tuple[str, int, int, str]
-"""(resource, rev, ttl_ms, principal) of a lease whose renewal is of the class OWN."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Terms:
+    """What a renewal must know of a lease. Those that were granted together share one, which is quick to compare and to hash."""
+
+    rev: int
+    ttl_ms: int
+    principal: str
+
+
+OwnLease = tuple[str, Terms]
+"""The resource of a lease whose renewal is of the class OWN, and its terms."""
 
 DELTA_MAX = 100_000
 """Names touched since the last merge; beyond it the index is dropped and built anew when a list asks for it."""
@@ -67,15 +80,9 @@ def own_leases(table: "LockTable", asked: Sequence[tuple[str, int]]) -> dict[int
     """Return by token those of these (resource, token) that are held, and renewed without the log (L4)."""
     held, logged_ttl_ms = int(GrantState.HELD), table.settings.logged_renewal_ttl_ms
     grants = fields_of_all(table.stored_all([resource for resource, _ in asked]))
-    # Leases that were made together have equal values here. Whoever keeps the result keeps one copy of each.
-    shared: Callable[[Any, Any], Any] = {}.setdefault
+    shared = cache(Terms)
     return {
-        token: (
-            resource,
-            shared(grant[_REV], grant[_REV]),
-            shared(grant[_TTL_MS], grant[_TTL_MS]),
-            shared(grant[_PRINCIPAL], grant[_PRINCIPAL]),
-        )
+        token: (resource, shared(grant[_REV], grant[_TTL_MS], grant[_PRINCIPAL]))
         for (resource, token), grant in zip(asked, grants, strict=True)
         if grant is not None
         and grant[_TOKEN] == token

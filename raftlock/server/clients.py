@@ -35,6 +35,8 @@ class Clients:
         self._cluster_id = cluster_id
         self._outbox = outbox
         self.local: dict[int, Origin] = {}
+        self.paused: dict[int, Origin] = {}
+        """Those of `local` that are not read from: too much of each waits, or is without an answer."""
         self.remote: dict[tuple[NodeId, int], Origin] = {}
         self._forwarding: dict[int, Origin] = {}
         self._renumbered: dict[int, Origin] = {}
@@ -56,8 +58,16 @@ class Clients:
             node=NO_NODE, conn_id=conn_id, principal=principal, address=address
         )
 
+    def resume(self) -> list[int]:
+        """Return the paused connections of which more is welcome again, and forget that they were paused."""
+        resumed = [conn_id for conn_id, origin in self.paused.items() if origin.wants_input]
+        for conn_id in resumed:
+            del self.paused[conn_id]
+        return resumed
+
     def closed(self, conn_id: int) -> Origin | None:
         """Forget a connection. A lost connection alone ends no lock (guarantee 7)."""
+        self.paused.pop(conn_id, None)
         self._forwarding.pop(conn_id, None)
         origin = self.local.pop(conn_id, None)
         if origin is not None:

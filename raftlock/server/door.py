@@ -43,6 +43,8 @@ AUDIT_RETRY_MS = 1_000
 FRAME_WORK = 16
 REQUEST_WORK = 2
 _OTHER_WORK = 12
+_LEASES_A_UNIT = 4
+"""A renewal counts an eighth of an acquire. It is that much less work for the cluster, and who has no turn for it loses a lock."""
 _PAGE_WORK = 500
 """A page of a list, which may have LIST_PAGE_MAX rows."""
 _ACQUIRE = int(Op.ACQUIRE)
@@ -290,7 +292,7 @@ def work(requests: tuple[Request, ...], others: list[Request]) -> int:
     for request in others:
         total += _OTHER_WORK
         if request[0] == Op.RENEW:
-            total += REQUEST_WORK * len(request[2])
+            total += len(request[2]) // _LEASES_A_UNIT
         elif request[0] == Op.LIST:
             total += _PAGE_WORK
     return total

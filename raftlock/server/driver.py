@@ -321,6 +321,8 @@ class Driver:
         self._background(applying.table, now_us)
         self._effects.audit_jobs += self.auditing.take_jobs(now_us)
         self._outbox.flush(leader_id, self._effects)
+        if self.clients.paused:
+            self._effects.client_resumes += self.clients.resume()
         return self._effects.take(self._wake_us(applying.table, now_us))
 
     def _propose(self, table: LockTable, stamp_us: int, wall_us: int) -> None:

@@ -38,6 +38,8 @@ class Effects:
 
     client_frames: list[ClientFrame] = field(default_factory=list)
     client_closes: list[CloseClient] = field(default_factory=list)
+    client_resumes: list[int] = field(default_factory=list)
+    """Connections of which more is welcome again, after `Driver.client_frame` said that it was not."""
     peer_frames: list[PeerFrame] = field(default_factory=list)
     jobs: list[Job] = field(default_factory=list)
     audit_jobs: list[AuditJob] = field(default_factory=list)
@@ -55,6 +57,7 @@ class Effects:
         taken = Effects(
             self.client_frames,
             self.client_closes,
+            self.client_resumes,
             self.peer_frames,
             self.jobs,
             self.audit_jobs,
@@ -62,6 +65,7 @@ class Effects:
             self.notices,
             wake_us,
         )
-        self.client_frames, self.client_closes, self.peer_frames = [], [], []
+        self.client_frames, self.client_closes, self.client_resumes = [], [], []
+        self.peer_frames = []
         self.jobs, self.audit_jobs, self.record_jobs, self.notices = [], [], [], []
         return taken

@@ -113,7 +113,10 @@ class Front:
         if origin is None:
             return True
         self._wait(origin, payload)
-        return origin.wants_input
+        wanted = origin.wants_input
+        if not wanted:
+            self._clients.paused[conn_id] = origin
+        return wanted
 
     def _wait(self, origin: Origin, payload: bytes) -> None:
         size = len(payload) + limits.FRAME_KEPT_SIZE
@@ -123,11 +126,6 @@ class Front:
         self.waiting_size += size
         origin.waiting_size += size
         self._came.append((origin, (payload, self._turned_us)))
-
-    def wants_input(self, conn_id: int) -> bool:
-        """Return whether more of a connection is welcome: false while too much of it waits or is without an answer."""
-        origin = self._clients.local.get(conn_id)
-        return origin is None or origin.wants_input
 
     def forwarded(self, peer: NodeId, message: peer_codec.Forwarded) -> None:
         """Take what a follower sent on, or what the leader sends back (R7)."""

@@ -6,15 +6,14 @@ A name leads to any place in a large table, which no cache holds, and a packed g
 together were nearly always granted together, and lie side by side in a dict (bench/PROFILE.md).
 """
 
-from collections import deque
 from collections.abc import Sequence
 from itertools import repeat
 from typing import Any
 
-from raftlock.locks import LockTable, OwnLease, own_leases
+from raftlock.locks import LockTable, OwnLease, Terms, own_leases
 from raftlock.server.key_ranges import KeyRanges
 
-NOT_KNOWN: OwnLease = ("", 0, 0, "")
+NOT_KNOWN: OwnLease = ("", Terms(0, 0, ""))
 """Stands for a token that is no such lease. No resource has an empty name."""
 
 
@@ -23,6 +22,8 @@ class KnownLeases:
 
     def __init__(self) -> None:
         self._leases: KeyRanges[OwnLease] = KeyRanges()
+        self.changes = 0
+        """Grows whenever a lease is forgotten: while it stays the same, all are as they were."""
 
     def __len__(self) -> int:
         return len(self._leases)
@@ -31,22 +32,22 @@ class KnownLeases:
         """Return what is known of each token."""
         return list(map(dict.get, self._leases.of_all(tokens), tokens, repeat(NOT_KNOWN)))
 
-    def learn(
-        self, table: LockTable, asked: Sequence[tuple[str, int]], tokens: Sequence[int]
-    ) -> list[OwnLease]:
-        """Do as `get_all`, after a look into the table for those of these (resource, token) that are not known."""
-        leases = self.get_all(tokens)
-        if NOT_KNOWN not in leases:
-            return leases
+    def learn(self, table: LockTable, asked: Sequence[tuple[str, int]]) -> None:
+        """Look into the table for those of these (resource, token) that are not known."""
+        leases = self.get_all([token for _, token in asked])
         new = [pair for pair, lease in zip(asked, leases, strict=True) if lease is NOT_KNOWN]
         self._leases.update(own_leases(table, new))
-        return self.get_all(tokens)
+
+    def columns(self, tokens: Sequence[int]) -> tuple[tuple[str, ...], tuple[Terms, ...]]:
+        """Return the resources and the terms that `get_all` gives for one token or more."""
+        resources, terms = zip(*self.get_all(tokens), strict=True)
+        return resources, terms
 
     def forget(self, tokens: Sequence[int]) -> None:
         """Forget grants that were changed, or are over."""
         if any(self._leases.dicts):
-            # In C, and without a result: `deque` is what consumes an iterator so.
-            deque(map(dict.pop, self._leases.of_all(tokens), tokens, repeat(None)), maxlen=0)
+            known = list(map(dict.pop, self._leases.of_all(tokens), tokens, repeat(None)))
+            self.changes += any(known)
 
     def tidy(self) -> None:
         """Keep its containers small."""

@@ -193,9 +193,12 @@ class Leading:
         for origin, batch in answers.items():
             self._send(origin, batch)
 
-    def _renewal_done(self, renewal: Renewal) -> None:
-        self.requests -= len(renewal.items) - 1
-        self._send(renewal.origin, [renewal.result()])
+    def _renewal_done(self, renewal: Renewal, encoded: bytes | None) -> None:
+        self.requests -= len(renewal.items)
+        if encoded is None:
+            self._outbox.answers(renewal.origin, [renewal.result()])
+        else:
+            self._outbox.page(renewal.origin, encoded)
 
     def _send(self, origin: Origin, answers: list[Any]) -> None:
         self.requests -= len(answers)

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from raftlock.locks import Grant, LockTable, OwnLease, PlainGrant
+from raftlock.locks import Grant, LockTable, PlainGrant, Terms
 from raftlock.server.far_timers import NEVER_US
 from raftlock.server.known_leases import KnownLeases
 from raftlock.server.timers import Timers
@@ -239,22 +239,21 @@ class Leases:
                 max(deadline_us, self._elected_us + grant.ttl_ms * 1_000),
             )
 
-    def renew_all(self, tokens: Sequence[int], leases: list[OwnLease], receipt_us: int) -> set[int]:
+    def renew_all(self, tokens: Sequence[int], terms: Sequence[Terms], receipt_us: int) -> set[int]:
         """Do as `renew` for those that are armed and have no logged command in flight (L3). Return the others."""
         waiting = self._in_flight.keys() & tokens if self._in_flight else set()
         if waiting:
-            leases = [
-                one for token, one in zip(tokens, leases, strict=True) if token not in waiting
-            ]
+            terms = [one for token, one in zip(tokens, terms, strict=True) if token not in waiting]
             tokens = [token for token in tokens if token not in waiting]
-        # One number for all of a ttl: a million of them take 32 MB.
-        ttls = [lease[2] for lease in leases]
-        ends = {ttl_ms: receipt_us + ttl_ms * 1_000 for ttl_ms in set(ttls)}
-        return self.locks.extend_all(tokens, map(ends.__getitem__, ttls)) | waiting
+        # One number for many: a million of them take 32 MB.
+        ends = {one: receipt_us + one.ttl_ms * 1_000 for one in set(terms)}
+        return self.locks.extend_all(tokens, map(ends.__getitem__, terms)) | waiting
 
     def renewed(self, tokens: Iterable[int]) -> None:
         """Count renewals without the log that are about to be answered OK."""
         renewals = self.renewals
+        if len(renewals) >= RENEWALS_COUNTED_MAX:
+            tokens = filter(renewals.__contains__, tokens)
         for token in tokens:
             if token in renewals:
                 renewals[token] += 1
@@ -273,12 +272,6 @@ class Leases:
         """Return the estimate for an answer; None when the lease has no deadline of its own, or none is known."""
         deadline_us = self.locks.get(token)
         return None if deadline_us is None else max(0, (deadline_us - now_us) // 1_000)
-
-    def all_expire_in_ms(self, tokens: Sequence[int], now_us: int) -> list[int | None]:
-        """Return what `expires_in_ms` does for each token."""
-        deadlines = self.locks.get_all(tokens)
-        left = {us: us and max(0, (us - now_us) // 1_000) for us in set(deadlines)}
-        return list(map(left.__getitem__, deadlines))
 
     def shown_ms(self, table: LockTable, resource: str, token: int, now_us: int) -> int | None:
         """Return what `expires_in_ms` does, also for a lease that the table held and that is not armed yet."""

@@ -267,7 +267,6 @@ class Node:
 
     def _carry_out(self, effects: Effects) -> None:
         assert self._disk is not None
-        assert self._driver is not None
         for job in effects.jobs:
             self._disk.submit(job)
         assert self.audit_threads is not None
@@ -280,8 +279,9 @@ class Node:
             if connection is not None:
                 connection.send(payload)
                 self.meter.to_clients.add(len(payload))
-                if not connection.wanted:
-                    connection.want_input(self._driver.front.wants_input(conn_id))
+        for conn_id in effects.client_resumes:
+            if conn_id in self._connections:
+                self._connections[conn_id].want_input(True)
         for (conn_id,) in effects.client_closes:
             connection = self._connections.get(conn_id)
             if connection is not None:

@@ -5,14 +5,15 @@ know how rounds are made.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import compress
 from typing import Any, NamedTuple
 
-from raftlock.locks import SETTINGS_SINCE, LockTable, OwnLease, setting_problem
+from raftlock.locks import SETTINGS_SINCE, LockTable, Terms, setting_problem
 from raftlock.server.door import overloaded
 from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
+from raftlock_wire.codec import array_header, pack
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
@@ -45,12 +46,9 @@ class Renewal:
         return self.missing == 0
 
     def answer_all(self, positions: Sequence[int], items: list[Item]) -> bool:
-        """Set the answers of several leases, whose positions are in order. Return whether they were the last ones missing."""
-        if len(items) == len(self.items):
-            self.items = items
-        else:
-            for position, item in zip(positions, items, strict=True):
-                self.items[position] = item
+        """Set the answers of several leases. Return whether they were the last ones missing."""
+        for position, item in zip(positions, items, strict=True):
+            self.items[position] = item
         self.missing -= len(items)
         return self.missing == 0
 
@@ -58,6 +56,12 @@ class Renewal:
         """Return the whole answer: final when each lease's is."""
         final = _OPEN.isdisjoint([item[0] for item in self.items])
         return (self.request[1], int(Status.OK), final, self.items)
+
+    def encoded(self, items: Iterable[bytes]) -> bytes:
+        """Return the encoding of an array that holds the whole answer, from that of each lease's, all of them final."""
+        fields = pack((self.request[1], int(Status.OK), True))[1:]
+        head = array_header(1) + array_header(4) + fields + array_header(len(self.items))
+        return head + b"".join(items)
 
 
 class RenewItem(NamedTuple):
@@ -80,8 +84,10 @@ class Together(NamedTuple):
     positions: Sequence[int]
     """In the request, in order."""
     tokens: Sequence[int]
-    leases: list[OwnLease]
+    terms: Sequence[Terms]
     """As they were at the receipt."""
+    changes: int
+    """`KnownLeases.changes` at the receipt."""
 
     def only(self, wanted: Sequence[object]) -> "Together":
         """Return those for which `wanted` has something true."""
@@ -90,14 +96,14 @@ class Together(NamedTuple):
         return self._replace(
             positions=list(compress(self.positions, wanted)),
             tokens=list(compress(self.tokens, wanted)),
-            leases=list(compress(self.leases, wanted)),
+            terms=list(compress(self.terms, wanted)),
         )
 
     def items(self) -> list[RenewItem]:
         """Return each lease as if it had been re-armed alone."""
         return [
-            self.renewal.lease(position, self.receipt_us, rev=rev)
-            for position, (_, rev, _, _) in zip(self.positions, self.leases, strict=True)
+            self.renewal.lease(position, self.receipt_us, rev=terms.rev)
+            for position, terms in zip(self.positions, self.terms, strict=True)
         ]
 
 

@@ -8,7 +8,8 @@ without the log, go the same way together, which is much faster (bench/PROFILE.m
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from operator import is_
 from typing import Any, NamedTuple
 
 from raftlock.locks import LockTable, RenewalClass
@@ -19,6 +20,7 @@ from raftlock.server.origin import Origin
 from raftlock.server.reads import Reads, Renewal, RenewItem, Together
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
+from raftlock_wire.codec import Encoder
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
@@ -26,6 +28,10 @@ Answer = tuple[Any, ...]
 
 TOGETHER_MIN = 4
 """Leases of one request from which on it pays to look at them together."""
+TOGETHER_SHARE = 4
+"""So many leases that go together take as much of a turn as one that goes alone."""
+ENCODED_MIN = 64
+"""Leases from which on an answer is joined from encoded parts, and goes in a frame of its own."""
 _EXTENDING = (RenewalClass.OWN, RenewalClass.OFFER, RenewalClass.LOGGED)
 """Renewals that let a lease last for longer. A tuple: an enum's hash is slower than three looks."""
 _OK = int(Status.OK)
@@ -51,9 +57,12 @@ class Renewing:
         batcher: Batcher,
         counters: Counters | None,
         forbidden: list[tuple[Origin, Answer]],
-        done: Callable[[Renewal], None],
+        done: Callable[[Renewal, bytes | None], None],
     ) -> None:
-        """`done` gets each request when all its leases have their answers; what is forbidden is added to `forbidden`."""
+        """`done` gets each request when all its leases have their answers, and these if they are encoded already.
+
+        What is forbidden is added to `forbidden`.
+        """
         self.leases = leases
         self._reads = reads
         self._batcher = batcher
@@ -104,25 +113,28 @@ class Renewing:
 
     def _look_at(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:
         count = len(renewal.items)
-        self._looks_left -= count
-        alone: Iterable[int] = range(count)
+        alone: Sequence[int] = range(count)
         if count >= TOGETHER_MIN:
             alone = self._renew_together(table, renewal, receipt_us)
+        self._looks_left -= len(alone) + (count - len(alone)) // TOGETHER_SHARE
         for position in alone:
             self._renew(table, renewal.lease(position, receipt_us))
 
     def _renew_together(self, table: LockTable, renewal: Renewal, receipt_us: int) -> list[int]:
         """Re-arm the ordinary leases of a request. Return the positions of the others."""
-        asked, principal = renewal.request[2], renewal.origin.principal
-        tokens = [token for _, token in asked]
-        leases = self.leases.own.learn(table, asked, tokens)
-        together = Together(renewal, receipt_us, range(len(asked)), tokens, leases).only(
-            [
-                lease[0] == pair[0] and lease[3] == principal
-                for lease, pair in zip(leases, asked, strict=True)
-            ]
-        )
-        left_out = self.leases.renew_all(together.tokens, together.leases, receipt_us)
+        asked, principal, own = renewal.request[2], renewal.origin.principal, self.leases.own
+        resources, tokens = zip(*asked, strict=True)
+        known, terms = own.columns(tokens)
+        if not (same := known == resources):
+            own.learn(table, asked)
+            known, terms = own.columns(tokens)
+        together = Together(renewal, receipt_us, range(len(asked)), tokens, terms, own.changes)
+        if not same or any(one.principal != principal for one in set(terms)):
+            rows = zip(known, resources, terms, strict=True)
+            together = together.only(
+                [name == resource and one.principal == principal for name, resource, one in rows]
+            )
+        left_out = self.leases.renew_all(together.tokens, together.terms, receipt_us)
         if left_out:
             together = together.only([token not in left_out for token in together.tokens])
         if together.tokens:
@@ -193,17 +205,17 @@ class Renewing:
         while self._confirmed and self._answers_left > 0:
             waiting = self._confirmed.popleft()
             if isinstance(waiting, Together):
-                self._answers_left -= len(waiting.leases)
+                self._answers_left -= 1 + len(waiting.tokens) // TOGETHER_SHARE
                 self._renewed_together(table, waiting, now_us)
             else:
                 self._answers_left -= 1
                 self._renewed(table, waiting, now_us)
 
     def _renewed_together(self, table: LockTable, together: Together, now_us: int) -> None:
-        leases = self.leases.own.get_all(together.tokens)
-        if leases != together.leases:
-            # Ended or changed in the log since the receipt: each of those is looked at anew.
-            same = [now == then for now, then in zip(leases, together.leases, strict=True)]
+        if self.leases.own.changes != together.changes:
+            # Those that were ended or changed in the log since the receipt are looked at anew.
+            _, terms = self.leases.own.columns(together.tokens)
+            same = list(map(is_, terms, together.terms))
             for item in together.only([not one for one in same]).items():
                 self._renewed(table, item, now_us)
             together = together.only(same)
@@ -211,17 +223,19 @@ class Renewing:
             self._answer_together(together, now_us)
 
     def _answer_together(self, together: Together, now_us: int) -> None:
-        renewal, _, positions, tokens, leases = together
+        renewal, receipt_us, positions, tokens, terms, _ = together
         self.leases.renewed(tokens)
-        left = self.leases.all_expire_in_ms(tokens, now_us)
-        items: list[Answer] = [
-            (_OK, None, lease[1], lease[2], left_ms)
-            for lease, left_ms in zip(leases, left, strict=True)
-        ]
         if self._counters is not None:
-            self._counters.operation(int(Op.RENEW), _OK, len(items))
-        if renewal.answer_all(positions, items):
-            self._done(renewal)
+            self._counters.operation(int(Op.RENEW), _OK, len(tokens))
+        items = {
+            one: (_OK, None, one.rev, one.ttl_ms, _left_ms(one.ttl_ms, receipt_us, now_us))
+            for one in set(terms)
+        }
+        if len(tokens) == len(renewal.items) >= ENCODED_MIN:
+            parts = dict(zip(items, map(Encoder().pack, items.values()), strict=True))
+            self._done(renewal, renewal.encoded(map(parts.__getitem__, terms)))
+        elif renewal.answer_all(positions, list(map(items.__getitem__, terms))):
+            self._done(renewal, None)
 
     def _renewed(self, table: LockTable, item: RenewItem, now_us: int) -> None:
         grant = table.lookup(item.resource)
@@ -238,7 +252,9 @@ class Renewing:
         answer = table.renewal_answer(grant, item.token)
         if item.rev and answer[0] == Status.OK:
             self.leases.renewed((item.token,))
-        self._answer_item(item, answer, now_us)
+            self._item_done(item, (*answer[:4], _left_ms(answer[3], item.receipt_us, now_us)))
+        else:
+            self._answer_item(item, answer, now_us)
 
     def _answer_item(self, item: RenewItem, answer: Answer, now_us: int) -> None:
         if answer[0] in (Status.OK, Status.ENDING):
@@ -250,7 +266,7 @@ class Renewing:
         if self._counters is not None:
             self._counters.operation(int(Op.RENEW), answer[0])
         if item.renewal.answer(item.position, answer):
-            self._done(item.renewal)
+            self._done(item.renewal, None)
 
     # the ends of leadership
 
@@ -279,3 +295,8 @@ class Renewing:
     def queue_lengths(self) -> tuple[int, int, int]:
         """Return how much waits: for room to be answered, for its turn, for a logged command."""
         return len(self._confirmed), self._later.count, sum(map(len, self._blocked.values()))
+
+
+def _left_ms(ttl_ms: int, receipt_us: int, now_us: int) -> int:
+    """Return what is left of the time that a renewal without the log gave its lease."""
+    return max(0, ttl_ms + (receipt_us - now_us) // 1_000)

@@ -80,12 +80,6 @@ class Timers(Generic[Item]):
         deadline_us = self._near.of(key).get(key)
         return self._far.get(key) if deadline_us is None and self._far.count else deadline_us
 
-    def get_all(self, keys: Sequence[int]) -> list[int | None]:
-        """Return what `get` does for each key."""
-        if self._far.count:
-            return list(map(self.get, keys))
-        return list(map(dict.get, self._near.of_all(keys), keys))
-
     def items(self) -> Iterator[tuple[int, int]]:
         """Iterate over the armed keys and their deadlines."""
         return chain(self._near.items(), self._far.items())

@@ -67,6 +67,7 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (election, "LATE_BYTES", (0, 300, 1 << 20)),
     (applying, "FAR_BEHIND", (2, 64)),
     (key_ranges, "RANGE_MAX", (2, 4, 32_768)),
+    (renewing, "ENCODED_MIN", (1, 64)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

@@ -22,6 +22,8 @@ from raftlock_wire.errors import FrameTooLarge
 RECONNECT_MIN_S = 0.01
 RECONNECT_MAX_S = 0.2
 CONNECT_TIMEOUT_S = 1.0
+READS_OF_A_FRAME = 4
+"""Reads that a large frame has before the others have their turn."""
 CLOSED_A_TURN = 16
 """About a millisecond: most of what it takes to close one is the kernel's."""
 ACKNOWLEDGED = slice(120, 128)
@@ -205,9 +207,17 @@ class Connection(FramedProtocol):
         The loop would go on reading from it, up to 32 buffers, and a turn of the node would have all of it: a few
         connections with millions of small requests were enough to keep a leader from its peers.
         """
+        kept = len(self._partial)
         super().buffer_updated(nbytes)
-        if nbytes == self._read_size_max or self.holds:
+        if self.holds or (nbytes == self._read_size_max and not self._reads_on(kept + nbytes)):
             self._rest()
+
+    def _reads_on(self, came: int) -> bool:
+        """Return whether all that `came` is the beginning of one frame, of which more is read at once.
+
+        That costs only a copy, and a request with a thousand renewals would take three turns to come in.
+        """
+        return len(self._partial) == came < READS_OF_A_FRAME * self._read_size_max
 
     def _rest(self) -> None:
         """Let the others have their turn before anything more comes from here."""

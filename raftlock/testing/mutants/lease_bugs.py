@@ -49,16 +49,14 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="leases renewed together while a command on one is in flight",
         breaks="it is answered OK, and the command that is on its way ends or shortens it (L3)",
-        edits=(Edit(f"{_LEASES}.renew_all", "if self._in_flight else", "if not leases else"),),
+        edits=(Edit(f"{_LEASES}.renew_all", "if self._in_flight else", "if not terms else"),),
         directed=_TOGETHER,
     ),
     Mutant(
         name="leases renewed together, answered by the state at their receipt",
         breaks="one that ended before the round was confirmed is answered OK (L4)",
         edits=(
-            Edit(
-                f"{_RENEWING}._renewed_together", "if leases != together.leases:", "if not leases:"
-            ),
+            Edit(f"{_RENEWING}._renewed_together", "!= together.changes:", "< together.changes:"),
         ),
         directed=_TOGETHER,
     ),
@@ -71,7 +69,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="leases renewed together, and none re-armed",
         breaks="they are answered OK, and end at their first deadlines (L4)",
-        edits=(Edit(f"{_LEASES}.renew_all", "receipt_us + ttl_ms * 1_000", "0"),),
+        edits=(Edit(f"{_LEASES}.renew_all", "receipt_us + one.ttl_ms * 1_000", "0"),),
         directed=_TOGETHER,
     ),
     Mutant(

@@ -110,6 +110,7 @@ class Nodes:
         self.wakes: dict[int, int] = {}
         self.notices: list[tuple[int, Notice]] = []
         self.closed: list[int] = []
+        self.resumed: list[int] = []
         self.record_jobs: list[RecordsJob] = []
         """Pages of the audit that are to be read; tests answer them."""
         self.forwarded: list[tuple[int, int]] = []
@@ -154,6 +155,7 @@ class Nodes:
             for conn_id, payload in effects.client_frames:
                 self._inbox[conn_id] += unpack(payload)[1:]
             self.closed += [conn_id for (conn_id,) in effects.client_closes]
+            self.resumed += effects.client_resumes
 
     def _later(self, node: int, call: Any, *arguments: Any) -> None:
         self._waiting[node].append(lambda: call(*arguments))

@@ -107,15 +107,41 @@ def test_after_a_bad_frame_nothing_of_a_connection_is_looked_at() -> None:
 def test_a_client_of_which_much_waits_is_not_read_from() -> None:
     """Until its frames have had their turns; a connection that is gone is read to its end."""
     nodes, conn = one_node()
-    front = nodes.drivers[1].front
-    wanted = [front.wants_input(conn)]
+    driver = nodes.drivers[1]
     # Requests of four bytes: what it takes to keep and to handle each of them counts too.
-    for payload in statuses(limits.CLIENT_WAITING_SIZE_MAX // limits.FRAME_KEPT_SIZE):
-        front.frame(conn, payload)
-    wanted.append(front.wants_input(conn))
+    frames = statuses(limits.CLIENT_WAITING_SIZE_MAX // limits.FRAME_KEPT_SIZE)
+    wanted = [driver.client_frame(conn, payload) for payload in frames]
     nodes.run(30)
 
-    assert (*wanted, front.wants_input(conn), front.wants_input(999)) == (True, False, True, True)
+    assert (wanted[0], wanted[-1], nodes.resumed) == (True, False, [conn])
+    assert driver.client_frame(999, frames[0])
+
+
+def test_a_client_is_read_from_again_before_its_large_frame_is_answered() -> None:
+    """Else it would have one thousand renewals under way at a time, however many it must keep."""
+    nodes, leader, conn, token = with_lock(ttl_ms=10_000)
+    wanted = nodes.drivers[leader].client_frame(conn, pack([renew(5, *[("r" * 20, token)] * 999)]))
+    nodes.step()
+
+    assert (wanted, nodes.resumed, nodes.took(conn)) == (False, [conn], [])
+
+
+def test_renewals_keep_up_beside_a_flood_of_acquires() -> None:
+    """Holders must not lose their locks to newcomers: a turn does several renewals for each ordinary request."""
+    nodes, leader, conn, token = with_lock(ttl_ms=10_000)
+    floods = [nodes.connect(leader) for _ in range(2)]
+    sessions = [nodes.open(flood) for flood in floods]
+    for number in range(40):
+        if number < 10:
+            nodes.send(conn, renew(100 + number, *[("r", token)] * 1_000))
+        for flood, sid in zip(floods, sessions, strict=True):
+            slots = range(100 * number, 100 * number + 100)
+            nodes.send(flood, *((ACQUIRE, 1 + n, sid, n, 1, f"{sid}:{n}", "bo", 9_000, 0, None) for n in slots))  # fmt: skip
+    answers: list[Any] = []
+    nodes.until(lambda: answers.extend(nodes.took(conn)) or len(answers) == 10)
+
+    assert {item[0] for answer in answers for item in answer[3]} == {Status.OK}
+    assert 0 < sum(len(nodes.took(flood)) for flood in floods) < 10_000 // 2
 
 
 def test_the_last_quarter_of_the_ordinary_budget_is_for_who_asks_for_little(
@@ -277,6 +303,7 @@ def test_a_frame_of_renewals_is_the_work_of_many_turns(
     monkeypatch.setattr(limits, "TURN_RENEWALS_MAX", 10)
     nodes, leader, conn, token = with_lock(ttl_ms=10_000)
     monkeypatch.setattr("raftlock.server.renewing.TOGETHER_MIN", 5 if way else 6)
+    monkeypatch.setattr("raftlock.server.renewing.TOGETHER_SHARE", 1)
     calls: Counter[str] = Counter()
 
     def count(name: str) -> None:

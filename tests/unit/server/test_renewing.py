@@ -86,6 +86,7 @@ def told(story: list[Step], *, together_min: int, young_max: int) -> list[tuple[
     end: list[Step] = [("slow disks", False), ("cut off", False), ("wait", 80)]
     with (
         patch.object(renewing, "TOGETHER_MIN", together_min),
+        patch.object(renewing, "ENCODED_MIN", 3),
         patch.object(packing, "NURSERY_MAX", young_max),
         patch.object(packing, "YOUNG_MAX", young_max),
     ):

@@ -5,7 +5,7 @@ import socket
 import time
 from functools import partial
 from itertools import pairwise
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 import uvloop
@@ -125,6 +125,21 @@ async def test_one_that_sends_without_end_lets_the_others_have_their_turn() -> N
     sends_little.close()
 
     assert (meanwhile <= 200, set(greedy.events)) == (True, {"received 5"})
+
+
+@pytest.mark.parametrize(("size", "in_one_turn"), [(30, True), (100, False)])
+async def test_a_frame_of_a_few_reads_comes_in_one_go(size: int, in_one_turn: bool) -> None:
+    """A longer one lets the others have their turns in between."""
+    recorder = Recorder()
+    connection, other = await pair(recorder, read_size_max=10)
+    with patch.object(connection, "_rest", wraps=connection._rest) as rest:
+        other.sendall(size.to_bytes(4, "big") + bytes(size))
+        while not recorder.events:
+            await asyncio.sleep(0)
+    connection.abort()
+    other.close()
+
+    assert (recorder.events, rest.call_count == 0) == ([f"received {size}"], in_one_turn)
 
 
 async def test_an_answer_after_the_last_words_is_dropped() -> None:
