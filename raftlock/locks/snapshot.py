@@ -36,6 +36,8 @@ STEP_WORK = 500
 """Waiters, sessions and their slots that are encoded before a turn has done enough: a few milliseconds."""
 _LOCKS_TO_A_SLOT = 8
 """Locks of a session that take as long as one of its slots."""
+_BUCKET_WORK = 4
+"""Of a bucket, however little it holds: with a few locks in each, 256 KiB of them took 20 ms."""
 
 
 class Bucket(NamedTuple):
@@ -152,6 +154,7 @@ class SnapshotStream:
                 continue
             bucket = self._bucket(number)
             self._done_buckets = number + 1
+            self._work += _BUCKET_WORK
             if bucket.grants:
                 yield _encode_grants(bucket.grants, self._version)
             for name, waiters in sorted(bucket.queues.items()):

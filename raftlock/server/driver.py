@@ -107,6 +107,7 @@ class Driver:
             membership=membership,
             auditing=self.auditing,
             last_size=applied.size if applied is not None else 0,
+            node_id=config.node_id,
         )
         self.versions = MemberVersions(node_id=config.node_id, version_max=max(table.versions))
         self.writing = Writing(self._effects)
@@ -155,6 +156,8 @@ class Driver:
             applying=self.applying,
             trace=config.trace,
         )
+        of_disk = self.writing, self.auditing, self.snapshots
+        self._timed = (*of_disk, self.front.leaderless, self.refusals, self.applying)
         self._peer_input: list[tuple[NodeId, Message | peer_codec.Forwarded | None]] = []
         """In the order of arrival. None is the end of a link: what came before it must not pass for a sign of life."""
         self._link_made = False
@@ -338,8 +341,7 @@ class Driver:
 
     def _wake_us(self, table: LockTable, now_us: int) -> int:
         """Return when the next turn is due if nothing comes before it."""
-        busy = self.front.wants_turn or self.applying.wants_turn or self.snapshots.wants_turn
-        if busy or table.index.wants_turn(table):
+        if self.front.wants_turn or self.applying.wants_turn or table.index.wants_turn(table):
             return now_us
         wake = self.raft.next_deadline_us
         if self.leading.serves_from is not None:
@@ -350,11 +352,10 @@ class Driver:
             # What is due already and was not proposed waits for the log, whose answer is what wakes the node.
             if due_us is not None and due_us > self.clock.stamp_us:
                 wake = min(wake, now_us + due_us - self.clock.stamp_us)
-        parts = self.front.leaderless, self.writing, self.auditing, self.refusals, self.applying
-        for part in parts:
+        for part in self._timed:
             part_us = part.wake_us
             if part_us is not None and part_us < wake:
-                wake = part_us
+                wake = max(part_us, now_us)
         return wake
 
     def _take_audit_jobs(self) -> None:
@@ -481,7 +482,7 @@ class Driver:
         self.disk_guard.turn(now_us)
         if self.writing.seal(now_us):
             table.merge_index(limits.STEPS_PER_COMMAND_MAX)
-        job = self.snapshots.next_part(table, applied_index)
+        job = self.snapshots.next_part(table, applied_index, now_us)
         if job is not None:
             self._effects.jobs.append(job)
 

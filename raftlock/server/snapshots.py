@@ -20,6 +20,12 @@ SMALL_TABLE_FACTOR = 16
 SMALL_TABLE_SHARE = 8
 """A small table is saved when the log is 16 times its size, but not before an eighth of the log's bound. That costs next to
 nothing, and a node that starts has little to apply: two of three that did so for seconds left the cluster without service."""
+STAGGER = 16
+"""A node saves up to three sixteenths earlier, by its id: the same log would else have all nodes at it at the same moment."""
+PAUSE_US = 25_000
+PACED_SHARE = 4
+"""Parts have a pause between them, which shrinks to nothing while the log grows by a quarter of its bound. Made at once
+they take all that a busy node has to spare, and its clients wait until the last one is done."""
 
 
 def log_size_due(log_size_max: int, last_size: int) -> int:
@@ -32,9 +38,16 @@ class Snapshots:
     """Saves the table when the log since the last snapshot has grown enough."""
 
     def __init__(
-        self, *, log_size_max: int, membership: Membership, auditing: Auditing, last_size: int = 0
+        self,
+        *,
+        log_size_max: int,
+        membership: Membership,
+        auditing: Auditing,
+        last_size: int = 0,
+        node_id: int = 0,
     ) -> None:
         """`last_size`: bytes of the snapshot that the node began with."""
+        self._sixteenths = STAGGER - node_id % 4
         self._auditing = auditing
         self._log_size_max = log_size_max
         self._log_size = 0
@@ -47,14 +60,15 @@ class Snapshots:
         self._stream: SnapshotStream | None = None
         self._first: SnapshotMeta | None = None
         self._part_under_way = False
+        self._next_us = 0
         self._streamed = False
         self._no_room_for: SnapshotMeta | None = None
 
     @property
-    def wants_turn(self) -> bool:
-        """Return whether the next part can be made at once."""
+    def wake_us(self) -> int | None:
+        """Return when the next part is to be made; None: there is none, or it waits for something else."""
         waits = self._part_under_way or (self._streamed and self._auditing.awaits_checkpoint)
-        return self._stream is not None and not waits
+        return None if self._stream is None or waits else self._next_us
 
     def applied(self, entry: Entry) -> None:
         """Count an applied entry, and remember what names a snapshot made after it."""
@@ -92,14 +106,22 @@ class Snapshots:
             self._log_size += self._uncut_size
             self._uncut_size = self._last_size = 0
 
-    def next_part(self, table: LockTable, applied_index: Index) -> SaveSnapshotJob | None:
+    def next_part(
+        self, table: LockTable, applied_index: Index, now_us: int
+    ) -> SaveSnapshotJob | None:
         """Return the next part to save; begin a snapshot when the log has grown enough."""
-        if self._part_under_way:
+        if self._part_under_way or now_us < self._next_us:
             return None
         if self._stream is None:
-            if self._log_size < log_size_due(self._log_size_max, self._last_size):
+            due = log_size_due(self._log_size_max, self._last_size)
+            if self._log_size * STAGGER < due * self._sixteenths:
                 return None
             self._begin(table, applied_index)
+        paced = self._log_size_max // PACED_SHARE + 1
+        self._next_us = now_us + PAUSE_US * max(0, paced - self._log_size) // paced
+        return self._part()
+
+    def _part(self) -> SaveSnapshotJob | None:
         assert self._stream is not None
         chunks: list[bytes] = []
         size = 0

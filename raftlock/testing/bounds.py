@@ -68,6 +68,7 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (applying, "FAR_BEHIND", (2, 64)),
     (key_ranges, "RANGE_MAX", (2, 4, 32_768)),
     (renewing, "ENCODED_MIN", (1, 64)),
+    (snapshots, "PAUSE_US", (0, 2_000, 25_000)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

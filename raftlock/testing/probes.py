@@ -20,7 +20,7 @@ from raftlock.server.clients import Clients
 from raftlock.server.front import Front
 from raftlock.server.leading import Leading
 from raftlock.server.leases import Leases
-from raftlock.server.reads import Together
+from raftlock.server.reads import Renewal, Together
 from raftlock.server.refusals import Refusals
 from raftlock.server.renewing import Renewing
 from raftlock.server.versions import MemberVersions
@@ -29,6 +29,7 @@ from raftlock.testing.promise_checks import PromiseChecks
 from raftlock.testing.round_checks import RoundChecks
 from raftlock.testing.table_checks import all_grants
 from raftlock.testing.world import World
+from raftlock_wire.codec import unpack
 from raftlock_wire.messages import GrantState
 from raftlock_wire.status import Status
 
@@ -76,7 +77,7 @@ def watching(cluster: "SimCluster") -> Iterator[None]:
 
         _before(stack, Refusals, "count", count)
 
-        def answered(renewing: Renewing, item: Any, answer: tuple[Any, ...], _: int) -> None:
+        def answered(renewing: Renewing, item: Any, answer: tuple[Any, ...]) -> None:
             checks.not_counted[item.token] += bool(item.rev) and answer[0] == Status.OK
             cluster.monitor.promises.renewed(renewing.leases, item, answer)
 
@@ -85,9 +86,16 @@ def watching(cluster: "SimCluster") -> Iterator[None]:
         ) -> None:
             inner(renewing, together, now_us)
             for item in together.items():
-                answered(renewing, item, item.renewal.items[item.position], now_us)
+                answered(renewing, item, item.renewal.items[item.position])
 
-        _before(stack, Renewing, "_answer_item", answered)
+        def encoded(inner: Callable[..., bytes], renewal: Renewal, items: Any) -> bytes:
+            data = inner(renewal, items)
+            # What the client will read is what is checked.
+            renewal.items = list(unpack(data)[0][3])
+            return data
+
+        _before(stack, Renewing, "_item_done", answered)
+        around(Renewal, "encoded", encoded)
         around(Renewing, "_answer_together", all_answered)
         if cluster.mixed is not None:
             around(MemberVersions, "to_raise", cluster.mixed.proposed)

@@ -27,7 +27,7 @@ class Upgrade:
         setup = replace(
             draw("versions", self.world.stream("setup")),
             nodes=3, spares=0, faults=(), next_build=tuple(i in new for i in (1, 2, 3)),
-            snapshot_log_size=1 << 17, compact_keep_size=0,
+            snapshot_log_size=1 << 24, compact_keep_size=0,
         )  # fmt: skip
         self.cluster = SimCluster(self.world, setup)
         self.nodes = self.cluster.nodes

@@ -318,6 +318,7 @@ def test_a_session_with_many_locks_is_made_in_several_turns_and_as_it_was(
 ) -> None:
     """It may hold a million of them: encoded at once, they held a node up for 750 ms."""
     monkeypatch.setattr(snapshot, "STEP_WORK", 10)
+    monkeypatch.setattr(snapshot, "_BUCKET_WORK", 0)
     log, count = Log(), 320
     session = log.open()
     for n in range(count):

@@ -1,5 +1,6 @@
 """The server's small parts: rounds that answers wait for, the outbox, connections, and when a snapshot is saved."""
 
+import itertools
 from typing import Any
 
 import pytest
@@ -17,7 +18,7 @@ from raftlock.server.origin import Origin
 from raftlock.server.outbox import Outbox
 from raftlock.server.peer_codec import FORWARD_RESULT, decode
 from raftlock.server.reads import Read, Reads, Renewal, RenewItem
-from raftlock.server.snapshots import PART_SIZE, Snapshots, log_size_due
+from raftlock.server.snapshots import PART_SIZE, PAUSE_US, Snapshots, log_size_due
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import ENTRY_OVERHEAD_SIZE, Entry, EntryKind, SnapshotMeta
 from raftlock_wire.ids import NO_NODE, Index, NodeId, Term
@@ -239,6 +240,8 @@ def test_a_process_uses_no_number_of_the_one_before_it() -> None:
 
 # snapshots (decision 14)
 
+_NOW_US = itertools.count(PAUSE_US, PAUSE_US)
+
 
 def entry(index: int, *, size: int = 100, kind: EntryKind = EntryKind.BATCH) -> Entry:
     """Return an entry of this size."""
@@ -248,10 +251,12 @@ def entry(index: int, *, size: int = 100, kind: EntryKind = EntryKind.BATCH) -> 
 def saved(snapshots: Snapshots, table: LockTable, index: int) -> list[SaveSnapshotJob]:
     """Take all parts of a snapshot, the changes between them included."""
     jobs = []
-    while (job := snapshots.next_part(table, Index(index))) is not None or snapshots.wants_turn:
+    while True:
+        job = snapshots.next_part(table, Index(index), next(_NOW_US))
+        if job is None and snapshots.wake_us is None:
+            return jobs
         jobs += [job] if job is not None else []
         snapshots.part_saved()
-    return jobs
 
 
 def test_a_snapshot_is_begun_when_the_log_has_grown_enough() -> None:
@@ -323,10 +328,10 @@ def test_a_large_snapshot_goes_in_parts_one_at_a_time() -> None:
         log.acquire(session, f"r{slot}", slot=slot, metadata={"k": "v" * 300})
     snapshots = Snapshots(log_size_max=1, membership=members_of(1), auditing=Auditing(on=False))
     snapshots.applied(entry(log.index))
-    first = snapshots.next_part(log.table, Index(log.index))
-    meanwhile = (snapshots.next_part(log.table, Index(log.index)), snapshots.wants_turn)
+    first = snapshots.next_part(log.table, Index(log.index), 0)
+    meanwhile = (snapshots.next_part(log.table, Index(log.index), PAUSE_US), snapshots.wake_us)
     snapshots.part_saved()
-    wants = snapshots.wants_turn
+    wants = snapshots.wake_us is not None
     expected = log.table.digest()
     jobs = [first, *saved(snapshots, log.table, log.index)]
     loader = LockTable.loader()
@@ -336,16 +341,62 @@ def test_a_large_snapshot_goes_in_parts_one_at_a_time() -> None:
         for chunk in job.chunks:
             loader.feed(chunk)
 
-    assert (meanwhile, wants, len(jobs) > 2) == ((None, False), True, True)
+    assert (meanwhile, wants, len(jobs) > 2) == ((None, None), True, True)
     assert [job.last for job in jobs if job] == [False] * (len(jobs) - 1) + [True]
     assert loader.finish().digest() == expected
 
 
-def test_a_part_of_small_sessions_is_bounded_by_its_work() -> None:
-    """By bytes alone one turn would encode thousands of them."""
+@pytest.mark.parametrize(("grown", "pause_us"), [(0, PAUSE_US), (4, PAUSE_US // 2), (8, 0)])
+def test_parts_have_a_pause_until_the_log_presses(grown: int, pause_us: int) -> None:
+    """Clients have the node in between; but the log must not grow without end behind a large snapshot."""
     log = Log()
     for _ in range(3 * STEP_WORK):
         log.open()
+    size = 1 << 20
+    snapshots = Snapshots(
+        log_size_max=32 * size, membership=members_of(1), auditing=Auditing(on=False)
+    )
+    snapshots.applied(entry(1, size=4 * size))
+    snapshots.next_part(log.table, Index(1), 0)
+    snapshots.part_saved()
+    early = snapshots.next_part(log.table, Index(1), PAUSE_US - 1)
+    snapshots.applied(entry(2, size=max(0, grown * size - ENTRY_OVERHEAD_SIZE)))
+    snapshots.next_part(log.table, Index(2), PAUSE_US)
+    snapshots.part_saved()
+
+    assert (early, snapshots.wake_us) == (None, pytest.approx(PAUSE_US + pause_us, abs=2))
+
+
+def test_nodes_do_not_save_at_the_same_index() -> None:
+    """The others go on at full speed meanwhile, and they are a majority."""
+    firsts = set()
+    for node_id in (1, 2, 3):
+        table = Log().table
+        snapshots = Snapshots(
+            log_size_max=1 << 17,
+            membership=members_of(3),
+            auditing=Auditing(on=False),
+            node_id=node_id,
+        )
+        for index in itertools.count(1):
+            snapshots.applied(entry(index))
+            if saved(snapshots, table, index):
+                firsts.add(index)
+                break
+
+    assert len(firsts) == 3
+
+
+@pytest.mark.parametrize("what", ["sessions", "buckets"])
+def test_a_part_of_small_things_is_bounded_by_its_work(what: str) -> None:
+    """By bytes alone one turn would encode thousands of them."""
+    log = Log()
+    session = log.open()
+    for slot in range(3 * STEP_WORK):
+        if what == "sessions":
+            log.open()
+        else:
+            log.acquire(session, f"r{slot}", slot=slot)
     snapshots = Snapshots(log_size_max=1, membership=members_of(1), auditing=Auditing(on=False))
     snapshots.applied(entry(log.index))
     jobs = saved(snapshots, log.table, log.index)
@@ -361,7 +412,7 @@ def test_an_installed_snapshot_ends_the_one_under_way() -> None:
         log.acquire(session, f"r{slot}", slot=slot, metadata={"k": "v" * 300})
     snapshots = Snapshots(log_size_max=1, membership=members_of(1), auditing=Auditing(on=False))
     snapshots.applied(entry(1))
-    first = snapshots.next_part(log.table, Index(1))
+    first = snapshots.next_part(log.table, Index(1), 0)
     assert first is not None
     snapshots.installed(SnapshotMeta(Index(9), Term(4), 5, 6, members_of(2).encode(), 1, b"h"))
     snapshots.part_saved()
