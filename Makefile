@@ -8,10 +8,10 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled compiled-test cluster test sim chaos abuse lint bench docs image docker-cluster docker-test compose-test clean
+.PHONY: help setup compiled compiled-test compiled-proof cluster test sim chaos abuse lint bench docs image docker-cluster docker-test compose-test clean
 
 help: ## List the verbs
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 setup: $(STAMP) ## Make .venv with the locked versions (skipped when nothing changed)
 
@@ -55,6 +55,11 @@ compiled: $(COMPILED_STAMP) ## Make .venv-compiled, with some of the server comp
 
 compiled-test: $(COMPILED_STAMP) ## Run the tests of what is compiled against the compiled build
 	@$(COMPILED_RUN) -m pytest --import-mode=append --quiet $(COMPILED_SUITES)
+
+compiled-proof: $(COMPILED_STAMP) ## Run seeds (SEEDS=0-199), planted bugs and chaos against the compiled build
+	@$(COMPILED_RUN) -m raftlock.testing.sim --seeds $(or $(SEEDS),0-199) --profile everything --jobs 2
+	@$(COMPILED_RUN) -m raftlock.testing.mutants --jobs 2
+	@$(COMPILED)/bin/python jepsen-style
 
 cluster: $(if $(AUDIT_S3),$(SHIP_STAMP),$(RUN_STAMP)) ## Run three nodes on loopback until Ctrl-C; data in .raftlock/ (AUDIT_S3=s3://BUCKET/PREFIX ships the audit)
 	@exec $(BIN)/raftlock dev --nodes 3 --data .raftlock --base-port 7401 $(if $(AUDIT_S3),--audit-s3 '$(AUDIT_S3)')

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import urllib.request
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -36,16 +37,15 @@ class OwnCluster:
         return [f"127.0.0.1:{self.base_port + i}" for i in range(NODES)]
 
     def metrics(self, endpoint: str) -> dict[str, float]:
-        """Return the metrics without labels of the node at a client address, by their names."""
+        """Return the metrics of the node at a client address by their names, each summed over its labels."""
         port = int(endpoint.rpartition(":")[2]) + 20
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as answer:
             text = answer.read().decode()
-        return {
-            sample.name: sample.value
-            for family in text_string_to_metric_families(text)
-            for sample in family.samples
-            if not sample.labels
-        }
+        sums: defaultdict[str, float] = defaultdict(float)
+        for family in text_string_to_metric_families(text):
+            for sample in family.samples:
+                sums[sample.name] += sample.value
+        return dict(sums)
 
 
 def free_base_port() -> int:

@@ -118,12 +118,14 @@ def at_locks(locks: int, key: str) -> Measure:
 
 
 def keeping_cost(what: str, share: str) -> Measure:
-    """Return what reads a share that it costs to keep a million locks. Not where some were lost."""
+    """Return what reads a share that it costs to keep a million locks. Where some were lost, all was not enough: 1."""
 
     def read(results: Results) -> float | None:
         one = results.get("scale", {}).get(what, {}).get(str(LEASES))
-        if one is None or one["errors"] or one["counted"]["locks"] < LEASES:
+        if one is None:
             return None
+        if one["errors"] or one["counted"]["locks"] < LEASES:
+            return 1.0
         return at("keeping", share)(one)
 
     return read
@@ -175,6 +177,7 @@ GOALS = (
     Goal("1 M leases expire together", "the last late by ms", 5_000, expiry("last_late_ms"), at_most=True),
     Goal("1 M leases expire together", "others p99 ms", 50, expiry("others_meanwhile", "p99_ms"), at_most=True),
     Goal("1 M leases of 10 s, renewed", "share of the throughput", 0.2, keeping_cost("renewed", "of_throughput"), at_most=True),
+    Goal("1 M leases of 10 s, renewed", "dead entries of the timers", LEASES, at("scale", "renewed", str(LEASES), "dead_timer_entries"), at_most=True),
     Goal("1 M locks in 1,000 sessions", "share of the processors", 0.01, keeping_cost("in-sessions", "of_processors"), at_most=True),
     Goal("half an hour of full load", "elections", 0, false_elections, at_most=True),
     Goal("one contended lock", "handovers, x etcd's", 5, ratio("contended", "etcd")),

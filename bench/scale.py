@@ -72,6 +72,7 @@ TURNS = 10
 KEEPING_TURNS = 30
 TURN_WARM_UP_S = 0.1
 STALL = "raftlock_loop_longest_stall_seconds"
+DEAD = "raftlock_timer_entries_dead"
 SNAPSHOT = "raftlock_snapshot_duration_seconds"
 
 
@@ -214,6 +215,9 @@ async def measure_size(
         leader, other = await find_leader(cluster.endpoints), await find_leader(twin.endpoints)
         ratio = await of_twin(leader, other, seconds, held.errors)
         keeping = await keeping_cost(cluster, held, seconds)
+        if held.keeping is not None and held.keeping.done():
+            # Else what was lost since would pass for the server's doing.
+            held.errors[f"not kept: {held.keeping.exception()!r}"] += 1
         nodes = await statuses(cluster.endpoints)
         metrics = [cluster.metrics(endpoint) for endpoint in nodes]
         snapshots = sum(m.get(f"{SNAPSHOT}_count", 0.0) for m in metrics)
@@ -230,6 +234,7 @@ async def measure_size(
             "empty_idle_cores": empty_idle,
             "idle_cores": idle,
             "longest_stall_ms": round(max(m[STALL] for m in metrics) * 1e3, 1),
+            "dead_timer_entries": round(max(m.get(DEAD, 0.0) for m in metrics)),
             "rss_bytes": max(full.values()),
             "rss_bytes_per_item": round(max(full[e] - empty[e] for e in full) / size),
             "snapshots": round(snapshots),

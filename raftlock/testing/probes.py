@@ -27,6 +27,7 @@ from raftlock.server.versions import MemberVersions
 from raftlock.server.writing import Writing
 from raftlock.testing.promise_checks import PromiseChecks
 from raftlock.testing.round_checks import RoundChecks
+from raftlock.testing.sources import is_compiled
 from raftlock.testing.table_checks import all_grants
 from raftlock.testing.world import World
 from raftlock_wire.codec import unpack
@@ -94,6 +95,8 @@ def watching(cluster: "SimCluster") -> Iterator[None]:
             renewal.items = list(unpack(data)[0][3])
             return data
 
+        # The compiled build shows no answer to a probe. That it does the same as the source is seen by the trace's hash.
+        checks.sees_renewals = not is_compiled(Renewing.__module__)
         _before(stack, Renewing, "_item_done", answered)
         around(Renewal, "encoded", encoded)
         around(Renewing, "_answer_together", all_answered)

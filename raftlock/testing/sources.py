@@ -6,6 +6,8 @@ So that evidence of a long run stays good when something is changed that the run
 import ast
 import hashlib
 from collections.abc import Iterator
+from importlib.machinery import ExtensionFileLoader
+from importlib.util import find_spec
 from pathlib import Path
 
 import raftlock
@@ -51,6 +53,12 @@ def _imports(source: bytes) -> Iterator[str]:
             assert not node.level, "imports are absolute here"
             yield node.module
             yield from (f"{node.module}.{alias.name}" for alias in node.names)
+
+
+def is_compiled(module: str) -> bool:
+    """Return whether a module is an extension: calls within it pass by what is patched, and it has no source to edit."""
+    spec = find_spec(module)
+    return spec is not None and isinstance(spec.loader, ExtensionFileLoader)
 
 
 def source_id(module: str) -> str:

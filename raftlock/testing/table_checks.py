@@ -65,6 +65,7 @@ class TableChecks:
         """The table that applies the newest entry, for the first time."""
         self.not_reported: Counter[tuple[int, int]] = Counter()
         """(node, status) to how many attempts it has refused and no entry says so."""
+        self.sees_renewals = True
         self.not_counted: Counter[int] = Counter()
         """Token to how many renewals of it were answered OK without the log, and no entry says so."""
         self.mixed: Callable[[LockTable], None] | None = None
@@ -321,7 +322,7 @@ class TableChecks:
     def _renewals_counted(self, request: tuple[Any, ...]) -> None:
         for token, count in request[2]:
             self.not_counted[token] -= count
-            if count < 1 or self.not_counted[token] < 0:
+            if count < 1 or (self.sees_renewals and self.not_counted[token] < 0):
                 text = f"{count} renewals of {token} are counted, more than were answered OK"
                 raise Violation("counted once", text)
 

@@ -127,7 +127,8 @@ AUDIT_FETCH_BYTES_PER_S = 4 << 20
 TURN_WORK_MAX = 1_000
 """What one turn of a node takes on of clients' frames, in units of about a microsecond; the rest waits for the next."""
 TURN_RENEWALS_MAX = 1_000
-"""So many leases a turn begins to renew, and so many it answers, about 10 us each: one frame may hold 70,000."""
+"""So many leases a turn begins to renew, and so many it answers, about 10 us each: one frame may hold 70,000. The ordinary ones of a
+large request count a quarter."""
 TURN_FRAMES_FEW = 1_000
 TURN_SIZE_FEW = 192 << 10
 """So many frames, of so many bytes in all, are about the work of one turn: they are handled in the order they came in, ..."""

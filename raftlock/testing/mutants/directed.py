@@ -9,8 +9,9 @@ from pathlib import Path
 
 from raftlock.testing.mutants.planting import DoesNotApply
 
-ROOT = Path(__file__).parents[3]
-"""Of a source checkout: an installed package has no tests."""
+_CHECKOUT = Path(__file__).parents[3]
+ROOT = _CHECKOUT if (_CHECKOUT / "pyproject.toml").exists() else Path.cwd()
+"""Of a source checkout. An installed package has no tests, and plays those of the folder that it is run in."""
 
 
 class _Failures:

@@ -111,6 +111,7 @@ def test_scale_and_expiry_are_read_as_their_commands_write_them() -> None:
         ("1 M leases expire together", "the last late by ms"): (4_000.0, "met"),
         ("1 M leases expire together", "others p99 ms"): (51.0, "not met"),
         ("1 M leases of 10 s, renewed", "share of the throughput"): (None, "not measured"),
+        ("1 M leases of 10 s, renewed", "dead entries of the timers"): (None, "not measured"),
         ("1 M locks in 1,000 sessions", "share of the processors"): (None, "not measured"),
     }
 

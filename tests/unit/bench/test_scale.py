@@ -111,9 +111,9 @@ def test_both_have_a_picture(tmp_path: Path) -> None:
     assert files == ["scale.svg", "scale.png", "soak.svg", "soak.png"]
 
 
-@pytest.mark.parametrize(("locks", "cost"), [(1_000_000, 0.25), (999_999, None)])
-def test_keeping_leases_has_a_cost_only_if_they_were_kept(locks: int, cost: float | None) -> None:
-    """Leases that ran out cost nothing."""
+@pytest.mark.parametrize(("locks", "cost"), [(1_000_000, 0.25), (999_999, 1.0)])
+def test_leases_that_were_lost_do_not_pass_for_cheap(locks: int, cost: float) -> None:
+    """Those that ran out cost nothing to keep."""
     one = size(locks, keeping={"of_throughput": 0.25})
 
     read = goals.keeping_cost("renewed", "of_throughput")

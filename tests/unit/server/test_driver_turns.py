@@ -378,3 +378,28 @@ def test_renewals_that_wait_when_a_leader_steps_down_are_answered(
 
     answers = [m[3][0][0] for m in nodes.took(conn) if m[0]]
     assert (answers, driver.leading.requests) == ([Status.NO_QUORUM] * 1_000, 0)
+
+
+def test_leases_that_are_overdue_together_end_in_the_order_of_their_deadlines(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """However many entries that takes, and in whichever order they were granted."""
+    monkeypatch.setattr("raftlock.server.leases.EXPIRIES_PER_ENTRY_MAX", 1)
+    nodes = Nodes()
+    conn = nodes.connect(nodes.lead())
+    session = nodes.open(conn)
+    ttls_ms = [140, 100, 180, 120, 160]
+    nodes.send(conn, *((ACQUIRE, 9 + n, session, n, 1, str(ttl), "bo", ttl, 0, None) for n, ttl in enumerate(ttls_ms)))  # fmt: skip
+    nodes.run(90)
+    # Nothing is proposed while a write is under way.
+    nodes.slow_disks = {nodes.leader()}
+    nodes.acquire(conn, session, "other", slot=7, ttl_ms=0)
+    nodes.run(120)
+    overdue = nodes.table().lock_count - 1
+    nodes.disk_goes_on(nodes.leader())
+    ended: dict[int, None] = {}
+    for _ in range(50):
+        nodes.step()
+        ended |= dict.fromkeys(ttl for ttl in ttls_ms if not nodes.table().lookup(str(ttl)))
+
+    assert (overdue, list(ended)) == (5, sorted(ttls_ms))
