@@ -141,7 +141,7 @@ def test_renewals_keep_up_beside_a_flood_of_acquires() -> None:
     nodes.until(lambda: answers.extend(nodes.took(conn)) or len(answers) == 10)
 
     assert {item[0] for answer in answers for item in answer[3]} == {Status.OK}
-    assert 0 < sum(len(nodes.took(flood)) for flood in floods) < 10_000 // 2
+    assert 0 < sum(len(nodes.took(flood)) for flood in floods) < 10_000 // 3
 
 
 def test_the_last_quarter_of_the_ordinary_budget_is_for_who_asks_for_little(
