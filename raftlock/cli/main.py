@@ -75,6 +75,9 @@ class Sections(Group):
             sys.stderr = Path(os.devnull).open("w")  # noqa: SIM115 - open until the end
         try:
             return super().main(*args, **kwargs)
+        except SystemExit as end:
+            leave_engine(end)
+            raise
         finally:
             leave_broken_stdout()
 
@@ -116,6 +119,16 @@ def failures_in_words() -> Iterator[None]:
             leave_broken_stdout()
             os._exit(EXIT_INTERRUPTED)
         sys.exit(EXIT_INTERRUPTED)
+
+
+def leave_engine(end: SystemExit) -> None:
+    """End at once if DuckDB was used and the command is its process's own, without taking the interpreter down.
+
+    Its threads and pyarrow's cannot be joined, and one that wants the interpreter then aborts the process, after all was done well.
+    """
+    if "duckdb" in sys.modules and sys.stdout is sys.__stdout__ and isinstance(end.code, int):
+        leave_broken_stdout()
+        os._exit(end.code)
 
 
 def leave_broken_stdout() -> None:

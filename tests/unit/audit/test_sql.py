@@ -228,9 +228,11 @@ def test_an_object_that_is_there_twice_counts_once(
 
 
 SLOW = """
-import sys, time
+import atexit, os, sys, time
 from raftlock.audit.tiers import FileTier, TierUnavailable
 from raftlock.cli.main import main
+# What a thread of the engine's does now and then when the interpreter is taken down.
+atexit.register(os.abort)
 read = FileTier.read
 def slowly(self, key, *, start=0, size=None):
     if key.endswith(".parquet"):
@@ -255,7 +257,7 @@ def test_the_process_ends_well_with_reads_under_way(
 
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
 
-    assert (done.returncode, "terminate" in done.stderr) == (code, False), done.stderr
+    assert (done.returncode, len(done.stdout.splitlines())) == (code, 0 if code else 2), done.stderr
 
 
 SILENT = """
