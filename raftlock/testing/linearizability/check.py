@@ -6,7 +6,12 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from raftlock.testing.linearizability.history import Operation, Outcome
-from raftlock.testing.linearizability.lock_model import LockState, has_no_effect, step
+from raftlock.testing.linearizability.lock_model import (
+    LockState,
+    has_no_effect,
+    may_act_later,
+    step,
+)
 from raftlock.testing.linearizability.orders import CHECKS
 from raftlock.testing.linearizability.search import Found, Limits, Search, Verdict
 
@@ -73,6 +78,7 @@ def check_lock(operations: Sequence[Operation], limits: Limits) -> Found:
         initial=LockState(),
         step=partial(step, known=known),
         limits=limits,
+        may_act_later=may_act_later,
     )
     return search.run()
 

@@ -63,6 +63,11 @@ def shown_token(op: Operation) -> int:
     return op.token if op.outcome is Outcome.OK else op.holder_token
 
 
+def may_act_later(state: LockState, op: Operation) -> bool:
+    """Return whether `op` is a release of a token that is yet to be granted: though refused, an earlier attempt may free that."""
+    return op.f in ("release", "force_release") and op.token > state.token_max
+
+
 def step(state: LockState, op: Operation, known: frozenset[int]) -> tuple[LockState, ...]:
     """Return the states in which `op` may leave the lock; none if it cannot happen in `state`.
 

@@ -74,8 +74,11 @@ class Search(Generic[State]):
         initial: State,
         step: Step[State],
         limits: Limits,
+        may_act_later: Callable[[State, Operation], bool] = lambda _, __: False,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
+        """`may_act_later`: whether an operation that leaves a state as it is could change one that follows from it."""
+        self._may_act_later = may_act_later
         ops = sorted(operations, key=lambda op: (op.call_ns, op.id))
         self._ops = [op for op in ops if op.return_ns != NEVER_NS]
         # Apart, for they stay open for ever: a search must not walk past them again and again. Their places go on.
@@ -153,13 +156,16 @@ class Search(Generic[State]):
         """Place every open operation that changes nothing: to place it at once never hurts, and saves its permutations.
 
         (It left every state as it is, so it needs none of the steps before; and what it says of the state, such as which
-        token holds a lock, does not come true a second time.)
+        token holds a lock, does not come true a second time. One that may act later is left to the search.)
         """
         again = True
         while again:
             again = False
             for position in self._open(placed)[0]:
-                if self._after(states, self._ops[position]) == states:
+                op = self._ops[position]
+                if self._after(states, op) == states and not any(
+                    self._may_act_later(state, op) for state in states
+                ):
                     placed = self._with(placed, position)
                     order.append(position)
                     again = True
@@ -180,7 +186,7 @@ class Search(Generic[State]):
         found = []
         for position in (*unanswered, *answered):
             after = self._after(states, self._operation(position))
-            if after and after != states:
+            if after and (after != states or position < count):
                 found.append((position, after))
         return found
 

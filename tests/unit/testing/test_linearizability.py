@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from raftlock.testing.linearizability import (
@@ -298,6 +298,13 @@ def short_histories(draw: st.DrawFn) -> list[Operation]:
 
 
 @given(short_histories())
+@example(
+    [
+        acquired(0, 0, 0, 2, 0),
+        op(1, "release", 0, 0, {"token": 1}, {"status": "NOT_HELD"}, Outcome.FAIL),
+        acquired(2, 0, 0, 1, 1),
+    ]
+)
 @settings(max_examples=400, deadline=None)
 def test_the_search_agrees_with_trying_every_order(ops: list[Operation]) -> None:
     """On every short history the search finds an order exactly when there is one."""
