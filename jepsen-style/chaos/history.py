@@ -5,6 +5,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+from raftlock.client import Lock
+
 
 class Recorder:
     """Writes the events of one worker process. Flushed line by line: a killed worker leaves what it did."""
@@ -29,6 +31,12 @@ class Recorder:
     def close(self) -> None:
         """Close the file."""
         self._file.close()
+
+
+def deadline_ns(lock: Lock) -> int:
+    """Return until when a client counts on its lock, on the clock of the history; 0 if it does so no longer."""
+    now_ns, remaining = time.monotonic_ns(), lock.remaining
+    return now_ns + int(remaining * 1e9) if remaining else 0
 
 
 def merged(paths: list[Path]) -> list[dict[str, Any]]:

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from chaos.history import Recorder
+from chaos.history import Recorder, deadline_ns
 from chaos.raw import RawWaiter
 from chaos.register import Register, StaleToken
 from raftlock.client import (
@@ -138,8 +138,7 @@ class Client:
             value = {"status": result.status.name, "holder_token": result.holder_token}
             self._end("acquire", "fail", value)
             return None
-        deadline_ns = time.monotonic_ns() + int(result.remaining * 1e9)
-        value = {"status": "OK", "token": result.token, "deadline_ns": deadline_ns}
+        value = {"status": "OK", "token": result.token, "deadline_ns": deadline_ns(result)}
         self._end("acquire", "ok", value)
         return result
 
@@ -182,8 +181,7 @@ class Client:
         except RaftlockError as error:
             self._failed("change_ttl", error)
             return
-        deadline_ns = time.monotonic_ns() + int(lock.remaining * 1e9)
-        self._end("change_ttl", "ok", {"status": "OK", "deadline_ns": deadline_ns})
+        self._end("change_ttl", "ok", {"status": "OK", "deadline_ns": deadline_ns(lock)})
 
     async def _get(self, client: AsyncClient, resource: str) -> None:
         self._begin("get", {"resource": resource})

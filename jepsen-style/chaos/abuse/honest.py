@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from chaos.history import Recorder
+from chaos.history import Recorder, deadline_ns
 from raftlock.client import AsyncClient, Lock, OutcomeUnknown, RaftlockError
 
 CLIENTS = 8
@@ -85,8 +85,7 @@ class Honest:
             }  # fmt: skip
             self._recorder.event(process, "fail", "acquire", told, None)
             return
-        deadline_ns = time.monotonic_ns() + int(result.remaining * 1e9)
-        told = {"status": "OK", "token": result.token, "deadline_ns": deadline_ns}
+        told = {"status": "OK", "token": result.token, "deadline_ns": deadline_ns(result)}
         self._recorder.event(process, "ok", "acquire", told, None)
         await self._renew(client, result, due + STEP_S)
         await self._release(client, result, process, due + 2 * STEP_S)

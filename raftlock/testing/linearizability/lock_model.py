@@ -64,8 +64,8 @@ def shown_token(op: Operation) -> int:
 
 
 def may_act_later(state: LockState, op: Operation) -> bool:
-    """Return whether `op` is a release of a token that is yet to be granted: though refused, an earlier attempt may free that."""
-    return op.f in ("release", "force_release") and op.token > state.token_max
+    """Return whether `op` names a token that is yet to be granted: though refused, an earlier attempt may act on that grant."""
+    return op.f in ("release", "force_release", "change_ttl") and op.token > state.token_max
 
 
 def step(state: LockState, op: Operation, known: frozenset[int]) -> tuple[LockState, ...]:
@@ -112,6 +112,9 @@ def _step(state: LockState, op: Operation, known: frozenset[int]) -> list[LockSt
             return [
                 s._replace(deadline_ns=op.deadline_ns) for s in _shows(state, op, op.token, known)
             ]
+        case "change_ttl" if op.status == "NOT_HELD" and state.holder == op.token:
+            # An earlier attempt whose answer was lost may have shortened the lease, which then ended.
+            return _not_held(_shortened(state, op), op, known)
         case _ if op.outcome is Outcome.OK or op.status in ("ENDING", "HELD"):
             held = _shows(state, op, op.token, known)
             return [s._replace(deadline_ns=max(s.deadline_ns, op.deadline_ns)) for s in held]
@@ -124,11 +127,14 @@ def _unanswered(state: LockState, op: Operation) -> list[LockState]:
         return []
     if op.f == "release" or (op.f == "force_release" and op.asked.get("now")):
         return [_freed(state)]
-    if op.f == "change_ttl":
-        # From the sending on the client counts with the shorter one (L8).
-        shorter = op.call_ns + int(op.asked.get("ttl_ms") or 0) * 1_000_000
-        return [state._replace(deadline_ns=min(state.deadline_ns, shorter))]
-    return []
+    return [_shortened(state, op)] if op.f == "change_ttl" else []
+
+
+def _shortened(state: LockState, change: Operation) -> LockState:
+    """From the sending of a change on, its client counts with the shorter ttl (L8), less 1 % and 5 ms (guarantee 10)."""
+    ttl_ns = int(change.asked.get("ttl_ms") or 0) * 1_000_000
+    counts_until_ns = change.call_ns + ttl_ns - ttl_ns // 100 - 5_000_000
+    return state._replace(deadline_ns=min(state.deadline_ns, counts_until_ns))
 
 
 def _freed(state: LockState) -> LockState:

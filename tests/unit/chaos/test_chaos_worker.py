@@ -1,17 +1,19 @@
-"""What a worker writes down of what a lock command did."""
+"""What a worker writes down of its locks, and of what a lock command did."""
 
 import argparse
 import asyncio
 import json
 import sys
+import time
 from pathlib import Path
 
 import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[3] / "jepsen-style"))
 
-from chaos.history import Recorder
+from chaos.history import Recorder, deadline_ns
 from chaos.worker import Client
+from raftlock.client import AsyncClient
 from raftlock_wire.messages import Op
 from tests.unit.client.fake_node import FakeNode
 
@@ -38,3 +40,17 @@ def test_a_lock_that_a_command_left_to_its_ttl_may_still_be_held(
     assert [(event["f"], event["type"]) for event in events] == [
         ("acquire", "invoke"), ("acquire", "ok"), ("release", "invoke"), ("release", kind),
     ]  # fmt: skip
+
+
+async def test_a_lock_that_is_over_when_its_answer_is_read_was_promised_nothing() -> None:
+    """The time of the reading is no deadline: another client may rightly have had the lock before it."""
+    node = FakeNode()
+    async with AsyncClient([node.endpoint]) as client:
+        lock = await client.acquire("r", ttl=600)
+        assert lock is not None
+        held = deadline_ns(lock) - time.monotonic_ns()
+        node.take_away("r", lock.token)
+        await lock.lost.wait()
+    node.close()
+
+    assert (0 < held < 600e9, deadline_ns(lock)) == (True, 0)

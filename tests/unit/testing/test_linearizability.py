@@ -21,7 +21,7 @@ from raftlock.testing.linearizability import (
     read_history,
 )
 from raftlock.testing.linearizability.check import check_lock
-from raftlock.testing.linearizability.history import NEVER_NS
+from raftlock.testing.linearizability.history import FUNCTIONS, NEVER_NS
 from raftlock.testing.linearizability.lock_model import LockState, has_no_effect, step
 from raftlock.testing.linearizability.search import Search
 from tests.unit.testing.lock_histories import honest_history
@@ -156,6 +156,21 @@ def test_a_lease_whose_change_was_not_answered_may_be_the_shorter_one() -> None:
     assert check_history(ops).passed
 
 
+@pytest.mark.parametrize(("granted_ms", "possible"), [(900, False), (990, True), (2_700, True)])
+def test_a_refused_change_may_have_shortened_the_lease_by_an_earlier_attempt(
+    granted_ms: int, possible: bool
+) -> None:
+    """Chaos, seed 1137110235: the change was applied, its answer died with the node, and the retry came after the lease's end.
+
+    The lease may end when its client stops counting on it, which is a margin before the new ttl is over, and no sooner.
+    """
+    asked, told = {"token": 5, "ttl_ms": 1_000}, {"status": "NOT_HELD"}
+    change = op(1, "change_ttl", 5, 2_900, asked, told, Outcome.FAIL)
+    ops = [acquired(0, 0, 2, 5, 2_965), change, acquired(2, 10, granted_ms, 6, 9_000)]
+
+    assert check_history(ops).passed == possible
+
+
 def test_a_check_after_the_release_is_found() -> None:
     """A token that was released is never the current grant again."""
     ops = [
@@ -281,12 +296,14 @@ def short_histories(draw: st.DrawFn) -> list[Operation]:
     """Any few operations with any answers: most of them impossible."""
     found = []
     for place in range(draw(st.integers(1, 5))):
-        f = draw(st.sampled_from(["acquire", "renew", "release", "check", "get", "force_release"]))
+        f = draw(st.sampled_from(sorted(FUNCTIONS - {"cancel"})))
         call = draw(st.integers(0, 40))
         end = draw(st.one_of(st.none(), st.integers(call, call + 40)))
         token = draw(st.integers(1, 3))
         outcome = draw(st.sampled_from([Outcome.OK, Outcome.FAIL]))
         asked: dict[str, Any] = {} if f in ("acquire", "get") else {"token": token, "now": True}
+        if f == "change_ttl":
+            asked["ttl_ms"] = draw(st.integers(10, 40))
         told: dict[str, Any] = {"deadline_ns": draw(st.integers(0, 60)) * MS}
         if f == "acquire":
             told |= {"token": token} if outcome is Outcome.OK else {}
