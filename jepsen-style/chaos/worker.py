@@ -16,6 +16,7 @@ from chaos.history import Recorder, deadline_ns
 from chaos.raw import RawWaiter
 from chaos.register import Register, StaleToken
 from raftlock.client import (
+    AcquireResult,
     AsyncClient,
     BadRequest,
     Lock,
@@ -26,10 +27,21 @@ from raftlock.client import (
     RaftlockError,
     Unavailable,
 )
+from raftlock_wire.limits import OFFER_MS_MAX
 
 RESOURCES = tuple(f"account:{number}" for number in range(6))
 FAIR_RESOURCE = "queue:0"
 PAUSE_S = 0.02
+
+
+class CountingClient(AsyncClient):
+    """Counts the keys under which it asks: an acquire takes a new one when it has lost its session, or an offer."""
+
+    keys = 0
+
+    async def _acquire_once(self, resource: str, **wanted: Any) -> Lock | AcquireResult:
+        self.keys += 1
+        return await super()._acquire_once(resource, **wanted)
 
 
 class Client:
@@ -48,7 +60,7 @@ class Client:
         """Work until the time is up. Now and then the client is dropped, as if it had crashed, and a new one made."""
         while time.monotonic() < self._until:
             self._lives += 1
-            client = AsyncClient(
+            client = CountingClient(
                 self._endpoints, session_ttl=self._rng.choice([2, 4]), owner=self._process
             )
             client.start()
@@ -60,7 +72,7 @@ class Client:
             # A dropped client closes nothing: its session and locks run out.
             await client.close(timeout=2.0 if self._rng.random() < 0.7 else 0.0)
 
-    async def _once(self, client: AsyncClient) -> None:
+    async def _once(self, client: CountingClient) -> None:
         resource = self._rng.choice(RESOURCES)
         choice = self._rng.random()
         if choice < 0.1:
@@ -78,24 +90,24 @@ class Client:
     def _end(self, f: str, kind: str, value: dict[str, Any]) -> None:
         self._recorder.event(self._process, kind, f, value, None)
 
-    def _failed(self, f: str, error: RaftlockError) -> None:
+    def _failed(self, f: str, error: RaftlockError, **more: Any) -> None:
         """Record what an error says: only an outcome that is not known may take effect later."""
+        kind, value = "info", {"status": type(error).__name__, "why": str(error)}
         if isinstance(error, OutcomeUnknown):
-            self._end(f, "info", {"status": "UNKNOWN"})
+            value = {"status": "UNKNOWN"}
         elif isinstance(error, Unavailable):
-            self._end(f, "fail", {"status": "NO_QUORUM"})
+            kind, value = "fail", {"status": "NO_QUORUM"}
         elif isinstance(error, Overloaded):
-            self._end(f, "fail", {"status": "OVERLOADED"})
+            kind, value = "fail", {"status": "OVERLOADED"}
         elif isinstance(error, QuotaExceeded):
-            self._end(f, "fail", {"status": "QUOTA_EXCEEDED"})
+            kind, value = "fail", {"status": "QUOTA_EXCEEDED"}
         elif isinstance(error, BadRequest):
-            self._end(f, "fail", {"status": "BAD_REQUEST", "why": str(error)})
-        else:
-            self._end(f, "info", {"status": type(error).__name__, "why": str(error)})
+            kind, value = "fail", {"status": "BAD_REQUEST", "why": str(error)}
+        self._end(f, kind, value | more)
 
     # acquire, work, release
 
-    async def _hold(self, client: AsyncClient, resource: str) -> None:
+    async def _hold(self, client: CountingClient, resource: str) -> None:
         rng = self._rng
         ttl = rng.choice([None, 1.0, 2.0, 3.0])
         wait = rng.choice([0.0, 0.0, 0.5, 2.0])
@@ -122,24 +134,25 @@ class Client:
         await self._release(client, lock, believed_until)
 
     async def _acquire(
-        self, client: AsyncClient, resource: str, ttl: float | None, wait: float
+        self, client: CountingClient, resource: str, ttl: float | None, wait: float
     ) -> Lock | None:
         ttl_ms = None if ttl is None else int(ttl * 1_000)
         self._begin(
             "acquire",
             {"resource": resource, "owner": self._process, "ttl_ms": ttl_ms, "wait_ms": wait * 1e3},
         )
+        client.keys = 0
         try:
             result = await client.try_acquire(resource, ttl=ttl, wait=wait)
         except RaftlockError as error:
-            self._failed("acquire", error)
+            self._failed("acquire", error, keys=client.keys)
             return None
         if not isinstance(result, Lock):
             value = {"status": result.status.name, "holder_token": result.holder_token}
-            self._end("acquire", "fail", value)
+            self._end("acquire", "fail", value | {"keys": client.keys})
             return None
         value = {"status": "OK", "token": result.token, "deadline_ns": deadline_ns(result)}
-        self._end("acquire", "ok", value)
+        self._end("acquire", "ok", value | {"keys": client.keys})
         return result
 
     async def _release(self, client: AsyncClient, lock: Lock, believed_until: int) -> None:
@@ -213,7 +226,7 @@ class Client:
 
     async def _command(self, resource: str) -> None:
         """Lock by the command line: `raftlock lock … -- sh -c …`."""
-        command_s = 0.3
+        command_s, began = 0.3, time.monotonic()
         self._begin("acquire", {"resource": resource, "owner": "command", "ttl_ms": 2_000})
         process = await asyncio.create_subprocess_exec(
             sys.executable, "-m", "raftlock.cli.main", "lock", resource,
@@ -223,14 +236,16 @@ class Client:
         )  # fmt: skip
         assert process.stdout is not None
         line = (await process.stdout.readline()).strip()
+        # Another process cannot be asked. It loses no key sooner than an offer runs out.
+        keys = 1 + int((time.monotonic() - began) * 1_000 / OFFER_MS_MAX)
         if not line.isdigit():
             code = await process.wait()
             # 75: not acquired in time. Anything else says nothing of what may yet happen.
             kind, status = ("fail", "TIMEOUT") if code == 75 else ("info", f"exit code {code}")
-            self._end("acquire", kind, {"status": status})
+            self._end("acquire", kind, {"status": status, "keys": keys})
             return
         token = int(line)
-        self._end("acquire", "ok", {"status": "OK", "token": token})
+        self._end("acquire", "ok", {"status": "OK", "token": token, "keys": keys})
         # Within this call the command ends and its lock is released; until then it was believed.
         value = {"resource": resource, "token": token}
         self._begin("release", value)

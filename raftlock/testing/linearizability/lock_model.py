@@ -45,11 +45,17 @@ def has_no_effect(op: Operation) -> bool:
     return op.f == "get" and bool(op.asked.get("stale"))
 
 
-def may_have_held(op: Operation) -> bool:
-    """Return whether an acquire without a handle may have held or been offered the lock for a time."""
-    if op.f != "acquire" or op.outcome is Outcome.OK:
-        return False
-    return op.outcome is Outcome.INFO or op.status not in (*NO_EFFECT, "HELD")
+def unheard_grants(op: Operation) -> int:
+    """Return how many times an acquire may have held or been offered the lock without a handle coming of it.
+
+    Once under each key that it gave up, and under its last one unless the answer rules that out.
+    """
+    if op.f != "acquire":
+        return 0
+    ruled_out = op.outcome is Outcome.OK or (
+        op.outcome is Outcome.FAIL and op.status in (*NO_EFFECT, "HELD")
+    )
+    return max(0, int(op.told.get("keys", 1)) - ruled_out)
 
 
 def shown_token(op: Operation) -> int:

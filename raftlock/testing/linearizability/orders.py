@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from raftlock.testing.linearizability.history import Operation, Outcome
-from raftlock.testing.linearizability.lock_model import may_have_held, shown_token
+from raftlock.testing.linearizability.lock_model import shown_token, unheard_grants
 
 
 def _acquired(operations: Sequence[Operation]) -> list[Operation]:
@@ -80,14 +80,15 @@ def ended_sessions_get_nothing(operations: Sequence[Operation]) -> Iterator[str]
 def tokens_have_an_origin(operations: Sequence[Operation]) -> Iterator[str]:
     """Yield each token that was seen on a resource though no acquire can have been given it.
 
-    An acquire of unknown outcome, or one that ended without a handle, explains at most one such token, and only one that
-    was seen after it was asked for.
+    An acquire explains at most one such token for each of its keys that gave it no handle, and only one that was seen after
+    it was asked for. What an administrator ended at once may have been an offer whose client then asked again.
     """
     by_resource: dict[str, list[Operation]] = defaultdict(list)
     for op in operations:
         by_resource[op.resource].append(op)
     for mine in by_resource.values():
         known = {op.token for op in _acquired(mine)}
+        known |= {op.token for op in mine if op.f == "force_release" and op.asked.get("now")}
         first_seen: dict[int, Operation] = {}
         for op in mine:
             token = shown_token(op)
@@ -95,10 +96,10 @@ def tokens_have_an_origin(operations: Sequence[Operation]) -> Iterator[str]:
                 seen = first_seen.get(token)
                 if seen is None or op.return_ns < seen.return_ns:
                     first_seen[token] = op
-        silent = sorted((op for op in mine if may_have_held(op)), key=lambda op: op.call_ns)
+        silent = sorted(op.call_ns for op in mine for _ in range(unheard_grants(op)))
         used = 0
         for op in sorted(first_seen.values(), key=lambda op: op.return_ns):
-            if used >= len(silent) or silent[used].call_ns > op.return_ns:
+            if used >= len(silent) or silent[used] > op.return_ns:
                 yield f"token {shown_token(op)} is nobody's: {op}"
             else:
                 used += 1

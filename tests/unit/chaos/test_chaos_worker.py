@@ -12,9 +12,10 @@ import pytest
 sys.path.insert(0, str(Path(__file__).parents[3] / "jepsen-style"))
 
 from chaos.history import Recorder, deadline_ns
-from chaos.worker import Client
+from chaos.worker import Client, CountingClient
 from raftlock.client import AsyncClient
 from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode
 
 
@@ -54,3 +55,24 @@ async def test_a_lock_that_is_over_when_its_answer_is_read_was_promised_nothing(
     node.close()
 
     assert (0 < held < 600e9, deadline_ns(lock)) == (True, 0)
+
+
+async def test_an_acquire_that_asked_under_a_second_key_says_so(tmp_path: Path) -> None:
+    """The first offer passes on before it is taken up; the next call begins to count anew."""
+    node = FakeNode()
+    first = [(int(Status.NOT_HELD), True, 0)]
+    answer = node.answer
+    node.answer = lambda r: first.pop() if first and r[0] == Op.ACQUIRE else answer(r)  # type: ignore[method-assign,assignment]
+    options = argparse.Namespace(name="w", seed="1", endpoints="", folder=tmp_path, seconds=60.0)
+    recorder = Recorder(tmp_path / "history")
+
+    async with CountingClient([node.endpoint]) as client:
+        for resource in "ab":
+            await Client(0, options, recorder)._acquire(client, resource, 600.0, 0.0)
+    recorder.close()
+    node.close()
+    events = [json.loads(line) for line in (tmp_path / "history").read_text().splitlines()]
+
+    assert [(event["type"], event["value"]["keys"]) for event in events[1::2]] == [
+        ("ok", 2), ("ok", 1),
+    ]  # fmt: skip

@@ -271,6 +271,26 @@ def test_a_token_from_nowhere_is_found() -> None:
     assert passed == [False, True]
 
 
+@pytest.mark.parametrize(("keys", "seen", "possible"), [(1, 1, False), (2, 1, True), (2, 2, False)])
+def test_each_key_that_an_acquire_gave_up_explains_one_token(
+    keys: int, seen: int, possible: bool
+) -> None:
+    """Chaos, seeds 1458196724 and 3107864279: a grant ended with its session unheard of, and the library asked again."""
+    shown = [
+        op(n, "get", 10 * n, 10 * n + 5, None, {"status": "OK", "holder_token": n})
+        for n in range(1, seen + 1)
+    ]
+
+    assert check_history([acquired(0, 0, 90, 5, 900, keys=keys), *shown]).passed == possible
+
+
+def test_an_offer_that_was_taken_away_at_once_needs_no_other_origin() -> None:
+    """Its client asks again, in no time that would show it."""
+    forced = op(1, "force_release", 10, 20, {"token": 4, "now": True}, {"status": "OK"})
+
+    assert check_history([acquired(0, 0, 90, 5, 900), forced]).passed
+
+
 @given(st.integers(0, 1 << 32))
 @settings(max_examples=40, deadline=None)
 def test_a_stolen_lock_in_a_real_history_is_found(seed: int) -> None:
