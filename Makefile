@@ -8,7 +8,7 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled compiled-test compiled-proof cluster test sim chaos abuse lint bench docs image docker-cluster docker-test compose-test clean
+.PHONY: help setup compiled compiled-test compiled-proof cluster test sim chaos abuse lint bench etcd docs image docker-cluster docker-test compose-test clean
 
 help: ## List the verbs
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -85,6 +85,9 @@ lint: $(STAMP) ## Check style and types
 
 bench: $(STAMP) ## Measure throughput of a cluster started for it
 	@$(BIN)/python -m bench throughput
+
+etcd: $(STAMP) ## Put Debian's etcd 3.5 into .venv, for `bench compare` (needs apt)
+	@bench/peers/get-etcd $(BIN)
 
 docs: $(STAMP) ## Build the documentation as a site, into .site/
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --quiet --strict --config-file docs/site/mkdocs.yml

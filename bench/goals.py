@@ -1,6 +1,6 @@
 """`python -m bench goals RESULT.json …`: what was measured beside what is wanted, from results written with --json.
 
-A goal is met, not met, or not measured. It is judged on the figures as they are, also on those of a busy machine, whose
+A goal is met, not met, or not measured; a run that failed has no figure, and the verdict says why. It is judged on the figures as they are, also on those of a busy machine, whose
 load average stands in each result.
 """
 
@@ -18,6 +18,11 @@ HELP = "what was measured beside what is wanted"
 Results = Mapping[str, Any]
 """By command: what its latest result holds under `results`."""
 Measure = Callable[[Results], float | None]
+NOT_MEASURED = "not measured"
+
+
+class Failed(Exception):
+    """A run did not do what its figure is about: the goal is not met, whatever the figure says."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,11 +35,16 @@ class Goal:
     measure: Measure
     at_most: bool = False
 
-    def met(self, measured: float | None) -> bool | None:
-        """Return whether it is met; None if it was not measured."""
+    def judge(self, results: Results) -> tuple[float | None, str]:
+        """Return what was measured, and the verdict."""
+        try:
+            measured = self.measure(results)
+        except Failed as why:
+            return None, f"not met: {why}"
         if measured is None:
-            return None
-        return measured <= self.limit if self.at_most else measured >= self.limit
+            return None, NOT_MEASURED
+        met = measured <= self.limit if self.at_most else measured >= self.limit
+        return measured, "met" if met else "not met"
 
 
 def at(*path: str | int) -> Measure:
@@ -77,18 +87,17 @@ def over(above: Measure, below: Measure) -> Measure:
 
 
 def backlog(results: Results) -> float | None:
-    """Return how much of a second's operations an open loop could not send at all; 1 if it gave up."""
+    """Return how much of a second's operations an open loop could not send at all."""
     one = _of_rate(results)
-    if one is None:
-        return None
-    if one["overflowed"]:
-        return 1.0
-    return float(one["errors"].get("not sent", 0) / one["rate"])
+    return None if one is None else float(one["errors"].get("not sent", 0) / one["rate"])
 
 
 def _of_rate(results: Results) -> dict[str, Any] | None:
-    runs = results.get("latency", ())
-    return next((one for one in runs if one["rate"] == OPEN_RATE), None)
+    runs: Sequence[dict[str, Any]] = results.get("latency", ())
+    found = next((one for one in runs if one["rate"] == OPEN_RATE), None)
+    if found is not None and found["overflowed"]:
+        raise Failed("the loop gave up")
+    return found
 
 
 def open_loop(key: str) -> Measure:
@@ -106,8 +115,11 @@ def expiry(*path: str) -> Measure:
 
     def read(results: Results) -> float | None:
         one = results.get("expiry", {})
-        counts = one.get("leases", 0) >= LEASES and not one.get("terms_passed")
-        return at(*path)(one) if counts else None
+        if one.get("leases", 0) < LEASES or one.get("terms_passed"):
+            return None
+        if one["last_late_ms"] is None:
+            raise Failed("not all ended")
+        return at(*path)(one)
 
     return read
 
@@ -118,14 +130,14 @@ def at_locks(locks: int, key: str) -> Measure:
 
 
 def keeping_cost(what: str, share: str) -> Measure:
-    """Return what reads a share that it costs to keep a million locks. Where some were lost, all was not enough: 1."""
+    """Return what reads a share that it costs to keep a million locks. It raises Failed if they were not kept."""
 
     def read(results: Results) -> float | None:
         one = results.get("scale", {}).get(what, {}).get(str(LEASES))
         if one is None:
             return None
         if one["errors"] or one["counted"]["locks"] < LEASES:
-            return 1.0
+            raise Failed("not all were kept")
         return at("keeping", share)(one)
 
     return read
@@ -211,12 +223,7 @@ def _merged(before: Any, later: Any) -> Any:
 def judged(documents: Sequence[Mapping[str, Any]]) -> list[tuple[Goal, float | None, str]]:
     """Return each goal, what was measured, and the verdict."""
     results = by_command(documents)
-    verdicts = {True: "met", False: "not met", None: "not measured"}
-    rows = []
-    for goal in GOALS:
-        measured = goal.measure(results)
-        rows.append((goal, measured, verdicts[goal.met(measured)]))
-    return rows
+    return [(goal, *goal.judge(results)) for goal in GOALS]
 
 
 def show(documents: Sequence[Mapping[str, Any]], *, all_of_them: bool = True) -> str:
@@ -224,7 +231,7 @@ def show(documents: Sequence[Mapping[str, Any]], *, all_of_them: bool = True) ->
     rows = [
         (goal.workload, goal.text, measured, f"{'<=' if goal.at_most else '>='} {goal.limit:,g}", verdict)
         for goal, measured, verdict in judged(documents)
-        if all_of_them or measured is not None
+        if all_of_them or verdict != NOT_MEASURED
     ]  # fmt: skip
     return table(("workload", "figure", "measured", "goal", "verdict"), rows)
 
@@ -244,7 +251,8 @@ def run(options: argparse.Namespace) -> int:
         about = document.get("machine", {})
         print(f"{name}: {document['command']}, load average {about.get('load_average')}")
     print(show(documents))
-    return 1 if options.strict and any(v == "not met" for *_, v in judged(documents)) else 0
+    missed = any(verdict.startswith("not met") for *_, verdict in judged(documents))
+    return 1 if options.strict and missed else 0
 
 
 def _within(results: Mapping[str, Any]) -> list[Mapping[str, Any]]:

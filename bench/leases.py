@@ -266,6 +266,9 @@ async def renew(endpoints: list[str], options: argparse.Namespace) -> dict[str, 
         for filler in fillers:
             filler.close()
     statuses: Counter[str] = sum((filler.statuses for filler in fillers), Counter())
+    if beside is not None:
+        wrong = +Counter(beside["errors"] | {"wrong token": beside["token_errors"]})
+        statuses.update({f"beside: {name}": number for name, number in wrong.items()})
     unanswered = sum(len(filler.renewing) for filler in fillers)
     return {
         "leases": options.leases,

@@ -7,6 +7,8 @@ import shutil
 import subprocess
 from typing import Any
 
+from bench.process import program
+
 REDIS_REQUESTS = 500_000
 REDIS_CLIENTS = 8
 REDIS_PIPELINE = 32
@@ -39,9 +41,10 @@ def redis_benchmark(address: str, requests: int = REDIS_REQUESTS) -> dict[str, A
 
 def etcd_check_perf(addresses: list[str], load: str = "xl") -> dict[str, Any]:
     """Return what `etcdctl check perf` says: writes a second, and whether that is what it calls a pass."""
-    if shutil.which("etcdctl") is None:
-        return {"left_out": "etcdctl is not on PATH (Debian: etcd-client)"}
-    said = _run(["etcdctl", "--endpoints", ",".join(addresses), "check", "perf", "--load", load])
+    etcdctl = program("etcdctl")
+    if etcdctl is None:
+        return {"left_out": "etcdctl is not there (make etcd)"}
+    said = _run([etcdctl, "--endpoints", ",".join(addresses), "check", "perf", "--load", load])
     lines = [line.strip() for line in re.split(r"[\r\n]+", said) if re.match(r"\s*(PASS|FAIL|Slow|Std)", line)]  # fmt: skip
     return {"load": load, "writes_per_second": writes_per_second(said), "said": lines}
 

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import sys
 import time
 from pathlib import Path
 
@@ -55,3 +56,8 @@ async def statuses(endpoints: list[str]) -> dict[str, NodeStatus]:
         with contextlib.suppress(OSError, TimeoutError, Unavailable):
             found[endpoint] = await fetch_status(endpoint, timeout=5.0)
     return found
+
+
+def program(name: str) -> str | None:
+    """Return the path of a program: beside this interpreter, where `make etcd` puts it, else on PATH."""
+    return shutil.which(name, path=Path(sys.executable).parent) or shutil.which(name)

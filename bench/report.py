@@ -5,7 +5,10 @@ import contextlib
 import json
 import os
 import platform
+import statistics
 import subprocess
+import time
+import timeit
 from collections.abc import Iterable, Mapping, Sequence
 from importlib.metadata import version
 from pathlib import Path
@@ -14,6 +17,18 @@ from typing import Any
 import msgpack
 
 from raftlock.client import arguments
+
+
+def yardstick_ms() -> float:
+    """Return the processor time of a fixed piece of Python. That of a shared machine differs by the hour, at any load average."""
+
+    def work() -> None:
+        held = {f"lock:{number}": (number, number) for number in range(10_000)}
+        for name in list(held):
+            del held[name]
+
+    times = timeit.repeat(work, timer=time.thread_time, number=1, repeat=15)
+    return round(statistics.median(times) * 1e3, 2)
 
 
 def machine() -> dict[str, Any]:
@@ -32,6 +47,7 @@ def machine() -> dict[str, Any]:
         "uvloop": version("uvloop"),
         "msgpack": ".".join(map(str, msgpack.version)),
         "load_average": round(os.getloadavg()[0], 2),
+        "yardstick_ms": yardstick_ms(),
         "nodes": 3,
         "fsync": True,
         "load_on_the_same_machine": True,
@@ -52,8 +68,8 @@ def machine_line(what: str = "3 nodes, fsync on, load on the same machine") -> s
     about = machine()
     return (
         f"{what}; {about['cores']} cores "
-        f"({about['cpu']}, load average {about['load_average']}); Python {about['python']}, "
-        f"uvloop {about['uvloop']}, msgpack {about['msgpack']}"
+        f"({about['cpu']}, load average {about['load_average']}, yardstick {about['yardstick_ms']} ms); "
+        f"Python {about['python']}, uvloop {about['uvloop']}, msgpack {about['msgpack']}"
     )
 
 

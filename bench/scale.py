@@ -191,6 +191,11 @@ async def keeping_cost(cluster: OwnCluster, held: Held, seconds: float) -> dict[
     return {"of_throughput": round(1 - ratio, 3), "of_processors": round(of_processors, 4)}
 
 
+async def dead_entries(cluster: OwnCluster) -> int:
+    """Return how many entries of the leader's timers stand for no deadline."""
+    return round(cluster.metrics(await find_leader(cluster.endpoints))[DEAD])
+
+
 async def measure_size(
     cluster: OwnCluster, twin: OwnCluster, what: str, size: int, seconds: float
 ) -> dict[str, Any]:
@@ -208,13 +213,16 @@ async def measure_size(
     try:
         nodes = await caught_up(cluster)
         full = {e: rss(node.pid) for e, node in nodes.items()}
+        dead = [await dead_entries(cluster)]
         idle = await idle_share(nodes)
         load = await measure(
             await find_leader(cluster.endpoints), connections=8, depth=256, seconds=seconds
         )
+        dead.append(await dead_entries(cluster))
         leader, other = await find_leader(cluster.endpoints), await find_leader(twin.endpoints)
         ratio = await of_twin(leader, other, seconds, held.errors)
         keeping = await keeping_cost(cluster, held, seconds)
+        dead.append(await dead_entries(cluster))
         if held.keeping is not None and held.keeping.done():
             # Else what was lost since would pass for the server's doing.
             held.errors[f"not kept: {held.keeping.exception()!r}"] += 1
@@ -234,7 +242,7 @@ async def measure_size(
             "empty_idle_cores": empty_idle,
             "idle_cores": idle,
             "longest_stall_ms": round(max(m[STALL] for m in metrics) * 1e3, 1),
-            "dead_timer_entries": round(max(m.get(DEAD, 0.0) for m in metrics)),
+            "dead_timer_entries": max(dead),
             "rss_bytes": max(full.values()),
             "rss_bytes_per_item": round(max(full[e] - empty[e] for e in full) / size),
             "snapshots": round(snapshots),

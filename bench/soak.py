@@ -18,7 +18,7 @@ from bench.arithmetic import latency_summary, slope
 from bench.cluster import OwnCluster, own_cluster
 from bench.open_loop import OpenTally, open_loop
 from bench.process import descriptors, rss, statuses
-from bench.report import add_common, count, machine_line, positive, table, write
+from bench.report import add_common, count, machine_line, positive, table, write, yardstick_ms
 from bench.throughput import WORKLOADS
 from raftlock.client.load import Tally, find_leader, run_load
 
@@ -68,6 +68,7 @@ async def minute(
         "p50_ms": latency["p50_ms"],
         "p99_ms": latency["p99_ms"],
         "max_ms": round(max(tally.latencies, default=0) * 1e3, 3),
+        "yardstick_ms": yardstick_ms(),
         "rss_bytes": max(rss(pid) for pid in pids),
         "descriptors": max(descriptors(pid) for pid in pids),
         "locks": max(node.locks for node in nodes.values()),

@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import importlib
 import os
-import shutil
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
@@ -31,6 +30,7 @@ from bench.peers.base import (
     until_ready,
 )
 from bench.peers.protobuf import chunk, fields, number
+from bench.process import program
 
 CHANNELS_MAX = 16
 CALL_TIMEOUT_S = 10.0
@@ -152,17 +152,18 @@ class Etcd:
 
     def __init__(self) -> None:
         self.version = ""
+        self._server = program("etcd") or ""
 
     def missing(self) -> str | None:
         """Look for the server and the client library."""
-        if shutil.which("etcd") is None:
-            return "etcd is not on PATH (Debian: etcd-server)"
+        if not self._server:
+            return "etcd is not there (make etcd)"
         try:
             grpc_version = version("grpcio")
         except PackageNotFoundError:
             return "grpcio is not installed (PyPI: grpcio)"
         said = subprocess.run(
-            ["etcd", "--version"], capture_output=True, text=True, check=True
+            [self._server, "--version"], capture_output=True, text=True, check=True
         ).stdout
         self.version = f"{said.split()[2]}, grpcio {grpc_version}"
         return None
@@ -177,7 +178,7 @@ class Etcd:
         everyone = ",".join(f"n{i}=http://{peer}" for i, peer in enumerate(peers))
         commands = [
             [
-                *places[i].prefix, "etcd", "--name", f"n{i}", "--data-dir", str(folder / f"n{i}"), "--log-level", "error",
+                *places[i].prefix, self._server, "--name", f"n{i}", "--data-dir", str(folder / f"n{i}"), "--log-level", "error",
                 "--listen-client-urls", f"http://{clients[i]}",
                 "--advertise-client-urls", f"http://{clients[i]}",
                 "--listen-peer-urls", f"http://{peers[i]}",

@@ -72,13 +72,27 @@ def test_failover_of_its_own_stands_over_that_of_a_comparison() -> None:
     [
         ({"rate": 67_000.0, "errors": {}, "overflowed": False}, 0.0),
         ({"rate": 67_000.0, "errors": {"not sent": 670, "UNKNOWN": 9}, "overflowed": False}, 0.01),
-        ({"rate": 67_000.0, "errors": {}, "overflowed": True}, 1.0),
         ({"rate": 1_000.0, "errors": {}, "overflowed": False}, None),
     ],
 )
 def test_backlog_is_seen(one: dict[str, Any], share: float | None) -> None:
-    """What was not sent, or a run that ended early, is one; another rate says nothing of this one."""
+    """What was not sent is one; another rate says nothing of this one."""
     assert goals.backlog({"latency": [one]}) == share
+
+
+def test_a_run_that_failed_misses_its_goal_without_a_figure() -> None:
+    """An open loop that gave up, and leases whose end was not seen, are neither measured nor left open."""
+    loop = {"rate": 67_000.0, "errors": {}, "overflowed": True, "p50_ms": 1.0, "p99_ms": 2.0}
+    documents = [
+        {"command": "latency", "results": [loop]},
+        {"command": "expiry", "results": {"leases": 1_000_000, "last_late_ms": None}},
+    ]
+
+    found = [row[1:] for row in goals.judged(documents) if row[2] != goals.NOT_MEASURED]
+
+    assert (
+        found == [(None, "not met: the loop gave up")] * 3 + [(None, "not met: not all ended")] * 2
+    )
 
 
 def test_scale_and_expiry_are_read_as_their_commands_write_them() -> None:

@@ -3,9 +3,11 @@
 import argparse
 import asyncio
 import contextlib
+from argparse import Namespace
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgpack
 import pytest
@@ -245,3 +247,16 @@ async def test_leases_are_renewed_from_their_acquire_on_until_that_takes_too_lon
 
     # Two whole batches; the fifth lease waits for a sixth, or for the end of the acquires.
     assert (set(sent), filler.batched, len(sent) >= 4) == ({2}, 4, True)
+
+
+async def test_what_goes_wrong_beside_the_renewals_is_an_error_of_the_run(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A rate beside them says nothing if its answers were refusals."""
+    beside = {"errors": {"OVERLOADED": 3}, "token_errors": 0}
+    monkeypatch.setattr(leases, "find_leader", AsyncMock())
+    monkeypatch.setattr(leases, "filled", AsyncMock(return_value=([], 1.0)))
+    monkeypatch.setattr(leases, "measure", AsyncMock(return_value=beside))
+    options = Namespace(leases=1, batch=1, ttl=10.0, seconds=1e-9, beside="pipelined")
+
+    assert (await leases.renew([], options))["errors"] == {"beside: OVERLOADED": 3}

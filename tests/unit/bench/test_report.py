@@ -38,6 +38,7 @@ def test_json_holds_command_options_machine_and_results(tmp_path: Path) -> None:
     assert read.pop("commit") == commit()
     assert read == {"command": "mix", "options": {"seconds": 2.0}, "results": {"x": [1]}}
     assert {"cpu", "cores", "python", "uvloop", "msgpack", "load_average"} <= set(machine)
+    assert machine["yardstick_ms"] > 0
 
 
 def test_ratio_is_above_one_where_raftlock_is_better() -> None:

@@ -111,14 +111,16 @@ def test_both_have_a_picture(tmp_path: Path) -> None:
     assert files == ["scale.svg", "scale.png", "soak.svg", "soak.png"]
 
 
-@pytest.mark.parametrize(("locks", "cost"), [(1_000_000, 0.25), (999_999, 1.0)])
-def test_leases_that_were_lost_do_not_pass_for_cheap(locks: int, cost: float) -> None:
-    """Those that ran out cost nothing to keep."""
-    one = size(locks, keeping={"of_throughput": 0.25})
+@pytest.mark.parametrize(
+    ("locks", "judged"),
+    [(1_000_000, (0.1, "met")), (999_999, (None, "not met: not all were kept"))],
+)
+def test_leases_that_were_lost_do_not_pass_for_cheap(locks: int, judged: tuple[Any, str]) -> None:
+    """Those that ran out cost nothing to keep. No figure is made up for them."""
+    one = size(locks, keeping={"of_throughput": 0.1})
+    goal = goals.Goal("", "", 0.2, goals.keeping_cost("renewed", "of_throughput"), at_most=True)
 
-    read = goals.keeping_cost("renewed", "of_throughput")
-
-    assert read({"scale": {"renewed": {"1000000": one}}}) == cost
+    assert goal.judge({"scale": {"renewed": {"1000000": one}}}) == judged
 
 
 @pytest.mark.parametrize(
