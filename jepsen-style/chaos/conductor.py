@@ -171,17 +171,17 @@ class Conductor:
 
     async def _afterwards(self) -> list[str]:
         """With all faults gone, acquire every lock: dead holders must have run out, and queues must have drained."""
-        problems = []
+
+        async def problem(client: AsyncClient, resource: str) -> str:
+            try:
+                lock = await client.acquire(resource, wait=AFTERWARDS_S)
+            except RaftlockError as error:
+                return f"{resource}: {error}"
+            return f"{resource} was still held after {AFTERWARDS_S:.0f} s" if lock is None else ""
+
         async with AsyncClient(self._nodes.endpoints) as client:
-            for resource in (*RESOURCES, FAIR_RESOURCE):
-                try:
-                    lock = await client.acquire(resource, wait=AFTERWARDS_S)
-                except RaftlockError as error:
-                    problems.append(f"{resource}: {error}")
-                    continue
-                if lock is None:
-                    problems.append(f"{resource} was still held after {AFTERWARDS_S:.0f} s")
-        return problems
+            found = await asyncio.gather(*(problem(client, r) for r in (*RESOURCES, FAIR_RESOURCE)))
+        return list(filter(None, found))
 
     # the end
 
