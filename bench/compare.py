@@ -217,20 +217,16 @@ def further(
 def open_on_peers(systems: Sequence[Peer], results: dict[str, Any]) -> dict[str, Any]:
     """Offer the open loop to a peer that can carry it. Return its figures, or the most that a peer did in this run."""
     found: dict[str, Any] = {}
-    measured = []
     for peer in systems:
         rates = [results[name][peer.name] for name in WORKLOADS if name in results]
         if isinstance(peer, Redis):
             with alone(peer) as running:
                 found[peer.name] = uvloop.run(_open(running.addresses[0]))
-            print(f"{peer.name}, open loop:")
-            measured.append(found[peer.name])
+            print(f"{peer.name}, open loop:\n{latency.show([found[peer.name]])}", flush=True)
         elif not isinstance(peer, Raftlock):
             most = f"{max(rates):,.0f}/s" if rates else "not measured in this run"
             found[peer.name] = {"not_carried": f"the most of its closed loops: {most}"}
             print(f"{peer.name}, open loop: not offered; the most of its closed loops: {most}")
-    if measured:
-        print(latency.show(measured), flush=True)
     return found
 
 

@@ -229,7 +229,7 @@ def judged(documents: Sequence[Mapping[str, Any]]) -> list[tuple[Goal, float | N
 def show(documents: Sequence[Mapping[str, Any]], *, all_of_them: bool = True) -> str:
     """Return the table of the goals, or of those that something was measured for."""
     rows = [
-        (goal.workload, goal.text, measured, f"{'<=' if goal.at_most else '>='} {goal.limit:,g}", verdict)
+        (goal.workload, goal.text, measured, f"{'<=' if goal.at_most else '>='} {goal.limit:,.7g}", verdict)
         for goal, measured, verdict in judged(documents)
         if all_of_them or verdict != NOT_MEASURED
     ]  # fmt: skip

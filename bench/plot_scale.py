@@ -46,7 +46,7 @@ def _draw_speed(axes: Any, results: dict[str, Any]) -> None:
 
 
 def draw_soak(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> str:
-    """Draw memory and the 99th percentile of each minute."""
+    """Draw memory and latency of each minute, and how slow the machine was at its end."""
     axes = one_axes(figure)
     samples = results["samples"]
     minutes = [one["minute"] for one in samples]
@@ -57,11 +57,14 @@ def draw_soak(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> 
     for key, label, color in (
         ("p50_ms", "median", "tab:green"),
         ("p99_ms", "99 %", "tab:orange"),
+        ("yardstick_ms", "the machine's yardstick", "0.6"),
     ):
-        right.plot(minutes, [one[key] for one in samples], label=label, color=color)
-    right.set(yscale="log", ylabel="latency, ms")
+        right.plot(minutes, [one.get(key) for one in samples], label=label, color=color)
+    right.set(yscale="log", ylabel="latency and yardstick, ms")
     lines = [*axes.get_lines(), *right.get_lines()]
-    axes.legend(lines, [line.get_label() for line in lines], loc="upper center", ncols=3)
+    axes.legend(
+        lines, [line.get_label() for line in lines], loc="upper center", ncols=4, fontsize=8
+    )
     del options
     load = f"{results['rate']:,.0f} operations a second" if results["rate"] else "full load"
     return f"Soak at {load}: {results['verdict']}"
