@@ -1,7 +1,7 @@
 """`python -m bench goals RESULT.json …`: what was measured beside what is wanted, from results written with --json.
 
-A goal is met, not met, or not measured; a run that failed has no figure, and the verdict says why. It is judged on the figures as they are, also on those of a busy machine, whose
-load average stands in each result.
+A goal is met, not met, or not measured; a run that failed has no figure, and the verdict says why. It is judged on the
+figures as they are, also on those of a busy machine, whose load average stands in each result.
 """
 
 import argparse
