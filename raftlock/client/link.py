@@ -32,10 +32,11 @@ LOOK_S = 0.1
 """A connection is looked at so often, and besides when its node's silence, or the time for a probe, is over."""
 TIMER_STEP_S = 0.001
 """uvloop rounds its timers to that: a look that came early would have to be repeated."""
-SILENT_US = 200_000
+SILENT_US = 150_000
 """A node that has said nothing for so long, while something is asked, is asked how it is."""
-PROBE_S = 0.3
-"""Who does not answer that within so long is stopped or gone, and says so to nobody: another node is tried."""
+PROBE_S = 0.2
+"""Who does not answer that within so long is stopped or gone, and says so to nobody: another node is tried. The two together
+are about as long as the other nodes take to replace a silent leader, and longer than TCP takes to send a lost packet again."""
 GOODBYE_S = 0.5
 """A node is given so long to take note of the end of a connection."""
 WAKE_UP_S = 0.5

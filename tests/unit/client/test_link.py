@@ -33,7 +33,7 @@ def test_a_node_that_is_in_the_middle_of_a_large_answer_is_not_left() -> None:
     async def main() -> bool:
         async with client_of(node) as client:
             await client.check("r", 1)
-            node.frame_s = 4.0
+            node.frame_s = 3.0
             return await client.check("r", 1)
 
     assert (run(main), len(node.called_at)) == (True, 1)
@@ -72,7 +72,7 @@ def test_a_node_that_was_stopped_is_left_soon(hello_s: float) -> None:
             asking.cancel()
             return node.called_at[1] - asked_at
 
-    assert run(main) < 0.75
+    assert run(main) < 0.4
 
 
 @pytest.mark.parametrize(("hello_s", "most_s"), [(STOPPED_S, 0.7), (0.8, 2.8)])

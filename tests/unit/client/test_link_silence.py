@@ -11,8 +11,8 @@ from tests.unit.server.simulated import run
 
 
 @pytest.mark.parametrize("stopped_s", [0.01, 0.05, 0.099, 0.13])
-def test_a_silent_node_is_left_after_half_a_second(stopped_s: float) -> None:
-    """200 ms of silence and 300 for one probe, wherever between two looks the silence began."""
+def test_a_silent_node_is_left_after_350_ms(stopped_s: float) -> None:
+    """150 ms of silence and 200 for one probe, wherever between two looks the silence began."""
     core = Mock(leader_id=1)
     core.asking.quickest_us = 0
     core.next_deadline_us.return_value = None
@@ -25,5 +25,5 @@ def test_a_silent_node_is_left_after_half_a_second(stopped_s: float) -> None:
         await link._use(Mock(lost=loop.create_future(), begun_size=0), 0.0)
         return loop.time() - since
 
-    assert 0.499 <= run(stay) <= 0.503
+    assert 0.349 <= run(stay) <= 0.353
     core.asking.probe.assert_called_once()
