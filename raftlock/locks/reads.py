@@ -214,13 +214,14 @@ def _session_page(
 class NameIndex:
     """The names of all locks in order, kept lazily: apply only notes which names it touched (decision 9).
 
+    There is none until a list asks, and none long after the last one: most tables are never listed.
     A list that finds too much missing is refused, and turns go on with the index in slices until the list comes again.
     """
 
     def __init__(self) -> None:
         self.delta: dict[str, None] = {}
         """Names touched since the last merge: none are noted while there is no index."""
-        self._names: SortedSet | None = SortedSet()
+        self._names: SortedSet | None = None
         self._buckets_left = 0
         """How many buckets, the last ones of the table, are not in the index yet."""
         self._asked = 0
@@ -278,12 +279,13 @@ class NameIndex:
         if self._asked > 0 and (self.delta or self._buckets_left):
             touched = min(len(self.delta), SLICE_TOUCHED)
             self._asked -= touched
-            self.merge(table, touched + SLICE_BUILT * (self._buckets_left > 0))
+            self._merge(table, touched + SLICE_BUILT * (self._buckets_left > 0))
+            if self._asked <= 0:
+                self.drop()
 
-    def merge(self, table: "LockTable", steps: int) -> bool:
+    def _merge(self, table: "LockTable", steps: int) -> bool:
         """Bring some `steps` names up to date, the last bucket as a whole. Return whether any are left."""
-        if self._names is None:
-            return False
+        assert self._names is not None
         touched = list(islice(self.delta, steps))
         for name in touched:
             del self.delta[name]
@@ -302,7 +304,7 @@ class NameIndex:
     def names_from(self, table: "LockTable", start: str, *, after: bool) -> Any:
         """Iterate over names from `start` on (or after it)."""
         self._begin(table)
-        while self.merge(table, DELTA_MAX):
+        while self._merge(table, DELTA_MAX):
             pass
         assert self._names is not None
         return self._names.irange(start, None, inclusive=(not after, True))

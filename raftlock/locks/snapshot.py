@@ -363,7 +363,6 @@ class SnapshotLoader:
             table.refuse_until_us,
         ) = values
         table.settings = Settings(**settings)
-        table.index.drop()
 
     def _take_locks(self, grants: Sequence[tuple[Any, ...]]) -> None:
         table, encode = self._table, Encoder().pack

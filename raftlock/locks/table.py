@@ -125,6 +125,8 @@ class LockTable:
         session_id = 0
         plain, slots_max = self._is_plain(), self.settings.slots_max
         stream = self.stream
+        # A small table is all in the nursery, until a command takes the long way: no bucket need be looked into.
+        no_buckets = self.lock_count == len(nursery)
         for group in groups:
             answers: list[Answer] = []
             answer = answers.append
@@ -155,7 +157,10 @@ class LockTable:
                             )
                             and slot < slots_max
                             and resource not in nursery
-                            and resource not in buckets[crc32(resource.encode()) & _MASK]
+                            and (
+                                no_buckets
+                                or resource not in buckets[crc32(resource.encode()) & _MASK]
+                            )
                             and resource not in self.handing_on
                         ):
                             self.token = token = self.token + 1
@@ -205,9 +210,9 @@ class LockTable:
                     run += islice(requests, _expires_from(group, 3 + len(answers)))
                     expire_all(self, run, len(answers), applied)
                     answers += [_EXPIRED] * len(run)
-                    count = _NOT_BRIEF
+                    count, no_buckets = _NOT_BRIEF, False
                     continue
-                session_id = 0
+                session_id, no_buckets = 0, False
                 self.command_at = (len(applied.answers), len(answers))
                 token = self.token
                 given = self.command(request, principal, address, applied)
@@ -377,10 +382,6 @@ class LockTable:
     def can_list(self, by: int) -> bool:
         """Return whether a page can be made without a stall. If not, the index of names is worked on: ask again."""
         return by == ListBy.SESSION or self.index.ask(self)
-
-    def merge_index(self, steps: int) -> bool:
-        """Work on the index of names in an idle turn. Return whether there is more to do."""
-        return self.index.merge(self, steps)
 
     def open_sweeps(self) -> list[tuple[Any, ...]]:
         """Return the Sweep commands that the state asks for (decision 9), the oldest first, a few at a time."""

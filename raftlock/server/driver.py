@@ -480,8 +480,7 @@ class Driver:
         if applied_index >= self._recovered_index or applied_index >= self.raft.last_index:
             self.auditing.at_limit(table.settings.audit_full)
         self.disk_guard.turn(now_us)
-        if self.writing.seal(now_us):
-            table.merge_index(limits.STEPS_PER_COMMAND_MAX)
+        self.writing.seal(now_us)
         job = self.snapshots.next_part(table, applied_index, now_us)
         if job is not None:
             self._effects.jobs.append(job)

@@ -112,14 +112,12 @@ class Writing:
 
     # the seal
 
-    def seal(self, now_us: int) -> bool:
-        """Seal the log when nothing was written for a while (decision 10). Return whether that is now."""
-        if self._sealed or self.since_us is not None or now_us - self._last_us < SEAL_AFTER_US:
-            return False
-        self._sealed = True
-        self._effects.jobs.append(SealJob())
-        self.prepare()
-        return True
+    def seal(self, now_us: int) -> None:
+        """Seal the log when nothing was written for a while (decision 10)."""
+        if not self._sealed and self.since_us is None and now_us - self._last_us >= SEAL_AFTER_US:
+            self._sealed = True
+            self._effects.jobs.append(SealJob())
+            self.prepare()
 
     @property
     def wake_us(self) -> int | None:

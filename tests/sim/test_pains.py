@@ -11,7 +11,7 @@ from raftlock.client.session import ClientSession
 from raftlock.locks import LockTable
 from raftlock.locks.snapshot import encode_state
 from raftlock_wire.codec import unpack
-from raftlock_wire.messages import Event, Op
+from raftlock_wire.messages import Event, ListBy, Op
 from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode
 from tests.unit.client.scripted import SECOND, Scripted
@@ -125,17 +125,18 @@ def test_released_locks_leave_nothing() -> None:
     log.acquire(session, "first", n=1)
     log.release("first", log.token("first"))
     before = size(log.table)
+    log.table.can_list(ListBy.PREFIX)
     for n in range(2, 10_002):
         token = log.acquire(session, f"name:{n}", n=n)[4]
         log.release(f"name:{n}", token)
-    merging = sum(log.table.merge_index(500) for _ in range(100))
+        log.table.settle()
 
     leftover = (
         sum(map(len, [*log.table.buckets, log.table.nursery])),
         len(log.table.queues),
-        len(log.table.index.delta),
+        sum(map(len, log.table.index.parts())),
     )
-    assert (size(log.table) - before < 64, leftover, merging < 100) == (True, (0, 0, 0), True)
+    assert (size(log.table) - before < 64, leftover) == (True, (0, 0, 0))
 
 
 def size(table: LockTable) -> int:

@@ -33,6 +33,14 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/locks/test_table_leases.py::test_an_expire_of_anything_else_does_nothing",
     ),
     Mutant(
+        name="buckets that count as empty to the end of an entry",
+        breaks="a grant that was changed has left the nursery, and the next acquire makes a second one (guarantee 1)",
+        edits=(
+            Edit(f"{_TABLE}._apply_groups", "session_id, no_buckets = 0, False", "session_id = 0"),
+        ),
+        directed="unit/locks/test_packing.py::test_a_grant_that_leaves_the_nursery_within_an_entry_is_still_held",
+    ),
+    Mutant(
         name="a release that ignores the token",
         breaks="a late release ends the next holder's grant (guarantee 6)",
         edits=(

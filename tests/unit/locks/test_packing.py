@@ -9,7 +9,8 @@ from raftlock.locks import LockTable
 from raftlock.locks.packing import NURSERY_US, Young, grant_of, packed, take_oldest
 from raftlock.locks.records import Grant
 from raftlock_wire.codec import Encoder
-from raftlock_wire.messages import GrantState
+from raftlock_wire.messages import GrantState, Op
+from raftlock_wire.status import Status
 from tests.model.logs import random_log
 from tests.unit.locks.kit import Log
 
@@ -140,10 +141,23 @@ def test_a_snapshot_has_the_nursery_of_its_index() -> None:
     assert loader.finish().digest() == digest
 
 
+@pytest.mark.parametrize("op", [Op.CHANGE_TTL, Op.EXPIRE_LOCK])
+def test_a_grant_that_leaves_the_nursery_within_an_entry_is_still_held(op: Op) -> None:
+    """No bucket had a grant when the entry began. A command that ends nothing puts one there, and an acquire follows."""
+    log = Log()
+    session = log.open()
+    token, rev = log.acquire(session, "r")[4:6]
+    fields = (2_000, rev) if op is Op.CHANGE_TTL else (rev + 1,)
+    acquire = (int(Op.ACQUIRE), 2, session, 1, 1, "r", "bob", 1_000, 0, None)
+
+    ((_, answer),) = log.entry(("", "", (int(op), 1, "r", token, *fields), acquire))
+
+    assert (answer[1], log.token("r")) == (Status.HELD, token)
+
+
 def test_an_index_that_is_built_anew_has_the_nursery() -> None:
     """No name was noted while there was none."""
     log = Log()
-    log.table.index.drop()
     log.acquire(log.open(), "r")
 
     assert list(log.table.index.names_from(log.table, "", after=False)) == ["r"]

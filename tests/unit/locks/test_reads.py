@@ -230,6 +230,7 @@ def test_a_dropped_index_changes_no_list(
     """Beyond delta_max touched names it is dropped, and the next list indexes the table anew."""
     monkeypatch.setattr(reads, "DELTA_MAX", delta_max)
     monkeypatch.setattr(reads, "OWNER_STEPS_MAX", 3)
+    log.table.can_list(ListBy.PREFIX)
     fill(log, 20)
 
     listed = [i[RESOURCE] for i in pages(log.table, ListBy.PREFIX, "r", 2)]
@@ -240,21 +241,19 @@ def test_a_dropped_index_changes_no_list(
     assert (listed, again) == (even, sorted([*even, "r01"]))
 
 
-def test_an_index_that_was_dropped_is_merged_by_nobody(
-    log: Log, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """An idle turn has nothing to do for it: the next list makes it anew."""
-    monkeypatch.setattr(reads, "DELTA_MAX", 4)
+def test_a_table_that_nobody_lists_has_no_index(log: Log) -> None:
+    """No name is noted for it, and none is kept."""
     fill(log, 20)
+    log.table.settle()
 
-    assert (log.table.merge_index(500), len(log.table.index.delta)) == (False, 0)
+    assert (log.table.index.exists, sum(map(len, log.table.index.parts()))) == (False, 0)
 
 
 def test_a_dropped_index_is_freed_in_slices(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     """Apply drops it, and would take 80 ms to free a million names: each turn frees some."""
     monkeypatch.setattr(reads, "SLICE_DROPPED", 3)
     fill(log, 20)
-    log.table.merge_index(20)
+    pages(log.table, ListBy.PREFIX, "", 100)
     monkeypatch.setattr(reads, "DELTA_MAX", 4)
     session = log.open()
     for slot in range(5):
@@ -266,18 +265,6 @@ def test_a_dropped_index_is_freed_in_slices(log: Log, monkeypatch: pytest.Monkey
         log.table.settle()
 
     assert left == [10, 7, 4, 1]
-
-
-def test_an_idle_turn_merges_a_slice(log: Log) -> None:
-    """It does as many names as it is told and says whether there are more (decision 9)."""
-    fill(log, 10)
-
-    more = [log.table.merge_index(6), log.table.merge_index(6)]
-
-    assert (more, [i[RESOURCE] for i in pages(log.table, ListBy.PREFIX, "", 100)]) == (
-        [True, False],
-        [f"r{i:02}" for i in range(0, 10, 2)],
-    )
 
 
 def test_a_large_index_is_built_in_slices_while_names_come_and_go(
@@ -308,18 +295,18 @@ def test_a_large_index_is_built_in_slices_while_names_come_and_go(
 def test_an_index_is_kept_for_a_while_after_a_list_and_not_for_ever(
     log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """More pages come soon; without any, touched names are only noted again."""
+    """More pages come soon; without any, it is dropped when twice DELTA_MAX names were touched."""
     monkeypatch.setattr(reads, "DELTA_MAX", 10)
     session = log.open()
     log.table.can_list(ListBy.PREFIX)
 
-    left = []
+    seen = []
     for slot in range(30):
         log.acquire(session, f"r{slot:02}", slot=slot)
         log.table.settle()
-        left.append(len(log.table.index.delta))
+        seen.append((log.table.index.exists, len(log.table.index.delta)))
 
-    assert (left[:20], left[20:]) == ([0] * 20, [*range(1, 11)])
+    assert seen == [(True, 0)] * 19 + [(False, 0)] * 11
 
 
 # lists by session
