@@ -30,6 +30,11 @@ up it could lead only late."""
 REST_US = 100_000
 """So long a node that is far behind applies nothing when its leader is gone: the next one needs its vote and its disk, and each
 step of those would wait for a long turn."""
+GATHER_FROM = 128
+GATHER_US = 50_000
+GATHER_SIZE = 256 << 10
+"""After an entry of so many commands a follower lets the next ones gather: for so long, or until they have so many bytes.
+Applied in a row they find the table in the processor's cache, and no write waits for them in between (bench/PROFILE.md)."""
 
 
 class Applying:
@@ -63,8 +68,10 @@ class Applying:
         self.entries: deque[Entry] = deque()
         """Committed, and to be applied in this order."""
         self.remains = Remains()
-        self.wake_us: int | None = None
-        """Until when it rests; None: it does not."""
+        self._rests_until_us: int | None = None
+        self._gathers_until_us: int | None = None
+        self._was_large = False
+        """Whether the last entry that was applied is one after which the next ones gather."""
 
     def __len__(self) -> int:
         return len(self.entries)
@@ -94,13 +101,28 @@ class Applying:
 
     def leader_lost(self, now_us: int) -> None:
         """Learn that a link with the leader has ended."""
-        if len(self.entries) > FAR_BEHIND and self.wake_us is None:
-            self.wake_us = now_us + REST_US
+        if len(self.entries) > FAR_BEHIND and self._rests_until_us is None:
+            self._rests_until_us = now_us + REST_US
 
     def tick(self, now_us: int) -> None:
-        """End a rest when its time is over, or this node leads after all."""
-        if self.wake_us and (now_us >= self.wake_us or self._leading.serves_from is not None):
-            self.wake_us = None
+        """Begin to gather, or end that or a rest: when its time is over, or this node leads after all."""
+        if self._leading.serves_from is not None:
+            self._rests_until_us = self._gathers_until_us = None
+            return
+        if self._rests_until_us is not None and now_us >= self._rests_until_us:
+            self._rests_until_us = None
+        if self._gathers_until_us is not None:
+            size = sum([len(entry.data) for entry in self.entries])
+            if now_us >= self._gathers_until_us or size >= GATHER_SIZE:
+                self._gathers_until_us = None
+        elif self._was_large and not self.entries:
+            self._was_large = False
+            self._gathers_until_us = now_us + GATHER_US
+
+    @property
+    def wake_us(self) -> int | None:
+        """Return until when it applies nothing, by its own choice; None: it does not wait."""
+        return self._rests_until_us or self._gathers_until_us
 
     @property
     def _may_apply(self) -> bool:
@@ -144,6 +166,7 @@ class Applying:
             count = sum(map(len, groups)) - 2 * len(groups)
             self._auditing.applied(entry, applied, commands=count, version=version)
             commands += count + 1
+            self._was_large = count >= GATHER_FROM
             if self._counters is not None:
                 self._counters.applied(entry.index)
             if leading.serving:

@@ -158,7 +158,7 @@ class Leading:
         if view is not None and not view.ended:
             self.routes.lead(session, read.origin)
             self.leases.keep_alive(session, view.ttl_ms, read.receipt_us)
-        self.reads.add(read)
+        self.reads.add(read, pressing=False)
 
     # answers by the state, after a confirmed round
 

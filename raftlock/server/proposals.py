@@ -14,6 +14,9 @@ from raftlock_wire.ids import Index
 
 STAMP_EVERY_US = 500_000
 """While a stamp in the log ends something, it is never further behind the lease clock (L6)."""
+KEEP_ALIVE_ROUNDS_US = 25_000
+"""Keep-alives have a round of their own at most so often: it takes a turn of every node, and a thousand sessions would ask for
+300 a second. Those in between go with the next entry or read, or in the first turn after that time."""
 _NO_GROUPS = b"\x90"
 
 
@@ -28,6 +31,8 @@ class Proposals:
         self._writing = writing
         self._counters = counters
         self._batches: dict[Index, Batch] = {}
+        self._own_round_us = 0
+        """From when on keep-alives may have a round of their own again, on the lease clock."""
 
     def __len__(self) -> int:
         return len(self._batches)
@@ -47,24 +52,33 @@ class Proposals:
     def wants_turn(self) -> bool:
         """Return whether something has gathered that could be proposed, or asked of the majority, at once."""
         leading = self._leading
-        if leading.serving and leading.reads.wants_round:
+        if leading.serving and leading.reads.wants_round and leading.reads.is_pressing:
             return True
         return self.allowed and (bool(leading.batcher) or leading.leases.behind)
 
     def propose(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
         """Begin a round if one is wanted, and propose what has gathered, or else a stamp that is due."""
-        leading, counters = self._leading, self._counters
+        leading = self._leading
         if leading.serving and leading.reads.wants_round:
-            number = self._raft.start_round()
-            leading.reads.round_begins(number)
-            if counters is not None:
-                counters.round_began(number)
+            self._begin_round(stamp_us)
         if not self.allowed:
             return
         if leading.batcher:
             self._propose_batches(stamp_us, wall_us)
         elif table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US:
             self._append(_NO_GROUPS, stamp_us, wall_us)
+
+    def _begin_round(self, stamp_us: int) -> None:
+        """Begin a round, unless only keep-alives want it, no entry would carry it, and they have just had one."""
+        leading = self._leading
+        if not (leading.reads.is_pressing or (leading.batcher and self.allowed)):
+            if stamp_us < self._own_round_us:
+                return
+            self._own_round_us = stamp_us + KEEP_ALIVE_ROUNDS_US
+        number = self._raft.start_round()
+        leading.reads.round_begins(number)
+        if self._counters is not None:
+            self._counters.round_began(number)
 
     def _propose_batches(self, stamp_us: int, wall_us: int) -> None:
         """Propose as much as one write of the log takes: nearly always that is one entry."""
@@ -99,4 +113,5 @@ class Proposals:
         """Return and forget what is not applied: leadership is lost."""
         batches = list(self._batches.values())
         self._batches.clear()
+        self._own_round_us = 0
         return batches

@@ -124,10 +124,13 @@ class Reads:
     def __init__(self) -> None:
         self._fresh: list[Waiting] = []
         self._asked: deque[tuple[int, list[Waiting]]] = deque()
+        self.is_pressing = False
+        """Whether a caller waits for the next round. Nobody does for a keep-alive: it counts from when it was sent."""
 
-    def add(self, waiting: Waiting) -> None:
+    def add(self, waiting: Waiting, *, pressing: bool = True) -> None:
         """Let a request wait for the next round: one sent after now."""
         self._fresh.append(waiting)
+        self.is_pressing |= pressing
 
     def __len__(self) -> int:
         return len(self._fresh) + sum(len(batch) for _, batch in self._asked)
@@ -139,13 +142,13 @@ class Reads:
 
     @property
     def wants_round(self) -> bool:
-        """Return whether a round must begin: one is wanted, and none is under way."""
+        """Return whether a round may begin: one is wanted, and none is under way."""
         return bool(self._fresh) and not self._asked
 
     def round_begins(self, number: int) -> None:
         """Bind all that came so far to a round that is sent after this."""
         self._asked.append((number, self._fresh))
-        self._fresh = []
+        self._fresh, self.is_pressing = [], False
 
     def confirmed(self, number: int) -> list[Waiting]:
         """Remove and return what waited for rounds up to `number`."""
@@ -158,7 +161,7 @@ class Reads:
         """Remove and return everything: leadership is lost."""
         everything = [waiting for _, batch in self._asked for waiting in batch] + self._fresh
         self._asked.clear()
-        self._fresh = []
+        self._fresh, self.is_pressing = [], False
         return everything
 
 

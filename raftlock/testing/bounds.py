@@ -69,6 +69,8 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (key_ranges, "RANGE_MAX", (2, 4, 32_768)),
     (renewing, "ENCODED_MIN", (1, 64)),
     (snapshots, "PAUSE_US", (0, 2_000, 25_000)),
+    (applying, "GATHER_FROM", (1, 3, 128)),
+    (applying, "GATHER_SIZE", (300, 256 << 10)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

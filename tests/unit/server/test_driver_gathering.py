@@ -1,0 +1,100 @@
+"""What waits a moment so that more is done at once: a follower's apply after a large entry, and rounds for keep-alives."""
+
+import pytest
+
+from raftlock.server import applying
+from raftlock.server.driver import TURN_EVERY_US
+from raftlock.server.proposals import KEEP_ALIVE_ROUNDS_US
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
+from tests.unit.server.kit import MS, RELEASE, Nodes, fail_over, keep_alive, with_lock
+
+GATHER_MS = applying.GATHER_US // MS
+LARGE = applying.GATHER_FROM
+
+# a follower's apply
+
+
+def follow(nodes: Nodes, conn: int, *, after: int) -> None:
+    """Let the followers apply an entry of so many commands, and learn that the next one is committed, which frees `r`."""
+    nodes.send(conn, *[(RELEASE, 10 + i, "other", 1) for i in range(after)])
+    nodes.until(lambda: nodes.took(conn))
+    nodes.until(lambda: len({driver.applied_index for driver in nodes.drivers.values()}) == 1)
+    grant = nodes.table().lookup("r")
+    assert grant is not None
+    for request in ((RELEASE, 4, "r", grant.token), (RELEASE, 5, "other", 1)):
+        nodes.ask(conn, request, ms=5)
+
+
+@pytest.mark.parametrize(("commands", "waits"), [(LARGE - 1, False), (LARGE, True)])
+def test_entries_gather_only_after_a_large_one(commands: int, waits: bool) -> None:
+    """The leader answers meanwhile, for the followers write as before. They catch up by themselves."""
+    nodes, _, conn, _ = with_lock(ttl_ms=60_000)
+    follow(nodes, conn, after=commands)
+    table = nodes.table(nodes.follower())
+
+    before = table.lock_count
+    nodes.run(GATHER_MS)
+
+    assert (before, table.lock_count) == (int(waits), 0)
+
+
+def test_entries_gather_only_up_to_a_size(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A follower with much to apply would let others lead first (`election.would_serve_late`)."""
+    monkeypatch.setattr(applying, "GATHER_SIZE", 10)
+    nodes, _, conn, _ = with_lock(ttl_ms=60_000)
+    follow(nodes, conn, after=LARGE)
+
+    assert nodes.table(nodes.follower()).lock_count == 0
+
+
+def test_a_follower_that_comes_to_lead_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It serves with all that had gathered, long before the time for that is over."""
+    monkeypatch.setattr(applying, "GATHER_US", 60_000 * MS)
+    nodes, _, conn, _ = with_lock(ttl_ms=60_000)
+    follow(nodes, conn, after=LARGE)
+
+    assert nodes.table(fail_over(nodes)).lock_count == 0
+
+
+# keep-alives
+
+
+def just_kept_alive() -> tuple[Nodes, int, int]:
+    """Return nodes, a connection to the leader, and its session, whose first keep-alive was answered at once."""
+    nodes = Nodes()
+    conn = nodes.connect(nodes.lead())
+    session = nodes.open(conn)
+    nodes.ask(conn, keep_alive(3, session), ms=5)
+    return nodes, conn, session
+
+
+def test_keep_alives_share_rounds() -> None:
+    """One a millisecond for a quarter of a second: ten rounds, and all are answered with no more input."""
+    nodes, conn, session = just_kept_alive()
+    state = nodes.drivers[nodes.leader()].raft.state
+    before = state.round
+
+    for request_id in range(10, 10 + 10 * KEEP_ALIVE_ROUNDS_US // MS - 10):
+        nodes.send(conn, keep_alive(request_id, session))
+        nodes.step()
+    nodes.run((KEEP_ALIVE_ROUNDS_US + TURN_EVERY_US) // MS)
+
+    assert (state.round - before, [answer[1] for answer in nodes.took(conn)]) == (
+        10,
+        [Status.OK] * 240,
+    )
+
+
+@pytest.mark.parametrize("other", [(int(Op.CHECK), 5, "r", 1), (RELEASE, 5, "r", 1)])
+def test_a_keep_alive_goes_with_the_next_read_or_entry(other: tuple[object, ...]) -> None:
+    """It waits without asking for turns, and what comes after it does not wait at all."""
+    nodes, conn, session = just_kept_alive()
+    nodes.send(conn, keep_alive(4, session))
+    nodes.run(5)
+    waited = (nodes.took(conn), nodes.wakes[nodes.leader()] > nodes.now_us)
+
+    nodes.send(conn, other)
+    nodes.run(5)
+
+    assert (waited, sorted(answer[0] for answer in nodes.took(conn))) == (([], True), [4, 5])
