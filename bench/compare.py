@@ -15,15 +15,13 @@ from typing import Any, cast
 
 import uvloop
 
-from bench import failover, floor, goals, latency, native, one_lock
+from bench import failover, floor, goals, native, one_lock, singles_on_peers
 from bench.faults import Kill
-from bench.open_loop import OpenTally
-from bench.peers.base import Peer, Replicated, alone
+from bench.peers.base import Peer, Replicated, add_peer_options, alone, at_hand
 from bench.peers.etcd import Etcd
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.peers.redis import Redis
-from bench.peers.redis_open import open_loop_on_redis
 from bench.peers.zookeeper import ZooKeeper
 from bench.ratios import OURS, QUICK_KEYS, figure, keys_of
 from bench.report import add_common, count, document, machine_line, table, write
@@ -45,8 +43,6 @@ ALL = (*WORKLOADS, *MORE, *SINGLES)
 KILLS, QUICK_KILLS = 5, 3
 QUICK_S, QUICK_LIMIT_S = 1.5, 110.0
 """After that a quick run begins no further kill: it has three minutes with its ending."""
-OPEN = "open_67000"
-OPEN_S, OPEN_CONNECTIONS = 60.0, 8
 CURVE_CONNECTIONS = 8
 CURVE_DEPTHS = (1, 4, 16, 64, 256)
 NO_FAILOVER = "one node, nothing replicated: with it the service is gone until it is back"
@@ -56,24 +52,12 @@ Rounds = dict[str, dict[str, list[dict[str, Any]]]]
 
 def chosen(options: argparse.Namespace) -> list[Peer] | None:
     """Return the peers that are there. None, after naming them, if one is missing and that is not allowed."""
-    found: list[Peer] = []
-    missing: list[str] = []
-    for name in options.peers.split(","):
+    names = options.peers.split(",")
+    for name in names:
         if name not in PEERS:
             print(f"--peers: {name!r} is none of {', '.join(PEERS)}", file=sys.stderr)
             return None
-        peer = PEERS[name]()
-        problem = peer.missing()
-        if problem is None:
-            found.append(peer)
-        else:
-            missing.append(f"{name}: {problem}")
-    for line in missing:
-        print(f"missing: {line}", file=sys.stderr)
-    if missing and not options.allow_missing:
-        print("--allow-missing goes on without them", file=sys.stderr)
-        return None
-    return found
+    return at_hand([PEERS[name]() for name in names], options)
 
 
 def names_of(text: str) -> list[str] | None:
@@ -106,6 +90,8 @@ def run(options: argparse.Namespace) -> int:
         if name in names:
             results[name] = run_single(name)
             bad |= "failed" in results[name]
+            theirs = results[f"{name}_peers"] = singles_on_peers.measure(name, peers)
+            print(singles_on_peers.show(name, results[name], theirs), flush=True)
     results["systems"] = {peer.name: {"version": peer.version, "differs": peer.differs} for peer in systems}  # fmt: skip
     documents = [document("compare", options, results), *(results[n] for n in SINGLES if n in names)]  # fmt: skip
     print(goals.show(documents, all_of_them=options.workloads == "all"))
@@ -196,8 +182,6 @@ def further(
     bad = False
     if "contended" in names or "after_release_ms" in names:
         bad |= one_lock.measure(names, systems, results)
-    if OPEN in names:
-        results[f"{OPEN}_peers"] = open_on_peers(systems, results)
     if "native" in names:
         results["native"] = found = {}
         for peer in systems:
@@ -212,34 +196,6 @@ def further(
     if "failover_ms" in names:
         bad |= kills(systems, options, until, results)
     return bad
-
-
-def open_on_peers(systems: Sequence[Peer], results: dict[str, Any]) -> dict[str, Any]:
-    """Offer the open loop to a peer that can carry it. Return its figures, or the most that a peer did in this run."""
-    found: dict[str, Any] = {}
-    for peer in systems:
-        rates = [results[name][peer.name] for name in WORKLOADS if name in results]
-        if isinstance(peer, Redis):
-            with alone(peer) as running:
-                found[peer.name] = uvloop.run(_open(running.addresses[0]))
-            print(f"{peer.name}, open loop:\n{latency.show([found[peer.name]])}", flush=True)
-        elif not isinstance(peer, Raftlock):
-            most = f"{max(rates):,.0f}/s" if rates else "not measured in this run"
-            found[peer.name] = {"not_carried": f"the most of its closed loops: {most}"}
-            print(f"{peer.name}, open loop: not offered; the most of its closed loops: {most}")
-    return found
-
-
-async def _open(address: str) -> dict[str, Any]:
-    tally, rate = OpenTally(), goals.OPEN_RATE
-    await open_loop_on_redis(
-        address,
-        rate=rate,
-        connections=OPEN_CONNECTIONS,
-        seconds=OPEN_S + latency.WARM_UP_S,
-        tally=tally,
-    )
-    return latency.figures(tally, rate=rate, connections=OPEN_CONNECTIONS, seconds=OPEN_S)
 
 
 def kills(
@@ -296,9 +252,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--kills", type=count, default=KILLS, help=f"of each leader (default: {KILLS})"
     )
-    parser.add_argument(
-        "--allow-missing", action="store_true", help="go on without what is not installed"
-    )
+    add_peer_options(parser)
     parser.add_argument(
         "--curve",
         action="store_true",

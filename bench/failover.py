@@ -21,7 +21,7 @@ import uvloop
 from bench import namespaces
 from bench.faults import NAMES, Cut, Fault, Kill, Stop
 from bench.gaps import Probe, Struck, summary
-from bench.peers.base import LOOPBACK, Replicated, Running
+from bench.peers.base import LOOPBACK, Replicated, Running, add_peer_options, at_hand
 from bench.peers.etcd import Etcd
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
@@ -185,21 +185,14 @@ def show(results: dict[str, Any], names: tuple[str, ...]) -> str:
 
 def chosen(options: argparse.Namespace) -> list[str] | None:
     """Return the peers that are there. None, after naming them, if one is missing and that is not allowed."""
-    found = []
-    for name in (name for name in options.peers.split(",") if name):
+    names = [name for name in options.peers.split(",") if name]
+    for name in names:
         if name not in SYSTEMS or name == OURS:
             others = ", ".join(other for other in SYSTEMS if other != OURS)
             print(f"--peers: {name!r} is none of {others}", file=sys.stderr)
             return None
-        problem = SYSTEMS[name]().missing()
-        if problem is None:
-            found.append(name)
-            continue
-        print(f"missing: {name}: {problem}", file=sys.stderr)
-        if not options.allow_missing:
-            print("--allow-missing goes on without it; --peers '' without any", file=sys.stderr)
-            return None
-    return found
+    found = at_hand([SYSTEMS[name]() for name in names], options)
+    return None if found is None else [peer.name for peer in found]
 
 
 def run(options: argparse.Namespace) -> int:
@@ -243,11 +236,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--victims", choices=("leader", "all"), default="leader", help="default: leader"
     )
     parser.add_argument(
-        "--peers", default="etcd", help="of etcd, zookeeper, pysyncobj (default: etcd)"
+        "--peers", default="etcd", help="of etcd, zookeeper, pysyncobj; '' for none (default: etcd)"
     )
-    parser.add_argument(
-        "--allow-missing", action="store_true", help="go on without what is not installed"
-    )
+    add_peer_options(parser)
     parser.add_argument(
         "--full", type=positive, default=20.0, metavar="SECONDS",
         help="of full load before the first fault: so long is the log that a restarted node applies (default: 20)",

@@ -196,15 +196,19 @@ async def dead_entries(cluster: OwnCluster) -> int:
     return round(cluster.metrics(await find_leader(cluster.endpoints))[DEAD])
 
 
+async def pipelined(cluster: OwnCluster, seconds: float) -> dict[str, Any]:
+    """Return what `bench throughput` measures with 8 x 256 in flight."""
+    leader = await find_leader(cluster.endpoints)
+    return await measure(leader, connections=8, depth=256, seconds=seconds)
+
+
 async def measure_size(
     cluster: OwnCluster, twin: OwnCluster, what: str, size: int, seconds: float
 ) -> dict[str, Any]:
     """Fill a fresh cluster, and measure."""
     nodes = await caught_up(cluster)
     term = max(node.term for node in nodes.values())
-    first = await measure(
-        await find_leader(cluster.endpoints), connections=8, depth=256, seconds=seconds
-    )
+    first = await pipelined(cluster, seconds)
     empty = {e: rss(node.pid) for e, node in (await caught_up(cluster)).items()}
     empty_idle = await idle_share(nodes)
     began = time.perf_counter()
@@ -215,9 +219,10 @@ async def measure_size(
         full = {e: rss(node.pid) for e, node in nodes.items()}
         dead = [await dead_entries(cluster)]
         idle = await idle_share(nodes)
-        load = await measure(
-            await find_leader(cluster.endpoints), connections=8, depth=256, seconds=seconds
-        )
+        load = await pipelined(cluster, seconds)
+        # The twin has had as much load: what that leaves behind is no cost of what is held.
+        for _ in (first, load):
+            await pipelined(twin, seconds)
         dead.append(await dead_entries(cluster))
         leader, other = await find_leader(cluster.endpoints), await find_leader(twin.endpoints)
         ratio = await of_twin(leader, other, seconds, held.errors)

@@ -1,10 +1,12 @@
 """What `bench compare` needs of a system: to start it, to drive it, and to say in what it differs."""
 
+import argparse
 import asyncio
 import contextlib
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from array import array
@@ -12,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from bench.gaps import Probe
 from bench.process import DYING
@@ -111,6 +113,9 @@ class Peer(Protocol):
 
     name: str
     version: str
+    """The server's, then its client library's. Known after `missing`."""
+    pinned: str
+    """What the server's version must begin with."""
     differs: str
     """How it differs from raftlock in what the same work means, for the reader of the table."""
 
@@ -126,6 +131,38 @@ class Peer(Protocol):
         self, addresses: Sequence[str], *, connections: int, depth: int, seconds: float
     ) -> dict[str, Any]:
         """Drive it, and return `result_of` the tally."""
+
+
+_Peer = TypeVar("_Peer", bound=Peer)
+
+
+def at_hand(peers: Sequence[_Peer], options: argparse.Namespace) -> list[_Peer] | None:
+    """Return the peers that are there, in their pinned versions. Name the others; None unless they may be missing."""
+    found = []
+    for peer in peers:
+        problem = peer.missing()
+        if problem is None and not options.any_version:
+            has = peer.version.partition(",")[0]
+            if not f"{has}.".startswith(f"{peer.pinned}."):
+                problem = f"it is {has}, not {peer.pinned} (--any-version takes it)"
+        if problem is None:
+            found.append(peer)
+        else:
+            print(f"missing: {peer.name}: {problem}", file=sys.stderr)
+    if len(found) < len(peers) and not options.allow_missing:
+        print("--allow-missing goes on without them", file=sys.stderr)
+        return None
+    return found
+
+
+def add_peer_options(parser: argparse.ArgumentParser) -> None:
+    """Declare the options that `at_hand` reads."""
+    parser.add_argument(
+        "--allow-missing", action="store_true", help="go on without what is not installed"
+    )
+    parser.add_argument(
+        "--any-version", action="store_true", help="take peers of other versions than the pinned"
+    )
 
 
 @contextlib.contextmanager
@@ -184,7 +221,7 @@ def result_of(tally: PeerTally, took: float) -> dict[str, Any]:
         "p50_ms": percentile_ms(0.5),
         "p99_ms": percentile_ms(0.99),
         "max_ms": percentile_ms(1.0),
-        "errors": tally.errors,
+        "errors": dict(tally.errors),
         "token_errors": 0,
     }
 

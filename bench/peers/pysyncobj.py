@@ -43,6 +43,7 @@ class PySyncObj:
     """Three PySyncObj nodes."""
 
     name = "pysyncobj"
+    pinned = "0.3.17"
     differs = (
         "three nodes, nothing on disk; no fencing token, no queue; the load is inside the leader, "
         "append entries each 2 ms instead of 100"

@@ -29,7 +29,7 @@ class Raftlock:
     differs = "three nodes, fsync on a majority before each answer; fencing tokens, fair queues; audit and metrics on"
 
     def __init__(self) -> None:
-        self.version = version("raftlock")
+        self.version = self.pinned = version("raftlock")
         self.seen = Seen()
 
     def missing(self) -> str | None:

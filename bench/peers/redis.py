@@ -30,17 +30,13 @@ from bench.peers.base import (
     timed,
     until_ready,
 )
+from bench.peers.redis_leases import RedisLeases
+from bench.peers.resp import command
 
 RELEASE = (
     b"if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0"
 )
 OPENING_AT_ONCE = 100
-
-
-def command(*parts: bytes) -> bytes:
-    """Return a command in RESP."""
-    head = b"*%d\r\n" % len(parts)
-    return head + b"".join([b"$%d\r\n%s\r\n" % (len(part), part) for part in parts])
 
 
 class RedisConnection(asyncio.Protocol):
@@ -187,6 +183,7 @@ class Redis:
     """One Redis server, with its append-only file synced at each command, or without one."""
 
     recipe = "redis-py's Lock, which looks every 100 ms; no queue"
+    pinned = "7"
 
     def __init__(self, *, aof: bool) -> None:
         self._aof = aof
@@ -231,6 +228,10 @@ class Redis:
     async def waiters(self, addresses: Sequence[str], name: str, count: int) -> list[Waiter]:
         """See Queued."""
         return [RedisWaiter(addresses[0], name) for _ in range(count)]
+
+    async def leases(self, address: str) -> RedisLeases:
+        """See Leasing."""
+        return await RedisLeases.connect(address)
 
     async def measure(
         self, addresses: Sequence[str], *, connections: int, depth: int, seconds: float

@@ -10,7 +10,9 @@ import contextlib
 import importlib
 import logging
 import os
+import re
 import shutil
+import subprocess
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -31,6 +33,7 @@ from bench.peers.base import (
     timed,
     until_ready,
 )
+from bench.peers.calls import Refused
 
 JAR = Path("/usr/share/java/zookeeper.jar")
 """Where Debian's package has it."""
@@ -102,6 +105,33 @@ class ZooKeeperWaiter:
             self._client.close()
 
 
+class ZooKeeperCaller:
+    """A client whose locks are ephemeral nodes."""
+
+    def __init__(self, client: Any) -> None:
+        self._client = client
+
+    async def acquire(self, name: str) -> int:
+        """See Caller."""
+        await _answer(self._client.create_async(f"/{name}", b"bench", ephemeral=True))
+        return 1
+
+    async def release(self, name: str, grant: int) -> None:  # noqa: ARG002 - the node is the grant
+        """See Caller."""
+        await _answer(self._client.delete_async(f"/{name}"))
+
+    async def is_held(self, name: str, *, stale: bool) -> bool:
+        """See Caller. Its reads are stale unless a sync goes before them, which need not be waited for."""
+        if not stale:
+            self._client.sync_async(f"/{name}")
+        return await _answer(self._client.exists_async(f"/{name}")) is not None
+
+    async def close(self) -> None:
+        """See Caller."""
+        await asyncio.to_thread(self._client.stop)
+        self._client.close()
+
+
 class ZooKeeper:
     """Three ZooKeeper servers."""
 
@@ -109,8 +139,8 @@ class ZooKeeper:
     differs = (
         "three nodes, fsync; an ephemeral node a lock, without a queue; driven by kazoo in Python"
     )
-
     recipe = f"kazoo's Lock, {CLIENTS_MAX} clients, a thread a waiter"
+    pinned = "3.8"
 
     def __init__(self) -> None:
         self.version = ""
@@ -120,7 +150,7 @@ class ZooKeeper:
         if shutil.which("java") is None or not JAR.exists():
             return f"java or {JAR} is not there (Debian: zookeeper)"
         try:
-            self.version = f"kazoo {version('kazoo')}"
+            self.version = f"{_server_version()}, kazoo {version('kazoo')}"
         except PackageNotFoundError:
             return "kazoo is not installed (PyPI: kazoo)"
         return None
@@ -143,7 +173,7 @@ class ZooKeeper:
             lines = [
                 "tickTime=500", "initLimit=20", "syncLimit=10", f"dataDir={home}", "maxClientCnxns=0",
                 f"clientPort={clients[i]}", f"clientPortAddress={places[i].host}", "admin.enableServer=false",
-                "4lw.commands.whitelist=envi,srvr",
+                "4lw.commands.whitelist=srvr",
                 *everyone,
             ]  # fmt: skip
             config = folder / f"n{i}.cfg"
@@ -156,8 +186,6 @@ class ZooKeeper:
             client = self._client(addresses[0])
             try:
                 await asyncio.to_thread(client.start, 3.0)
-                number = ".".join(map(str, await asyncio.to_thread(client.server_version)))
-                self.version = f"{number}, kazoo {version('kazoo')}"
             except client.handler.timeout_exception as error:
                 raise ConnectionError(str(error)) from error
             finally:
@@ -190,6 +218,12 @@ class ZooKeeper:
             )
             for i in range(count)
         ]
+
+    async def caller(self, address: str) -> ZooKeeperCaller:
+        """See Called."""
+        client = self._client(address)
+        await asyncio.to_thread(client.start)
+        return ZooKeeperCaller(client)
 
     async def roles(self, running: Running) -> list[bool | None]:
         """See Replicated."""
@@ -254,6 +288,14 @@ class ZooKeeper:
                 client.close()
 
 
+def _server_version() -> str:
+    """Return the number in "Apache ZooKeeper, version 3.8.0-…"."""
+    command = ["java", "-cp", str(JAR), "org.apache.zookeeper.version.VersionInfoMain"]
+    said = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+    found = re.search(r"version ([\d.]+)", said)
+    return found[1] if found else "unknown"
+
+
 def leads(said: bytes) -> bool | None:
     """Return what a server's answer to `srvr` says of it; None if it does not serve."""
     for line in said.decode(errors="replace").splitlines():
@@ -262,34 +304,34 @@ def leads(said: bytes) -> bool | None:
     return None
 
 
+async def _answer(result: Any) -> Any:
+    """Return the value of one of kazoo's results, which comes in a thread of its own. Raise Refused for its exception."""
+    loop = asyncio.get_running_loop()
+    answered = asyncio.Event()
+
+    def tell(_: Any) -> None:
+        if not loop.is_closed():
+            loop.call_soon_threadsafe(answered.set)
+
+    result.rawlink(tell)
+    await answered.wait()
+    if result.exception is not None:
+        raise Refused(type(result.exception).__name__)
+    return result.value
+
+
 async def _acquire_on(client: Any, prefix: str, probe: Probe, witness: Witness) -> None:
     """Create and delete one node after the other, whatever happens, and note the creations."""
-    loop = asyncio.get_running_loop()
     taken = 0
-
-    async def done(result: Any) -> bool:
-        answered = loop.create_future()
-
-        def settle() -> None:
-            if not answered.done():
-                answered.set_result(None)
-
-        def tell(_: Any) -> None:
-            if not loop.is_closed():
-                loop.call_soon_threadsafe(settle)
-
-        result.rawlink(tell)
-        await answered
-        return result.exception is None
-
     while not probe.over.is_set():
         taken += 1
         # A new name an attempt: one that had no answer may be there.
         path = f"{prefix}{taken}"
-        if await done(client.create_async(path, b"bench", ephemeral=True)):
+        try:
+            await _answer(client.create_async(path, b"bench", ephemeral=True))
             witness.granted_at.append(time.monotonic())
-            await done(client.delete_async(path))
-        else:
+            await _answer(client.delete_async(path))
+        except Refused:
             probe.refused += 1
             await asyncio.sleep(RETRY_AFTER_S)
         await asyncio.sleep(PACE_S)

@@ -3,12 +3,14 @@
 import argparse
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from bench import compare, failover
 from bench.native import csv_rate, writes_per_second
-from bench.peers import etcd, zookeeper
+from bench.peers import etcd_api, zookeeper
+from bench.peers.base import at_hand
 from bench.peers.protobuf import chunk, number
 from bench.ratios import QUICK_KEYS, figure, keys_of
 from bench.report import write
@@ -102,13 +104,29 @@ def test_failover_names_a_missing_peer(
     assert (chosen, "missing: etcd: it is not installed (Debian: it)" in said) == (found, True)
 
 
+@pytest.mark.parametrize(
+    ("version", "any_version", "taken"),
+    [("3.5.16", False, True), ("3.5", False, True), ("3.4.23", False, False), ("3.50.1", False, False), ("3.4.23", True, True)],
+)  # fmt: skip
+def test_a_peer_of_another_version_counts_as_missing(
+    version: str, any_version: bool, taken: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The pinned one is named, and so is the option that takes any."""
+    peer = Mock(version=f"{version}, grpcio 3.5", pinned="3.5", missing=lambda: None)
+
+    found = at_hand([peer], argparse.Namespace(allow_missing=True, any_version=any_version))
+
+    named = f"it is {version}, not 3.5 (--any-version" in capsys.readouterr().err
+    assert (found, named) == ([peer] * taken, not taken)
+
+
 def test_etcd_status_says_who_leads() -> None:
     """The leader's id is the member's own, another's, or none."""
 
     def status(leader: int) -> bytes:
         return chunk(1, number(1, 5) + number(2, 7)) + (number(4, leader) if leader else b"")
 
-    assert [etcd.leads(status(leader)) for leader in (7, 8, 0)] == [True, False, None]
+    assert [etcd_api.leads(status(leader)) for leader in (7, 8, 0)] == [True, False, None]
 
 
 def test_zookeeper_says_who_leads() -> None:

@@ -15,7 +15,7 @@ import pytest
 from bench import leases
 from bench.contended import Contender, Contest
 from bench.open_loop import OpenTally, open_loop
-from bench.peers.etcd import acquire_request, outcome, release_request
+from bench.peers.etcd_api import acquire_request, outcome, release_request
 from bench.peers.protobuf import chunk, fields, number, varint
 from bench.stub import Stub
 from raftlock.client.lean import OWN_IDS, LeanConnection, open_all

@@ -8,6 +8,7 @@ from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -167,3 +168,15 @@ def test_renewals_are_paused_in_the_turns_of_one_side(monkeypatch: Any) -> None:
     rates = asyncio.run(turns)
 
     assert (rates, renewals._due[0][0]) == (([80] * 3, [100] * 3), 4.0)
+
+
+def test_dead_timer_entries_are_the_leaders_and_have_no_default(monkeypatch: Any) -> None:
+    """A node without that metric must not pass for one without dead entries."""
+    metrics = {"leader": {scale.DEAD: 7.0}, "follower": {scale.DEAD: 0.0}}
+    cluster = Mock(metrics=metrics.__getitem__)
+    monkeypatch.setattr(scale, "find_leader", AsyncMock(return_value="leader"))
+
+    assert asyncio.run(scale.dead_entries(cluster)) == 7
+    metrics["leader"].clear()
+    with pytest.raises(KeyError):
+        asyncio.run(scale.dead_entries(cluster))

@@ -1,0 +1,139 @@
+"""What the loads on peers say of a system whose behaviour is known, in simulated time."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from bench import singles_on_peers
+from bench.open_loop import OpenTally
+from bench.peers import calls, many_leases
+from bench.peers.base import Peer
+from bench.peers.calls import Refused
+from tests.unit.server.simulated import run
+
+
+def now() -> float:
+    """Return the simulated time."""
+    return asyncio.get_running_loop().time()
+
+
+@pytest.fixture(autouse=True)
+def simulated_clocks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the loads read the loop's clock."""
+    clocks = SimpleNamespace(monotonic=now, perf_counter=now, process_time=lambda: 0.0)
+    for module in ("open_loop", "peers.base", "peers.calls", "peers.many_leases"):
+        monkeypatch.setattr(f"bench.{module}.time", clocks)
+
+
+class Known:
+    """Each call takes `call_s`. It forgets lock 0 at a renewal, and ends so many leases a second."""
+
+    def __init__(self, call_s: float, *, ends_per_second: float = 1.0) -> None:
+        self._call_s, self._ends_per_second = call_s, ends_per_second
+        self.deadlines: dict[int, float] = {}
+        self.held: set[str] = set()
+
+    async def take(self, numbers: range, ttl_s: float) -> None:
+        self.deadlines |= dict.fromkeys(numbers, now() + ttl_s)
+        await asyncio.sleep(self._call_s)
+
+    async def renew(self, numbers: range) -> int:
+        await asyncio.sleep(self._call_s)
+        return len(numbers) - (0 in numbers)
+
+    async def count(self) -> int:
+        ended = (now() - max(self.deadlines.values())) * self._ends_per_second
+        return max(0, len(self.deadlines) - round(ended))
+
+    async def acquire(self, name: str) -> int:
+        await asyncio.sleep(self._call_s)
+        self.held.add(name)
+        return 1
+
+    async def release(self, name: str, grant: int) -> None:
+        await asyncio.sleep(self._call_s)
+        raise Refused(f"no {grant}" if name in self.held else "never held")
+
+    async def is_held(self, name: str, *, stale: bool) -> bool:
+        await asyncio.sleep(self._call_s)
+        return name in self.held and not stale
+
+    async def close(self) -> None:
+        pass
+
+
+@pytest.mark.parametrize(("most", "leases"), [(1_000_000, 4_000), (2_500, 2_500)])
+def test_a_fill_ends_with_its_time_or_its_number(most: int, leases: int) -> None:
+    """Two connections, a batch a second each, for a second and a half: no number twice."""
+    peer = Known(1.0)
+
+    counted = run(lambda: many_leases.fill([peer, peer], most, 1.5, lambda: 9.0))
+
+    assert (counted, sorted(peer.deadlines)) == (leases, list(range(leases)))
+
+
+def test_only_leases_that_were_kept_count_as_renewed() -> None:
+    """Two batches by turns, one a second, and the first lacks a lease each time."""
+    found = run(lambda: many_leases.renew([Known(1.0)], most=1_500, fill_s=9, seconds=3.5))
+
+    assert (found["renewals_per_second"], found["errors"]) == (round(2_998 / 4), {"not held": 2})
+
+
+@pytest.mark.parametrize(("rate", "late_ms", "left"), [(250, 8_000, 0), (10, None, 1_400)])
+def test_an_expiry_is_as_late_as_its_last_lease(rate: int, late_ms: int | None, left: int) -> None:
+    """After a minute it says how many are left instead. What others felt afterwards is left out."""
+
+    async def others(seconds: float, tally: OpenTally) -> None:
+        for _ in range(round(seconds)):
+            await asyncio.sleep(0.5)
+            tally.intended.append(now())
+            tally.latencies.append(0.01)
+            await asyncio.sleep(0.5)
+
+    peer = Known(1.0, ends_per_second=rate)
+
+    found = run(lambda: many_leases.expiry([peer], others, most=2_000, fill_s=9))
+
+    assert (found["last_late_ms"], found["left"], found["others_meanwhile"]["count"]) == (
+        pytest.approx(late_ms, abs=101),
+        pytest.approx(left, abs=1),
+        (late_ms or 60_000) // 1_000,
+    )
+
+
+def test_an_open_loop_of_calls_times_what_was_done_and_counts_what_was_refused() -> None:
+    """Each slot acquires and then releases, which this system refuses."""
+    tally = OpenTally()
+
+    run(lambda: calls.open_loop_of_calls([Known(0.05)], rate=100, seconds=2.995, tally=tally))
+
+    assert (list(tally.latencies), tally.statuses) == (
+        pytest.approx([0.05] * calls.SLOTS, abs=0.002),
+        {"no 1": 300 - calls.SLOTS},
+    )
+
+
+def test_a_wrong_read_is_no_operation() -> None:
+    """This system's stale reads know of no lock, and every second name is held."""
+    peer = Known(1 / 64)
+
+    found = run(lambda: calls.reads(peer, [peer], depth=2, seconds=1.0))
+
+    assert [(one["operations_per_second"], one["errors"]) for one in found.values()] == [
+        (128, {}),
+        (64, {"wrong": 64}),
+    ]
+
+
+@pytest.mark.parametrize(("ours", "rows"), [({}, 1), ({"failed": "exit code 1"}, 0)])
+def test_the_table_names_who_has_no_figure(ours: dict[str, Any], rows: int) -> None:
+    """A peer without leases is not even started, and a run of raftlock that failed has no row."""
+    results = {"leases": 5, "renewals_per_second": 7, "errors": {}}
+    theirs = singles_on_peers.measure("renew", [cast("Peer", SimpleNamespace(name="plain"))])
+
+    lines = singles_on_peers.show("renew", {"results": results, **ours}, theirs).splitlines()
+
+    assert [line.split() for line in lines[1:-1]] == [["raftlock", "5", "7", "-", "none"]] * rows
+    assert lines[-1] == "plain: left out: its locks have no leases of their own"
