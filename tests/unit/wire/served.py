@@ -118,6 +118,8 @@ class Served:
     def _turn(self, i: int) -> bool:
         driver = self.drivers[i]
         wall_us = WALL_US + self.now_us - START_US
+        # The clock stands still from one request to the next: a keep-alive would wait for ever for others to join it.
+        driver.leading.reads.is_pressing = True
         effects = driver.turn(self.now_us, wall_us)
         for job in effects.jobs:
             driver.job_done(job, self._runners[i].run(job))
