@@ -10,7 +10,7 @@ from typing import Any
 SINGLES: dict[str, tuple[str, ...]] = {
     "open_67000": ("latency", "--rate", "67000", "--seconds", "60", "--connections", "8"),
     "renew": ("renew", "--leases", "1000000", "--ttl", "10", "--seconds", "30"),
-    "expiry": ("expiry", "--leases", "1000000", "--fill", "60", "--after", "15"),
+    "expiry": ("expiry", "--leases", "1000000", "--fill", "45", "--after", "25"),
     "followers": ("follower",),
 }
 """Workload to the command and its options."""
