@@ -163,6 +163,8 @@ async def fetch_status(
                 for message in _messages(await reader.readexactly(size)):
                     if message[0] == 0:
                         raise Unavailable(str(message[3]))
+                    if message[0] == 2 and message[1] != Status.OK:
+                        raise Unavailable(f"it did not give its status: {Status(message[1]).name}")
                     if message[0] == 2:
                         return node_status(message[3])
         except (asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError) as error:

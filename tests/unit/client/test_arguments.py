@@ -16,6 +16,7 @@ import pytest
 from raftlock.client import AsyncClient, AuditQuestion, Client, Unavailable
 from raftlock.client.connection import fetch_status, framed
 from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode
 
 PORT = "is not host:port with a port from 1 to 65535; it is written without http://, and with the client port (7401 by"
@@ -212,6 +213,22 @@ async def test_a_port_of_something_else_is_called_none_of_a_client(wrong_port: s
             await client.get("a")
     with pytest.raises(Unavailable, match=f"{wrong_port}: .*client port"):
         await fetch_status(wrong_port)
+
+
+async def test_a_node_that_has_no_room_for_a_status_is_unavailable() -> None:
+    """A leader with too many requests refuses that one too. Its hint was taken for a status, which ended `raftlock dev`."""
+
+    async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        frame: list[Any] = [1, (2, int(Status.OVERLOADED), False, 50, "queue")]
+        writer.write(framed(frame))
+        await reader.read(1)
+        writer.close()
+
+    async with await asyncio.start_server(refuse, "127.0.0.1", 0) as server:
+        address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+        with pytest.raises(Unavailable, match=f"{address}: .*its status: OVERLOADED"):
+            await fetch_status(address)
 
 
 async def test_a_port_that_resets_the_connection_is_called_none_of_a_client() -> None:
