@@ -128,6 +128,7 @@ def test_released_locks_leave_nothing() -> None:
     log.table.can_list(ListBy.PREFIX)
     for n in range(2, 10_002):
         token = log.acquire(session, f"name:{n}", n=n)[4]
+        log.table.settle()
         log.release(f"name:{n}", token)
         log.table.settle()
 

@@ -98,3 +98,14 @@ def test_a_keep_alive_goes_with_the_next_read_or_entry(other: tuple[object, ...]
     nodes.run(5)
 
     assert (waited, sorted(answer[0] for answer in nodes.took(conn))) == (([], True), [4, 5])
+
+
+def test_the_pause_between_rounds_ends_with_the_leadership() -> None:
+    """The next one has another lease clock, on which that time may be far away."""
+    nodes, conn, session = just_kept_alive()
+    nodes.drivers[nodes.leader()].proposals.end()
+
+    nodes.send(conn, keep_alive(4, session))
+    nodes.run(5)
+
+    assert [answer[:2] for answer in nodes.took(conn)] == [(4, Status.OK)]
