@@ -322,12 +322,14 @@ class Leases:
     def _expire_locks(
         self, table: LockTable, locks: list[tuple[int, str]], found: list[Due], now_us: int
     ) -> None:
-        """Add the commands for leases that are due. What is too much work for one entry stays due."""
+        """Add the commands for leases that are due. What is too much work for this entry is the first of the next."""
         steps, queues = len(found), table.queues
-        for (token, resource), rev in zip(locks, table.revs_of(locks), strict=True):
+        for at, rev in enumerate(table.revs_of(locks)):
             if steps >= EXPIRIES_PER_ENTRY_MAX:
-                self.locks.arm(token, resource, now_us)
-            elif rev:
+                self.locks.put_back(locks[at:])
+                break
+            if rev:
+                token, resource = locks[at]
                 found.append(Due(token, now_us, (_EXPIRE_LOCK, 0, resource, token, rev)))
                 # Each may pass over hundreds of dead waiters, and all nodes apply the entry in one go.
                 queue = queues.get(resource)

@@ -156,7 +156,7 @@ class Timers(Generic[Item]):
             self._entries -= 1
 
     def due(self, now_us: int, count_max: int) -> list[tuple[int, Item]]:
-        """Return up to `count_max` keys whose deadline has passed, and disarm them. Never one early."""
+        """Return up to `count_max` keys whose deadline has passed, in their order to a bucket, and disarm them. Never one early."""
         self._seen_us = now_us
         looked_at, self.behind = 0, False
         if self._far.next_us <= now_us + FAR_US:
@@ -164,12 +164,13 @@ class Timers(Generic[Item]):
             self.behind = self._far.next_us <= now_us + FAR_US
         found: list[tuple[int, Item]] = []
         later: dict[int, Item] = {}
-        later_us = now_us
+        later_us = NEVER_US
         while self._order and len(found) < count_max:
             tick = self._order[0]
             # A bucket is looked at when its last deadline has passed, a wide one at its beginning: late by up to 10 ms,
             # never early.
-            if (tick + 1) * BUCKET_US > now_us:
+            end_us = (tick + 1) * BUCKET_US
+            if end_us > now_us:
                 break
             bucket = self._buckets.get(tick, {})
             while bucket and len(found) < count_max:
@@ -184,7 +185,8 @@ class Timers(Generic[Item]):
                 deadline_us = near.get(key)
                 if deadline_us is None:
                     continue
-                if deadline_us <= now_us:
+                # Not by `now_us`: when many are overdue, one that was renewed would end before others that were due earlier.
+                if deadline_us < end_us:
                     del near[key]
                     found.append((key, item))
                     continue
@@ -197,6 +199,11 @@ class Timers(Generic[Item]):
             if not bucket:
                 self._drop_first()
         return found
+
+    def put_back(self, found: Sequence[tuple[int, Item]]) -> None:
+        """Arm again what `due` has just returned, so that it comes first the next time, in the same order."""
+        # A bucket is emptied from its end.
+        self.arm_together(dict(reversed(found)), 0)
 
     def _bring_near(self, now_us: int) -> int:
         """Take out of the columns what is due soon, a block a call. Return how many keys that were."""

@@ -329,6 +329,30 @@ BUGS: tuple[Mutant, ...] = (
         ),
     ),
     Mutant(
+        name="what an entry has no room for goes to the end",
+        breaks="in a mass expiry some leases end after all that were due later (guarantee 4)",
+        edits=(
+            Edit(
+                f"{_LEASES}._expire_locks",
+                "self.locks.put_back(locks[at:])",
+                "self.locks.arm_together(dict(locks[at:]), now_us)",
+            ),
+        ),
+        directed="unit/server/test_leases.py::test_leases_end_in_the_order_of_their_deadlines",
+    ),
+    Mutant(
+        name="a renewed lease ends from its old bucket",
+        breaks="in a mass expiry it ends before leases that were due earlier (guarantee 4)",
+        edits=(
+            Edit(
+                "raftlock.server.timers:Timers.due",
+                "if deadline_us < end_us:",
+                "if deadline_us <= now_us:",
+            ),
+        ),
+        directed="unit/server/test_timers.py::test_what_is_overdue_comes_in_the_order_of_its_deadlines",
+    ),
+    Mutant(
         name="TIMEOUT said before it is applied",
         breaks="the acquire may be granted meanwhile (R5)",
         edits=(

@@ -2,8 +2,11 @@
 
 from collections.abc import Iterator
 from typing import Any
+from unittest import mock
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from raftlock.locks import PlainGrant
 from raftlock.server import leases as module
@@ -246,10 +249,28 @@ def test_an_entry_carries_few_expiries_with_long_queues(monkeypatch: pytest.Monk
             log.queue(waiter, f"r{slot}", slot=3 * slot + place)
     leases = elected(log)
 
-    now_us = ELECTED_US + 9 * S
-    sizes = [len(due(leases, log, now_us + turn * BUCKET_US)) for turn in range(3)]
+    sizes = [len(due(leases, log, ELECTED_US + 9 * S)) for _ in range(3)]
 
     assert sizes == [2, 2, 0]
+
+
+@given(st.lists(st.tuples(st.integers(1, 8), st.integers(0, 4)), max_size=12), st.integers(1, 8))
+@example([(1, 1), (1, 1), (2, 0)], 2)
+def test_leases_end_in_the_order_of_their_deadlines(held: list[tuple[int, int]], most: int) -> None:
+    """Also those that an entry had no room for, because of the waiters of others before them (guarantee 4)."""
+    log = Log()
+    session, waiter = log.open(ttl_ms=60_000), log.open(ttl_ms=60_000)
+    for slot, (ttl_s, waiters) in enumerate(held):
+        log.acquire(session, str(slot), slot=slot, ttl_ms=ttl_s * 1_000)
+        for place in range(waiters):
+            log.queue(waiter, str(slot), slot=4 * slot + place)
+    leases = elected(log)
+
+    with mock.patch.object(module, "EXPIRIES_PER_ENTRY_MAX", most):
+        entries = [leases.due(log.table, ELECTED_US + 9 * S + n * BUCKET_US) for n in range(12)]
+
+    ttls_s = [held[int(one.command[2])][0] for entry in entries for one in entry]
+    assert ttls_s == sorted(ttl_s for ttl_s, _ in held)
 
 
 def test_what_ended_otherwise_is_not_proposed() -> None:

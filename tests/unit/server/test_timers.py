@@ -4,7 +4,7 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
-from hypothesis import settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
@@ -162,6 +162,31 @@ TestTidying: Any = Tidying.TestCase
 TestTidying.settings = settings(max_examples=80, stateful_step_count=50, deadline=None)
 TestSettling: Any = Settling.TestCase
 TestSettling.settings = settings(max_examples=120, stateful_step_count=50, deadline=None)
+
+
+@given(
+    st.sampled_from([0, 2 * timers.FAR_US]),
+    st.lists(st.tuples(spans, spans), max_size=8),
+    st.lists(st.integers(1, 4), min_size=8, max_size=8),
+)
+@example(0, [(0, 2 * BUCKET_US), (BUCKET_US, 0)], [1] * 8)
+def test_what_is_overdue_comes_in_the_order_of_its_deadlines(
+    from_us: int, armed: list[tuple[int, int]], kept: list[int]
+) -> None:
+    """To a bucket (guarantee 4): also what was extended, what was armed from far away, and what was put back."""
+    overdue: Timers[str] = Timers()
+    deadlines = [from_us + first + more for first, more in armed]
+    for key, (first, _) in enumerate(armed):
+        overdue.arm(key, "", from_us + first)
+        overdue.extend(key, deadlines[key])
+
+    ended = []
+    for count in kept:
+        found = overdue.due(4 * timers.FAR_US, 4)
+        ended += [deadlines[key] // BUCKET_US for key, _ in found[:count]]
+        overdue.put_back(found[count:])
+
+    assert ended == sorted(deadline_us // BUCKET_US for deadline_us in deadlines)
 
 
 @pytest.mark.parametrize("again", [False, True])
