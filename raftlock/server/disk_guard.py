@@ -4,6 +4,7 @@ It owns when that was last tried. It must not know what is written.
 """
 
 from raftlock.raft import Raft, Role
+from raftlock.server.effects import Effects
 from raftlock.server.writing import Writing
 from raftlock_wire.ids import NO_NODE
 
@@ -23,9 +24,10 @@ def hand_over(raft: Raft, now_us: int) -> bool:
 class DiskGuard:
     """Watches the writes of the log. One that takes longer than `stall_us` is stuck."""
 
-    def __init__(self, *, raft: Raft, writing: Writing, stall_us: int) -> None:
+    def __init__(self, *, raft: Raft, writing: Writing, effects: Effects, stall_us: int) -> None:
         self._raft = raft
         self._writing = writing
+        self._effects = effects
         self._stall_us = stall_us
         self._handed_over_us: int | None = None
 
@@ -41,7 +43,11 @@ class DiskGuard:
         last_us = self._handed_over_us
         # Where every disk is that slow a hand-over only costs an election, again and again: another one must be faster.
         if stuck and raft.disk_lags:
-            hand_over(raft, now_us)
+            self._hand_over("disk_slow", now_us)
         elif not writing.room and (last_us is None or now_us - last_us >= HAND_OVER_EVERY_US):
             self._handed_over_us = now_us
-            hand_over(raft, now_us)
+            self._hand_over("disk_full", now_us)
+
+    def _hand_over(self, why: str, now_us: int) -> None:
+        if hand_over(self._raft, now_us):
+            self._effects.notice("handing_over", why=why)

@@ -176,7 +176,9 @@ class Driver:
         self._read_index = Index(0)
         """What was committed when that round was confirmed: its reads wait until this is applied (thesis 6.4)."""
         self._leader_seen = (raft.term, NO_NODE)
-        self.disk_guard = DiskGuard(raft=raft, writing=self.writing, stall_us=config.stall_us)
+        self.disk_guard = DiskGuard(
+            raft=raft, writing=self.writing, effects=self._effects, stall_us=config.stall_us
+        )
         self.removal = Removal(raft=raft, effects=self._effects, incarnation=config.incarnation)
         self.reaches: Callable[[NodeId], bool] = lambda _: True
         """Whether a member can be asked, and answer: a leader may be heard and out of reach."""

@@ -336,6 +336,8 @@ def test_a_disk_that_does_not_answer_makes_a_leader_hand_over() -> None:
     passed = nodes.until(lambda: nodes.leader() not in (0, leader), ms=1_000)
 
     assert 150 <= passed <= 400
+    said = [(node, n.fields) for node, n in nodes.notices if n.event == "handing_over"]
+    assert said == [(leader, {"why": "disk_slow"})]
 
 
 def test_frames_for_a_leader_that_does_not_serve_yet_are_bounded(
