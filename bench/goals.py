@@ -187,6 +187,7 @@ GOALS = (
     Goal("10 M locks", "longest stall ms", 50, at_locks(LOCKS, "longest_stall_ms"), at_most=True),
     Goal("10 M locks", "restart s", 30, at_locks(LOCKS, "restart_s"), at_most=True),
     Goal("1 M leases expire together", "the last late by ms", 5_000, expiry("last_late_ms"), at_most=True),
+    Goal("1 M leases expire together", "out of order, of 1,000", 0, expiry("out_of_order"), at_most=True),
     Goal("1 M leases expire together", "others p99 ms", 50, expiry("others_meanwhile", "p99_ms"), at_most=True),
     Goal("1 M leases of 10 s, renewed", "share of the throughput", 0.2, keeping_cost("renewed", "of_throughput"), at_most=True),
     Goal("1 M leases of 10 s, renewed", "dead entries of the timers", LEASES, at("scale", "renewed", str(LEASES), "dead_timer_entries"), at_most=True),

@@ -1,7 +1,6 @@
-"""`python -m bench renew | expiry`: many leases that are kept, and many that end at the same moment.
+"""`python -m bench renew`: N leases of their own, renewed in batches on a schedule.
 
-renew: N leases of their own, renewed in batches on a schedule (each batch has its time; latency counts from it).
-expiry: N leases that end at one moment: how late the last one is, and what an open loop of others feels meanwhile.
+Each batch has its time, and latency counts from it. How many leases are acquired is here too, for `expiry` and `scale`.
 """
 
 import argparse
@@ -19,29 +18,22 @@ import uvloop
 
 from bench.arithmetic import latency_summary
 from bench.cluster import own_or
-from bench.open_loop import PACE_S, OpenTally, open_loop, slots_each
+from bench.open_loop import PACE_S
 from bench.report import add_common, count, machine_line, positive, table, write
 from bench.throughput import WORKLOADS, measure
-from raftlock.client.connection import fetch_status
-from raftlock.client.lean import LeanConnection, open_all, sleep_and_keep_alive
+from raftlock.client.lean import LeanConnection, open_all
 from raftlock.client.load import find_leader
 from raftlock_wire.limits import RENEW_ITEMS_MAX, TTL_MS_MAX, TTL_MS_MIN
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
-HELP = {
-    "renew": "N leases renewed in batches, on a schedule",
-    "expiry": "N leases that end at the same moment: how late the last, and what others feel",
-}
+HELP = "N leases renewed in batches, on a schedule"
 FILLERS = 4
 FILL_SLOTS = 1_024
 FILL_TIMEOUT_S = 600.0
 RENEWALS_PER_TTL = 3
 KEEP_ALIVE_EVERY_S = 15.0
 LATE_TIMEOUT_S = 60.0
-POLL_S = 0.01
-OTHERS = 4
-"""Connections of the open loop beside the leases that end."""
 _OK = int(Status.OK)
 
 
@@ -292,144 +284,42 @@ async def _beside(leader: str, options: argparse.Namespace) -> dict[str, Any] | 
     return await measure(leader, connections=connections, depth=depth, seconds=options.seconds)
 
 
-async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str, Any]:
-    """Let N leases end at one moment while an open loop of others goes on; watch the leader's count of locks."""
-    leader = await find_leader(endpoints)
-    loop = asyncio.get_running_loop()
-    first = await fetch_status(leader)
-    before = first.locks
-    ends_at = loop.time() + options.fill + options.quiet
-    fillers, fill_s = await filled(leader, options.leases, ends_at=ends_at)
-    try:
-        if loop.time() > ends_at - options.quiet:
-            raise SystemExit(
-                f"expiry: it took {fill_s:.1f} s to acquire {options.leases:,} leases; give --fill more than that"
-            )
-        held = (await fetch_status(leader)).locks - before
-        if held < options.leases:
-            raise SystemExit(
-                f"expiry: the leader counts {held:,} of {options.leases:,} leases: locks of others ended meanwhile. "
-                "Give it a cluster without other load"
-            )
-        tally = OpenTally()
-        began_wall, began = time.perf_counter(), loop.time()
-        others = asyncio.create_task(
-            open_loop(
-                leader,
-                rate=options.rate,
-                connections=OTHERS,
-                seconds=ends_at - began + options.after,
-                tally=tally,
-            )
-        )
-        await sleep_and_keep_alive(fillers, ends_at - loop.time() - options.quiet / 2)
-        early, last_late_s, seen = await _watch(leader, before, ends_at, options)
-        await others
-    finally:
-        for filler in fillers:
-            filler.close()
-    moment = began_wall + (ends_at - began)
-    until = moment + max(last_late_s or LATE_TIMEOUT_S, 0.05)
-    pairs = list(zip(tally.intended, tally.latencies, strict=True))
-    return {
-        "leases": options.leases,
-        "fill_per_second": round(options.leases / fill_s),
-        "last_late_ms": None if last_late_s is None else round(last_late_s * 1e3, 1),
-        "early": early,
-        # A new leader gives every lease its full ttl again (L5): with an election the lateness says nothing of expiry.
-        "terms_passed": (await fetch_status(leader)).term - first.term,
-        "others_rate": options.rate,
-        "others_before": latency_summary(took for at, took in pairs if at < moment),
-        "others_meanwhile": latency_summary(took for at, took in pairs if moment <= at < until),
-        "errors": dict(sum((filler.statuses for filler in fillers), Counter())) | tally.statuses,
-        "curve": seen,
-    }  # fmt: skip
-
-
-async def _watch(
-    leader: str, before: int, ends_at: float, options: argparse.Namespace
-) -> tuple[int, float | None, list[tuple[float, int]]]:
-    """Poll the leader's count of locks. Return how many ended early, how late the last was, and the curve.
-
-    Others hold at most a lock for each of their slots. "Early" allows for as many; "all ended" too: late is right
-    to the poll and to these.
-    """
-    loop = asyncio.get_running_loop()
-    others = OTHERS * slots_each(options.rate, OTHERS)
-    early, seen = 0, []
-    while loop.time() < ends_at + LATE_TIMEOUT_S:
-        locks = (await fetch_status(leader, timeout=LATE_TIMEOUT_S)).locks - before
-        answered = loop.time()
-        seen.append((round(answered - ends_at, 4), locks))
-        # Answered before the moment, it shows a state before the moment.
-        if answered < ends_at:
-            early = max(early, options.leases - locks)
-        if locks <= min(others, options.leases // 2):
-            return early, answered - ends_at, seen
-        await asyncio.sleep(POLL_S)
-    return early, None, seen
-
-
 def run(options: argparse.Namespace) -> int:
-    """Measure one, print its table, write JSON. Return 1 if a lease was lost early, or something was refused.
+    """Measure, print a table, write JSON. Return 1 if a lease was lost, or something was refused.
 
     Where so many leases cannot be kept, it says with how many that showed.
     """
-    command = {"renew": renew, "expiry": expiry}[options.command]
     with own_or(options.endpoints) as endpoints:
         try:
-            result = uvloop.run(command(endpoints, options))
+            result = uvloop.run(renew(endpoints, options))
         except NotKept as error:
             print(f"of {options.leases:,} leases of {options.ttl:g} s, {error.leases:,} were more than can be renewed in time; {machine_line()}")  # fmt: skip
             write(options, {"leases": options.leases, "not_kept": error.leases})
             return 0
-    if options.command == "renew":
-        row = [result[key] for key in ("leases", "batch", "fill_per_second", "renewals_per_second", "p50_ms", "p99_ms", "max_ms", "sent_late_max_ms", "errors")]  # fmt: skip
-        print(table(("leases", "batch", "filled/s", "renewals/s", "p50 ms", "p99 ms", "max ms", "sent late ms", "errors"), [row]))  # fmt: skip
-        print(f"every lease of {options.ttl:g} s three times a ttl, for {options.seconds:g} s; latency is a batch's, from its intended time; {machine_line()}")  # fmt: skip
-        if beside := result["beside"]:
-            print(f"beside them, {options.beside}: {beside['operations_per_second']:,} op/s, p50 {beside['p50_ms']:.1f} ms, p99 {beside['p99_ms']:.1f} ms")  # fmt: skip
-        failed = bool(result["errors"])
-    else:
-        quiet, busy = result["others_before"], result["others_meanwhile"]
-        row = [result["leases"], result["fill_per_second"], result["last_late_ms"], result["early"], result["terms_passed"], quiet["p50_ms"], quiet["p99_ms"], busy["p50_ms"], busy["p99_ms"], busy["max_ms"], result["errors"]]  # fmt: skip
-        print(table(("leases", "filled/s", "last late ms", "early", "terms passed", "others p50 ms", "p99 ms", "meanwhile p50 ms", "p99 ms", "max ms", "errors"), [row]))  # fmt: skip
-        print(f"others: an open loop of {options.rate:g}/s; {machine_line()}")
-        failed = bool(result["errors"]) or result["early"] > 0 or result["last_late_ms"] is None
+    row = [result[key] for key in ("leases", "batch", "fill_per_second", "renewals_per_second", "p50_ms", "p99_ms", "max_ms", "sent_late_max_ms", "errors")]  # fmt: skip
+    print(table(("leases", "batch", "filled/s", "renewals/s", "p50 ms", "p99 ms", "max ms", "sent late ms", "errors"), [row]))  # fmt: skip
+    print(f"every lease of {options.ttl:g} s three times a ttl, for {options.seconds:g} s; latency is a batch's, from its intended time; {machine_line()}")  # fmt: skip
+    if beside := result["beside"]:
+        print(f"beside them, {options.beside}: {beside['operations_per_second']:,} op/s, p50 {beside['p50_ms']:.1f} ms, p99 {beside['p99_ms']:.1f} ms")  # fmt: skip
     write(options, result)
-    return 1 if failed else 0
+    return 1 if result["errors"] else 0
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Declare the options of both commands."""
+    """Declare the command's options."""
     parser.add_argument("--leases", type=count, default=100_000, help="default: 100000")
-    if parser.prog.endswith("renew"):
-        parser.add_argument(
-            "--batch",
-            type=int,
-            choices=range(1, RENEW_ITEMS_MAX + 1),
-            metavar=f"1..{RENEW_ITEMS_MAX}",
-            default=RENEW_ITEMS_MAX,
-            help=f"leases a request (default: {RENEW_ITEMS_MAX})",
-        )
-        parser.add_argument(
-            "--ttl", type=positive, default=10.0, help="of each lease, in seconds (default: 10)"
-        )
-        parser.add_argument(
-            "--beside", choices=WORKLOADS, help="a workload of `throughput` that runs meanwhile"
-        )
-        add_common(parser, seconds=10.0)
-    else:
-        parser.add_argument(
-            "--fill", type=positive, default=20.0, help="seconds to acquire them in (default: 20)"
-        )
-        parser.add_argument(
-            "--quiet", type=positive, default=3.0, help="seconds between that and their end"
-        )
-        parser.add_argument(
-            "--after", type=positive, default=5.0, help="seconds that the others go on after it"
-        )
-        parser.add_argument(
-            "--rate", type=positive, default=1_000.0, help="of the others (default: 1000/s)"
-        )
-        add_common(parser)
+    parser.add_argument(
+        "--batch",
+        type=int,
+        choices=range(1, RENEW_ITEMS_MAX + 1),
+        metavar=f"1..{RENEW_ITEMS_MAX}",
+        default=RENEW_ITEMS_MAX,
+        help=f"leases a request (default: {RENEW_ITEMS_MAX})",
+    )
+    parser.add_argument(
+        "--ttl", type=positive, default=10.0, help="of each lease, in seconds (default: 10)"
+    )
+    parser.add_argument(
+        "--beside", choices=WORKLOADS, help="a workload of `throughput` that runs meanwhile"
+    )
+    add_common(parser, seconds=10.0)

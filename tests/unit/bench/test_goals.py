@@ -91,7 +91,7 @@ def test_a_run_that_failed_misses_its_goal_without_a_figure() -> None:
     found = [row[1:] for row in goals.judged(documents) if row[2] != goals.NOT_MEASURED]
 
     assert (
-        found == [(None, "not met: the loop gave up")] * 3 + [(None, "not met: not all ended")] * 2
+        found == [(None, "not met: the loop gave up")] * 3 + [(None, "not met: not all ended")] * 3
     )
 
 
@@ -110,6 +110,7 @@ def test_scale_and_expiry_are_read_as_their_commands_write_them() -> None:
         "leases": 1_000_000,
         "terms_passed": 0,
         "last_late_ms": 4_000.0,
+        "out_of_order": 1,
         "others_meanwhile": {"p99_ms": 51.0},
     }
 
@@ -123,6 +124,7 @@ def test_scale_and_expiry_are_read_as_their_commands_write_them() -> None:
         ("10 M locks", "longest stall ms"): (80.0, "not met"),
         ("10 M locks", "restart s"): (None, "not measured"),
         ("1 M leases expire together", "the last late by ms"): (4_000.0, "met"),
+        ("1 M leases expire together", "out of order, of 1,000"): (1.0, "not met"),
         ("1 M leases expire together", "others p99 ms"): (51.0, "not met"),
         ("1 M leases of 10 s, renewed", "share of the throughput"): (None, "not measured"),
         ("1 M leases of 10 s, renewed", "dead entries of the timers"): (None, "not measured"),

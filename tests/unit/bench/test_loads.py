@@ -12,7 +12,7 @@ from unittest.mock import AsyncMock
 import msgpack
 import pytest
 
-from bench import leases
+from bench import expiry, leases
 from bench.contended import Contender, Contest
 from bench.open_loop import OpenTally, open_loop
 from bench.peers.etcd_api import acquire_request, outcome, release_request
@@ -135,10 +135,10 @@ async def test_leases_have_ended_when_only_the_others_locks_are_left(
     async def status(leader: str, *, timeout: float) -> SimpleNamespace:
         return SimpleNamespace(locks=next(counted))
 
-    monkeypatch.setattr(leases, "fetch_status", status)
+    monkeypatch.setattr(expiry, "fetch_status", status)
     ends_at = asyncio.get_running_loop().time()
     options = argparse.Namespace(rate=10.0, leases=1_000)
-    early, late_s, seen = await leases._watch("leader", 0, ends_at, options)
+    early, late_s, seen = await expiry._watch("leader", lambda: 0, ends_at, options)
 
     assert (early, late_s is not None, [locks for _, locks in seen]) == (0, True, [1_064, 64])
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench import cost
+from bench import pairs
 from bench.__main__ import COMMANDS, main
 from bench.ratios import ratios
 from bench.report import commit, count, positive, table, write
@@ -129,11 +129,11 @@ def test_unknown_workload_names_what_is_allowed(
 def test_a_cluster_is_compared_with_the_other_of_its_own_round() -> None:
     """Noise that hits a whole round cancels out. Ratios of 1/2, 1 and 2 give 2 ** (4.303 / sqrt(3)) either way."""
     rounds = [
-        {"on": dict.fromkeys(cost.FIGURES, on), "off": dict.fromkeys(cost.FIGURES, off)}
+        {"on": dict.fromkeys(pairs.FIGURES, on), "off": dict.fromkeys(pairs.FIGURES, off)}
         for on, off in [(100.0, 200.0), (7.0, 7.0), (600.0, 300.0)]
     ]
 
-    found = [cost.compare(some)["operations_per_second"] for some in (rounds, rounds[:1])]
+    found = [pairs.compare(some)["operations_per_second"] for some in (rounds, rounds[:1])]
 
     assert found == [
         {"on": 100, "off": 200, "ratio": 1.0, "low": 0.179, "high": 5.596},

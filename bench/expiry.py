@@ -1,0 +1,142 @@
+"""`python -m bench expiry`: N leases that end at one moment.
+
+How late the last one is, whether they end in the order of their deadlines, and what an open loop of others feels meanwhile.
+"""
+
+import argparse
+import asyncio
+import math
+import time
+from collections.abc import Callable
+from typing import Any
+
+import uvloop
+
+from bench.arithmetic import latency_summary
+from bench.cluster import own_or
+from bench.leases import LATE_TIMEOUT_S, filled
+from bench.marks import Marks
+from bench.open_loop import OpenTally, open_loop, slots_each
+from bench.report import add_common, count, machine_line, positive, table, write
+from raftlock.client.connection import fetch_status
+from raftlock.client.lean import open_all, sleep_and_keep_alive
+from raftlock.client.load import find_leader
+
+HELP = (
+    "N leases that end at the same moment: how late the last, in what order, and what others feel"
+)
+POLL_S = 0.01
+OTHERS = 4
+"""Connections of the open loop beside the leases that end."""
+
+
+async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str, Any]:
+    """Let N leases end at one moment while an open loop of others goes on; watch the leader's count of locks."""
+    leader = await find_leader(endpoints)
+    loop = asyncio.get_running_loop()
+    first = await fetch_status(leader)
+    before = first.locks
+    ends_at = loop.time() + options.fill + options.quiet
+    fillers, fill_s = await filled(leader, options.leases, ends_at=ends_at)
+    marks = Marks()
+    try:
+        if loop.time() > ends_at - options.quiet:
+            raise SystemExit(
+                f"expiry: it took {fill_s:.1f} s to acquire {options.leases:,} leases; give --fill more than that"
+            )
+        held = (await fetch_status(leader)).locks - before
+        if held < options.leases:
+            raise SystemExit(
+                f"expiry: the leader counts {held:,} of {options.leases:,} leases: locks of others ended meanwhile. "
+                "Give it a cluster without other load"
+            )
+        await open_all(leader, lambda _: marks, 1)
+        async with asyncio.timeout(LATE_TIMEOUT_S):
+            await marks.take(ends_at)
+        tally = OpenTally()
+        began_wall, began = time.perf_counter(), loop.time()
+        others = asyncio.create_task(
+            open_loop(
+                leader,
+                rate=options.rate,
+                connections=OTHERS,
+                seconds=ends_at - began + options.after,
+                tally=tally,
+            )
+        )
+        keeping = asyncio.create_task(sleep_and_keep_alive([*fillers, marks], math.inf))
+        await asyncio.sleep(ends_at - loop.time() - options.quiet / 2)
+        early, last_late_s, seen = await _watch(
+            leader, lambda: before + marks.held, ends_at, options
+        )
+        await others
+        keeping.cancel()
+    finally:
+        for connection in (*fillers, marks):
+            connection.close()
+    moment = began_wall + (ends_at - began)
+    until = moment + max(last_late_s or LATE_TIMEOUT_S, 0.05)
+    pairs = list(zip(tally.intended, tally.latencies, strict=True))
+    return {
+        "leases": options.leases,
+        "fill_per_second": round(options.leases / fill_s),
+        "last_late_ms": None if last_late_s is None else round(last_late_s * 1e3, 1),
+        "early": early,
+        "out_of_order": marks.out_of_order,
+        # A new leader gives every lease its full ttl again (L5): with an election the lateness says nothing of expiry.
+        "terms_passed": (await fetch_status(leader)).term - first.term,
+        "others_rate": options.rate,
+        "others_before": latency_summary(took for at, took in pairs if at < moment),
+        "others_meanwhile": latency_summary(took for at, took in pairs if moment <= at < until),
+        "errors": dict(sum((filler.statuses for filler in fillers), marks.statuses)) | tally.statuses,
+        "curve": seen,
+    }  # fmt: skip
+
+
+async def _watch(
+    leader: str, beside: Callable[[], int], ends_at: float, options: argparse.Namespace
+) -> tuple[int, float | None, list[tuple[float, int]]]:
+    """Poll the leader's count of locks. Return how many ended early, how late the last was, and the curve.
+
+    `beside` says how many of them are known to be none of the leases. Others hold at most a lock for each of their slots.
+    "Early" allows for as many; "all ended" too: late is right to the poll and to these.
+    """
+    loop = asyncio.get_running_loop()
+    others = OTHERS * slots_each(options.rate, OTHERS)
+    early, seen = 0, []
+    while loop.time() < ends_at + LATE_TIMEOUT_S:
+        locks = (await fetch_status(leader, timeout=LATE_TIMEOUT_S)).locks - beside()
+        answered = loop.time()
+        seen.append((round(answered - ends_at, 4), locks))
+        # Answered before the moment, it shows a state before the moment.
+        if answered < ends_at:
+            early = max(early, options.leases - locks)
+        if locks <= min(others, options.leases // 2):
+            return early, answered - ends_at, seen
+        await asyncio.sleep(POLL_S)
+    return early, None, seen
+
+
+def run(options: argparse.Namespace) -> int:
+    """Measure, print a table, write JSON. Return 1 if a lease ended early, out of order or never, or something was refused."""
+    with own_or(options.endpoints) as endpoints:
+        result = uvloop.run(expiry(endpoints, options))
+    quiet, busy = result["others_before"], result["others_meanwhile"]
+    row = [result[key] for key in ("leases", "fill_per_second", "last_late_ms", "early", "out_of_order", "terms_passed")]  # fmt: skip
+    row += [quiet["p50_ms"], quiet["p99_ms"], busy["p50_ms"], busy["p99_ms"], busy["max_ms"], result["errors"]]  # fmt: skip
+    print(table(("leases", "filled/s", "last late ms", "early", "out of order", "terms passed", "others p50 ms", "p99 ms", "meanwhile p50 ms", "p99 ms", "max ms", "errors"), [row]))  # fmt: skip
+    print(f"others: an open loop of {options.rate:g}/s; {machine_line()}")
+    write(options, result)
+    broken = result["early"] or result["out_of_order"] or result["last_late_ms"] is None
+    return 1 if broken or result["errors"] else 0
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    """Declare the command's options."""
+    add = parser.add_argument
+    add("--leases", type=count, default=100_000, help="default: 100000")
+    add("--fill", type=positive, default=20.0, help="seconds to acquire them in (default: 20)")
+    add("--quiet", type=positive, default=3.0, help="seconds between that and their end")
+    add("--after", type=positive, default=5.0, help="seconds that the others go on after it")
+    add("--rate", type=positive, default=1_000.0, help="of the others (default: 1000/s)")
+    add_common(parser)

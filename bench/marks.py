@@ -1,0 +1,82 @@
+"""Leases among those of `bench expiry` whose order of ending can be seen: each has a waiter.
+
+The end of a lease offers its lock to the waiter, and the tokens of these offers are in the order of the log.
+"""
+
+import asyncio
+import os
+import random
+from collections import Counter
+from typing import Any
+
+from bench.arithmetic import Served, overtaken
+from raftlock.client.lean import LeanConnection
+from raftlock.server.timers import BUCKET_US
+from raftlock_wire.limits import TTL_MS_MIN
+from raftlock_wire.messages import Event, Op
+from raftlock_wire.status import Status
+
+GROUPS, GROUP_SIZE = 10, 100
+APART_S = 0.05
+WAIT_MS = 3_600_000
+_RELEASE_ID = GROUPS * GROUP_SIZE + 1
+_EXPECTED = (Status.OK, Status.QUEUED, Status.NOT_HELD)
+"""The last of an offer that had passed before its release came."""
+
+
+class Marks(LeanConnection):
+    """A connection that takes leases, waits for them itself, and gives each back when it is offered."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._prefix = f"mark:{os.urandom(4).hex()}:"
+        self._due: dict[int, tuple[float, float]] = {}
+        """By slot: the earliest and the latest that its deadline can be, on the loop's clock."""
+        self._ended: list[Served] = []
+        self._answers: asyncio.Queue[None] = asyncio.Queue(GROUP_SIZE)
+        self.held = 0
+        """Of the leader's count of locks."""
+        self.statuses: Counter[str] = Counter()
+
+    async def take(self, moment: float) -> None:
+        """Take groups of leases that are due one after the other from a time of the loop's clock on, in another order."""
+        loop = asyncio.get_running_loop()
+        for group in random.sample(range(GROUPS), GROUPS):
+            slots = range(group * GROUP_SIZE, (group + 1) * GROUP_SIZE)
+            sent_at = loop.time()
+            ttl_ms = max(TTL_MS_MIN, round((moment + group * APART_S - sent_at) * 1_000))
+            await self._acquire(slots, n=1, ttl_ms=ttl_ms, wait_ms=0)
+            # A ttl counts from some time between request and answer, and the leader keeps the order to a bucket.
+            due = sent_at + ttl_ms / 1_000, loop.time() + ttl_ms / 1_000 + BUCKET_US / 1e6
+            self._due |= dict.fromkeys(slots, due)
+            self.held += GROUP_SIZE
+            await self._acquire(slots, n=2, ttl_ms=TTL_MS_MIN, wait_ms=WAIT_MS)
+
+    async def _acquire(self, slots: range, *, n: int, ttl_ms: int, wait_ms: int) -> None:
+        terms = ("bench", ttl_ms, wait_ms, None)
+        self.send([(int(Op.ACQUIRE), s + 1, self.session, s, n, f"{self._prefix}{s}", *terms) for s in slots])  # fmt: skip
+        for _ in slots:
+            await self._answers.get()
+
+    def answered(self, messages: list[tuple[Any, ...]]) -> None:
+        """Note offers, and count what should not have come."""
+        releases = []
+        for request_id, code, *rest in messages:
+            if not request_id and code == Event.OFFERED:
+                _, _, slot, _, resource, token, *_ = rest
+                self._ended.append(Served(token, *self._due[slot]))
+                releases.append((int(Op.RELEASE), _RELEASE_ID + slot, resource, token))
+            elif request_id:
+                if code not in _EXPECTED:
+                    self.statuses[f"mark {Status(code).name}"] += 1
+                if request_id < _RELEASE_ID:
+                    self._answers.put_nowait(None)
+                else:
+                    self.held -= 1
+        if releases:
+            self.send(releases)
+
+    @property
+    def out_of_order(self) -> int | None:
+        """Return how many ended after one that was due later for certain; None while some have not ended."""
+        return overtaken(self._ended) if len(self._ended) == GROUPS * GROUP_SIZE else None

@@ -1,0 +1,122 @@
+"""Two clusters that differ in one thing, measured beside each other.
+
+A shared machine changes its speed by a tenth from one second to the next, and most differences are less than that. So both
+are up at once, and the load goes to each in turn, in many short slices. Each round has two new clusters; the confidence
+interval is over the rounds.
+"""
+
+import argparse
+import contextlib
+import statistics
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any
+
+import uvloop
+
+from bench.arithmetic import mean_ratio
+from bench.cluster import own_cluster
+from bench.process import cpu_s, statuses
+from bench.report import add_common, count, machine_line, table
+from bench.throughput import WORKLOADS
+from raftlock.client.load import find_leader, run_load
+
+FIGURES = {
+    "operations_per_second": "op/s",
+    "p50_ms": "p50 ms",
+    "p99_ms": "p99 ms",
+    "nodes_us_per_operation": "nodes us/op",
+}
+WARM_UP_S = 0.1
+Sides = Mapping[str, Mapping[str, str]]
+"""The two clusters by name, each with the variables of its nodes. Ratios are the first over the second."""
+Round = dict[str, dict[str, float]]
+"""The figures of one pair of clusters, under those names and in their order."""
+
+
+async def one_slice(
+    endpoints: list[str], options: argparse.Namespace, errors: Counter[str]
+) -> dict[str, float]:
+    """Load a cluster for one slice. Add what went wrong to `errors`."""
+    connections, depth = WORKLOADS[options.workload]
+    leader = await find_leader(endpoints)
+    pids = [node.pid for node in (await statuses(endpoints)).values()]
+    before_s = sum(map(cpu_s, pids))
+    tally, took = await run_load(
+        leader, connections=connections, depth=depth, seconds=options.seconds, warmup=WARM_UP_S
+    )
+    cores = (sum(map(cpu_s, pids)) - before_s) / (took + WARM_UP_S)
+    errors += Counter({**tally.statuses, "a token did not grow": tally.token_errors})
+    p50_ms, p99_ms = tally.percentiles_ms(0.5, 0.99)
+    return {"rate": tally.operations / took, "p50_ms": p50_ms, "p99_ms": p99_ms, "cores": cores}
+
+
+def figures(slices: list[dict[str, float]]) -> dict[str, float]:
+    """Return the figures of one cluster. Means: work that comes only now and then is a part of the cost."""
+    mean = {key: statistics.fmean(one[key] for one in slices) for key in slices[0]}
+    return {
+        "operations_per_second": round(mean["rate"]),
+        "p50_ms": round(mean["p50_ms"], 3),
+        "p99_ms": round(mean["p99_ms"], 3),
+        "nodes_us_per_operation": round(mean["cores"] / max(1, mean["rate"]) * 1e6, 3),
+    }
+
+
+def one_round(
+    sides: Sides, number: int, options: argparse.Namespace, errors: Counter[str]
+) -> Round:
+    """Measure a new pair of clusters in the order a, b, b, a, …: a steady drift then hits both alike."""
+    order = list(sides)[:: -1 if number % 2 else 1]
+    slices: dict[str, list[dict[str, float]]] = {side: [] for side in sides}
+    with contextlib.ExitStack() as stack:
+        clusters = {side: stack.enter_context(own_cluster(sides[side])) for side in order}
+        for _ in range(1 + options.slices):
+            for side in order:
+                job = one_slice(clusters[side].endpoints, options, errors)
+                slices[side].append(uvloop.run(job))
+            order.reverse()
+    # In its first slice a new cluster still preallocates its log.
+    return {side: figures(measured[1:]) for side, measured in slices.items()}
+
+
+def measure(sides: Sides, options: argparse.Namespace, errors: Counter[str]) -> list[Round]:
+    """Measure all rounds. Add what went wrong to `errors`."""
+    return [one_round(sides, number, options, errors) for number in range(options.rounds)]
+
+
+def compare(rounds: list[Round]) -> dict[str, dict[str, float | None]]:
+    """Return for each figure its medians, and the ratio within a round with a confidence interval of 95 %."""
+    found: dict[str, dict[str, float | None]] = {}
+    for key in FIGURES:
+        values = {side: [one[side][key] for one in rounds] for side in rounds[0]}
+        ratio, low, high = mean_ratio([a / b for a, b in zip(*values.values(), strict=True)])
+        medians = {side: statistics.median(of_side) for side, of_side in values.items()}
+        found[key] = {**medians, "ratio": ratio, "low": low, "high": high}
+    return found
+
+
+def show(results: dict[str, dict[str, dict[str, Any]]], first: str, second: str) -> str:
+    """Return the table of some comparisons whose sides have these names."""
+    rows = [
+        (what, FIGURES[key], *one.values())
+        for what, compared in results.items()
+        for key, one in compared.items()
+    ]
+    return table(("what", "figure", first, second, f"{first} / {second}", "95 %: from", "to"), rows)
+
+
+def foot(options: argparse.Namespace, errors: Counter[str]) -> str:
+    """Return the line below the table."""
+    return (
+        f"{options.workload}; {options.rounds} pairs of clusters, {options.slices} slices of {options.seconds:g} s each; "
+        f"errors {dict(errors) or 'none'}; {machine_line()}"
+    )
+
+
+def add_options(parser: argparse.ArgumentParser, *, rounds: int, slices: int) -> None:
+    """Declare the options that `measure` reads, with these defaults."""
+    add_common(parser, seconds=0.6, endpoints=False)
+    add = parser.add_argument
+    add("--rounds", type=count, default=rounds, help=f"pairs of clusters (default: {rounds})")
+    add("--slices", type=count, default=slices, help=f"for each cluster (default: {slices})")
+    add("--workload", choices=WORKLOADS, default="pipelined", help="default: pipelined")

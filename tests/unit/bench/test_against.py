@@ -1,0 +1,50 @@
+"""The other side of `bench against` runs the other commit's code."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from bench import against
+from bench.__main__ import main
+
+
+def test_nodes_run_the_commit_and_not_what_is_installed_or_changed_since(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Both packages, also when started in a folder that has its own: else every change would give nothing."""
+    files = [tmp_path / "raftlock/__init__.py", tmp_path / "wire/raftlock_wire/__init__.py"]
+    for file in files:
+        file.parent.mkdir(parents=True)
+        file.write_text("print('then')")
+    who = ("-c", "user.name=a", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false")
+    for step in (("init",), ("add", "."), (*who, "commit", "--message", "then")):
+        subprocess.run(["git", *step], cwd=tmp_path, capture_output=True, check=True)
+    for file in files:
+        file.write_text("print('now')")
+    monkeypatch.setattr(against, "ROOT", tmp_path)
+
+    with against.source_of(against.commit_of("HEAD")) as source:
+        said = [
+            subprocess.check_output(
+                [sys.executable, "-c", "import raftlock, raftlock_wire"],
+                cwd=tmp_path,
+                env=os.environ | against.running(folder),
+                text=True,
+            ).split()
+            for folder in (source, tmp_path)
+        ]
+
+    assert said == [["then", "then"], ["now", "now"]]
+
+
+def test_what_names_no_commit_is_refused_before_anything_starts(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """And is named."""
+    with pytest.raises(SystemExit, match="2"):
+        main(["against", "no-such-branch"])
+
+    assert "no-such-branch names no commit" in capsys.readouterr().err
