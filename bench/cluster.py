@@ -1,6 +1,7 @@
 """A cluster of a bench's own: three nodes in a temporary folder, started before and ended after, whatever happens."""
 
 import contextlib
+import json
 import os
 import random
 import signal
@@ -12,7 +13,9 @@ import urllib.request
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from operator import itemgetter
 from pathlib import Path
+from typing import Any
 
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -22,6 +25,7 @@ NODES = 3
 PORTS = (*range(NODES), *range(10, 10 + NODES), *range(20, 20 + NODES))
 """What a dev cluster listens on, from its base port: clients, peers, HTTP."""
 STOP_TIMEOUT_S = 20.0
+OF_LEADERS = ("elected", "handing_over", "stepped_down", "no_leader", "peer_lost", "peer_unreached")
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +50,16 @@ class OwnCluster:
             for sample in family.samples:
                 sums[sample.name] += sample.value
         return dict(sums)
+
+    def said_of_leaders(self) -> list[dict[str, Any]]:
+        """Return what the nodes have logged of who leads and why, by time: the logs go with the cluster."""
+        lines = [
+            line
+            for log in self.folder.glob("node-*.log")
+            for line in log.read_text().split("\n")[:-1]
+        ]
+        events = [json.loads(line) for line in lines if line.startswith("{")]
+        return sorted((one for one in events if one["event"] in OF_LEADERS), key=itemgetter("time"))
 
 
 def free_base_port() -> int:

@@ -235,6 +235,8 @@ async def measure_size(
         metrics = [cluster.metrics(endpoint) for endpoint in nodes]
         snapshots = sum(m.get(f"{SNAPSHOT}_count", 0.0) for m in metrics)
         taken = sum(m.get(f"{SNAPSHOT}_sum", 0.0) for m in metrics)
+        terms = max(node.term for node in nodes.values()) - term
+        said = cluster.said_of_leaders() if terms else []
         return {
             "size": size,
             "fill_per_second": round(size / fill_s),
@@ -254,7 +256,8 @@ async def measure_size(
             "snapshot_s": round(taken / snapshots, 3) if snapshots else None,
             "restart_s": await restart(cluster),
             "catch_up_s": await catch_up(cluster),
-            "terms_passed": max(node.term for node in nodes.values()) - term,
+            "terms_passed": terms,
+            "said_of_leaders": said,
             "counted": {
                 "locks": min(node.locks for node in nodes.values()),
                 "waiters": min(node.waiters for node in nodes.values()),

@@ -145,6 +145,8 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
             )
         )
         sample |= {"run": run_number, "minute_of_run": of_run, "elections": sample["term"] - term}
+        if sample["elections"]:
+            sample["said_of_leaders"] = cluster.said_of_leaders()
         term = sample["term"]
         with file.open("a") as lines:
             lines.write(json.dumps(sample) + "\n")

@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import itertools
 import json
+import logging
 from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,8 +15,10 @@ import pytest
 
 from bench import goals, plot, scale, soak
 from bench.arithmetic import slope
+from bench.cluster import OwnCluster
 from bench.leases import Renewals
 from raftlock.client.load import Tally
+from raftlock.telemetry.logs import JsonFormatter
 
 
 def sample(number: int, *, run: int = 1, **changes: Any) -> dict[str, Any]:
@@ -180,3 +183,17 @@ def test_dead_timer_entries_are_the_leaders_and_have_no_default(monkeypatch: Any
     metrics["leader"].clear()
     with pytest.raises(KeyError):
         asyncio.run(scale.dead_entries(cluster))
+
+
+def test_what_nodes_said_of_an_election_is_kept_in_its_order(tmp_path: Path) -> None:
+    """From lines as nodes write them, beside a traceback and a line that is not whole yet."""
+    for node, events in {1: [(3, "stepped_down"), (1, "handing_over")], 2: [(2, "elected"), (4, "snapshot_saved")]}.items():  # fmt: skip
+        records = [
+            {"created": at, "msecs": 0, "event": event, "fields": {}} for at, event in events
+        ]
+        lines = [JsonFormatter(node).format(logging.makeLogRecord(one)) for one in records]
+        (tmp_path / f"node-{node}.log").write_text("\n".join(["Traceback", *lines, "{"]))
+
+    said = [one["event"] for one in OwnCluster(0, tmp_path).said_of_leaders()]
+
+    assert said == ["handing_over", "elected", "stepped_down"]
