@@ -22,9 +22,7 @@ from raftlock.client.connection import fetch_status
 from raftlock.client.lean import open_all, sleep_and_keep_alive
 from raftlock.client.load import find_leader
 
-HELP = (
-    "N leases that end at the same moment: how late the last, in what order, and what others feel"
-)
+HELP = "N leases that end at the same moment: how late, in what order, and what others feel"
 POLL_S = 0.01
 OTHERS = 4
 """Connections of the open loop beside the leases that end."""
@@ -70,6 +68,7 @@ async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str,
             leader, lambda: before + marks.held, ends_at, options
         )
         await others
+        out_of_order = await marks.out_of_order(ends_at + LATE_TIMEOUT_S - loop.time())
         keeping.cancel()
     finally:
         for connection in (*fillers, marks):
@@ -82,7 +81,7 @@ async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str,
         "fill_per_second": round(options.leases / fill_s),
         "last_late_ms": None if last_late_s is None else round(last_late_s * 1e3, 1),
         "early": early,
-        "out_of_order": marks.out_of_order,
+        "out_of_order": out_of_order,
         # A new leader gives every lease its full ttl again (L5): with an election the lateness says nothing of expiry.
         "terms_passed": (await fetch_status(leader)).term - first.term,
         "others_rate": options.rate,

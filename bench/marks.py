@@ -19,7 +19,8 @@ from raftlock_wire.status import Status
 GROUPS, GROUP_SIZE = 10, 100
 APART_S = 0.05
 WAIT_MS = 3_600_000
-_RELEASE_ID = GROUPS * GROUP_SIZE + 1
+_COUNT = GROUPS * GROUP_SIZE
+_RELEASE_ID = _COUNT + 1
 _EXPECTED = (Status.OK, Status.QUEUED, Status.NOT_HELD)
 """The last of an offer that had passed before its release came."""
 
@@ -34,6 +35,7 @@ class Marks(LeanConnection):
         """By slot: the earliest and the latest that its deadline can be, on the loop's clock."""
         self._ended: list[Served] = []
         self._answers: asyncio.Queue[None] = asyncio.Queue(GROUP_SIZE)
+        self._all_ended = asyncio.Event()
         self.held = 0
         """Of the leader's count of locks."""
         self.statuses: Counter[str] = Counter()
@@ -75,8 +77,15 @@ class Marks(LeanConnection):
                     self.held -= 1
         if releases:
             self.send(releases)
+        if len(self._ended) == _COUNT:
+            self._all_ended.set()
 
-    @property
-    def out_of_order(self) -> int | None:
-        """Return how many ended after one that was due later for certain; None while some have not ended."""
-        return overtaken(self._ended) if len(self._ended) == GROUPS * GROUP_SIZE else None
+    async def out_of_order(self, limit_s: float) -> int | None:
+        """Wait for all to end. Return how many did after one that was due later for certain; None if some are left, which is counted."""
+        try:
+            async with asyncio.timeout(limit_s):
+                await self._all_ended.wait()
+        except TimeoutError:
+            self.statuses["mark not offered"] += _COUNT - len(self._ended)
+            return None
+        return overtaken(self._ended)
