@@ -340,6 +340,18 @@ def test_a_disk_that_does_not_answer_makes_a_leader_hand_over() -> None:
     assert said == [(leader, {"why": "disk_slow"})]
 
 
+def test_a_leader_whose_disk_is_full_says_why_it_hands_over() -> None:
+    """Else the election that follows has no cause in any log."""
+    nodes = Nodes()
+    leader = nodes.lead()
+    nodes.drivers[leader].writing.room = False
+
+    nodes.until(lambda: nodes.leader() not in (0, leader), ms=1_000)
+
+    said = [(node, n.fields) for node, n in nodes.notices if n.event == "handing_over"]
+    assert said == [(leader, {"why": "disk_full"})]
+
+
 def test_frames_for_a_leader_that_does_not_serve_yet_are_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
