@@ -98,9 +98,7 @@ class Driver:
             node_id=config.node_id, cluster_id=config.cluster_id, outbox=self._outbox
         )
         self.auditing = Auditing(
-            on=config.audit,
-            ships=config.audit_ships,
-            at_limit=config.audit_full,
+            on=config.audit, ships=config.audit_ships, at_limit=config.audit_full
         )
         self.snapshots = Snapshots(
             log_size_max=config.snapshot_log_size,
@@ -108,6 +106,7 @@ class Driver:
             auditing=self.auditing,
             last_size=applied.size if applied is not None else 0,
             node_id=config.node_id,
+            peers=raft.peer_views,
         )
         self.versions = MemberVersions(node_id=config.node_id, version_max=max(table.versions))
         self.writing = Writing(self._effects)

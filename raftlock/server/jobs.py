@@ -183,8 +183,7 @@ class JobRunner:
             )
         if self._snapshot is None:
             return None
-        for chunk in chunks:
-            self._snapshot.append(chunk)
+        self._snapshot.append(*chunks)
         if not last:
             return None
         meta: SnapshotMeta = self._snapshot.finish()

@@ -29,7 +29,7 @@ from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import Index
-from raftlock_wire.limits import EXPIRIES_PER_ENTRY_MAX
+from raftlock_wire.limits import EXPIRIES_PER_ENTRY_MAX, TIMEOUTS_PER_ENTRY_MIN
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 
@@ -315,7 +315,8 @@ class Leading:
         """
         handled_until_us = self.renewing.handled_until_us(handled_until_us)
         due = self.leases.due(table, min(now_us, handled_until_us))
-        waits = self.leases.waits_due(now_us, EXPIRIES_PER_ENTRY_MAX - len(due))
+        room = max(EXPIRIES_PER_ENTRY_MAX - len(due), TIMEOUTS_PER_ENTRY_MIN)
+        waits = self.leases.waits_due(now_us, room)
         if due:
             self.batcher.commands([(item.command, item) for item in due])
         for command in waits:

@@ -3,19 +3,27 @@
 It owns the stream of the one snapshot being saved. It must not know files.
 """
 
+from collections.abc import Callable
+
 from raftlock.locks import LockTable
 from raftlock.locks.snapshot import SnapshotStream
+from raftlock.raft import PeerView
 from raftlock.server.auditing import Auditing
 from raftlock.server.jobs import SaveSnapshotJob
 from raftlock_wire.entry import ENTRY_OVERHEAD_SIZE, Entry, EntryKind, SnapshotMeta
 from raftlock_wire.ids import Index, Term
+from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 from raftlock_wire.membership import Membership
 
 PART_SIZE = 256 << 10
 """Bytes of one part: what a turn may spend on the snapshot."""
-LOG_SHARE = 2
-"""The log may grow to half of the last snapshot. With ten million locks a start takes 120 ns to apply a byte of the log, and 3 ns
-to load one of a snapshot; to save one takes 8 ns."""
+LOG_SHARE = 4
+"""The log may grow to a quarter of the last snapshot. It stays in memory, and a start takes 40 times as long to apply a byte
+of it as to load one of a snapshot."""
+LATE_FACTOR = 4
+"""For a member that catches up, a leader lets the log grow to so many times as much: beyond that a snapshot is less to send."""
+AWAY_US = 10_000_000
+"""A member that was not heard for so long does not catch up. One that loads a snapshot answers late."""
 SMALL_TABLE_FACTOR = 16
 SMALL_TABLE_SHARE = 8
 """A small table is saved when the log is 16 times its size, but not before an eighth of the log's bound. That costs next to
@@ -45,8 +53,12 @@ class Snapshots:
         auditing: Auditing,
         last_size: int = 0,
         node_id: int = 0,
+        peers: Callable[[], list[PeerView]] = list,
     ) -> None:
-        """`last_size`: bytes of the snapshot that the node began with."""
+        """`last_size`: bytes of the snapshot that the node began with. `peers`: those whom it leads."""
+        self._peers = peers
+        self._room_changed = False
+        """Since the last snapshot began: the next one may be what frees the disk, and waits for nobody."""
         self._sixteenths = STAGGER - node_id % 4
         self._auditing = auditing
         self._log_size_max = log_size_max
@@ -102,6 +114,7 @@ class Snapshots:
 
     def room_changed(self) -> None:
         """Try again what found no room: the log that it would cut may be what fills the disk, and a full one grows no log."""
+        self._room_changed = True
         if self._uncut_size:
             self._log_size += self._uncut_size
             self._uncut_size = self._last_size = 0
@@ -116,10 +129,24 @@ class Snapshots:
             due = log_size_due(self._log_size_max, self._last_size)
             if self._log_size * STAGGER < due * self._sixteenths:
                 return None
+            if self._log_size < due * LATE_FACTOR and self._is_log_needed():
+                return None
             self._begin(table, applied_index)
         paced = self._log_size_max // PACED_SHARE + 1
         self._next_us = now_us + PAUSE_US * max(0, paced - self._log_size) // paced
         return self._part()
+
+    def _is_log_needed(self) -> bool:
+        """Return whether a member is catching up. A new snapshot would take the old one and the log away from under it.
+
+        Under load it would then begin anew again and again.
+        """
+        return not self._room_changed and any(
+            peer.behind > PROMOTE_BEHIND_MAX
+            and peer.heard_us is not None
+            and peer.heard_us < AWAY_US
+            for peer in self._peers()
+        )
 
     def _part(self) -> SaveSnapshotJob | None:
         assert self._stream is not None
@@ -157,3 +184,4 @@ class Snapshots:
         self._auditing.checkpoint(applied_index)
         self._covered_size, self._log_size = self._log_size, 0
         self._saved_size = 0
+        self._room_changed = False

@@ -6,6 +6,7 @@ It owns their files and those on their way. It must not know what a chunk holds.
 import hashlib
 import struct
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any
 
 from crc32c import crc32c
@@ -54,9 +55,11 @@ class SnapshotWriter:
         self._sha256.update(data)
         self._crc = crc32c(data, self._crc)
 
-    def append(self, chunk: bytes) -> None:
-        """Write the next chunk."""
-        self._write(_SIZES.pack(len(chunk), crc32c(chunk)) + chunk)
+    def append(self, *chunks: bytes) -> None:
+        """Write the next chunks."""
+        # In one write: after each the thread waits for the interpreter, and the log waits for the thread.
+        sized = [(_SIZES.pack(len(chunk), crc32c(chunk)), chunk) for chunk in chunks]
+        self._write(b"".join(chain.from_iterable(sized)))
 
     def finish(self) -> SnapshotMeta:
         """Sync the file, give it its name, and return what names it."""

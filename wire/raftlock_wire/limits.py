@@ -79,6 +79,8 @@ LOGGED_RENEWAL_TTL_MS_DEFAULT = 60_000
 STEPS_PER_COMMAND_MAX = 500
 EXPIRIES_PER_ENTRY_MAX = 500
 """Leases and sessions that an entry ends at most: what others ask for comes between such entries."""
+TIMEOUTS_PER_ENTRY_MIN = 100
+"""Waits that an entry ends however many leases are due: a TIMEOUT does not wait for a million of them."""
 
 # Queues
 WAITERS_PER_RESOURCE_MAX = 100_000

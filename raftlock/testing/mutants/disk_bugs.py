@@ -113,6 +113,14 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/server/test_handshake.py::test_who_is_let_in",
     ),
     Mutant(
+        name="a snapshot that does not wait for a late member",
+        breaks="under load a member gets one snapshot after the other, and never catches up",
+        edits=(
+            Edit("raftlock.server.snapshots:Snapshots.next_part", "self._is_log_needed()", "False"),
+        ),
+        directed="unit/server/test_driver_bounds.py::test_a_leader_keeps_its_log_until_a_late_member_has_it",
+    ),
+    Mutant(
         name="a snapshot that does not wait for the audit",
         breaks="the log is cut and its audit is not on the disk (decision 15)",
         edits=(

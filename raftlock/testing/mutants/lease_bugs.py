@@ -341,6 +341,12 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/server/test_leases.py::test_leases_end_in_the_order_of_their_deadlines",
     ),
     Mutant(
+        name="timeouts get only the room that expiries leave",
+        breaks="in a mass expiry no wait ends until the last lease has (R5)",
+        edits=(Edit(f"{_LEADING}.propose_due", "TIMEOUTS_PER_ENTRY_MIN", "0"),),
+        directed="unit/server/test_driver_bounds.py::test_a_wait_times_out_in_a_mass_expiry",
+    ),
+    Mutant(
         name="a renewed lease ends from its old bucket",
         breaks="in a mass expiry it ends before leases that were due earlier (guarantee 4)",
         edits=(

@@ -41,6 +41,18 @@ def chunks_of(table: LockTable) -> list[bytes]:
     return chunks
 
 
+def content_of(chunks: list[bytes]) -> list[Any]:
+    """Return what chunks hold, but for the order of the locks within one: that is no part of the state."""
+    found: list[Any] = []
+    for chunk in chunks:
+        kind, *fields = unpack(chunk, array_count_max=1 << 24)
+        if kind == PACKED:
+            found.append(sorted(zip(*fields, strict=True)))
+        else:
+            found.append(sorted(*fields) if kind == LOCKS else chunk)
+    return found
+
+
 def full_table(version: int = PACKED_SINCE) -> LockTable:
     """Return a table that holds at least one of everything a snapshot can hold."""
     log = Log(logged_renewal_ttl_ms=5_000)
@@ -85,7 +97,7 @@ def test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_inte
     table = fresh(log[:begun])
     table.set_version(version)
     expected = table.digest()
-    at_once = chunks_of(table.clone())
+    at_once = content_of(chunks_of(table.clone()))
     stream = table.begin_snapshot()
     chunks: list[bytes] = []
     for entry, count in zip(log[begun:], slices, strict=False):
@@ -97,7 +109,7 @@ def test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_inte
         chunks.append(chunk)
     loaded = load(chunks)
 
-    assert (loaded.applied_index, loaded.digest(), chunks) == (begun, expected, at_once)
+    assert (loaded.applied_index, loaded.digest(), content_of(chunks)) == (begun, expected, at_once)
 
 
 @settings(max_examples=30, deadline=None)
@@ -336,11 +348,11 @@ def test_a_session_with_many_locks_is_made_in_several_turns_and_as_it_was(
         log.release(f"r{count - turns}", log.token(f"r{count - turns}"))
         log.acquire(session, f"s{turns}", slot=turns, ttl_ms=0)
 
-    assert (turns, chunks == chunks_of(other)) == (3, True)
+    assert (turns, content_of(chunks) == content_of(chunks_of(other))) == (3, True)
 
 
-def test_a_snapshot_is_the_same_bytes_whatever_changes_meanwhile() -> None:
-    """Nodes that save the same index send the same file, however their turns fell."""
+def test_a_snapshot_holds_the_same_whatever_changes_meanwhile() -> None:
+    """Nodes that save the same index have the same in each chunk, however their turns fell."""
     log = long_table()
     other = log.table.clone()
     stream = log.table.begin_snapshot()
@@ -349,7 +361,25 @@ def test_a_snapshot_is_the_same_bytes_whatever_changes_meanwhile() -> None:
         chunks.append(chunk)
         log.cancel(2 + len(chunks) % STEP_WORK)
 
-    assert chunks == chunks_of(other)
+    assert content_of(chunks) == content_of(chunks_of(other))
+
+
+@given(st.permutations(NEIGHBOURS), VERSIONS)
+def test_the_digest_does_not_depend_on_how_locks_lie_in_a_bucket(
+    order: list[str], version: int
+) -> None:
+    """A snapshot does, and so does the table that is loaded from it: nodes are compared all the same."""
+    log = Log()
+    session = log.open()
+    for slot, name in enumerate(NEIGHBOURS):
+        log.acquire(session, name, slot=slot)
+    log.table.set_version(version)
+    expected = log.table.digest()
+    bucket = log.table.bucket(order[0])
+    for name in order:
+        bucket[name] = bucket.pop(name)
+
+    assert (log.table.digest(), load(chunks_of(log.table)).digest()) == (expected, expected)
 
 
 def test_a_snapshot_begins_without_a_look_at_every_queue() -> None:

@@ -78,6 +78,23 @@ def test_expiries_that_come_due_while_the_log_is_written_do_not_pile_up_before_c
     assert (nodes.took(conn)[-1][:3], nodes.table().lookup("r")) == ((5, Status.OK, True), None)
 
 
+def test_a_wait_times_out_in_a_mass_expiry(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its TIMEOUT is in the next entry, not behind all leases that are overdue (R5)."""
+    monkeypatch.setattr("raftlock.server.leases.EXPIRIES_PER_ENTRY_MAX", 2)
+    monkeypatch.setattr("raftlock.server.leading.EXPIRIES_PER_ENTRY_MAX", 2)
+    nodes = Nodes(1)
+    conn = nodes.connect(nodes.lead())
+    session = nodes.open(conn, ttl_ms=60_000)
+    nodes.acquire(conn, session, slot=200, ttl_ms=60_000)
+    short = [(ACQUIRE, 9 + i, session, i, 1, f"s{i}", "ann", 1_000, 0, None) for i in range(200)]
+    nodes.send(conn, *short)
+    nodes.acquire(conn, session, slot=201, wait_ms=1_020)
+
+    nodes.until(lambda: not nodes.table().waiter_count)
+
+    assert 100 < nodes.table().lock_count < 200
+
+
 def test_a_lease_that_is_due_while_the_log_is_written_can_be_renewed() -> None:
     """No Expire of it is in flight before the next entry takes it, so the renewal does not wait for one (L3)."""
     nodes = Nodes(3)
@@ -268,6 +285,28 @@ def test_a_snapshot_without_room_is_tried_again_when_there_is_room() -> None:
     nodes.run(5)
 
     assert (before > 0, len(tried) > before) == (True, True)
+
+
+def test_a_leader_keeps_its_log_until_a_late_member_has_it() -> None:
+    """The member that is not late saves its snapshot meanwhile."""
+    nodes = Nodes()
+    leader = nodes.lead()
+    late, other = (node for node in nodes.drivers if node != leader)
+    conn = nodes.connect(leader)
+    session = nodes.open(conn, ttl_ms=300_000)
+    nodes.frozen = {late}
+    for slot in range(100):
+        nodes.acquire(conn, session, f"{slot}", slot=slot, ttl_ms=0)
+    for driver in nodes.drivers.values():
+        driver.snapshots._log_size_max = 20_000
+        driver.snapshots._last_size = 20_000
+    nodes.run(100)
+    began = [node for node in (leader, other) if nodes.drivers[node].snapshots._covered_size]
+
+    nodes.frozen = set()
+    nodes.until(lambda: nodes.drivers[leader].snapshots._covered_size)
+
+    assert began == [other]
 
 
 # pages of lists

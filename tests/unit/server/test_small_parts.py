@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from raftlock.locks import LockTable
 from raftlock.locks.snapshot import STEP_WORK
+from raftlock.raft import PeerView
 from raftlock.server.auditing import Auditing
 from raftlock.server.clients import Clients
 from raftlock.server.door import nothing
@@ -18,7 +19,7 @@ from raftlock.server.origin import Origin
 from raftlock.server.outbox import Outbox
 from raftlock.server.peer_codec import FORWARD_RESULT, decode
 from raftlock.server.reads import Read, Reads, Renewal, RenewItem
-from raftlock.server.snapshots import PART_SIZE, PAUSE_US, Snapshots, log_size_due
+from raftlock.server.snapshots import AWAY_US, PART_SIZE, PAUSE_US, Snapshots, log_size_due
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import ENTRY_OVERHEAD_SIZE, Entry, EntryKind, SnapshotMeta
 from raftlock_wire.ids import NO_NODE, Index, NodeId, Term
@@ -277,17 +278,51 @@ def test_a_snapshot_is_begun_when_the_log_has_grown_enough() -> None:
 
 
 @pytest.mark.parametrize(
-    ("last_mib", "due_mib"), [(0, 16), (1, 16), (4, 64), (8, 128), (256, 128), (1_000, 500)]
+    ("last_mib", "due_mib"), [(0, 16), (1, 16), (4, 64), (8, 128), (512, 128), (1_000, 250)]
 )
 def test_a_small_table_is_saved_early(last_mib: int, due_mib: int) -> None:
     """What a start has to apply grows with the table, as the cost of a snapshot does."""
     assert log_size_due(128 << 20, last_mib << 20) == due_mib << 20
 
 
+@pytest.mark.parametrize(
+    ("behind", "heard_us", "disk_was_full", "saved_at"),
+    [
+        (65, 0, False, [8, 16]),
+        (65, AWAY_US - 1, False, [8, 16]),
+        (65, 0, True, [2, 10]),
+        (64, 0, False, [2, 4]),
+        (65, AWAY_US, False, [2, 4]),
+        (65, None, False, [2, 4]),
+    ],
+)
+def test_a_snapshot_waits_for_a_member_that_catches_up(
+    behind: int, heard_us: int | None, *, disk_was_full: bool, saved_at: list[int]
+) -> None:
+    """Not for ever, not for one that is gone, and not when it is what would make room."""
+    late = PeerView(NodeId(3), Index(0), behind, heard_us, keeps_up=False)
+    snapshots = Snapshots(
+        log_size_max=2 * (100 + ENTRY_OVERHEAD_SIZE),
+        membership=members_of(1),
+        auditing=Auditing(on=False),
+        last_size=100,
+        peers=lambda: [late._replace(behind=0), late],
+    )
+    if disk_was_full:
+        snapshots.room_changed()
+    table, seen = Log().table, []
+    for index in range(1, 17):
+        snapshots.applied(entry(index))
+        if saved(snapshots, table, index):
+            seen.append(index)
+
+    assert seen[:2] == saved_at
+
+
 @pytest.mark.parametrize("came", ["at the start", "from the leader"])
-def test_the_log_grows_to_half_of_a_large_snapshot(came: str) -> None:
+def test_the_log_grows_to_a_quarter_of_a_large_snapshot(came: str) -> None:
     """Whether the node began with that one or got it: else each restart would save a large table at once."""
-    table, size = Log().table, 6 * (100 + ENTRY_OVERHEAD_SIZE)
+    table, size = Log().table, 12 * (100 + ENTRY_OVERHEAD_SIZE)
     snapshots = Snapshots(
         log_size_max=1,
         membership=members_of(1),

@@ -3,6 +3,7 @@
 import errno
 import hashlib
 import tracemalloc
+from unittest.mock import patch
 
 import pytest
 from crc32c import crc32c
@@ -52,6 +53,18 @@ def test_a_snapshot_comes_back(chunks: list[bytes]) -> None:
     files = SnapshotFiles(disk)
 
     assert (files.recover(), list(files.chunks(meta))) == (meta, chunks)
+
+
+@given(st.lists(st.binary(max_size=50), max_size=6))
+def test_chunks_that_are_written_together_make_the_same_file(chunks: list[bytes]) -> None:
+    """In one write, for the log waits behind each."""
+    disk = MemoryDisk()
+    writer = SnapshotWriter(disk, META)
+    with patch.object(disk, "pwrite", wraps=disk.pwrite) as pwrite:
+        writer.append(*chunks)
+    writer.finish()
+
+    assert (pwrite.call_count, disk.files) == (1, saved(*chunks).files)
 
 
 def test_a_snapshot_gets_its_name_when_it_is_durable() -> None:
