@@ -12,7 +12,7 @@ from raftlock.locks import LockTable
 from raftlock.locks.packing import Stored
 from raftlock.locks.reads import NameIndex
 from raftlock.locks.snapshot import encode_state
-from raftlock.raft import Ready, Role
+from raftlock.raft import PeerView, Ready, Role
 from raftlock.server.driver import Driver, DriverConfig
 from raftlock.server.effects import Effects
 from raftlock.server.leading import Leading
@@ -103,6 +103,10 @@ class AbstractLog:
         index = Index(len(self.log) + 1)
         self.log.append(Entry(index, self.term, kind, stamp_us, wall_us, data))
         return index
+
+    def peer_views(self) -> list[PeerView]:
+        """Know of no member that is late."""
+        return []
 
     def start_round(self) -> int:
         """Begin a quorum round."""
