@@ -15,7 +15,7 @@ from typing import Any, cast
 
 import uvloop
 
-from bench import failover, floor, goals, native, one_lock, singles_on_peers
+from bench import failover, floor, goals, native, one_lock, singles
 from bench.faults import Kill
 from bench.peers.base import Peer, Replicated, add_peer_options, alone, at_hand
 from bench.peers.etcd import Etcd
@@ -25,7 +25,8 @@ from bench.peers.redis import Redis
 from bench.peers.zookeeper import ZooKeeper
 from bench.ratios import OURS, QUICK_KEYS, figure, keys_of
 from bench.report import add_common, count, document, machine_line, table, write
-from bench.singles import SINGLES, run_single
+from bench.rounds import interleaved, spread
+from bench.singles import SINGLES
 from bench.throughput import WORKLOADS, summary
 
 HELP = "the same work on raftlock, etcd, ZooKeeper, Redis and PySyncObj, in interleaved rounds"
@@ -88,10 +89,7 @@ def run(options: argparse.Namespace) -> int:
     )
     for name in SINGLES:
         if name in names:
-            results[name] = run_single(name)
-            bad |= "failed" in results[name]
-            theirs = results[f"{name}_peers"] = singles_on_peers.measure(name, peers)
-            print(singles_on_peers.show(name, results[name], theirs), flush=True)
+            bad |= singles.measure(name, systems, options.rounds, results)
     results["systems"] = {peer.name: {"version": peer.version, "differs": peer.differs} for peer in systems}  # fmt: skip
     documents = [document("compare", options, results), *(results[n] for n in SINGLES if n in names)]  # fmt: skip
     print(goals.show(documents, all_of_them=options.workloads == "all"))
@@ -108,11 +106,10 @@ def closed(
         shapes |= {f"curve_{depth}": (CURVE_CONNECTIONS, depth) for depth in CURVE_DEPTHS}
     rounds: Rounds = {name: {peer.name: [] for peer in systems} for name in shapes}
     floors = []
-    for number in range(options.rounds if shapes else 0):
+    for order in interleaved(systems, options.rounds if shapes else 0):
         if goals.ONE in shapes:
             floors.append(floor.measure())
-        first = number % len(systems)
-        for peer in (*systems[first:], *systems[:first]):
+        for peer in order:
             with alone(peer) as running:
                 for name, (connections, depth) in shapes.items():
                     job = peer.measure(
@@ -153,9 +150,8 @@ def show(rounds: Rounds, peers: Sequence[Peer], options: argparse.Namespace) -> 
         results["latency"][name] = medians
         for system, one in medians.items():
             each = [m["operations_per_second"] for m in systems[system]]
-            spread = (max(each) - min(each)) / statistics.median(each) if any(each) else 0.0
             rows.append((
-                name, system, one["operations_per_second"], f"{spread:.0%}", float(one["p50_ms"]),
+                name, system, one["operations_per_second"], spread(each), float(one["p50_ms"]),
                 float(one["p99_ms"]), results[name]["ratio"].get(system), one["errors"],
             ))  # fmt: skip
     heads = ("workload", "system", "op/s", "spread", "p50 ms", "p99 ms", "raftlock is x", "errors")
@@ -172,7 +168,7 @@ def show(rounds: Rounds, peers: Sequence[Peer], options: argparse.Namespace) -> 
 
 
 def further(
-    names: Iterable[str],
+    names: Sequence[str],
     systems: Sequence[Peer],
     options: argparse.Namespace,
     until: float | None,
@@ -181,18 +177,9 @@ def further(
     """Measure what else is asked for. Return whether something is wrong."""
     bad = False
     if "contended" in names or "after_release_ms" in names:
-        bad |= one_lock.measure(names, systems, results)
+        bad |= one_lock.measure(names, systems, options.rounds, results)
     if "native" in names:
-        results["native"] = found = {}
-        for peer in systems:
-            if isinstance(peer, Redis):
-                with alone(peer) as running:
-                    found[peer.name] = native.redis_benchmark(running.addresses[0])
-            elif isinstance(peer, Etcd):
-                with alone(peer) as running:
-                    found[peer.name] = native.etcd_check_perf(running.addresses)
-        rows = [(name, key, value) for name, one in found.items() for key, value in one.items() if key != "said"]  # fmt: skip
-        print(table(("own load generator", "figure", "value"), rows), flush=True)
+        native.measure(systems, options.rounds, results)
     if "failover_ms" in names:
         bad |= kills(systems, options, until, results)
     return bad
@@ -242,7 +229,7 @@ def kills(
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
     add_common(parser, seconds=5.0, endpoints=False)
-    parser.add_argument("--rounds", type=count, default=3, help="interleaved rounds (default: 3)")
+    parser.add_argument("--rounds", type=count, default=3, help="interleaved rounds of each workload but the kills (default: 3)")  # fmt: skip
     parser.add_argument(
         "--workloads",
         default=",".join(QUICK_KEYS),

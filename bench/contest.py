@@ -8,13 +8,15 @@ import contextlib
 import os
 import random
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from typing import Any
 
 from bench.arithmetic import jain, latency_summary
 from bench.peers.base import Queued, Waiter
 
 CLIENTS = 64
+CONTEST_S = 5.0
+RELEASES = 40
 QUEUE_S = (0.05, 0.15)
 """Until the second client of a pair is taken to be waiting: any time, or one that looks every 100 ms is always met alike."""
 END_TIMEOUT_S = 15.0
@@ -30,6 +32,20 @@ async def connected(
         yield waiters
     finally:
         await asyncio.gather(*(waiter.close() for waiter in waiters), return_exceptions=True)
+
+
+async def on_one_lock(
+    system: Queued, addresses: Sequence[str], names: Collection[str]
+) -> dict[str, Any]:
+    """Return the `contest` if `contended` is among the names, and `after_release` under that key if `after_release_ms` is."""
+    measured: dict[str, Any] = {"after_release": {}}
+    if "contended" in names:
+        async with connected(system, addresses, CLIENTS) as waiters:
+            measured |= await contest(waiters, CONTEST_S)
+    if "after_release_ms" in names:
+        async with connected(system, addresses, 2) as (first, second):
+            measured["after_release"] = await after_release(first, second, rounds=RELEASES)
+    return measured
 
 
 async def contest(waiters: Sequence[Waiter], seconds: float) -> dict[str, Any]:

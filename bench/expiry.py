@@ -24,6 +24,8 @@ from raftlock.client.load import find_leader
 
 HELP = "N leases that end at the same moment: how late, in what order, and what others feel"
 POLL_S = 0.01
+FELT_MIN_S = 0.05
+"""What others feel is looked at for so long at least."""
 OTHERS = 4
 """Connections of the open loop beside the leases that end."""
 
@@ -53,28 +55,27 @@ async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str,
             await marks.take(ends_at)
         tally = OpenTally()
         began_wall, began = time.perf_counter(), loop.time()
-        others = asyncio.create_task(
-            open_loop(
-                leader,
-                rate=options.rate,
-                connections=OTHERS,
-                seconds=ends_at - began + options.after,
-                tally=tally,
-            )
+        watching = asyncio.create_task(
+            _watch(leader, lambda: before + marks.held, ends_at, options)
         )
         keeping = asyncio.create_task(sleep_and_keep_alive([*fillers, marks], math.inf))
-        await asyncio.sleep(ends_at - loop.time() - options.quiet / 2)
-        early, last_late_s, seen = await _watch(
-            leader, lambda: before + marks.held, ends_at, options
+        # The others go on until the last lease has ended, however late that is.
+        await open_loop(
+            leader,
+            rate=options.rate,
+            connections=OTHERS,
+            seconds=math.inf,
+            tally=tally,
+            enough=lambda: watching.done() and loop.time() > ends_at + FELT_MIN_S,
         )
-        await others
+        early, last_late_s, seen = await watching
         out_of_order = await marks.out_of_order(ends_at + LATE_TIMEOUT_S - loop.time())
         keeping.cancel()
     finally:
         for connection in (*fillers, marks):
             connection.close()
     moment = began_wall + (ends_at - began)
-    until = moment + max(last_late_s or LATE_TIMEOUT_S, 0.05)
+    until = moment + max(last_late_s or LATE_TIMEOUT_S, FELT_MIN_S)
     pairs = list(zip(tally.intended, tally.latencies, strict=True))
     return {
         "leases": options.leases,
@@ -103,6 +104,7 @@ async def _watch(
     loop = asyncio.get_running_loop()
     others = OTHERS * slots_each(options.rate, OTHERS)
     early, seen = 0, []
+    await asyncio.sleep(ends_at - loop.time() - options.quiet / 2)
     while loop.time() < ends_at + LATE_TIMEOUT_S:
         locks = (await fetch_status(leader, timeout=LATE_TIMEOUT_S)).locks - beside()
         answered = loop.time()
@@ -136,6 +138,5 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--leases", type=count, default=100_000, help="default: 100000")
     add("--fill", type=positive, default=20.0, help="seconds to acquire them in (default: 20)")
     add("--quiet", type=positive, default=3.0, help="seconds between that and their end")
-    add("--after", type=positive, default=5.0, help="seconds that the others go on after it")
     add("--rate", type=positive, default=1_000.0, help="of the others (default: 1000/s)")
     add_common(parser)

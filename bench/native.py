@@ -5,19 +5,49 @@ import io
 import re
 import shutil
 import subprocess
+from collections.abc import Sequence
 from typing import Any
 
+from bench.peers.base import Peer, alone
+from bench.peers.etcd import Etcd
+from bench.peers.redis import Redis
 from bench.process import program
+from bench.report import table
+from bench.rounds import interleaved, median_round, spread
 
 REDIS_REQUESTS = 500_000
 REDIS_CLIENTS = 8
 REDIS_PIPELINE = 32
 NAMES = 100_000_000_000
+ETCD_CHECK = "check perf --load xl"
 TIMEOUT_S = 300.0
 RELEASE = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0"
 
 
-def redis_benchmark(address: str, requests: int = REDIS_REQUESTS) -> dict[str, Any]:
+def measure(systems: Sequence[Peer], rounds: int, results: dict[str, Any]) -> None:
+    """Run the generator of each system that has one, print the table, and add to the results."""
+    measured: dict[str, list[dict[str, Any]]] = {}
+    for order in interleaved(systems, rounds):
+        for peer in order:
+            if isinstance(peer, Redis | Etcd):
+                with alone(peer) as running:
+                    generate = etcd_check_perf if isinstance(peer, Etcd) else redis_benchmark
+                    measured.setdefault(peer.name, []).append(generate(running.addresses))
+    results["native"] = {name: median_round(each, _rate) for name, each in measured.items()}
+    results["native_rounds"] = measured
+    rows = [
+        (name, _rate(one), spread([*map(_rate, measured[name])]), one.get("left_out", one.get("by")))
+        for name, one in results["native"].items()
+    ]  # fmt: skip
+    if rows:
+        print(table(("own load generator", "op/s", "spread", "by"), rows), flush=True)
+
+
+def _rate(one: dict[str, Any]) -> float | None:
+    return one.get("operations_per_second", one.get("writes_per_second"))
+
+
+def redis_benchmark(addresses: list[str]) -> dict[str, Any]:
     """Return what `redis-benchmark -P 32` says of SET NX PX, and of the script that releases.
 
     Names are drawn at random, so each SET finds its name free, and hardly a release finds something: it then writes
@@ -25,13 +55,14 @@ def redis_benchmark(address: str, requests: int = REDIS_REQUESTS) -> dict[str, A
     """
     if shutil.which("redis-benchmark") is None:
         return {"left_out": "redis-benchmark is not on PATH (Debian: redis-tools)"}
-    host, _, port = address.rpartition(":")
+    host, _, port = addresses[0].rpartition(":")
     common = ["redis-benchmark", "-h", host, "-p", port, "-P", str(REDIS_PIPELINE), "-c", str(REDIS_CLIENTS)]  # fmt: skip
-    common += ["-n", str(requests), "-r", str(NAMES), "--csv"]
+    common += ["-n", str(REDIS_REQUESTS), "-r", str(NAMES), "--csv"]
     name = "bench:__rand_int__"
     acquire = csv_rate(_run([*common, "SET", name, "token", "NX", "PX", "10000"]))
     release = csv_rate(_run([*common, "EVAL", RELEASE, "1", name, "token"]))
     return {
+        "by": f"redis-benchmark -P {REDIS_PIPELINE}",
         "acquires_per_second": acquire,
         "releases_per_second": release,
         # As many of the one as of the other: the time of both together.
@@ -39,14 +70,18 @@ def redis_benchmark(address: str, requests: int = REDIS_REQUESTS) -> dict[str, A
     }  # fmt: skip
 
 
-def etcd_check_perf(addresses: list[str], load: str = "xl") -> dict[str, Any]:
+def etcd_check_perf(addresses: list[str]) -> dict[str, Any]:
     """Return what `etcdctl check perf` says: writes a second, and whether that is what it calls a pass."""
     etcdctl = program("etcdctl")
     if etcdctl is None:
         return {"left_out": "etcdctl is not there (make etcd)"}
-    said = _run([etcdctl, "--endpoints", ",".join(addresses), "check", "perf", "--load", load])
+    said = _run([etcdctl, "--endpoints", ",".join(addresses), *ETCD_CHECK.split()])
     lines = [line.strip() for line in re.split(r"[\r\n]+", said) if re.match(r"\s*(PASS|FAIL|Slow|Std)", line)]  # fmt: skip
-    return {"load": load, "writes_per_second": writes_per_second(said), "said": lines}
+    return {
+        "by": f"etcdctl {ETCD_CHECK}",
+        "writes_per_second": writes_per_second(said),
+        "said": lines,
+    }
 
 
 def csv_rate(said: str) -> float | None:

@@ -3,79 +3,83 @@
 On raftlock the same is measured by `bench contended` and `bench handover`.
 """
 
-from collections.abc import Iterable, Sequence
+import operator
+from collections.abc import Collection, Sequence
 from typing import Any, cast
 
 import uvloop
 
 from bench import contended, handover
-from bench.contest import CLIENTS, after_release, connected, contest
+from bench.contest import CLIENTS, CONTEST_S, RELEASES, on_one_lock
 from bench.peers.base import Peer, Queued, Running, alone
+from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.ratios import OURS, figure
 from bench.report import table
+from bench.rounds import interleaved, median_round, spread
 from raftlock.client.load import find_leader
 
-CONTEST_S = 5.0
-RELEASES = 40
-NO_QUEUE = "no recipe for a lock that is waited for: its users ask again and again"
+Result = dict[str, Any]
 
 
-def measure(names: Iterable[str], systems: Sequence[Peer], results: dict[str, Any]) -> bool:
-    """Let many want one lock, and measure a pair of clients."""
-    contests: dict[str, dict[str, Any]] = {}
-    left_out: dict[str, str] = {}
-    for peer in systems:
-        if not isinstance(peer, Raftlock) and not hasattr(peer, "waiters"):
-            left_out[peer.name] = NO_QUEUE
-            continue
-        with alone(peer) as running:
-            if isinstance(peer, Raftlock):
-                measured, gap = uvloop.run(_ours(running, names))
-            else:
-                measured, gap = uvloop.run(_theirs(cast("Queued", peer), running, names))
-        contests[peer.name] = {**measured, "after_release": gap}
-    results["one_lock"] = {"clients": CLIENTS, "systems": contests, "left_out": left_out}
+def measure(
+    names: Collection[str], systems: Sequence[Peer], rounds: int, results: dict[str, Any]
+) -> bool:
+    """Let many want one lock, and measure a pair of clients. Return whether raftlock made an error in any round."""
+    measured: dict[str, list[Result]] = {peer.name: [] for peer in systems}
+    for order in interleaved(systems, rounds):
+        for peer in order:
+            with alone(peer) as running:
+                measured[peer.name].append(uvloop.run(_round(peer, running, names)))
+    results["one_lock"] = {"clients": CLIENTS, "rounds": measured}
     if "contended" in names:
-        results["contended"] = figure("contended", {s: one["handovers_per_second"] for s, one in contests.items()})  # fmt: skip
+        results["contended"] = _show_contests(measured)
     if "after_release_ms" in names:
-        results["after_release_ms"] = figure("after_release_ms", {s: one["after_release"]["p50_ms"] for s, one in contests.items()})  # fmt: skip
+        results["after_release_ms"] = _show_waits(measured)
+    for peer in systems:
+        print(f"{peer.name}: {getattr(peer, 'recipe', 'a fair queue at the leader')}", flush=True)
+    return any(one.get(key) for one in measured[OURS] for key in ("errors", "overtaken", "token_errors"))  # fmt: skip
+
+
+def _show_contests(measured: dict[str, list[Result]]) -> dict[str, Any]:
+    """Print each system's median contest. Return the workload's entry."""
+    rate = operator.itemgetter("handovers_per_second")
+    medians = {system: median_round(rounds, rate) for system, rounds in measured.items()}
     rows = [
         (
-            system, one.get("handovers_per_second"), one.get("jain"), one.get("grants_min"), one.get("grants_max"),
-            one["after_release"].get("p50_ms"), one["after_release"].get("p99_ms"), str(one.get("errors") or "none"),
+            system, rate(one), spread([*map(rate, measured[system])]), one["jain"], one["grants_min"], one["grants_max"],
+            str([each["errors"] for each in measured[system] if each["errors"]] or "none"),
         )
-        for system, one in contests.items()
+        for system, one in medians.items()
     ]  # fmt: skip
-    heads = ("one lock", "handovers/s", "Jain", "least", "most", "after release p50 ms", "p99 ms", "errors")  # fmt: skip
-    print(table(heads, rows))
-    for peer in systems:
-        recipe = getattr(peer, "recipe", left_out.get(peer.name))
-        print(f"{peer.name}: {recipe or 'a fair queue at the leader'}", flush=True)
-    ours = contests[OURS]
-    return bool(ours.get("errors") or ours.get("overtaken") or ours.get("token_errors"))
+    print(table(("one lock", "handovers/s", "spread", "Jain", "least", "most", "errors"), rows))
+    return figure("contended", {system: rate(one) for system, one in medians.items()})
 
 
-async def _ours(running: Running, names: Iterable[str]) -> tuple[dict[str, Any], dict[str, float]]:
-    measured: dict[str, Any] = {}
-    gap: dict[str, float] = {}
+def _show_waits(measured: dict[str, list[Result]]) -> dict[str, Any]:
+    """Print each system's median wait after a release. Return the workload's entry."""
+    p50 = operator.itemgetter("p50_ms")
+    waits = {s: [one["after_release"] for one in rounds] for s, rounds in measured.items()}
+    medians = {s: median_round(rounds, p50, higher_is_better=False) for s, rounds in waits.items()}
+    rows = [(s, p50(one), spread([*map(p50, waits[s])]), one["p99_ms"]) for s, one in medians.items()]  # fmt: skip
+    print(table(("after a release", "p50 ms", "spread", "p99 ms"), rows))
+    return figure("after_release_ms", {system: p50(one) for system, one in medians.items()})
+
+
+async def _round(peer: Peer, running: Running, names: Collection[str]) -> Result:
+    if isinstance(peer, Raftlock):
+        return await _ours(running, names)
+    if isinstance(peer, PySyncObj):
+        return await peer.on_one_lock(names)
+    return await on_one_lock(cast("Queued", peer), running.addresses, names)
+
+
+async def _ours(running: Running, names: Collection[str]) -> Result:
+    measured: Result = {"after_release": {}}
     if "contended" in names:
-        measured = await contended.measure(running.addresses, clients=CLIENTS, seconds=CONTEST_S)
+        measured |= await contended.measure(running.addresses, clients=CLIENTS, seconds=CONTEST_S)
     if "after_release_ms" in names:
         leader = await find_leader(running.addresses)
-        gap = (await handover.measure([leader], rounds=RELEASES))["after_release"]
-    return measured, gap
-
-
-async def _theirs(
-    peer: Queued, running: Running, names: Iterable[str]
-) -> tuple[dict[str, Any], dict[str, float]]:
-    measured: dict[str, Any] = {}
-    gap: dict[str, float] = {}
-    if "contended" in names:
-        async with connected(peer, running.addresses, CLIENTS) as waiters:
-            measured = await contest(waiters, CONTEST_S)
-    if "after_release_ms" in names:
-        async with connected(peer, running.addresses, 2) as (first, second):
-            gap = await after_release(first, second, rounds=RELEASES)
-    return measured, gap
+        waits = await handover.measure([leader], rounds=RELEASES)
+        measured["after_release"] = waits["after_release"]
+    return measured

@@ -8,6 +8,7 @@ import os
 import time
 from array import array
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -141,8 +142,8 @@ class OpenLoop:
         self._rate = rate
         self._backlog: deque[float] = deque()
 
-    async def run(self, seconds: float) -> None:
-        """Keep the schedule for `seconds`, then wait for the last answers, but not for ever."""
+    async def run(self, seconds: float, enough: Callable[[], bool] = lambda: False) -> None:
+        """Keep the schedule for `seconds`, or until it is `enough`. Then wait for the last answers, but not for ever."""
         schedule = Schedule(self._rate, time.perf_counter())
         until = schedule.began + seconds
         keep_alive_at = schedule.began + 15.0
@@ -154,6 +155,8 @@ class OpenLoop:
                 for connection in self._connections:
                     connection.keep_alive()
             await asyncio.sleep(PACE_S)
+            if enough():
+                until = min(until, time.perf_counter())
         if not self._tally.overflowed:
             # However late the last look was: what came due before the end belongs to the run.
             self._backlog += [schedule.time_of(i) for i in schedule.due(until)]
@@ -190,13 +193,19 @@ def slots_each(rate: float, connections: int) -> int:
 
 
 async def open_loop(
-    endpoint: str, *, rate: float, connections: int, seconds: float, tally: OpenTally
+    endpoint: str,
+    *,
+    rate: float,
+    connections: int,
+    seconds: float,
+    tally: OpenTally,
+    enough: Callable[[], bool] = lambda: False,
 ) -> None:
     """Run an open loop against a node."""
     slots = slots_each(rate, connections)
     opened = await open_all(endpoint, lambda n: OpenConnection(n, slots, tally), connections)
     try:
-        await OpenLoop(list(opened), tally, rate).run(seconds)
+        await OpenLoop(list(opened), tally, rate).run(seconds, enough)
     finally:
         for connection in opened:
             connection.close()

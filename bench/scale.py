@@ -21,7 +21,8 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from contextlib import nullcontext
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -36,6 +37,7 @@ from bench.report import add_common, count, machine_line, table, write
 from bench.throughput import measure
 from raftlock.client import NodeStatus
 from raftlock.client.load import find_leader, run_load
+from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 
 HELP = "op/s, memory, stalls, snapshot and restart over what is held"
 SIZES = {
@@ -68,6 +70,7 @@ SETTLE_TIMEOUT_S = 120.0
 POLL_S = 0.05
 IDLE_S = 2.0
 IDLE_TURN_S = 0.5
+BUSY_TURN_S = 3.0
 TURNS = 10
 KEEPING_TURNS = 30
 TURN_WARM_UP_S = 0.1
@@ -76,8 +79,38 @@ DEAD = "raftlock_timer_entries_dead"
 SNAPSHOT = "raftlock_snapshot_duration_seconds"
 
 
+async def leaders_index(cluster: OwnCluster) -> int:
+    """Return the highest index that a node has applied."""
+    return max(node.applied_index for node in (await statuses(cluster.endpoints)).values())
+
+
+async def keeps_up(cluster: OwnCluster, node: NodeStatus, target: int) -> bool:
+    """Return whether a node has applied `target`, and lacks no more of what came since than a learner that is promoted may."""
+    index = node.applied_index
+    return index >= target and await leaders_index(cluster) - index <= PROMOTE_BEHIND_MAX
+
+
+@asynccontextmanager
+async def under_load(cluster: OwnCluster, errors: Counter[str]) -> AsyncIterator[None]:
+    """Keep 8 x 256 operations in flight meanwhile. Add what was refused to `errors`."""
+    over = asyncio.Event()
+
+    async def load() -> None:
+        while not over.is_set():
+            leader = await find_leader(cluster.endpoints)
+            tally, _ = await run_load(
+                leader, connections=8, depth=256, seconds=BUSY_TURN_S, warmup=0
+            )
+            errors.update(tally.statuses)
+
+    async with asyncio.TaskGroup() as group:
+        group.create_task(load())
+        yield
+        over.set()
+
+
 async def restart(cluster: OwnCluster) -> float | None:
-    """Kill -9 a follower. Return the seconds from its new process' start until it has applied what the leader had."""
+    """Kill -9 a follower. Return the seconds from its new process' start until it keeps up with the leader."""
     nodes = await statuses(cluster.endpoints)
     target = max(node.applied_index for node in nodes.values())
     endpoint, victim = next((e, n) for e, n in nodes.items() if n.role != "leader")
@@ -85,15 +118,20 @@ async def restart(cluster: OwnCluster) -> float | None:
     until = time.monotonic() + RESTART_TIMEOUT_S
     while time.monotonic() < until:
         node = (await statuses([endpoint])).get(endpoint)
-        if node and node.pid != victim.pid and node.healthy and node.applied_index >= target:
+        if (
+            node
+            and node.pid != victim.pid
+            and node.healthy
+            and await keeps_up(cluster, node, target)
+        ):
             return round(age_s(node.pid), 2)
         await asyncio.sleep(POLL_S)
     return None
 
 
 async def catch_up(cluster: OwnCluster) -> float | None:
-    """Add an empty node as a learner. Return the seconds from its process' start until it has applied what the leader had."""
-    target = max(node.applied_index for node in (await statuses(cluster.endpoints)).values())
+    """Add an empty node as a learner. Return the seconds from its process' start until it keeps up with the leader."""
+    target = await leaders_index(cluster)
     client, peer, http = (f"127.0.0.1:{port}" for port in free_ports(3))
     raftlock = [sys.executable, "-m", "raftlock.cli.main"]
     server = [*raftlock, "server", "--node-id", "4", "--data-dir", str(cluster.folder / "empty")]
@@ -109,7 +147,7 @@ async def catch_up(cluster: OwnCluster) -> float | None:
                 done = await asyncio.to_thread(subprocess.run, add, capture_output=True)
                 added = done.returncode == 0
             node = (await statuses([client])).get(client)
-            if node and node.applied_index >= target:
+            if node and await keeps_up(cluster, node, target):
                 return round(age_s(node.pid), 2)
             await asyncio.sleep(POLL_S)
     return None
@@ -203,9 +241,9 @@ async def pipelined(cluster: OwnCluster, seconds: float) -> dict[str, Any]:
 
 
 async def measure_size(
-    cluster: OwnCluster, twin: OwnCluster, what: str, size: int, seconds: float
+    cluster: OwnCluster, twin: OwnCluster, what: str, size: int, seconds: float, *, busy: bool
 ) -> dict[str, Any]:
-    """Fill a fresh cluster, and measure."""
+    """Fill a fresh cluster, and measure. `busy`: nodes catch up under load."""
     nodes = await caught_up(cluster)
     term = max(node.term for node in nodes.values())
     first = await pipelined(cluster, seconds)
@@ -237,6 +275,8 @@ async def measure_size(
         taken = sum(m.get(f"{SNAPSHOT}_sum", 0.0) for m in metrics)
         terms = max(node.term for node in nodes.values()) - term
         said = cluster.said_of_leaders() if terms else []
+        async with under_load(cluster, held.errors) if busy else nullcontext():
+            restart_s, catch_up_s = await restart(cluster), await catch_up(cluster)
         return {
             "size": size,
             "fill_per_second": round(size / fill_s),
@@ -254,8 +294,9 @@ async def measure_size(
             "rss_bytes_per_item": round(max(full[e] - empty[e] for e in full) / size),
             "snapshots": round(snapshots),
             "snapshot_s": round(taken / snapshots, 3) if snapshots else None,
-            "restart_s": await restart(cluster),
-            "catch_up_s": await catch_up(cluster),
+            "restart_s": restart_s,
+            "catch_up_s": catch_up_s,
+            "caught_up_under_load": busy,
             "terms_passed": terms,
             "said_of_leaders": said,
             "counted": {
@@ -319,7 +360,9 @@ def run(options: argparse.Namespace) -> int:
                 continue
             try:
                 with own_cluster(settings) as cluster, own_cluster(settings) as twin:
-                    job = measure_size(cluster, twin, what, size, options.seconds)
+                    job = measure_size(
+                        cluster, twin, what, size, options.seconds, busy=options.busy
+                    )
                     done[str(size)] = uvloop.run(job)
             except NotKept as error:
                 print(f"{what} {size:,}: left out: {error.leases:,} were too many", file=sys.stderr)
@@ -346,6 +389,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--hold", nargs="+", choices=HOLD, default=["locks"], metavar="WHAT", help=f"of {', '.join(HOLD)} (default: locks)")  # fmt: skip
     parser.add_argument("--sizes", type=count, nargs="+", metavar="N", help="how many of each (default: some for each kind)")  # fmt: skip
     parser.add_argument("--full", action="store_true", help="also the largest sizes: 1e7 locks, 1e6 renewed, in sessions, waiters, 10,000 connections")  # fmt: skip
+    parser.add_argument("--busy", action="store_true", help="the killed follower and the empty node catch up under 8 x 256 in flight")  # fmt: skip
     parser.add_argument("--memory-left", type=count, default=4 << 30, metavar="BYTES", help="a size that would leave less is left out (default: 4294967296)")  # fmt: skip
     parser.add_argument(
         "--snapshot-log-size",

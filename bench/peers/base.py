@@ -198,7 +198,7 @@ class Waiter(Protocol):
         """Let the connection go."""
 
 
-class Queued(Peer, Protocol):
+class Queued(Protocol):
     """A system with a recipe for a lock that is waited for."""
 
     recipe: str

@@ -23,14 +23,18 @@ class Refused(Exception):
     """A call did not do what it should. The text is what is counted."""
 
 
-class Caller(Protocol):
-    """One connection to one node. Each call may raise Refused."""
+class Locker(Protocol):
+    """What takes locks and gives them back. Each call may raise Refused."""
 
     async def acquire(self, name: str) -> int:
         """Take a free lock. Return a number above 0 that `release` wants."""
 
     async def release(self, name: str, grant: int) -> None:
         """Give it back."""
+
+
+class Caller(Locker, Protocol):
+    """One connection to one node."""
 
     async def is_held(self, name: str, *, stale: bool) -> bool:
         """Ask about a lock: linearizably, or what this node has."""
@@ -62,7 +66,7 @@ async def callers(
 class PacedCaller:
     """A connection whose slots do their next operation when the pacer says so (`open_loop.Paced`)."""
 
-    def __init__(self, caller: Caller, tally: OpenTally) -> None:
+    def __init__(self, caller: Locker, tally: OpenTally) -> None:
         self._caller = caller
         self._tally = tally
         self._prefix = f"open-{os.urandom(4).hex()}-"
@@ -102,7 +106,7 @@ class PacedCaller:
 
 
 async def open_loop_of_calls(
-    opened: Sequence[Caller], *, rate: float, seconds: float, tally: OpenTally
+    opened: Sequence[Locker], *, rate: float, seconds: float, tally: OpenTally
 ) -> None:
     """Run an open loop over these connections."""
     paced = [PacedCaller(caller, tally) for caller in opened]

@@ -1,26 +1,21 @@
 """PySyncObj: three processes with its ReplLockManager. It is a library: the load runs inside the leader's process.
 
-Its log is in memory, and nothing is synced to a disk. Its calls are made as a user makes them: tryAcquire and release
-with callbacks, `connections x depth` of them under way.
+Its log is in memory, and nothing is synced to a disk. This module starts the processes and asks them;
+what they do is in `pysyncobj_node`.
 """
 
 import asyncio
 import contextlib
-import importlib
 import json
 import sys
-import threading
-import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
 
 from bench.gaps import Probe, Witness
 from bench.peers.base import (
-    LEASE_MS,
     LOOPBACK,
-    WARM_UP_S,
     PeerTally,
     Place,
     Running,
@@ -30,13 +25,11 @@ from bench.peers.base import (
     servers,
     until_ready,
 )
+from bench.peers.calls import Refused
+from bench.peers.pysyncobj_node import Inside
 
 NODES = 3
-PACE_S = 0.001
-RETRY_AFTER_S = 0.01
-ATTEMPT_TIMEOUT_S = 0.2
 POLL_S = 0.05
-ANSWER_TIMEOUT_S = 30.0
 
 
 class PySyncObj:
@@ -48,6 +41,7 @@ class PySyncObj:
         "three nodes, nothing on disk; no fencing token, no queue; the load is inside the leader, "
         "append entries each 2 ms instead of 100"
     )
+    recipe = Inside.recipe
 
     def __init__(self) -> None:
         self.version = ""
@@ -69,7 +63,7 @@ class PySyncObj:
         addresses = [f"{place.host}:{port}" for place, port in zip(places, ports, strict=True)]
         commands = [
             [
-                *places[i].prefix, sys.executable, "-m", "bench.peers.pysyncobj", own,
+                *places[i].prefix, sys.executable, "-m", "bench.peers.pysyncobj_node", own,
                 *(other for other in addresses if other != own),
             ]
             for i, own in enumerate(addresses)
@@ -109,13 +103,31 @@ class PySyncObj:
         depth: int,
         seconds: float,
     ) -> dict[str, Any]:
-        """Let the leader's process run the load."""
+        """See Peer."""
+        question = {"slots": connections * depth, "seconds": seconds}
+        return await self._ask_leader(question) or result_of(PeerTally(errors={"no leader": 1}), seconds)  # fmt: skip
+
+    async def on_one_lock(self, names: Collection[str]) -> dict[str, Any]:
+        """Return what `bench.contest.on_one_lock` finds inside the leader. Raise RuntimeError if there is none."""
+        found = await self._ask_leader({"one_lock": list(names)})
+        if found is None:
+            raise RuntimeError("pysyncobj lost its leader")
+        return found
+
+    async def open_loop(self, *, rate: float, connections: int, seconds: float) -> dict[str, Any]:
+        """Return what `bench latency` returns, of an open loop inside the leader. Raise Refused if there is none."""
+        question = {"open_loop": {"rate": rate, "connections": connections, "seconds": seconds}}
+        found = await self._ask_leader(question)
+        if found is None:
+            raise Refused("no leader")
+        return found
+
+    async def _ask_leader(self, question: dict[str, Any]) -> dict[str, Any] | None:
         for number in range(NODES):
             if await self._ask(number, {"leads": True}):
-                question = {"slots": connections * depth, "seconds": seconds}
                 answer: dict[str, Any] = await self._ask(number, question)
                 return answer
-        return result_of(PeerTally(errors={"no leader": 1}), seconds)
+        return None
 
     async def roles(self, running: Running) -> list[bool | None]:
         """See Replicated."""
@@ -157,114 +169,3 @@ class PySyncObj:
         times = await self._ask(number, {"granted": True})
         for witness, since in zip(witnesses, times, strict=True):
             witness.granted_at += since
-
-
-class Slot:
-    """One lock that is taken and released by turns, each from the callback of the one before."""
-
-    def __init__(self, locks: Any, name: str, tally: PeerTally) -> None:
-        self._locks = locks
-        self._name = name
-        self._tally = tally
-        self._held = False
-        self._began = 0.0
-        self.running = True
-
-    def next(self) -> None:
-        """Make the next call."""
-        self._began = time.perf_counter()
-        call = self._locks.release if self._held else self._locks.tryAcquire
-        call(self._name, callback=self._done)
-
-    def _done(self, result: Any, error: Any) -> None:
-        if error or (not self._held and not result):
-            self._tally.failed(f"error {error}")
-            self._held = False
-        else:
-            self._tally.operations += 1
-            self._tally.latencies.append(time.perf_counter() - self._began)
-            self._held = not self._held
-        if self.running:
-            self.next()
-
-
-def load(locks: Any, slots: int, seconds: float, run: int) -> dict[str, Any]:
-    """Run the load in this process, which leads."""
-    tally = PeerTally()
-    all_slots = [Slot(locks, f"bench:{run}:{i}", tally) for i in range(slots)]
-    for slot in all_slots:
-        slot.next()
-    time.sleep(WARM_UP_S)
-    tally.operations = 0
-    del tally.latencies[:]
-    tally.errors.clear()
-    began = time.perf_counter()
-    time.sleep(seconds)
-    result = result_of(tally, time.perf_counter() - began)
-    for slot in all_slots:
-        slot.running = False
-    return result
-
-
-class Client(threading.Thread):
-    """One client inside a node: it takes locks one after the other, and notes when it got one."""
-
-    def __init__(self, locks: Any, name: str) -> None:
-        super().__init__(daemon=True)
-        self._locks = locks
-        self._prefix = name
-        self.granted_at: list[float] = []
-
-    def run(self) -> None:
-        """Go on for as long as the process lives."""
-        taken = 0
-        while True:
-            taken += 1
-            try:
-                name = f"{self._prefix}:{taken}"
-                if self._locks.tryAcquire(name, sync=True, timeout=ATTEMPT_TIMEOUT_S):
-                    self.granted_at.append(time.monotonic())
-                    self._locks.release(name, sync=True, timeout=ATTEMPT_TIMEOUT_S)
-                else:
-                    time.sleep(RETRY_AFTER_S)
-            except Exception:  # noqa: BLE001 - its SyncObjException and what else it raises while nobody leads
-                time.sleep(RETRY_AFTER_S)
-            time.sleep(PACE_S)
-
-    def fetched(self) -> list[float]:
-        """Return the times since the last call."""
-        times, self.granted_at = self.granted_at, []
-        return times
-
-
-def main(own: str, others: list[str]) -> None:
-    """Be one node, and do what the lines of standard input ask."""
-    locks = importlib.import_module("pysyncobj.batteries").ReplLockManager(
-        autoUnlockTime=LEASE_MS / 1_000
-    )
-    library = importlib.import_module("pysyncobj")
-    # By default a command waits for the next round of append entries, 100 ms: ten operations a second of one caller.
-    conf = library.SyncObjConf(autoTickPeriod=0.001, appendEntriesPeriod=0.002)
-    node = library.SyncObj(own, others, conf, consumers=[locks])
-    clients: list[Client] = []
-    for number, line in enumerate(sys.stdin):
-        question = json.loads(line)
-        answer: Any
-        if "leads" in question:
-            leader = node._getLeader()
-            answer = None if leader is None or not node.isReady() else str(leader) == own
-        elif "acquire" in question:
-            names = (f"{own}:{number}:{client}" for client in range(question["acquire"]))
-            clients = [Client(locks, name) for name in names]
-            for client in clients:
-                client.start()
-            answer = True
-        elif "granted" in question:
-            answer = [client.fetched() for client in clients]
-        else:
-            answer = load(locks, question["slots"], question["seconds"], number)
-        print(json.dumps(answer), flush=True)
-
-
-if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2:])

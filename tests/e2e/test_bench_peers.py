@@ -1,6 +1,7 @@
 """What the comparison takes for a lock on other systems is one, on their real servers. Those not installed are skipped."""
 
 import asyncio
+import importlib
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -11,8 +12,9 @@ import redis.asyncio
 
 from bench.compare import PEERS
 from bench.contest import connected
-from bench.peers.base import Running, alone
+from bench.peers.base import Running, Waiter, alone, free_ports
 from bench.peers.calls import Refused, callers
+from bench.peers.pysyncobj_node import Inside
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bench peers")]
 System = tuple[Any, Running]
@@ -93,23 +95,39 @@ async def test_leases_end_each_by_itself_and_only_those_left_are_renewed(system:
         await leases.close()
 
 
-@pytest.mark.parametrize("name", ["etcd", "zookeeper", "redis"])
-async def test_those_who_wait_for_one_lock_have_it_one_at_a_time(system: System) -> None:
-    """Else handovers a second would count something that is no lock."""
-    peer, running = system
+async def held_in_turn(waiters: list[Waiter]) -> list[str]:
+    """Let each hold the lock for a moment. Return their steps in and out."""
     steps: list[str] = []
 
-    async def hold(waiter: Any) -> None:
+    async def hold(waiter: Waiter) -> None:
         await waiter.lock()
         steps.append("in")
         await asyncio.sleep(LOOK_S)
         steps.append("out")
         await waiter.unlock()
 
-    async with connected(peer, running.addresses, 3) as waiters:
-        await asyncio.gather(*map(hold, waiters))
+    await asyncio.gather(*map(hold, waiters))
+    return steps
 
-    assert steps == ["in", "out"] * 3
+
+@pytest.mark.parametrize("name", ["etcd", "zookeeper", "redis"])
+async def test_those_who_wait_for_one_lock_have_it_one_at_a_time(system: System) -> None:
+    """Else handovers a second would count something that is no lock."""
+    peer, running = system
+    async with connected(peer, running.addresses, 3) as waiters:
+        assert await held_in_turn(waiters) == ["in", "out"] * 3
+
+
+async def test_those_who_ask_pysyncobj_for_one_lock_have_it_one_at_a_time() -> None:
+    """They share a manager, whose own calls would let all of them in. A node alone is the real library too."""
+    locks = importlib.import_module("pysyncobj.batteries").ReplLockManager(autoUnlockTime=600)
+    node = importlib.import_module("pysyncobj").SyncObj(f"127.0.0.1:{free_ports(1)[0]}", [], consumers=[locks])  # fmt: skip
+    try:
+        async with connected(Inside(locks), [], 3) as waiters:
+            assert await held_in_turn(waiters) == ["in", "out"] * 3
+    finally:
+        locks.destroy()
+        node.destroy()
 
 
 @pytest.mark.parametrize(("name", "log"), [("redis", "yes"), ("redis_memory", "no")])

@@ -137,7 +137,7 @@ async def test_leases_have_ended_when_only_the_others_locks_are_left(
 
     monkeypatch.setattr(expiry, "fetch_status", status)
     ends_at = asyncio.get_running_loop().time()
-    options = argparse.Namespace(rate=10.0, leases=1_000)
+    options = argparse.Namespace(rate=10.0, leases=1_000, quiet=0.0)
     early, late_s, seen = await expiry._watch("leader", lambda: 0, ends_at, options)
 
     assert (early, late_s is not None, [locks for _, locks in seen]) == (0, True, [1_064, 64])

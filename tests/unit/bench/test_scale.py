@@ -197,3 +197,16 @@ def test_what_nodes_said_of_an_election_is_kept_in_its_order(tmp_path: Path) -> 
     said = [one["event"] for one in OwnCluster(0, tmp_path).said_of_leaders()]
 
     assert said == ["handing_over", "elected", "stepped_down"]
+
+
+@pytest.mark.parametrize(
+    ("applied", "leader", "kept_up"),
+    [(999, 1_000, False), (1_000, 1_000, True), (2_000, 2_064, True), (2_000, 2_065, False)],
+)
+def test_a_node_keeps_up_when_it_has_what_there_was_and_is_near_the_leader(
+    applied: int, leader: int, kept_up: bool, monkeypatch: Any
+) -> None:
+    """Under load it is not enough to reach where the leader was, at 1,000."""
+    monkeypatch.setattr(scale, "leaders_index", AsyncMock(return_value=leader))
+
+    assert asyncio.run(scale.keeps_up(Mock(), Mock(applied_index=applied), 1_000)) == kept_up

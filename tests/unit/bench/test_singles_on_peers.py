@@ -2,12 +2,12 @@
 
 import asyncio
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import cast
 
 import pytest
 
 from bench import singles_on_peers
-from bench.open_loop import OpenTally
+from bench.open_loop import OpenLoop, OpenTally
 from bench.peers import calls, many_leases
 from bench.peers.base import Peer
 from bench.peers.calls import Refused
@@ -127,13 +127,22 @@ def test_a_wrong_read_is_no_operation() -> None:
     ]
 
 
-@pytest.mark.parametrize(("ours", "rows"), [({}, 1), ({"failed": "exit code 1"}, 0)])
-def test_the_table_names_who_has_no_figure(ours: dict[str, Any], rows: int) -> None:
-    """A peer without leases is not even started, and a run of raftlock that failed has no row."""
-    results = {"leases": 5, "renewals_per_second": 7, "errors": {}}
-    theirs = singles_on_peers.measure("renew", [cast("Peer", SimpleNamespace(name="plain"))])
+def test_an_open_loop_ends_when_it_is_enough_and_leaves_nothing_out() -> None:
+    """As the others of a mass expiry do: what was due until then is sent and answered."""
+    tally = OpenTally()
 
-    lines = singles_on_peers.show("renew", {"results": results, **ours}, theirs).splitlines()
+    async def main() -> None:
+        began = now()
+        loop = OpenLoop([calls.PacedCaller(Known(0.05), tally)], tally, 100)
+        await loop.run(60, enough=lambda: now() > began + 0.995)
 
-    assert [line.split() for line in lines[1:-1]] == [["raftlock", "5", "7", "-", "none"]] * rows
-    assert lines[-1] == "plain: left out: its locks have no leases of their own"
+    run(main)
+
+    assert (tally.sent, len(tally.latencies) + sum(tally.statuses.values())) == (100, 100)
+
+
+def test_a_peer_without_leases_is_not_even_started() -> None:
+    """It is left out, with the reason."""
+    found = singles_on_peers.measure("renew", cast("Peer", SimpleNamespace(name="plain")))
+
+    assert found == {"left_out": "its locks have no leases of their own"}

@@ -1,0 +1,142 @@
+"""Every workload of a comparison is measured in turns, and shown by its median round."""
+
+import contextlib
+import statistics
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from bench import native, one_lock, singles, singles_on_peers
+from bench.peers.etcd import Etcd
+from bench.peers.redis import Redis
+from bench.rounds import interleaved, median_round, spread
+
+SYSTEMS: list[Any] = [SimpleNamespace(name=name) for name in ("raftlock", "etcd")]
+IN_TURNS = ["raftlock", "etcd", "etcd", "raftlock", "raftlock", "etcd"]
+
+
+@given(st.integers(1, 6))
+def test_in_as_many_rounds_as_systems_each_has_every_place_once(count: int) -> None:
+    """So neither the first nor the last place favours one."""
+    orders = list(interleaved(range(count), count))
+
+    for line in (*orders, *zip(*orders, strict=True)):
+        assert sorted(line) == list(range(count))
+
+
+@given(st.lists(st.integers(0, 99), min_size=1))
+def test_of_two_middle_rounds_the_worse_counts(figures: list[int]) -> None:
+    """Whichever way is better."""
+    found = [median_round(figures, float, higher_is_better=higher) for higher in (True, False)]
+
+    assert found == [statistics.median_low(figures), statistics.median_high(figures)]
+
+
+@pytest.mark.parametrize(("higher", "median"), [(True, 1.0), (False, 9.0)])
+def test_a_round_without_a_figure_is_the_worst(higher: bool, median: float) -> None:
+    """It is not dropped: that would flatter a system that fails now and then."""
+    assert median_round([9.0, None, 1.0], lambda one: one, higher_is_better=higher) == median
+
+
+@pytest.mark.parametrize(
+    ("figures", "said"),
+    [([90, 100, 140], "50%"), ([5], None), ([0, 0], None), ([1, None, 3], "100%, 1 of 3 without a figure")],
+)  # fmt: skip
+def test_spread(figures: list[float | None], said: str | None) -> None:
+    """One round has none."""
+    assert spread(figures) == said
+
+
+def scripted(order: list[str], **rounds: list[Any]) -> Callable[[str], Any]:
+    """Return what gives a system's next round, and notes whose turn it was."""
+
+    def turn(system: str) -> Any:
+        order.append(system)
+        return rounds[system].pop(0)
+
+    return turn
+
+
+def renewed(rate: int) -> dict[str, Any]:
+    """Return a result of `renew`."""
+    return {"leases": 5, "renewals_per_second": rate, "errors": {}}
+
+
+@pytest.mark.parametrize(
+    ("second", "failed", "line"),
+    [
+        ({"results": renewed(20)}, False, "raftlock 5 20 - none 100%"),
+        ({"failed": "exit code 1"}, True, "raftlock 5 10 - none 100%, 1 of 3 without a figure"),
+        ({"results": {"not_kept": 4}}, False, "raftlock 5 10 - none 100%, 1 of 3 without a figure"),
+    ],
+)
+def test_a_command_of_its_own_takes_turns_with_the_peers(
+    second: dict[str, Any],
+    failed: bool,
+    line: str,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """The goals are judged on the round that the table shows, and a failure in any round fails the run."""
+    order: list[str] = []
+    ours = [{"results": renewed(30)}, second, {"results": renewed(10)}]
+    turn = scripted(order, raftlock=ours, etcd=[{"left_out": "no"}] * 3)
+    monkeypatch.setattr(singles, "run_single", lambda _: turn("raftlock"))
+    monkeypatch.setattr(singles_on_peers, "measure", lambda _, peer: turn(peer.name))
+    results: dict[str, Any] = {}
+
+    bad = singles.measure("renew", SYSTEMS, 3, results)
+
+    lines = [" ".join(said.split()) for said in capsys.readouterr().out.splitlines()]
+    assert (order, bad, lines[1:]) == (IN_TURNS, failed, [line, "etcd: left out: no"])
+    assert results["renew"] == {"results": renewed(int(line.split()[2]))}
+
+
+@pytest.mark.parametrize("overtaken", [0, 1])
+def test_one_lock_has_the_median_of_each_figure(
+    overtaken: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They may be of different rounds. A broken order counts also in a round that is not shown."""
+
+    def one(rate: float, wait_ms: float, **more: int) -> dict[str, Any]:
+        shares = {"jain": 1.0, "grants_min": 1, "grants_max": 1, "errors": {}}
+        wait = {"p50_ms": wait_ms, "p99_ms": wait_ms}
+        return {"handovers_per_second": rate, "after_release": wait, **shares, **more}
+
+    async def measured(peer: Any, *_: object) -> Any:
+        return turn(peer.name)
+
+    order: list[str] = []
+    ours = [one(900, 2, overtaken=overtaken), one(100, 1), one(200, 7)]
+    turn = scripted(order, raftlock=ours, etcd=[one(100, 9), one(50, 8), one(40, 3)])
+    monkeypatch.setattr(one_lock, "alone", contextlib.nullcontext)
+    monkeypatch.setattr(one_lock, "_round", measured)
+    names = ["contended", "after_release_ms"]
+    results: dict[str, Any] = {}
+
+    bad = one_lock.measure(names, SYSTEMS, 3, results)
+
+    assert (order, bad) == (IN_TURNS, bool(overtaken))
+    assert [results[name]["ratio"] for name in names] == [{"etcd": 4.0}] * 2
+
+
+def test_native_generators_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A system without one is not started."""
+    order: list[str] = []
+    writes = [{"writes_per_second": rate} for rate in (1, 3, 2)]
+    sets = [{"operations_per_second": rate} for rate in (20, 30, 10)]
+    turn = scripted(order, etcd=writes, redis=sets)
+    running = SimpleNamespace(addresses=[])
+    monkeypatch.setattr(native, "alone", lambda _: contextlib.nullcontext(running))
+    monkeypatch.setattr(native, "etcd_check_perf", lambda _: turn("etcd"))
+    monkeypatch.setattr(native, "redis_benchmark", lambda _: turn("redis"))
+    results: dict[str, Any] = {}
+
+    native.measure([SYSTEMS[0], Etcd(), Redis(aof=True)], 3, results)
+
+    assert order == ["etcd", "redis", "etcd", "redis", "redis", "etcd"]
+    assert results["native"] == {"etcd": {"writes_per_second": 2}, "redis": {"operations_per_second": 20}}  # fmt: skip
