@@ -107,9 +107,17 @@ def own_cluster(settings: Mapping[str, str] | None = None) -> Iterator[OwnCluste
 
 @contextlib.contextmanager
 def own_or(endpoints: list[str] | None) -> Iterator[list[str]]:
-    """Use a running cluster's addresses as given, or start one and use that."""
+    """Use a running cluster's addresses as given, or start one and use that.
+
+    Nothing is done to that one, so no leader should be lost. If one is, what the nodes logged of it goes to stderr.
+    """
     if endpoints:
         yield endpoints
         return
     with own_cluster() as cluster:
-        yield cluster.endpoints
+        try:
+            yield cluster.endpoints
+        finally:
+            said = cluster.said_of_leaders()
+            if any(one["event"] == "stepped_down" for one in said):
+                print("a leader was lost:", *map(json.dumps, said), sep="\n", file=sys.stderr)

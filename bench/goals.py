@@ -163,7 +163,7 @@ PIPELINED, THOUSAND, ONE = "pipelined", "closed_1000", "closed_1"
 GOALS = (
     Goal(PIPELINED, "op/s, 8 x 256", 200_000, at("compare", PIPELINED, "raftlock")),
     Goal(PIPELINED, "p50 ms", 10, at("compare", "latency", PIPELINED, "raftlock", "p50_ms"), at_most=True),
-    Goal(PIPELINED, "x Redis AOF-always, redis-benchmark -P 32", 1.0, over(at("compare", PIPELINED, "raftlock"), at("compare", "native", "redis", "operations_per_second"))),
+    Goal(PIPELINED, "x Redis AOF-always, redis-benchmark -P 32", 1.0, over(first_of(at("compare", "native", "raftlock", "operations_per_second"), at("compare", PIPELINED, "raftlock")), at("compare", "native", "redis", "operations_per_second"))),
     Goal(PIPELINED, "x Redis AOF-always, 8 x 256", 1.0, ratio(PIPELINED, "redis")),
     Goal(PIPELINED, "x PySyncObj", 13, ratio(PIPELINED, "pysyncobj")),
     Goal(PIPELINED, "x etcd", 40, ratio(PIPELINED, "etcd")),

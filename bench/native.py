@@ -1,20 +1,25 @@
-"""The peers' own load generators, on servers that a comparison runs: nobody is measured through Python here."""
+"""The peers' own load generators, on servers that a comparison runs: no peer is measured through Python here."""
 
 import csv
 import io
 import re
 import shutil
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
+
+import uvloop
 
 from bench.peers.base import Peer, alone
 from bench.peers.etcd import Etcd
+from bench.peers.raftlock import Raftlock
 from bench.peers.redis import Redis
 from bench.process import program
 from bench.report import table
 from bench.rounds import interleaved, median_round, spread
+from bench.throughput import WORKLOADS
 
+OURS_S = 5.0
 REDIS_REQUESTS = 500_000
 REDIS_CLIENTS = 8
 REDIS_PIPELINE = 32
@@ -25,13 +30,15 @@ RELEASE = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KE
 
 
 def measure(systems: Sequence[Peer], rounds: int, results: dict[str, Any]) -> None:
-    """Run the generator of each system that has one, print the table, and add to the results."""
+    """Run the generator of each system that has one, print the table, and add to the results.
+
+    raftlock's takes its turns too: a ratio to its figure of some minutes before would be the machine's.
+    """
     measured: dict[str, list[dict[str, Any]]] = {}
     for order in interleaved(systems, rounds):
         for peer in order:
-            if isinstance(peer, Redis | Etcd):
+            if generate := _generator_of(peer):
                 with alone(peer) as running:
-                    generate = etcd_check_perf if isinstance(peer, Etcd) else redis_benchmark
                     measured.setdefault(peer.name, []).append(generate(running.addresses))
     results["native"] = {name: median_round(each, _rate) for name, each in measured.items()}
     results["native_rounds"] = measured
@@ -39,12 +46,23 @@ def measure(systems: Sequence[Peer], rounds: int, results: dict[str, Any]) -> No
         (name, _rate(one), spread([*map(_rate, measured[name])]), one.get("left_out", one.get("by")))
         for name, one in results["native"].items()
     ]  # fmt: skip
-    if rows:
-        print(table(("own load generator", "op/s", "spread", "by"), rows), flush=True)
+    print(table(("own load generator", "op/s", "spread", "by"), rows), flush=True)
+
+
+def _generator_of(peer: Peer) -> Callable[[list[str]], dict[str, Any]] | None:
+    generators = {Raftlock: pipelined, Etcd: etcd_check_perf, Redis: redis_benchmark}
+    return generators.get(type(peer))
 
 
 def _rate(one: dict[str, Any]) -> float | None:
     return one.get("operations_per_second", one.get("writes_per_second"))
+
+
+def pipelined(addresses: list[str]) -> dict[str, Any]:
+    """Return what `bench throughput` says of raftlock's pipelined workload."""
+    connections, depth = WORKLOADS["pipelined"]
+    job = Raftlock().measure(addresses, connections=connections, depth=depth, seconds=OURS_S)
+    return {"by": f"bench throughput, {connections} x {depth}", **uvloop.run(job)}
 
 
 def redis_benchmark(addresses: list[str]) -> dict[str, Any]:

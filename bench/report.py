@@ -10,6 +10,7 @@ import subprocess
 import time
 import timeit
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -31,6 +32,33 @@ def yardstick_ms() -> float:
     return round(statistics.median(times) * 1e3, 2)
 
 
+@dataclass(frozen=True, slots=True)
+class Ticks:
+    """The time of all processors since the machine started, and the part in which its host ran others (proc_stat(5))."""
+
+    total: int
+    steal: int
+
+    @classmethod
+    def parse(cls, stat: str) -> "Ticks":
+        """Return what the text of /proc/stat says."""
+        # The columns after steal, those of guests, are part of the first two.
+        columns = [int(word) for word in stat.split()[1:9]]
+        return cls(sum(columns), columns[-1])
+
+    @classmethod
+    def now(cls) -> "Ticks":
+        """Read them."""
+        return cls.parse(Path("/proc/stat").read_text())
+
+    def steal_since(self, before: "Ticks") -> float:
+        """Return the share of the time between the two that was stolen."""
+        return round((self.steal - before.steal) / max(1, self.total - before.total), 3)
+
+
+_AT_START = Ticks.now()
+
+
 def machine() -> dict[str, Any]:
     """Return what the figures depend on."""
     cpu = "unknown"
@@ -48,6 +76,7 @@ def machine() -> dict[str, Any]:
         "msgpack": ".".join(map(str, msgpack.version)),
         "load_average": round(os.getloadavg()[0], 2),
         "yardstick_ms": yardstick_ms(),
+        "steal": Ticks.now().steal_since(_AT_START),
         "nodes": 3,
         "fsync": True,
         "load_on_the_same_machine": True,
@@ -68,7 +97,7 @@ def machine_line(what: str = "3 nodes, fsync on, load on the same machine") -> s
     about = machine()
     return (
         f"{what}; {about['cores']} cores "
-        f"({about['cpu']}, load average {about['load_average']}, yardstick {about['yardstick_ms']} ms); "
+        f"({about['cpu']}, load average {about['load_average']}, yardstick {about['yardstick_ms']} ms, steal {about['steal']:.0%}); "
         f"Python {about['python']}, uvloop {about['uvloop']}, msgpack {about['msgpack']}"
     )
 

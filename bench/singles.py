@@ -92,10 +92,10 @@ def measure(name: str, systems: Sequence[Peer], rounds: int, results: dict[str, 
 
 def _result_in(document: Mapping[str, Any]) -> Result:
     """Return the result that raftlock's command wrote, in the form of a peer's."""
-    if "failed" in document:
-        return {"left_out": f"its command failed: {document['failed']}"}
-    results = document["results"]
+    results = document.get("results", {})
     one: Result = results[0] if isinstance(results, list) else results
+    if "failed" in document and not one.get("overflowed"):
+        return {"left_out": f"its command failed: {document['failed']}"}
     if "not_kept" in one:
         return {"left_out": f"{one['not_kept']:,} leases were more than it could keep"}
     return one

@@ -18,7 +18,16 @@ from bench.arithmetic import latency_summary, slope
 from bench.cluster import OwnCluster, own_cluster
 from bench.open_loop import OpenTally, open_loop
 from bench.process import descriptors, rss, statuses
-from bench.report import add_common, count, machine_line, positive, table, write, yardstick_ms
+from bench.report import (
+    Ticks,
+    add_common,
+    count,
+    machine_line,
+    positive,
+    table,
+    write,
+    yardstick_ms,
+)
 from bench.throughput import WORKLOADS
 from raftlock.client.load import Tally, find_leader, run_load
 
@@ -53,7 +62,7 @@ async def minute(
 ) -> dict[str, Any]:
     """Run one minute's load on new connections, and look at the nodes after it."""
     leader = await find_leader(cluster.endpoints)
-    began = time.time()
+    began, ticks = time.time(), Ticks.now()
     tally = await load(leader, rate=rate, connections=connections, seconds=seconds)
     nodes = await statuses(cluster.endpoints)
     pids = [node.pid for node in nodes.values()]
@@ -69,6 +78,7 @@ async def minute(
         "p99_ms": latency["p99_ms"],
         "max_ms": round(max(tally.latencies, default=0) * 1e3, 3),
         "yardstick_ms": yardstick_ms(),
+        "steal": Ticks.now().steal_since(ticks),
         "rss_bytes": max(rss(pid) for pid in pids),
         "descriptors": max(descriptors(pid) for pid in pids),
         "locks": max(node.locks for node in nodes.values()),

@@ -1,15 +1,17 @@
 """What a run says: the table, the JSON, the ratios, the bounds of the options."""
 
 import argparse
+import contextlib
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from bench import pairs
+from bench import cluster, pairs
 from bench.__main__ import COMMANDS, main
 from bench.ratios import ratios
-from bench.report import commit, count, positive, table, write
+from bench.report import Ticks, commit, count, positive, table, write
 from bench.throughput import summary
 
 
@@ -39,6 +41,31 @@ def test_json_holds_command_options_machine_and_results(tmp_path: Path) -> None:
     assert read == {"command": "mix", "options": {"seconds": 2.0}, "results": {"x": [1]}}
     assert {"cpu", "cores", "python", "uvloop", "msgpack", "load_average"} <= set(machine)
     assert machine["yardstick_ms"] > 0
+
+
+def test_steal_is_a_share_of_all_time_between_two_looks() -> None:
+    """Guests' time, the last two columns, is in user time already."""
+    before = Ticks.parse("cpu  100 0 50 700 0 0 0 150 40 0\ncpu0 1 1 1 1 1 1 1 1 1 1")
+    after = Ticks.parse("cpu  220 0 80 720 0 0 0 180 90 0\ncpu0 1 1 1 1 1 1 1 1 1 1")
+
+    assert (after.steal_since(before), before.steal_since(before)) == (0.15, 0)
+
+
+@pytest.mark.parametrize(("events", "lines"), [(["elected"], 0), (["elected", "stepped_down"], 3)])
+def test_a_leader_that_is_lost_without_a_fault_is_told_of(
+    events: list[str],
+    lines: int,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """The logs go with the cluster, also when the loss ends the run."""
+    own = Mock(said_of_leaders=lambda: [{"event": event} for event in events])
+    monkeypatch.setattr(cluster, "own_cluster", lambda: contextlib.nullcontext(own))
+
+    with pytest.raises(TimeoutError), cluster.own_or(None):
+        raise TimeoutError
+
+    assert len(capsys.readouterr().err.splitlines()) == lines
 
 
 def test_ratio_is_above_one_where_raftlock_is_better() -> None:

@@ -10,9 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bench import native, one_lock, singles, singles_on_peers
-from bench.peers.etcd import Etcd
+from bench import goals, native, one_lock, singles, singles_on_peers
+from bench.peers.raftlock import Raftlock
 from bench.peers.redis import Redis
+from bench.peers.zookeeper import ZooKeeper
 from bench.rounds import interleaved, median_round, spread
 
 SYSTEMS: list[Any] = [SimpleNamespace(name=name) for name in ("raftlock", "etcd")]
@@ -96,6 +97,18 @@ def test_a_command_of_its_own_takes_turns_with_the_peers(
     assert results["renew"] == {"results": renewed(int(line.split()[2]))}
 
 
+def test_an_open_loop_that_gave_up_on_raftlock_is_shown_as_a_peers_is(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """It fails the run all the same."""
+    document = {"failed": "exit code 1", "results": [{"overflowed": True}]}
+    monkeypatch.setattr(singles, "run_single", lambda _: document)
+
+    bad = singles.measure("open_67000", SYSTEMS[:1], 1, {})
+
+    assert (bad, "given up: the rate is beyond it" in capsys.readouterr().out) == (True, True)
+
+
 @pytest.mark.parametrize("overtaken", [0, 1])
 def test_one_lock_has_the_median_of_each_figure(
     overtaken: int, monkeypatch: pytest.MonkeyPatch
@@ -125,18 +138,19 @@ def test_one_lock_has_the_median_of_each_figure(
 
 
 def test_native_generators_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A system without one is not started."""
+    """raftlock's among them, and the goal is judged on that figure. A system without one is not started."""
     order: list[str] = []
-    writes = [{"writes_per_second": rate} for rate in (1, 3, 2)]
+    ours = [{"operations_per_second": rate} for rate in (5, 15, 10)]
     sets = [{"operations_per_second": rate} for rate in (20, 30, 10)]
-    turn = scripted(order, etcd=writes, redis=sets)
+    turn = scripted(order, raftlock=ours, redis=sets)
     running = SimpleNamespace(addresses=[])
     monkeypatch.setattr(native, "alone", lambda _: contextlib.nullcontext(running))
-    monkeypatch.setattr(native, "etcd_check_perf", lambda _: turn("etcd"))
+    monkeypatch.setattr(native, "pipelined", lambda _: turn("raftlock"))
     monkeypatch.setattr(native, "redis_benchmark", lambda _: turn("redis"))
-    results: dict[str, Any] = {}
+    results: dict[str, Any] = {"pipelined": {"raftlock": 99}}
 
-    native.measure([SYSTEMS[0], Etcd(), Redis(aof=True)], 3, results)
+    native.measure([ZooKeeper(), Raftlock(), Redis(aof=True)], 3, results)
 
-    assert order == ["etcd", "redis", "etcd", "redis", "redis", "etcd"]
-    assert results["native"] == {"etcd": {"writes_per_second": 2}, "redis": {"operations_per_second": 20}}  # fmt: skip
+    judged = goals.judged([{"command": "compare", "results": results}])
+    assert order == ["raftlock", "redis", "raftlock", "redis", "redis", "raftlock"]
+    assert [figure for goal, figure, _ in judged if "redis-benchmark" in goal.text] == [0.5]
