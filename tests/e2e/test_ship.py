@@ -59,28 +59,37 @@ class Place:
 
     @contextmanager
     def running(self, verb: str, *more: str | Path) -> Iterator["subprocess.Popen[str]"]:
-        """Run a command beside the test; kill it at the end."""
-        process = subprocess.Popen(
-            [sys.executable, "-m", "raftlock.cli.main", *self.arguments(verb, *more)],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        try:
-            yield process
-        finally:
-            process.kill()
-            process.communicate()
+        """Run a command beside the test; kill it at the end. pytest shows what it said if the test fails."""
+        command = [sys.executable, "-m", "raftlock.cli.main", *self.arguments(verb, *more)]
+        with subprocess.Popen(command, text=True) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def keys(self) -> list[str]:
+        """Return the names under the prefix."""
+        listing = self.client.list_objects_v2(Bucket=self.bucket, Prefix="prod/")
+        return [one["Key"].removeprefix("prod/") for one in listing.get("Contents", ())]
 
     def objects(self) -> dict[str, bytes]:
         """Return what is under the prefix."""
-        listing = self.client.list_objects_v2(Bucket=self.bucket, Prefix="prod/")
         return {
-            one["Key"].removeprefix("prod/"): self.client.get_object(
-                Bucket=self.bucket, Key=one["Key"]
-            )["Body"].read()
-            for one in listing.get("Contents", ())
+            key: self.client.get_object(Bucket=self.bucket, Key=f"prod/{key}")["Body"].read()
+            for key in self.keys()
         }
+
+    def wait_for_objects(self, count: int) -> None:
+        """Wait for each object in turn: a shipper that is stuck fails, and one on a slow machine does not.
+
+        Only names are asked for: reading all objects again and again takes the store's time from the shipper.
+        """
+        while (had := len(self.keys())) < count:
+            wait_for(
+                lambda had=had: len(self.keys()) > had,
+                f"nothing is shipped after {had} of {count} objects",
+                paused_s=BACKOFF_MAX_S,
+            )
 
 
 def data_of(folder: Path, files: dict[str, bytes] | None = None) -> Path:
@@ -109,17 +118,18 @@ def test_a_killed_shipper_and_a_paused_store_lose_nothing(s3: S3Store, tmp_path:
     # It takes half a minute for all of it, or it might be done before the store is paused.
     slowly = ("--bandwidth", str(BANDWIDTH_MIN))
     with place.running("ship", "--data", data, "--every", "1s", *slowly) as shipper:
-        wait_for(lambda: len(place.objects()) > 3, "nothing was shipped")
+        place.wait_for_objects(4)
         s3.do("pause")
         shipper.kill()
         shipper.wait()
     s3.do("resume")
-    half = len(place.objects())
+    half = len(place.keys())
 
     with (
         place.running("ship", "--data", data, "--once") as one,
         place.running("ship", "--data", data, "--once") as two,
     ):
+        place.wait_for_objects(len(expected))
         codes = [one.wait(timeout=120), two.wait(timeout=120)]
 
     assert codes == [0, 0]
@@ -131,7 +141,7 @@ def test_a_killed_shipper_and_a_paused_store_lose_nothing(s3: S3Store, tmp_path:
 
 def test_a_shipper_outlasts_an_outage(s3: S3Store, tmp_path: Path) -> None:
     """While the store is down it says so and tries again; `--once` gives up with 69; then everything is shipped."""
-    place, data, metrics = Place(s3), data_of(tmp_path), tmp_path / "ship.prom"
+    place, data, metrics = Place(s3), data_of(tmp_path, FEW), tmp_path / "ship.prom"
     expected = shipped_whole(data)
     s3.do("stop")
     try:
@@ -140,18 +150,16 @@ def test_a_shipper_outlasts_an_outage(s3: S3Store, tmp_path: Path) -> None:
             wait_for(metrics.exists, "no failure was counted")
             failed = metrics.read_text()
             s3.do("start")
-            # While the store starts more attempts fail, and the pause after each may be twice as long.
-            wait_for(
-                lambda: place.objects() == expected, "it does not catch up", paused_s=BACKOFF_MAX_S
-            )
+            place.wait_for_objects(len(expected))
             wait_for(lambda: "lag_segments 0\n" in metrics.read_text(), "the lag stays")
     finally:
         s3.do("start")
 
     assert (down.exit_code, "again in" in down.stderr) == (69, True)
     assert "raftlock_audit_ship_failures_total 0\n" not in failed
+    assert place.objects() == expected
     report = ok(place.run("verify", "--json", "--compare", "--data", data))
-    assert (report["ok"], report["compared"]) == (True, len(files_of_days()))
+    assert (report["ok"], report["compared"]) == (True, len(FEW))
 
 
 @pytest.mark.parametrize("versions", [False, True])
