@@ -16,7 +16,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 MODULES = (
     "applying", "auditing", "batcher", "clients", "door", "driver", "effects", "fair_queue", "front", "jobs_done",
     "leading", "lease_clock", "leases", "origin", "outbox", "peer_codec", "proposals", "reads", "renewing", "routes",
-    "snapshots", "timers", "writing",
+    "snapshots", "stalls", "timers", "writing",
 )  # fmt: skip
 """Of raftlock/server."""
 

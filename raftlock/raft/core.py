@@ -176,6 +176,10 @@ class Raft:
         """Learn how far the state machine is: a node that would serve late lets others lead."""
         self._state.applied_index = index
 
+    def stalled(self, missed_us: int) -> None:
+        """Learn, before the input of a turn, that this node was not running for so long since the last one."""
+        election.leave_out_stall(self._state, missed_us)
+
     def tick(self, now_us: int) -> bool:
         """Let timers run, after all input of the turn (decision 17). Return whether one was due."""
         self._now_us = now_us

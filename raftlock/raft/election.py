@@ -12,12 +12,9 @@ LATE_BYTES = 1 << 20
 def tick(state: RaftState, now_us: int) -> None:
     """Campaign when the election timeout has passed; step down when a majority has not been heard for one."""
     if state.role is Role.LEADER:
-        _leave_out_stall(state, now_us)
         if not has_quorum_contact(state, now_us):
             state.become_follower(state.current_term, NO_NODE, now_us)
     elif now_us >= state.election_deadline_us:
-        if _overslept(state, now_us):
-            return
         gives_way = state.leader_id != NO_NODE and would_serve_late(state)
         state.gave_way |= gives_way
         state.leader_id = NO_NODE
@@ -27,18 +24,17 @@ def tick(state: RaftState, now_us: int) -> None:
             campaign(state, now_us, pre_vote=True)
 
 
-def _overslept(state: RaftState, now_us: int) -> bool:
-    """Return whether this node looks at its timeout much too late, and give the leader it knew a last moment.
+def leave_out_stall(state: RaftState, missed_us: int) -> None:
+    """Do not count time in which this node was not running as the silence of its peers.
 
-    It was not running. Where the whole machine stood still the leader was not either, and its heartbeat is on the way.
+    A leader has sent nothing that they could have answered. A follower's leader may have stood still with it, and its
+    heartbeat is then on the way. Who knows no leader has nobody to wait for.
     """
-    grace_us = state.config.election_min_us // 4
-    late = now_us >= state.election_deadline_us + grace_us
-    if state.leader_id == NO_NODE or state.overslept or not late:
-        return False
-    state.election_deadline_us = now_us + grace_us
-    state.overslept = True
-    return True
+    if state.role is Role.LEADER:
+        for progress in state.progress.values():
+            progress.heard_us += missed_us
+    elif state.leader_id != NO_NODE and state.leader_heard_us is not None:
+        state.election_deadline_us += missed_us
 
 
 def would_serve_late(state: RaftState) -> bool:
@@ -50,19 +46,6 @@ def would_serve_late(state: RaftState) -> bool:
         if size > LATE_BYTES:
             return True
     return False
-
-
-def _leave_out_stall(state: RaftState, now_us: int) -> None:
-    """Count at most a quarter of an election timeout between two ticks as time in which peers were not heard.
-
-    A leader that was not running has sent nothing that they could have answered: stepping down for that, often right
-    after the election, would only cost another one.
-    """
-    missed_us = now_us - state.ticked_us - state.config.election_min_us // 4
-    state.ticked_us = now_us
-    if missed_us > 0:
-        for progress in state.progress.values():
-            progress.heard_us = min(now_us, progress.heard_us + missed_us)
 
 
 def has_quorum_contact(state: RaftState, now_us: int) -> bool:
@@ -205,7 +188,6 @@ def _lead(state: RaftState, now_us: int) -> None:
     state.term_begun = False
     state.own_first_index = Index(0)
     state.heartbeat_due_us = now_us
-    state.ticked_us = now_us
     state.progress = {peer: new_progress(state, now_us) for peer in state.peers()}
 
 

@@ -162,15 +162,11 @@ class RaftState:
         """Elections that this node took part in since anything was committed."""
         self.progress: dict[NodeId, Progress] = {}
         self.election_deadline_us = 0
-        self.overslept = False
-        """Whether the leader got a last moment to be heard, as this node came late to its own timeout."""
         self.turned_down: tuple[NodeId, RequestVote] | None = None
         """The last pre-vote that was refused for the sake of the leader, and who asked."""
         self.gave_way = False
         """Whether it let others campaign first because it would serve late, and has not led since."""
         self.heartbeat_due_us = 0
-        self.ticked_us = 0
-        """When a leader's timers ran last."""
         self.term_begun = False
         self.own_first_index = Index(0)
         self.round = 0
@@ -244,7 +240,6 @@ class RaftState:
         config = self.config
         timeout_us = self.rng.randrange(config.election_min_us, config.election_max_us)
         self.election_deadline_us = now_us + self.patience * timeout_us
-        self.overslept = False
 
     @property
     def patience(self) -> int:

@@ -22,19 +22,30 @@ def hand_over(raft: Raft, now_us: int) -> bool:
 
 
 class DiskGuard:
-    """Watches the writes of the log. One that takes longer than `stall_us` is stuck."""
+    """Watches the writes of the log. One that takes longer than `stuck_us` is stuck."""
 
-    def __init__(self, *, raft: Raft, writing: Writing, effects: Effects, stall_us: int) -> None:
+    def __init__(self, *, raft: Raft, writing: Writing, effects: Effects, stuck_us: int) -> None:
         self._raft = raft
         self._writing = writing
         self._effects = effects
-        self._stall_us = stall_us
+        self._stuck_us = stuck_us
         self._handed_over_us: int | None = None
+        self._counted_from_us = 0
+        """When the write under way would have begun without this node's stalls since; of no effect on a later write."""
+
+    def stalled(self, missed_us: int) -> None:
+        """Learn that this node was not running for so long: nor could it see the end of a write."""
+        since_us = self._writing.since_us
+        if since_us is not None:
+            self._counted_from_us = max(self._counted_from_us, since_us) + missed_us
 
     def turn(self, now_us: int) -> None:
         """Try a full disk again, and hand leadership over if another node can do better."""
         raft, writing = self._raft, self._writing
-        stuck = writing.since_us is not None and now_us - writing.since_us > self._stall_us
+        stuck = (
+            writing.since_us is not None
+            and now_us - max(writing.since_us, self._counted_from_us) > self._stuck_us
+        )
         if writing.room and not stuck:
             return
         writing.try_room(now_us)

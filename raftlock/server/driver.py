@@ -11,7 +11,6 @@ raft, `Applying` the table, `Leading` the leases and answers.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
 from raftlock.locks import LockTable
@@ -23,6 +22,7 @@ from raftlock.server.audit_jobs import AuditJob
 from raftlock.server.auditing import Auditing
 from raftlock.server.clients import UNKNOWN_KEY, Clients
 from raftlock.server.disk_guard import DiskGuard, hand_over
+from raftlock.server.driver_config import DriverConfig
 from raftlock.server.effects import Effects, PeerFrame
 from raftlock.server.front import Front
 from raftlock.server.jobs import Job, ReadChunkJob, StoreChunkJob, WriteJob
@@ -35,11 +35,11 @@ from raftlock.server.proposals import Proposals
 from raftlock.server.refusals import Refusals
 from raftlock.server.removal import Removal
 from raftlock.server.snapshots import Snapshots
+from raftlock.server.stalls import Stalls
 from raftlock.server.standing import Standing
 from raftlock.server.versions import MemberVersions
 from raftlock.server.writing import Writing
 from raftlock.telemetry.counters import Counters
-from raftlock_wire import limits
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import NO_NODE, Index, NodeId
 from raftlock_wire.membership import Membership
@@ -49,28 +49,6 @@ CLOSED_AT_ONCE = 1_000
 """Connections that a new access file ends in one turn: ten thousand take a third of a second, and a leader could be lost."""
 TURN_EVERY_US = 30_000
 """A leader's turns are never further apart by choice, so that a longer gap on the lease clock is a stall (L7)."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DriverConfig:
-    """What a driver must know of its node."""
-
-    node_id: NodeId
-    cluster_id: str
-    logged_renewal_ttl_ms: int
-    stall_us: int
-    """A write of the log that takes longer makes a leader hand over (decision 17): an election timeout."""
-    incarnation: str = ""
-    """Of this node's directory, to know itself in a membership."""
-    snapshot_log_size: int = 128 << 20
-    audit: bool = False
-    audit_ships: bool = False
-    """Whether finished segments of the audit go to a store."""
-    audit_full: str = limits.AUDIT_FULL_DEFAULT
-    """What happens when the store lacks too much, as it was chosen at the bootstrap."""
-    pid: int = 0
-    trace: bool = False
-    """Whether every frame of requests is noted, for a log at debug level."""
 
 
 class Driver:
@@ -104,6 +82,7 @@ class Driver:
             log_size_max=config.snapshot_log_size,
             membership=membership,
             auditing=self.auditing,
+            effects=self._effects,
             last_size=applied.size if applied is not None else 0,
             node_id=config.node_id,
             peers=raft.peer_views,
@@ -155,8 +134,6 @@ class Driver:
             applying=self.applying,
             trace=config.trace,
         )
-        of_disk = self.writing, self.auditing, self.snapshots
-        self._timed = (*of_disk, self.front.leaderless, self.refusals, self.applying)
         self._peer_input: list[tuple[NodeId, Message | peer_codec.Forwarded | None]] = []
         """In the order of arrival. None is the end of a link: what came before it must not pass for a sign of life."""
         self._link_made = False
@@ -176,8 +153,13 @@ class Driver:
         """What was committed when that round was confirmed: its reads wait until this is applied (thesis 6.4)."""
         self._leader_seen = (raft.term, NO_NODE)
         self.disk_guard = DiskGuard(
-            raft=raft, writing=self.writing, effects=self._effects, stall_us=config.stall_us
+            raft=raft, writing=self.writing, effects=self._effects, stuck_us=config.election_min_us
         )
+        self._stalls = Stalls(
+            raft=raft, disk_guard=self.disk_guard, election_min_us=config.election_min_us
+        )
+        of_disk = self.writing, self.auditing, self.snapshots
+        self._timed = (*of_disk, self.front.leaderless, self.refusals, self.applying, self._stalls)
         self.removal = Removal(raft=raft, effects=self._effects, incarnation=config.incarnation)
         self.reaches: Callable[[NodeId], bool] = lambda _: True
         """Whether a member can be asked, and answer: a leader may be heard and out of reach."""
@@ -293,6 +275,7 @@ class Driver:
     def turn(self, now_us: int, wall_us: int) -> Effects:
         """Handle all input, as of `now_us`: monotonic time read after the last of it. Return what is to be done."""
         stamp_us = self.clock.read(now_us)
+        self._stalls.turn(now_us)
         if self.counters is not None:
             self.counters.now_us = now_us
         # Most turns are for one thing: what has no input costs nothing but a look (bench: closed_1).

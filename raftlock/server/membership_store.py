@@ -12,7 +12,8 @@ from raftlock.audit import AuditDisk, AuditLog, CutRule, Keep
 from raftlock.locks import VERSIONS, LockTable, Versions
 from raftlock.raft import Raft, RaftConfig
 from raftlock.server.config import ServerConfig
-from raftlock.server.driver import Driver, DriverConfig
+from raftlock.server.driver import Driver
+from raftlock.server.driver_config import DriverConfig
 from raftlock.server.handshake import BootstrapSet, Callee, PeerHello
 from raftlock.server.jobs import Loaded, load_snapshot
 from raftlock.storage import Disk, NotOurs, Prepared, Recovered, Store, StoreConfig
@@ -172,7 +173,7 @@ class NodeStore:
                 incarnation=self.incarnation,
                 cluster_id=self.cluster_id,
                 logged_renewal_ttl_ms=self.logged_renewal_ttl_ms,
-                stall_us=config.election_min_ms * 1_000,
+                election_min_us=config.election_min_ms * 1_000,
                 snapshot_log_size=config.snapshot_log_size,
                 audit=self.audit is not None,
                 audit_ships=bool(config.audit_tier),

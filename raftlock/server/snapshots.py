@@ -9,6 +9,7 @@ from raftlock.locks import LockTable
 from raftlock.locks.snapshot import SnapshotStream
 from raftlock.raft import PeerView
 from raftlock.server.auditing import Auditing
+from raftlock.server.effects import Effects
 from raftlock.server.jobs import SaveSnapshotJob
 from raftlock_wire.entry import ENTRY_OVERHEAD_SIZE, Entry, EntryKind, SnapshotMeta
 from raftlock_wire.ids import Index, Term
@@ -42,6 +43,11 @@ def log_size_due(log_size_max: int, last_size: int) -> int:
     return max(min(early, log_size_max), last_size // LOG_SHARE)
 
 
+def _catches_up(peer: PeerView) -> bool:
+    heard = peer.heard_us is not None and peer.heard_us < AWAY_US
+    return heard and peer.behind > PROMOTE_BEHIND_MAX
+
+
 class Snapshots:
     """Saves the table when the log since the last snapshot has grown enough."""
 
@@ -51,12 +57,16 @@ class Snapshots:
         log_size_max: int,
         membership: Membership,
         auditing: Auditing,
+        effects: Effects,
         last_size: int = 0,
         node_id: int = 0,
         peers: Callable[[], list[PeerView]] = list,
     ) -> None:
         """`last_size`: bytes of the snapshot that the node began with. `peers`: those whom it leads."""
+        self._effects = effects
         self._peers = peers
+        self._said_waits = False
+        """Of the next snapshot, that it waits for a member."""
         self._room_changed = False
         """Since the last snapshot began: the next one may be what frees the disk, and waits for nobody."""
         self._sixteenths = STAGGER - node_id % 4
@@ -129,24 +139,25 @@ class Snapshots:
             due = log_size_due(self._log_size_max, self._last_size)
             if self._log_size * STAGGER < due * self._sixteenths:
                 return None
-            if self._log_size < due * LATE_FACTOR and self._is_log_needed():
+            if self._log_size < due * LATE_FACTOR and self._waits_for_member():
                 return None
             self._begin(table, applied_index)
         paced = self._log_size_max // PACED_SHARE + 1
         self._next_us = now_us + PAUSE_US * max(0, paced - self._log_size) // paced
         return self._part()
 
-    def _is_log_needed(self) -> bool:
+    def _waits_for_member(self) -> bool:
         """Return whether a member is catching up. A new snapshot would take the old one and the log away from under it.
 
         Under load it would then begin anew again and again.
         """
-        return not self._room_changed and any(
-            peer.behind > PROMOTE_BEHIND_MAX
-            and peer.heard_us is not None
-            and peer.heard_us < AWAY_US
-            for peer in self._peers()
-        )
+        late = next(filter(_catches_up, self._peers()), None)
+        if late is None or self._room_changed:
+            return False
+        if not self._said_waits:
+            self._said_waits = True
+            self._effects.notice("snapshot_waits", member=late.node_id, behind=late.behind)
+        return True
 
     def _part(self) -> SaveSnapshotJob | None:
         assert self._stream is not None
@@ -184,4 +195,4 @@ class Snapshots:
         self._auditing.checkpoint(applied_index)
         self._covered_size, self._log_size = self._log_size, 0
         self._saved_size = 0
-        self._room_changed = False
+        self._room_changed = self._said_waits = False

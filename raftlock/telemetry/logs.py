@@ -28,6 +28,7 @@ EVENTS = {
     "members": "A change of the members was applied: who votes, and who learns.",
     "removed": "This node was removed from the cluster, its log or a member says: it can be stopped.",
     "snapshot_saved": "The state was saved; the log before it is no longer needed.",
+    "snapshot_waits": "This leader puts off its snapshot while a `member` catches up, which is so many entries `behind`. Its log grows meanwhile, to four times the usual size at most.",
     "snapshot_installed": "The leader's snapshot replaced this node's state.",
     "snapshot_no_room": "The disk has no room for the snapshot that the leader sends. It is sent again, until there is.",
     "snapshot_refused": "What the leader sent was not the snapshot that it named.",

@@ -7,7 +7,8 @@ import pytest
 
 from raftlock.locks import LockTable
 from raftlock.raft import Raft, RaftConfig
-from raftlock.server.driver import Driver, DriverConfig
+from raftlock.server.driver import Driver
+from raftlock.server.driver_config import DriverConfig
 from raftlock.server.jobs import WriteDone
 from raftlock.storage.small_files import VoteFile
 from raftlock.testing.disk import Kept, SimDisk
@@ -80,7 +81,7 @@ def test_a_new_leader_counts_leases_from_the_highest_stamp_of_its_log() -> None:
         now_us=0,
     )
     config = DriverConfig(
-        node_id=NodeId(1), cluster_id="c", logged_renewal_ttl_ms=60_000, stall_us=150_000
+        node_id=NodeId(1), cluster_id="c", logged_renewal_ttl_ms=60_000, election_min_us=150_000
     )
     driver = Driver(config=config, raft=raft, table=LockTable(), applied=None, membership=of)
     job = driver.turn(400_000, 0).jobs[0]

@@ -11,7 +11,8 @@ from raftlock.client.session import ClientSession
 from raftlock.locks import LockTable
 from raftlock.raft import Raft, RaftConfig
 from raftlock.server import leases
-from raftlock.server.driver import Driver, DriverConfig
+from raftlock.server.driver import Driver
+from raftlock.server.driver_config import DriverConfig
 from raftlock.server.jobs import WriteDone, WriteJob
 from raftlock.testing.invariants import Violation
 from raftlock.testing.lease_checks import LOOK_EVERY, LeaseChecks
@@ -63,7 +64,7 @@ def alone() -> Driver:
         now_us=0,
     )
     config = DriverConfig(
-        node_id=NodeId(1), cluster_id="c", logged_renewal_ttl_ms=60_000, stall_us=150_000
+        node_id=NodeId(1), cluster_id="c", logged_renewal_ttl_ms=60_000, election_min_us=150_000
     )
     return Driver(config=config, raft=raft, table=LockTable(), applied=None, membership=first)
 

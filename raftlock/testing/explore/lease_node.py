@@ -13,7 +13,8 @@ from raftlock.locks.packing import Stored
 from raftlock.locks.reads import NameIndex
 from raftlock.locks.snapshot import encode_state
 from raftlock.raft import PeerView, Ready, Role
-from raftlock.server.driver import Driver, DriverConfig
+from raftlock.server.driver import Driver
+from raftlock.server.driver_config import DriverConfig
 from raftlock.server.effects import Effects
 from raftlock.server.leading import Leading
 from raftlock.server.lease_clock import STALL_US, LeaseClock
@@ -189,7 +190,10 @@ class LeaseNode:
         self._raft = AbstractLog(built_of[0])
         self._driver = Driver(
             config=DriverConfig(
-                node_id=built_of[0], cluster_id="small", logged_renewal_ttl_ms=60_000, stall_us=1
+                node_id=built_of[0],
+                cluster_id="small",
+                logged_renewal_ttl_ms=60_000,
+                election_min_us=1 << 62,
             ),
             raft=self._raft,  # type: ignore[arg-type]  # the abstract log stands for the core
             table=SmallTable(),

@@ -167,7 +167,6 @@ class RaftNode:
             self._since(state.leader_heard_us),
             self._since(state.election_deadline_us),
             self._since(state.heartbeat_due_us if state.role is Role.LEADER else None),
-            self._since(state.ticked_us if state.role is Role.LEADER else None),
             sorted((name(voter), granted) for voter, granted in state.votes.items()),
             self._pictures_of_peers(name),
             sorted(name(voter) for voter in state.voters),

@@ -116,7 +116,9 @@ BUGS: tuple[Mutant, ...] = (
         name="a snapshot that does not wait for a late member",
         breaks="under load a member gets one snapshot after the other, and never catches up",
         edits=(
-            Edit("raftlock.server.snapshots:Snapshots.next_part", "self._is_log_needed()", "False"),
+            Edit(
+                "raftlock.server.snapshots:Snapshots.next_part", "self._waits_for_member()", "False"
+            ),
         ),
         directed="unit/server/test_driver_bounds.py::test_a_leader_keeps_its_log_until_a_late_member_has_it",
     ),

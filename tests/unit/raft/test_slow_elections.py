@@ -7,7 +7,7 @@ import pytest
 
 from raftlock.raft import Message, Raft, Role
 from raftlock_wire.ids import Index, NodeId
-from tests.unit.raft.kit import ELECTION_US, append, leader, log_of, members, node
+from tests.unit.raft.kit import log_of, members, node
 
 STEP_US, NETWORK_US = 5_000, 1_000
 
@@ -77,36 +77,3 @@ def test_patience_doubles_and_ends_with_a_commit() -> None:
     seen.append(raft.state.patience)
 
     assert seen == [1, 1, 2, 4, 8, 8, 8, 1]
-
-
-def test_a_leader_that_stalled_does_not_step_down_for_it() -> None:
-    """A leader that did not run for longer than an election timeout gives its peers the time to answer."""
-    raft = leader()
-
-    raft.tick(ELECTION_US + 10_000_000)
-
-    assert raft.role is Role.LEADER
-
-
-def test_who_overslept_gives_its_leader_a_moment_once() -> None:
-    """A machine that stood still, with the leader on it: no election. One that is alone comes to it at the second look."""
-    raft = node(term=1)
-    roles = []
-    for heard_us, looks_us in ((0, 10_000_000), (10_001_000, 20_000_000)):
-        raft.step(NodeId(2), append(), heard_us)
-        raft.tick(looks_us)
-        roles.append(raft.role)
-    raft.tick(30_000_000)
-
-    assert (*roles, raft.role) == (Role.FOLLOWER, Role.FOLLOWER, Role.PRE_CANDIDATE)
-
-
-def test_a_leader_whose_every_turn_stalls_still_steps_down() -> None:
-    """Stalls are left out, but not without end: a leader without its majority is gone after a few turns."""
-    raft = leader()
-    turns = 0
-    while raft.role is Role.LEADER and turns < 100:
-        turns += 1
-        raft.tick(ELECTION_US + turns * 1_000_000)
-
-    assert turns == 5

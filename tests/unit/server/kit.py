@@ -13,7 +13,8 @@ import pytest
 
 from raftlock.locks import VERSIONS, LockTable, Versions
 from raftlock.raft import Raft, RaftConfig
-from raftlock.server.driver import Driver, DriverConfig
+from raftlock.server.driver import Driver
+from raftlock.server.driver_config import DriverConfig
 from raftlock.server.effects import Notice
 from raftlock.server.jobs import Job, PrepareJob, WriteDone, WriteJob
 from raftlock.server.record_jobs import RecordsJob
@@ -69,7 +70,7 @@ def make_driver(
         node_id=NodeId(node_id),
         cluster_id=CLUSTER_ID,
         logged_renewal_ttl_ms=logged_renewal_ttl_ms,
-        stall_us=150 * MS,
+        election_min_us=150 * MS,
         incarnation=f"{node_id:032x}",
         audit=audit_ships,
         audit_ships=audit_ships,

@@ -268,6 +268,7 @@ def test_a_snapshot_is_begun_when_the_log_has_grown_enough() -> None:
         last_size=100,
         membership=members_of(1),
         auditing=Auditing(on=False),
+        effects=Effects(),
     )
     seen = []
     for index in range(1, 6):
@@ -301,10 +302,12 @@ def test_a_snapshot_waits_for_a_member_that_catches_up(
 ) -> None:
     """Not for ever, not for one that is gone, and not when it is what would make room."""
     late = PeerView(NodeId(3), Index(0), behind, heard_us, keeps_up=False)
+    effects = Effects()
     snapshots = Snapshots(
         log_size_max=2 * (100 + ENTRY_OVERHEAD_SIZE),
         membership=members_of(1),
         auditing=Auditing(on=False),
+        effects=effects,
         last_size=100,
         peers=lambda: [late._replace(behind=0), late],
     )
@@ -317,6 +320,10 @@ def test_a_snapshot_waits_for_a_member_that_catches_up(
             seen.append(index)
 
     assert seen[:2] == saved_at
+    # Said once for each snapshot that waits; the last may still do so at the end.
+    waits = {(8, 16): 2, (2, 10): 2, (2, 4): 0}[saved_at[0], saved_at[1]]
+    said = [(notice.event, notice.fields) for notice in effects.notices]
+    assert said == [("snapshot_waits", {"member": 3, "behind": behind})] * waits
 
 
 @pytest.mark.parametrize("came", ["at the start", "from the leader"])
@@ -327,6 +334,7 @@ def test_the_log_grows_to_a_quarter_of_a_large_snapshot(came: str) -> None:
         log_size_max=1,
         membership=members_of(1),
         auditing=Auditing(on=False),
+        effects=Effects(),
         last_size=size if came == "at the start" else 0,
     )
     if came == "from the leader":
@@ -342,7 +350,9 @@ def test_the_log_grows_to_a_quarter_of_a_large_snapshot(came: str) -> None:
 def test_a_snapshot_is_named_by_the_entry_before_it() -> None:
     """Index, term, stamps and the membership in force there."""
     table = Log().table
-    snapshots = Snapshots(log_size_max=1, membership=members_of(1), auditing=Auditing(on=False))
+    snapshots = Snapshots(
+        log_size_max=1, membership=members_of(1), auditing=Auditing(on=False), effects=Effects()
+    )
     change = entry(1, kind=EntryKind.MEMBERSHIP)._replace(data=members_of(3).encode())
     snapshots.applied(change)
     snapshots.applied(entry(2))
@@ -361,7 +371,9 @@ def test_a_large_snapshot_goes_in_parts_one_at_a_time() -> None:
     session = log.open()
     for slot in range(1_500):
         log.acquire(session, f"r{slot}", slot=slot, metadata={"k": "v" * 300})
-    snapshots = Snapshots(log_size_max=1, membership=members_of(1), auditing=Auditing(on=False))
+    snapshots = Snapshots(
+        log_size_max=1, membership=members_of(1), auditing=Auditing(on=False), effects=Effects()
+    )
     snapshots.applied(entry(log.index))
     first = snapshots.next_part(log.table, Index(log.index), 0)
     meanwhile = (snapshots.next_part(log.table, Index(log.index), PAUSE_US), snapshots.wake_us)
@@ -389,7 +401,10 @@ def test_parts_have_a_pause_until_the_log_presses(grown: int, pause_us: int) -> 
         log.open()
     size = 1 << 20
     snapshots = Snapshots(
-        log_size_max=32 * size, membership=members_of(1), auditing=Auditing(on=False)
+        log_size_max=32 * size,
+        membership=members_of(1),
+        auditing=Auditing(on=False),
+        effects=Effects(),
     )
     snapshots.applied(entry(1, size=4 * size))
     snapshots.next_part(log.table, Index(1), 0)
@@ -411,6 +426,7 @@ def test_nodes_do_not_save_at_the_same_index() -> None:
             log_size_max=1 << 17,
             membership=members_of(3),
             auditing=Auditing(on=False),
+            effects=Effects(),
             node_id=node_id,
         )
         for index in itertools.count(1):
@@ -432,7 +448,9 @@ def test_a_part_of_small_things_is_bounded_by_its_work(what: str) -> None:
             log.open()
         else:
             log.acquire(session, f"r{slot}", slot=slot)
-    snapshots = Snapshots(log_size_max=1, membership=members_of(1), auditing=Auditing(on=False))
+    snapshots = Snapshots(
+        log_size_max=1, membership=members_of(1), auditing=Auditing(on=False), effects=Effects()
+    )
     snapshots.applied(entry(log.index))
     jobs = saved(snapshots, log.table, log.index)
 
@@ -445,7 +463,9 @@ def test_an_installed_snapshot_ends_the_one_under_way() -> None:
     session = log.open()
     for slot in range(1_500):
         log.acquire(session, f"r{slot}", slot=slot, metadata={"k": "v" * 300})
-    snapshots = Snapshots(log_size_max=1, membership=members_of(1), auditing=Auditing(on=False))
+    snapshots = Snapshots(
+        log_size_max=1, membership=members_of(1), auditing=Auditing(on=False), effects=Effects()
+    )
     snapshots.applied(entry(1))
     first = snapshots.next_part(log.table, Index(1), 0)
     assert first is not None

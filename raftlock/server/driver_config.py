@@ -1,0 +1,28 @@
+"""The part of a node's configuration that its driver needs."""
+
+from dataclasses import dataclass
+
+from raftlock_wire import limits
+from raftlock_wire.ids import NodeId
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DriverConfig:
+    """What a driver must know of its node."""
+
+    node_id: NodeId
+    cluster_id: str
+    logged_renewal_ttl_ms: int
+    election_min_us: int
+    """The shortest election timeout. Stalls and a slow disk are measured by it (decision 17)."""
+    incarnation: str = ""
+    """Of this node's directory, to know itself in a membership."""
+    snapshot_log_size: int = 128 << 20
+    audit: bool = False
+    audit_ships: bool = False
+    """Whether finished segments of the audit go to a store."""
+    audit_full: str = limits.AUDIT_FULL_DEFAULT
+    """What happens when the store lacks too much, as it was chosen at the bootstrap."""
+    pid: int = 0
+    trace: bool = False
+    """Whether every frame of requests is noted, for a log at debug level."""
