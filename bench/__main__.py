@@ -27,6 +27,7 @@ from bench import (
     plot,
     scale,
     soak,
+    standstill,
     tamper,
     throughput,
 )
@@ -42,6 +43,7 @@ COMMANDS = {
     "renew": leases,
     "expiry": expiry,
     "failover": failover,
+    "standstill": standstill,
     "handover": handover,
     "ceiling": ceiling,
     "compare": compare,

@@ -17,6 +17,7 @@ import uvloop
 
 from bench import failover, floor, goals, native, one_lock, singles
 from bench.faults import Kill
+from bench.gaps import pooled
 from bench.peers.base import Peer, Replicated, add_peer_options, alone, at_hand
 from bench.peers.etcd import Etcd
 from bench.peers.pysyncobj import PySyncObj
@@ -25,7 +26,7 @@ from bench.peers.redis import Redis
 from bench.peers.zookeeper import ZooKeeper
 from bench.ratios import OURS, QUICK_KEYS, figure, keys_of
 from bench.report import add_common, count, document, machine_line, table, write
-from bench.rounds import interleaved, spread
+from bench.rounds import interleaved, shares, spread
 from bench.singles import SINGLES
 from bench.throughput import WORKLOADS, summary
 
@@ -179,7 +180,7 @@ def further(
     if "contended" in names or "after_release_ms" in names:
         bad |= one_lock.measure(names, systems, options.rounds, results)
     if "native" in names:
-        native.measure(systems, options.rounds, results)
+        bad |= native.measure(systems, options.rounds, results)
     if "failover_ms" in names:
         bad |= kills(systems, options, until, results)
     return bad
@@ -191,30 +192,30 @@ def kills(
     until: float | None,
     results: dict[str, Any],
 ) -> bool:
-    """Kill each leader some times. Return whether raftlock broke a promise."""
-    medians: dict[str, float] = {}
-    measured: dict[str, Any] = {}
-    left_out: dict[str, str] = {}
+    """Kill each leader some times, a share of them in each round. Return whether raftlock broke a promise."""
+    left_out = {p.name: NO_FAILOVER for p in systems if not hasattr(p, "acquire_all_the_time")}
+    rounds: dict[str, list[dict[str, Any]]] = {p.name: [] for p in systems}
     broken: list[str] = []
-    for peer in systems:
-        if not hasattr(peer, "acquire_all_the_time"):
-            left_out[peer.name] = NO_FAILOVER
-            continue
-        with alone(peer) as running:
-            job = failover.struck(
-                cast("Replicated", peer), running, Kill(), times=options.kills, until=until
-            )
-            try:
-                measured[peer.name] = uvloop.run(job)
-            except TimeoutError as error:
-                # A peer that does not come back has no figure; raftlock's fails the run.
-                if isinstance(peer, Raftlock):
-                    raise
-                left_out[peer.name] = str(error)
+    times_by_round = shares(options.kills, options.rounds)
+    for times, order in zip(times_by_round, interleaved(systems, len(times_by_round)), strict=True):
+        for peer in order:
+            if peer.name in left_out:
                 continue
-            medians[peer.name] = measured[peer.name]["gap_median_ms"]
-            if isinstance(peer, Raftlock):
-                broken = uvloop.run(peer.broken(running))
+            with alone(peer) as running:
+                job = failover.struck(
+                    cast("Replicated", peer), running, Kill(), times=times, until=until
+                )
+                try:
+                    rounds[peer.name].append(uvloop.run(job))
+                except TimeoutError as error:
+                    # A peer that does not come back has no figure; raftlock's fails the run.
+                    if isinstance(peer, Raftlock):
+                        raise
+                    left_out[peer.name] = str(error)
+                if isinstance(peer, Raftlock):
+                    broken += uvloop.run(peer.broken(running))
+    measured = {name: pooled(each) for name, each in rounds.items() if name not in left_out}
+    medians = {name: one["gap_median_ms"] for name, one in measured.items()}
     results["failover_ms"] = figure("failover_ms", medians)
     results["failover"] = {"systems": {s: {"kill": one} for s, one in measured.items()}, "violations": broken, "left_out": left_out}  # fmt: skip
     print(failover.show(results["failover"]["systems"], ("kill",)))
@@ -229,7 +230,7 @@ def kills(
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
     add_common(parser, seconds=5.0, endpoints=False)
-    parser.add_argument("--rounds", type=count, default=3, help="interleaved rounds of each workload but the kills (default: 3)")  # fmt: skip
+    parser.add_argument("--rounds", type=count, default=3, help="interleaved rounds of each workload (default: 3)")  # fmt: skip
     parser.add_argument(
         "--workloads",
         default=",".join(QUICK_KEYS),
@@ -237,7 +238,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--peers", help=f"of {', '.join(PEERS)} (default: all; with --quick {QUICK_PEERS})")  # fmt: skip
     parser.add_argument(
-        "--kills", type=count, default=KILLS, help=f"of each leader (default: {KILLS})"
+        "--kills",
+        type=count,
+        default=KILLS,
+        help=f"of each leader, over all rounds (default: {KILLS})",
     )
     add_peer_options(parser)
     parser.add_argument(

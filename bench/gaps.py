@@ -9,6 +9,7 @@ import math
 import statistics
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from operator import itemgetter
 from typing import Any
 
 BEFORE_S = 1.0
@@ -88,20 +89,41 @@ def summary(probe: Probe, faults: Sequence[Struck], returns: Sequence[Struck]) -
     every = sorted(time for one in probe.witnesses for time in one.granted_at)
     service = [gap_ms(every, struck) for struck in faults]
     worst = [max(gaps, default=0.0) for gaps in clients]
-    flat = [gap for gaps in clients for gap in gaps]
     middling = sorted(range(len(faults)), key=lambda i: worst[i])[len(faults) // 2]
     return {
-        "faults": len(faults),
+        **_figures(clients, service),
+        "return_gap_max_ms": max(gap_ms(every, struck) for struck in returns),
+        "grants": len(every),
+        "refused": probe.refused,
+        "timeline": timeline(every, faults[middling].at),
+    }
+
+
+def pooled(rounds: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """Return one summary of several, by all their gaps: a median of medians would count a round of few faults too much."""
+    clients = [gaps for one in rounds for gaps in one["gaps_ms"]]
+    service = [gap for one in rounds for gap in one["service_gaps_ms"]]
+    middling = sorted(rounds, key=itemgetter("gap_median_ms"))[len(rounds) // 2]
+    return {
+        **_figures(clients, service),
+        "return_gap_max_ms": max(one["return_gap_max_ms"] for one in rounds),
+        "grants": sum(one["grants"] for one in rounds),
+        "refused": sum(one["refused"] for one in rounds),
+        "timeline": middling["timeline"],
+    }
+
+
+def _figures(clients: list[list[float]], service: list[float]) -> dict[str, Any]:
+    """Return the gaps, which are by fault, with their medians and maxima."""
+    flat = [gap for gaps in clients for gap in gaps]
+    return {
+        "faults": len(service),
         "gap_median_ms": round(statistics.median(flat), 1),
         "gap_max_ms": max(flat),
         "service_gap_median_ms": round(statistics.median(service), 1),
         "service_gap_max_ms": max(service),
-        "return_gap_max_ms": max(gap_ms(every, struck) for struck in returns),
         "gaps_ms": clients,
         "service_gaps_ms": service,
-        "grants": len(every),
-        "refused": probe.refused,
-        "timeline": timeline(every, faults[middling].at),
     }
 
 

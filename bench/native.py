@@ -15,6 +15,7 @@ from bench.peers.etcd import Etcd
 from bench.peers.raftlock import Raftlock
 from bench.peers.redis import Redis
 from bench.process import program
+from bench.ratios import OURS
 from bench.report import table
 from bench.rounds import interleaved, median_round, spread
 from bench.throughput import WORKLOADS
@@ -29,8 +30,8 @@ TIMEOUT_S = 300.0
 RELEASE = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0"
 
 
-def measure(systems: Sequence[Peer], rounds: int, results: dict[str, Any]) -> None:
-    """Run the generator of each system that has one, print the table, and add to the results.
+def measure(systems: Sequence[Peer], rounds: int, results: dict[str, Any]) -> bool:
+    """Run the generator of each system that has one, print the table, and add to the results. Return whether raftlock erred.
 
     raftlock's takes its turns too: a ratio to its figure of some minutes before would be the machine's.
     """
@@ -47,6 +48,10 @@ def measure(systems: Sequence[Peer], rounds: int, results: dict[str, Any]) -> No
         for name, one in results["native"].items()
     ]  # fmt: skip
     print(table(("own load generator", "op/s", "spread", "by"), rows), flush=True)
+    erred = [one for one in measured[OURS] if one["errors"] or one["token_errors"]]
+    for one in erred:
+        print(f"{OURS}: errors {one['errors']}, {one['token_errors']} tokens out of order")
+    return bool(erred)
 
 
 def _generator_of(peer: Peer) -> Callable[[list[str]], dict[str, Any]] | None:

@@ -18,6 +18,11 @@ def interleaved(systems: Sequence[_T], rounds: int) -> Iterator[list[_T]]:
         yield [*systems[first:], *systems[:first]]
 
 
+def shares(total: int, rounds: int) -> list[int]:
+    """Return how many of `total` each round gets, as evenly as can be. Rounds that would get none are left out."""
+    return [len(range(number, total, rounds)) for number in range(min(total, rounds))]
+
+
 def median_round(
     rounds: Sequence[_T], figure: Callable[[_T], float | None], *, higher_is_better: bool = True
 ) -> _T:

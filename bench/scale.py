@@ -21,8 +21,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +33,7 @@ from bench.leases import NotKept
 from bench.peers.base import free_ports, servers
 from bench.process import age_s, available, cpu_s, rss, statuses
 from bench.report import add_common, count, machine_line, table, write
-from bench.throughput import measure
+from bench.throughput import measure, under_load
 from raftlock.client import NodeStatus
 from raftlock.client.load import find_leader, run_load
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX
@@ -70,7 +69,6 @@ SETTLE_TIMEOUT_S = 120.0
 POLL_S = 0.05
 IDLE_S = 2.0
 IDLE_TURN_S = 0.5
-BUSY_TURN_S = 3.0
 TURNS = 10
 KEEPING_TURNS = 30
 TURN_WARM_UP_S = 0.1
@@ -90,29 +88,9 @@ async def keeps_up(cluster: OwnCluster, node: NodeStatus, target: int) -> bool:
     return index >= target and await leaders_index(cluster) - index <= PROMOTE_BEHIND_MAX
 
 
-@asynccontextmanager
-async def under_load(cluster: OwnCluster, errors: Counter[str]) -> AsyncIterator[None]:
-    """Keep 8 x 256 operations in flight meanwhile. Add what was refused to `errors`."""
-    over = asyncio.Event()
-
-    async def load() -> None:
-        while not over.is_set():
-            leader = await find_leader(cluster.endpoints)
-            tally, _ = await run_load(
-                leader, connections=8, depth=256, seconds=BUSY_TURN_S, warmup=0
-            )
-            errors.update(tally.statuses)
-
-    async with asyncio.TaskGroup() as group:
-        group.create_task(load())
-        yield
-        over.set()
-
-
 async def restart(cluster: OwnCluster) -> float | None:
     """Kill -9 a follower. Return the seconds from its new process' start until it keeps up with the leader."""
-    nodes = await statuses(cluster.endpoints)
-    target = max(node.applied_index for node in nodes.values())
+    target, nodes = await leaders_index(cluster), await statuses(cluster.endpoints)
     endpoint, victim = next((e, n) for e, n in nodes.items() if n.role != "leader")
     os.kill(victim.pid, signal.SIGKILL)
     until = time.monotonic() + RESTART_TIMEOUT_S
@@ -273,10 +251,11 @@ async def measure_size(
         metrics = [cluster.metrics(endpoint) for endpoint in nodes]
         snapshots = sum(m.get(f"{SNAPSHOT}_count", 0.0) for m in metrics)
         taken = sum(m.get(f"{SNAPSHOT}_sum", 0.0) for m in metrics)
-        terms = max(node.term for node in nodes.values()) - term
-        said = cluster.said_of_leaders() if terms else []
-        async with under_load(cluster, held.errors) if busy else nullcontext():
+        async with under_load(cluster.endpoints, held.errors) if busy else nullcontext():
             restart_s, catch_up_s = await restart(cluster), await catch_up(cluster)
+        # A node that comes back, or is new, must not cost a leader either.
+        terms = max(node.term for node in (await statuses(cluster.endpoints)).values()) - term
+        said = cluster.said_of_leaders() if terms else []
         return {
             "size": size,
             "fill_per_second": round(size / fill_s),

@@ -1,8 +1,12 @@
 """`python -m bench throughput`: acquire and release on many resources, closed loop, in interleaved rounds."""
 
 import argparse
+import asyncio
 import statistics
 import sys
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Any
 
 import uvloop
@@ -21,6 +25,8 @@ WORKLOADS = {
 """Name to (connections, requests in flight on each)."""
 DEFAULT = ("pipelined", "closed_1000", "closed_1")
 WARM_UP_S = 0.5
+LOAD_TURN_S = 3.0
+"""So often a load in the background looks for the leader, and whether it is to end."""
 
 
 async def measure(endpoint: str, *, connections: int, depth: int, seconds: float) -> dict[str, Any]:
@@ -37,6 +43,26 @@ async def measure(endpoint: str, *, connections: int, depth: int, seconds: float
         "errors": tally.statuses,
         "token_errors": tally.token_errors,
     }
+
+
+@asynccontextmanager
+async def under_load(endpoints: list[str], errors: Counter[str]) -> AsyncIterator[None]:
+    """Keep the pipelined workload going meanwhile, on whichever node leads. Add what was refused to `errors`."""
+    over = asyncio.Event()
+    connections, depth = WORKLOADS["pipelined"]
+
+    async def load() -> None:
+        while not over.is_set():
+            leader = await find_leader(endpoints)
+            tally, _ = await run_load(
+                leader, connections=connections, depth=depth, seconds=LOAD_TURN_S, warmup=0
+            )
+            errors.update(tally.statuses)
+
+    async with asyncio.TaskGroup() as group:
+        group.create_task(load())
+        yield
+        over.set()
 
 
 def summary(measured: list[dict[str, Any]]) -> dict[str, Any]:

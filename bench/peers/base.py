@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from abc import ABC, abstractmethod
 from array import array
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
@@ -36,6 +37,36 @@ class PeerTally:
     def failed(self, name: str) -> None:
         """Count an operation that did not do what it should."""
         self.errors[name] = self.errors.get(name, 0) + 1
+
+
+class Slot(ABC):
+    """One lock that is taken and released by turns, each from the callback of the one before."""
+
+    def __init__(self, tally: PeerTally) -> None:
+        self._tally = tally
+        self._began = 0.0
+        self.held = False
+        self.running = True
+
+    @abstractmethod
+    def send(self) -> None:
+        """Release the lock if it is held, else take it. The call's callback is to call `answered`."""
+
+    def next(self) -> None:
+        """Begin the next operation."""
+        self._began = time.perf_counter()
+        self.send()
+
+    def answered(self, error: str | None) -> None:
+        """Count an operation, and go on."""
+        if error is None:
+            self._tally.operations += 1
+            self._tally.latencies.append(time.perf_counter() - self._began)
+            self.held = not self.held
+        else:
+            self._tally.failed(error)
+        if self.running:
+            self.next()
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ import uvloop
 from bench import latency
 from bench.contest import on_one_lock
 from bench.open_loop import OpenTally
-from bench.peers.base import LEASE_MS, WARM_UP_S, PeerTally, Waiter, result_of
+from bench.peers.base import LEASE_MS, WARM_UP_S, PeerTally, Slot, Waiter, result_of
 from bench.peers.calls import Refused, open_loop_of_calls
 
 PACE_S = 0.001
@@ -28,39 +28,31 @@ ASK_AGAIN_S = 0.1
 """As redis-py's Lock does."""
 
 
-class Slot:
-    """One lock that is taken and released by turns, each from the callback of the one before."""
+class ManagerSlot(Slot):
+    """A lock of the ReplLockManager."""
 
     def __init__(self, locks: Any, name: str, tally: PeerTally) -> None:
+        super().__init__(tally)
         self._locks = locks
         self._name = name
-        self._tally = tally
-        self._held = False
-        self._began = 0.0
-        self.running = True
 
-    def next(self) -> None:
-        """Make the next call."""
-        self._began = time.perf_counter()
-        call = self._locks.release if self._held else self._locks.tryAcquire
+    def send(self) -> None:
+        """See Slot."""
+        call = self._locks.release if self.held else self._locks.tryAcquire
         call(self._name, callback=self._done)
 
     def _done(self, result: Any, error: Any) -> None:
-        if error or (not self._held and not result):
-            self._tally.failed(f"error {error}")
-            self._held = False
+        if error or (not self.held and not result):
+            self.held = False
+            self.answered(f"error {error}")
         else:
-            self._tally.operations += 1
-            self._tally.latencies.append(time.perf_counter() - self._began)
-            self._held = not self._held
-        if self.running:
-            self.next()
+            self.answered(None)
 
 
 def load(locks: Any, slots: int, seconds: float, run: int) -> dict[str, Any]:
     """Run the load in this process, which leads."""
     tally = PeerTally()
-    all_slots = [Slot(locks, f"bench:{run}:{i}", tally) for i in range(slots)]
+    all_slots = [ManagerSlot(locks, f"bench:{run}:{i}", tally) for i in range(slots)]
     for slot in all_slots:
         slot.next()
     time.sleep(WARM_UP_S)

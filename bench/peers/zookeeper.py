@@ -26,6 +26,7 @@ from bench.peers.base import (
     PeerTally,
     Place,
     Running,
+    Slot,
     Waiter,
     free_ports,
     result_of,
@@ -48,37 +49,29 @@ PACE_S = 0.001
 MODE = b"srvr"
 
 
-class Slot:
-    """One name that is created and deleted by turns, each from the callback of the one before."""
+class NodeSlot(Slot):
+    """An ephemeral node that is created and deleted by turns."""
 
     def __init__(self, client: Any, path: str, tally: PeerTally) -> None:
+        super().__init__(tally)
         self._client = client
         self._path = path
-        self._tally = tally
-        self._created = False
-        self._began = 0.0
-        self.running = True
 
-    def next(self) -> None:
-        """Send the next request."""
-        self._began = time.perf_counter()
-        if self._created:
+    def send(self) -> None:
+        """See Slot."""
+        if self.held:
             self._client.delete_async(self._path).rawlink(self._done)
         else:
             self._client.create_async(self._path, b"bench", ephemeral=True).rawlink(self._done)
 
     def _done(self, result: Any) -> None:
         if result.exception is None:
-            self._tally.operations += 1
-            self._tally.latencies.append(time.perf_counter() - self._began)
-            self._created = not self._created
-        else:
-            self._tally.failed(type(result.exception).__name__)
-            # A lost connection fails everything at once: to ask again at once would spin.
-            self.running = self.running and self._client.client_state != "CLOSED"
-            time.sleep(0.01)
-        if self.running:
-            self.next()
+            self.answered(None)
+            return
+        # A lost connection fails everything at once: to ask again at once would spin.
+        self.running = self.running and self._client.client_state != "CLOSED"
+        time.sleep(0.01)
+        self.answered(type(result.exception).__name__)
 
 
 class ZooKeeperWaiter:
@@ -274,7 +267,8 @@ class ZooKeeper:
             root = f"/bench-{os.urandom(3).hex()}"
             clients[0].create(root)
             slots = [
-                Slot(clients[i % count], f"{root}/{i}", tally) for i in range(connections * depth)
+                NodeSlot(clients[i % count], f"{root}/{i}", tally)
+                for i in range(connections * depth)
             ]
             for slot in slots:
                 slot.next()

@@ -1,20 +1,24 @@
 """Every workload of a comparison is measured in turns, and shown by its median round."""
 
+import argparse
 import contextlib
 import statistics
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bench import goals, native, one_lock, singles, singles_on_peers
+from bench import compare, failover, goals, native, one_lock, singles, singles_on_peers
+from bench.gaps import Probe, Struck, Witness, summary
+from bench.peers.etcd import Etcd
 from bench.peers.raftlock import Raftlock
 from bench.peers.redis import Redis
 from bench.peers.zookeeper import ZooKeeper
-from bench.rounds import interleaved, median_round, spread
+from bench.rounds import interleaved, median_round, shares, spread
 
 SYSTEMS: list[Any] = [SimpleNamespace(name=name) for name in ("raftlock", "etcd")]
 IN_TURNS = ["raftlock", "etcd", "etcd", "raftlock", "raftlock", "etcd"]
@@ -137,10 +141,17 @@ def test_one_lock_has_the_median_of_each_figure(
     assert [results[name]["ratio"] for name in names] == [{"etcd": 4.0}] * 2
 
 
-def test_native_generators_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    """raftlock's among them, and the goal is judged on that figure. A system without one is not started."""
+@pytest.mark.parametrize("erred", [{}, {"errors": {"NO_QUORUM": 1}}, {"token_errors": 1}])
+def test_native_generators_take_turns(
+    erred: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """raftlock's among them, and the goal is judged on that figure. A system without one is not started.
+
+    An error of raftlock fails the run, also in a round that is not shown.
+    """
     order: list[str] = []
-    ours = [{"operations_per_second": rate} for rate in (5, 15, 10)]
+    ours = [{"operations_per_second": r, "errors": {}, "token_errors": 0} for r in (5, 15, 10)]
+    ours[0] |= erred
     sets = [{"operations_per_second": rate} for rate in (20, 30, 10)]
     turn = scripted(order, raftlock=ours, redis=sets)
     running = SimpleNamespace(addresses=[])
@@ -149,8 +160,56 @@ def test_native_generators_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(native, "redis_benchmark", lambda _: turn("redis"))
     results: dict[str, Any] = {"pipelined": {"raftlock": 99}}
 
-    native.measure([ZooKeeper(), Raftlock(), Redis(aof=True)], 3, results)
+    bad = native.measure([ZooKeeper(), Raftlock(), Redis(aof=True)], 3, results)
 
     judged = goals.judged([{"command": "compare", "results": results}])
+    assert bad == bool(erred)
     assert order == ["raftlock", "redis", "raftlock", "redis", "redis", "raftlock"]
     assert [figure for goal, figure, _ in judged if "redis-benchmark" in goal.text] == [0.5]
+
+
+@given(st.integers(1, 30), st.integers(1, 9))
+def test_kills_are_shared_evenly_among_rounds(total: int, rounds: int) -> None:
+    """None is lost, and no cluster is started for none."""
+    found = shares(total, rounds)
+
+    assert (sum(found), len(found)) == (total, min(total, rounds))
+    assert max(found) - min(found) <= 1
+
+
+def after_kills(*gaps_ms: int) -> dict[str, Any]:
+    """Return the summary of a round in which one client had these gaps."""
+    faults = [Struck(10.0 * n, 10.0 * n + gap / 1e3) for n, gap in enumerate(gaps_ms)]
+    granted_at = [at for fault in faults for at in (fault.at, fault.until)]
+    return summary(Probe([Witness(granted_at)], refused=1), faults, faults)
+
+
+def test_kills_take_turns_and_count_alike(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The median is of all kills, not of the rounds. A promise broken in any round fails; a peer that stays away has no figure."""
+    order: list[str] = []
+    turn = scripted(
+        order,
+        raftlock=[after_kills(10, 20), after_kills(30, 900), after_kills(800)],
+        etcd=[after_kills(1_500, 1_500), after_kills(1_500, 1_500), after_kills(1_500)],
+        zookeeper=[after_kills(1, 1), None],
+    )
+
+    async def struck(peer: Any, *_: object, times: int, **__: object) -> Any:
+        found = turn(peer.name)
+        if found is None:
+            raise TimeoutError("not up again")
+        assert found["faults"] == times
+        return found
+
+    monkeypatch.setattr(compare, "alone", contextlib.nullcontext)
+    monkeypatch.setattr(failover, "struck", struck)
+    monkeypatch.setattr(Raftlock, "broken", AsyncMock(side_effect=[["two holders"], [], []]))
+    results: dict[str, Any] = {}
+    options = argparse.Namespace(kills=5, rounds=3)
+
+    bad = compare.kills([Raftlock(), Etcd(), ZooKeeper()], options, None, results)
+
+    assert order == ["raftlock", "etcd", "zookeeper", "etcd", "zookeeper", "raftlock", "raftlock", "etcd"]  # fmt: skip
+    ours = results["failover"]["systems"]["raftlock"]["kill"]
+    assert [ours[key] for key in ("faults", "gap_median_ms", "gap_max_ms", "refused")] == [5, 30, 900, 3]  # fmt: skip
+    assert (bad, results["failover_ms"]["ratio"]) == (True, {"etcd": 50.0})
