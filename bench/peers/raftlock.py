@@ -38,7 +38,8 @@ class Raftlock:
 
     @contextlib.contextmanager
     def running(self, folder: Path, places: Sequence[Place] = LOOPBACK) -> Iterator[Running]:
-        """Run three nodes on free ports."""
+        """Run three nodes on free ports. What the clients saw of an earlier cluster is forgotten."""
+        self.seen = Seen()
         ports = iter(free_ports(3 * NODES))
         client, peer, http = ([f"{place.host}:{next(ports)}" for place in places] for _ in range(3))
         commands = [

@@ -1,11 +1,14 @@
 """What the load of a failover calls a broken promise, and what it does not."""
 
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
 from bench.gaps import Probe
+from bench.peers import raftlock
 from bench.promises import Load, Seen
 from raftlock.client import AsyncClient, Lock
 from raftlock.client.acquiring import AcquireResult
@@ -50,3 +53,19 @@ async def test_only_held_is_a_broken_promise(status: Status, violations: list[st
     await Load(probe, seen)._keep(cast("AsyncClient", Answering()), witness, "kept")
 
     assert (seen.violations, witness.granted_at, probe.refused) == (violations, [], 1)
+
+
+def test_a_new_cluster_is_not_held_to_the_promises_of_the_one_before(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each round of a comparison has its own: kept locks would pass for lost there, and its tokens begin again."""
+    monkeypatch.setattr(raftlock, "servers", MagicMock())
+    monkeypatch.setattr(raftlock, "until_ready", AsyncMock())
+    monkeypatch.setattr(raftlock, "find_leader", AsyncMock())
+    system = raftlock.Raftlock()
+    with system.running(tmp_path):
+        system.seen.kept["k"] = 4
+        system.seen.granted(lock(5, held=False))
+
+    with system.running(tmp_path):
+        assert system.seen == Seen()
