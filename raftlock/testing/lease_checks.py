@@ -45,6 +45,8 @@ class LeaseChecks:
         self._turns = 0
         self._serves: dict[tuple[int, int, int], int] = {}
         """By node, life and term: since when on its lease clock a leader was seen to serve."""
+        self._put_back: dict[tuple[tuple[int, int, int], int], int] = {}
+        """By that office and key: since when a lease was seen to be first in line for the next entry."""
         self._tellers: dict[int, tuple[int, int]] = {}
         self.looked_at = 0
         """How often a client's deadline was compared with the leader's."""
@@ -160,13 +162,17 @@ class LeaseChecks:
         office = (int(node.node_id), node.life, int(driver.raft.term))
         waits = waits or stamp_us - self._serves.setdefault(office, stamp_us) < LATE_US
         for timers, what in ((leases.locks, "lease"), (leases.sessions, "session")):
-            overdue = [key for key, due_us in timers.items() if due_us < latest_us]
-            if overdue and not waits:
-                raise Violation(
-                    "bounded late",
-                    f"node {node.node_id} has not ended {what} {overdue[0]}, "
-                    f"{stamp_us - (timers.get(overdue[0]) or 0)} us after its deadline",
-                )
+            for key, due_us in timers.items():
+                # What was due and did not fit into an entry is armed again at 0, which is no deadline (seed 161).
+                if due_us:
+                    self._put_back.pop((office, key), None)
+                since_us = due_us or self._put_back.setdefault((office, key), stamp_us)
+                if since_us < latest_us and not waits:
+                    raise Violation(
+                        "bounded late",
+                        f"node {node.node_id} has not ended {what} {key}, "
+                        f"{stamp_us - since_us} us after its deadline",
+                    )
         if leases._arming is not None or self._in_office() is not node:
             return
         for grant in all_grants(table):

@@ -105,6 +105,10 @@ class Network:
         self._last_arrival[source, target] = arrival
         self._arrive(source, target, arrival, deliver)
 
+    def streams_until_us(self) -> int:
+        """Return when all that was sent on streams so far will have arrived, as far as nothing cuts or clogs them."""
+        return max([self._world.now_us, *self._last_arrival.values()])
+
     def delay_us(self, low_us: int, high_us: int) -> int:
         """Draw a delay of something else that the network tells: a closed socket, say."""
         return self._rng.randint(low_us, high_us)

@@ -156,7 +156,8 @@ def _end_clients(cluster: SimCluster) -> None:
 def _expect_end(cluster: SimCluster, handle: Handle, term: int) -> None:
     """The lease of a dead holder ends in bounded time, if nothing else happens meanwhile (guarantee 4)."""
     # Its client may count with a shorter ttl than the lease has (L8): the longest of the workload counts here.
-    late_us = cluster.world.now_us + TTL_US_MAX + TTL_US_MAX // 100 + LATE_US
+    # Its last renewal may still be under way, for seconds, and counts from its receipt (seed 52).
+    late_us = cluster.network.streams_until_us() + TTL_US_MAX + TTL_US_MAX // 100 + LATE_US
 
     def look() -> None:
         leader = cluster.leader()

@@ -167,6 +167,30 @@ def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
         look()
 
 
+def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
+    """everything, seed 161: it is armed again at 0, and was called late by the age of the cluster. If it stays there, it is."""
+    nodes, leader, _, _ = with_lock(ttl_ms=60_000, count=1)
+    driver = nodes.drivers[leader]
+    checks: Any = LeaseChecks(World(0), {}, lambda: None)
+
+    def look() -> None:
+        for _ in range(LOOK_EVERY):
+            checks.after_turn(SimpleNamespace(node_id=leader, life=1, driver=driver))
+
+    look()
+    nodes.run(2 * LATE_MS)
+    driver.leading.leases.locks.put_back([(1, "other")])
+    look()
+    driver.clock.stamp_us += (LATE_MS + 1) * MS
+    with pytest.raises(Violation, match="has not ended lease 1, 251000 us"):
+        look()
+
+
+def test_a_dead_clients_keep_alive_may_still_be_under_way() -> None:
+    """everything, seed 52: one that a follower passed on took 2.7 s, and reached the leader after its client's death."""
+    assert run_seed(52, "everything").failure == ""
+
+
 def test_an_answer_about_members_may_come_through_a_follower() -> None:
     """versions, seed 6009: the node that was asked led no more, and passed on an OK before it knew of the commit itself."""
     assert run_seed(6009, "versions").failure == ""
