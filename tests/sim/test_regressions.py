@@ -169,7 +169,7 @@ def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
 
 def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
     """everything, seed 161: it is armed again at 0, and was called late by the age of the cluster. If it stays there, it is."""
-    nodes, leader, _, _ = with_lock(ttl_ms=60_000, count=1)
+    nodes, leader, _, token = with_lock(ttl_ms=60_000, count=1)
     driver = nodes.drivers[leader]
     checks: Any = LeaseChecks(World(0), {}, lambda: None)
 
@@ -179,10 +179,10 @@ def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
 
     look()
     nodes.run(2 * LATE_MS)
-    driver.leading.leases.locks.put_back([(1, "other")])
+    driver.leading.leases.locks.put_back([(token + 1, "other")])
     look()
     driver.clock.stamp_us += (LATE_MS + 1) * MS
-    with pytest.raises(Violation, match="has not ended lease 1, 251000 us"):
+    with pytest.raises(Violation, match=f"has not ended lease {token + 1}, 251000 us"):
         look()
 
 
