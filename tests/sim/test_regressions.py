@@ -3,6 +3,7 @@
 import random
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,7 +17,8 @@ from raftlock.server.driver_config import DriverConfig
 from raftlock.server.jobs import WriteDone, WriteJob
 from raftlock.testing.invariants import Violation
 from raftlock.testing.lease_checks import LOOK_EVERY, LeaseChecks
-from raftlock.testing.run import run_seed
+from raftlock.testing.network import Network, NetworkFaults
+from raftlock.testing.run import TTL_US_MAX, _expect_end, run_seed
 from raftlock.testing.world import World
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
@@ -186,9 +188,21 @@ def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
         look()
 
 
-def test_a_dead_clients_keep_alive_may_still_be_under_way() -> None:
-    """everything, seed 52: one that a follower passed on took 2.7 s, and reached the leader after its client's death."""
-    assert run_seed(52, "everything").failure == ""
+@pytest.mark.parametrize("under_way_us", [0, 2_700_000])
+def test_a_dead_clients_keep_alive_may_still_be_under_way(under_way_us: int) -> None:
+    """everything, seed 52: one that a follower passed on took 2.7 s. The lease counts from its arrival, and no longer."""
+    world, held = World(0), Mock(resource="r", token=TOKEN)
+    network = Network(world, NetworkFaults(delay_min_us=under_way_us, delay_max_us=under_way_us, tail=0))  # fmt: skip
+    cluster = Mock(world=world, network=network)
+    cluster.monitor.raft.leaders = {1: 1}
+    cluster.leader().driver.table.lookup.return_value = held
+    network.stream(2, 1, lambda: None)
+
+    _expect_end(cluster, held, 1)
+
+    world.run(under_way_us + TTL_US_MAX)
+    with pytest.raises(Violation, match="a client that died long ago"):
+        world.run(under_way_us + TTL_US_MAX + 400 * MS)
 
 
 def test_an_answer_about_members_may_come_through_a_follower() -> None:
