@@ -300,6 +300,11 @@ def came_back(one: dict[str, Any]) -> bool:
     return None not in (one["restart_s"], one.get("catch_up_s", 0))
 
 
+def failed(one: dict[str, Any], what: str) -> bool:
+    """Return whether a size was not carried: something was refused or lost, a node stayed behind, or a leader went."""
+    return bool(one["errors"] or missing(one, what) or one["terms_passed"] or not came_back(one))
+
+
 def known(options: argparse.Namespace) -> dict[str, dict[str, dict[str, Any]]]:
     """Return what an earlier run has written to the file: by kind, by size."""
     file = Path(options.json) if options.json else None
@@ -324,7 +329,10 @@ def show(what: str, rows: list[dict[str, Any]]) -> str:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Measure each size that is not known yet on a cluster of its own, write it at once, and print tables."""
+    """Measure each size that is not known yet on a cluster of its own, write it at once, and print tables.
+
+    Return 1 if one of them `failed`.
+    """
     settings = {"RAFTLOCK_SNAPSHOT_LOG_SIZE": str(options.snapshot_log_size)}
     results = known(options)
     for what in options.hold:
@@ -351,7 +359,7 @@ def run(options: argparse.Namespace) -> int:
         rows = sorted(done.values(), key=lambda one: one["size"])
         if rows:
             print(show(what, rows))
-        bad |= any(one["errors"] or missing(one, what) or not came_back(one) for one in rows)
+        bad |= any(failed(one, what) for one in rows)
     print(
         f"op/s: acquire and release, 8 x 256 in flight, {options.seconds:g} s, before and beside what is held; "
         "x twin: over an empty cluster's, in turns; idle cores: "

@@ -5,7 +5,7 @@ import asyncio
 import itertools
 import json
 import logging
-from collections import Counter
+from collections import Counter, defaultdict
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -16,6 +16,7 @@ import pytest
 from bench import goals, plot, scale, soak
 from bench.arithmetic import slope
 from bench.cluster import OwnCluster
+from bench.hold import Held
 from bench.leases import Renewals
 from raftlock.client.load import Tally
 from raftlock.telemetry.logs import JsonFormatter
@@ -30,7 +31,7 @@ def sample(number: int, *, run: int = 1, **changes: Any) -> dict[str, Any]:
 def size(number: int, **changes: Any) -> dict[str, Any]:
     """Return what a size measured."""
     counted = {"locks": number, "waiters": 0, "sessions": 0}
-    return {"size": number, "rss_bytes": number * 500, "rss_bytes_per_item": 500, "restart_s": 2.0, "of_twin": 1.0, "counted": counted, "errors": {}, **changes}  # fmt: skip
+    return {"size": number, "rss_bytes": number * 500, "rss_bytes_per_item": 500, "restart_s": 2.0, "of_twin": 1.0, "counted": counted, "terms_passed": 0, "errors": {}, **changes}  # fmt: skip
 
 
 def test_slope_of_a_line() -> None:
@@ -69,18 +70,43 @@ def test_a_line_that_was_cut_off_is_no_minute(tmp_path: Path) -> None:
     assert soak.recorded(file) == [sample(0)]
 
 
+@pytest.mark.parametrize(
+    "odd", [{}, {"terms_passed": 1}, {"errors": {"NO_QUORUM": 1}}, {"catch_up_s": None}]
+)
 def test_what_a_file_has_is_not_measured_again(
-    tmp_path: Path, capsys: Any, monkeypatch: Any
+    odd: dict[str, Any], tmp_path: Path, capsys: Any, monkeypatch: Any
 ) -> None:
     """A size that is known costs nothing; what it says decides the exit code all the same."""
     file = tmp_path / "scale.json"
-    file.write_text(json.dumps({"results": {"locks": {"10": size(10)}}}))
+    file.write_text(json.dumps({"results": {"locks": {"10": size(10, **odd)}}}))
     monkeypatch.setattr(scale, "show", lambda what, rows: f"{what} {len(rows)}")
     options = argparse.Namespace(json=str(file), hold=["locks"], sizes=[10], snapshot_log_size=1, full=False, seconds=1.0, memory_left=0)  # fmt: skip
 
     code = scale.run(options)
 
-    assert (code, capsys.readouterr().out.split("\n")[0]) == (0, "locks 1")
+    assert (code, capsys.readouterr().out.split("\n")[0]) == (1 if odd else 0, "locks 1")
+
+
+@pytest.mark.parametrize("step", ["of_twin", "restart", "catch_up"])
+def test_an_election_counts_whichever_step_it_came_in(step: str, monkeypatch: Any) -> None:
+    """Also in the last ones, when the other figures have been taken."""
+    node = Mock(term=3, locks=10, waiters=0, sessions=1)
+    cluster = Mock(metrics=lambda _: defaultdict(float), said_of_leaders=lambda: ["elected"])
+
+    async def election(*_: Any) -> None:
+        node.term += 1
+
+    for name in ("find_leader", "pipelined", "idle_share", "of_twin", "restart", "catch_up"):
+        monkeypatch.setattr(scale, name, AsyncMock(return_value=defaultdict(dict)))
+    for name in ("caught_up", "statuses"):
+        monkeypatch.setattr(scale, name, AsyncMock(return_value={"node": node}))
+    monkeypatch.setattr(scale, "rss", lambda _: 0)
+    monkeypatch.setattr(scale, "HOLD", {"locks": AsyncMock(return_value=Held([]))})
+    monkeypatch.setattr(scale, step, election)
+
+    found = asyncio.run(scale.measure_size(cluster, Mock(), "locks", 10, 1.0, busy=False))
+
+    assert (found["terms_passed"], found["said_of_leaders"]) == (1, ["elected"])
 
 
 @pytest.mark.parametrize(
