@@ -118,16 +118,36 @@ async def test_those_who_wait_for_one_lock_have_it_one_at_a_time(system: System)
         assert await held_in_turn(waiters) == ["in", "out"] * 3
 
 
-async def test_those_who_ask_pysyncobj_for_one_lock_have_it_one_at_a_time() -> None:
-    """They share a manager, whose own calls would let all of them in. A node alone is the real library too."""
+@pytest.fixture
+def manager() -> Iterator[Any]:
+    """Give the lock manager of a PySyncObj node in this process. A node alone is the real library too."""
     locks = importlib.import_module("pysyncobj.batteries").ReplLockManager(autoUnlockTime=600)
     node = importlib.import_module("pysyncobj").SyncObj(f"127.0.0.1:{free_ports(1)[0]}", [], consumers=[locks])  # fmt: skip
-    try:
-        async with connected(Inside(locks), [], 3) as waiters:
-            assert await held_in_turn(waiters) == ["in", "out"] * 3
-    finally:
-        locks.destroy()
-        node.destroy()
+    yield locks
+    locks.destroy()
+    node.destroy()
+
+
+async def test_those_who_ask_pysyncobj_for_one_lock_have_it_one_at_a_time(manager: Any) -> None:
+    """They share a manager, whose own calls would let all of them in."""
+    async with connected(Inside(manager), [], 3) as waiters:
+        assert await held_in_turn(waiters) == ["in", "out"] * 3
+
+
+async def test_an_acquire_of_pysyncobjs_open_loop_is_in_its_table_when_it_counts(
+    manager: Any,
+) -> None:
+    """And so is a release: their latencies are those of replicated calls. What another client holds is refused."""
+    inside = Inside(manager)
+    grant = await inside.acquire("one")
+    held = manager.isAcquired("one")
+    await inside.release("one", grant)
+    assert (held, manager.isAcquired("one")) == (True, False)
+
+    (other,) = await inside.waiters([], "one", 1)
+    await other.lock()
+    with pytest.raises(Refused, match="not acquired"):
+        await inside.acquire("one")
 
 
 @pytest.mark.parametrize(("name", "log"), [("redis", "yes"), ("redis_memory", "no")])
