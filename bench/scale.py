@@ -7,7 +7,8 @@ load of `throughput pipelined`, once before and once after on the same cluster: 
 The machine's speed changes between the two, so the same load also goes to the cluster and to an empty twin in short turns.
 What a cluster does unasked, such as renewals, slows its twin too: that is measured by itself, with pauses in turns.
 
-With --json FILE a run goes on where one was cut off: a size that the file has is not measured again.
+With --json FILE a run goes on where one was cut off: a size that the file has is not measured again, and keeps its own
+commit and machine.
 """
 
 import argparse
@@ -32,7 +33,7 @@ from bench.hold import HOLD, Held, Pause
 from bench.leases import NotKept
 from bench.peers.base import free_ports, servers
 from bench.process import age_s, available, cpu_s, rss, statuses
-from bench.report import add_common, count, machine_line, table, write
+from bench.report import add_common, commit, count, machine, machine_line, table, write
 from bench.throughput import measure, under_load
 from raftlock.client import NodeStatus
 from raftlock.client.load import find_leader, run_load
@@ -350,7 +351,7 @@ def run(options: argparse.Namespace) -> int:
                     job = measure_size(
                         cluster, twin, what, size, options.seconds, busy=options.busy
                     )
-                    done[str(size)] = uvloop.run(job)
+                    done[str(size)] = uvloop.run(job) | {"commit": commit(), "machine": machine()}
             except NotKept as error:
                 print(f"{what} {size:,}: left out: {error.leases:,} were too many", file=sys.stderr)
             write(options, results)

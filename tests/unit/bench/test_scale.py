@@ -6,6 +6,7 @@ import itertools
 import json
 import logging
 from collections import Counter, defaultdict
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -85,6 +86,27 @@ def test_what_a_file_has_is_not_measured_again(
     code = scale.run(options)
 
     assert (code, capsys.readouterr().out.split("\n")[0]) == (1 if odd else 0, "locks 1")
+
+
+def test_a_size_keeps_the_commit_and_the_machine_that_it_was_measured_on(
+    tmp_path: Path, monkeypatch: Any
+) -> None:
+    """The head of the file is of the run that wrote it last."""
+    file = tmp_path / "scale.json"
+    monkeypatch.setattr(scale, "own_cluster", lambda _: nullcontext())
+    monkeypatch.setattr(scale, "show", lambda what, rows: what)
+    for sizes, when in ([10], "first"), ([10, 20], "second"):
+        monkeypatch.setattr(scale, "commit", Mock(return_value=when))
+        monkeypatch.setattr(scale, "machine", Mock(return_value={"cpu": when}))
+        monkeypatch.setattr(scale, "measure_size", AsyncMock(return_value=size(sizes[-1])))
+        scale.run(argparse.Namespace(command="scale", json=str(file), hold=["locks"], sizes=sizes, snapshot_log_size=1, seconds=1.0, memory_left=0, busy=False))  # fmt: skip
+
+    rows = json.loads(file.read_text())["results"]["locks"].values()
+
+    assert [(one["size"], one["commit"], one["machine"]["cpu"]) for one in rows] == [
+        (10, "first", "first"),
+        (20, "second", "second"),
+    ]
 
 
 @pytest.mark.parametrize("step", ["of_twin", "restart", "catch_up"])
