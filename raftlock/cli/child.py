@@ -27,6 +27,10 @@ PASSED_ON = tuple(
     for name in ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2")
     if hasattr(signal, name)
 )
+_TERMINAL_STOPS = tuple(
+    getattr(signal, name) for name in ("SIGTTIN", "SIGTTOU") if hasattr(signal, name)
+)
+"""Sent to everybody in a pipeline when one of them touches the terminal from the background."""
 _GUARD = 'trap "" HUP INT QUIT USR1 USR2 TERM TSTP TTIN TTOU; echo; read -r ended || kill -s KILL 0'
 """A line says that the command has ended; the end of the pipe without one says that this process has died."""
 
@@ -83,6 +87,9 @@ class Child:
         if hasattr(signal, "SIGTSTP"):
             # Ctrl-Z would stop the renewals, and not the command, which is in another group.
             on_signal(signal.SIGTSTP, lambda: None)
+        for number in _TERMINAL_STOPS:
+            # These too. Caught, not ignored: the command would inherit that, and must be stopped by them (see `resume`).
+            signal.signal(number, lambda *_: None)
         # The guard first: from its first moment on the command is in a group that somebody watches.
         self._guard = _start_guard()
         group = self._group = 0 if self._guard is None else self._guard.pid
@@ -97,11 +104,10 @@ class Child:
             self.take_terminal_back()
             self.dismiss_guard()
             raise
-        for name in ("SIGTTIN", "SIGTTOU"):
-            # Sent to everybody in a pipeline when one of them touches the terminal: that would stop the renewals too. Not
-            # before the command is there, which must be stopped by them: see `resume`.
-            if hasattr(signal, name):
-                signal.signal(getattr(signal, name), signal.SIG_IGN)
+        finally:
+            for number in _TERMINAL_STOPS:
+                # Who only catches them cannot write to a terminal from the background, where that is forbidden (tostop).
+                signal.signal(number, signal.SIG_IGN)
         self._group = group or self._process.pid
         for number in self._early:
             self.signal(number)

@@ -196,6 +196,37 @@ def test_a_signal_that_comes_while_it_starts_is_passed_on() -> None:
 
 
 @posix
+@pytest.mark.parametrize("name", ["SIGTTIN", "SIGTTOU"])
+def test_the_terminal_does_not_stop_who_has_just_started_a_command(name: str) -> None:
+    """The command runs before its start is known here. Stopped then, nobody would renew its lock, nor end it."""
+    can_be_stopped = (
+        f"import signal, sys; sys.exit(signal.getsignal(signal.{name}) != signal.SIG_DFL)"
+    )
+    script = (
+        "import asyncio, signal, sys\n"
+        "from raftlock.cli.child import Child\n"
+        "spawn = asyncio.create_subprocess_exec\n"
+        "async def disturbed(*command, **options):\n"
+        "    process = await spawn(*command, **options)\n"
+        f"    signal.raise_signal(signal.{name})\n"
+        "    return process\n"
+        "async def main():\n"
+        f"    child = Child([sys.executable, '-c', {can_be_stopped!r}], {{}})\n"
+        "    await child.start()\n"
+        "    return await child.wait()\n"
+        "asyncio.create_subprocess_exec = disturbed\n"
+        "sys.exit(asyncio.run(main()))\n"
+    )
+    # In a group of its own: the kernel stops nobody in one that no parent looks after, as that of the tests may be.
+    with subprocess.Popen([sys.executable, "-c", script], process_group=0) as parent:
+        _, status = os.waitpid(parent.pid, os.WUNTRACED)
+        parent.kill()
+
+    assert not os.WIFSTOPPED(status)
+    assert os.waitstatus_to_exitcode(status) == 0
+
+
+@posix
 def test_the_guard_leaves_when_the_command_has_ended() -> None:
     """A command that ended by itself leaves no guard behind."""
 
