@@ -1,7 +1,8 @@
 """Python's collector, held so that it never stalls the loop (decision 17).
 
-It owns when the collector runs. Our own structures have no cycles, so only what is young is ever looked at: a full
-collection would find nothing, and stand still for as long as the table is large.
+It owns when the collector runs. Only what is young is ever looked at: a full collection would stand still for as long as the
+table is large. So a cycle that lives for a quarter of a second stays for ever, and nothing that happens again and again may
+leave one, in a library neither (tests/e2e/test_cycles.py).
 """
 
 import asyncio
@@ -10,7 +11,7 @@ import gc
 LOOK_EVERY_S = 0.05
 """What came since the last time is looked at: at 67,000 operations a second a quarter of a second of it took up to 19 ms."""
 LOOKS_A_GENERATION = 5
-"""What outlives one look is looked at once more, with the next of so many: a request over HTTP may leave cycles when it ends."""
+"""What outlives one look is looked at once more, with the next of so many: for cycles that nobody knows of."""
 YOUNG_MAX = 20_000
 """With so many more objects than at the last look it looks at the end of a turn. Where as many go as come, only the time
 bounds a look."""

@@ -4,6 +4,7 @@ It owns which value belongs to which name. It must not know how they are shown.
 """
 
 import time
+from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from typing import TYPE_CHECKING, Any
 
@@ -57,8 +58,9 @@ def node_samples(node: "Node") -> Samples:
     return found
 
 
+@cache
 def package_version() -> str:
-    """Return this package's version."""
+    """Return this package's version. It is read from the disk once."""
     try:
         return version("raftlock")
     except PackageNotFoundError:

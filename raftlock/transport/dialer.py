@@ -39,17 +39,19 @@ class Dialer:
         tried = self._tried.pop(host, None)
         behind = addresses.index(tried) + 1 if tried in addresses else 0
         loop = asyncio.get_running_loop()
-        trouble = OSError(f"{host} has no address")
         name = host.strip("[]") if tls is not None else None
-        for address in (*addresses[behind:], *addresses[:behind]):
+        in_order = (*addresses[behind:], *addresses[:behind])
+        for address in in_order:
             self._tried[host] = address
             try:
                 transport, _ = await loop.create_connection(
                     factory, address, int(port), ssl=tls, server_hostname=name
                 )
-            except OSError as error:
-                trouble = error
+            except OSError:
+                # Not kept to be raised later: this frame would be in its traceback, and hold it in a cycle.
+                if address == in_order[-1]:
+                    raise
                 continue
             self._tried.pop(host, None)
             return transport
-        raise trouble
+        raise OSError(f"{host} has no address")

@@ -77,7 +77,8 @@ class Resolver:
             try:
                 result = self._lookup(host)
             except OSError as error:
-                result = error
+                # This frame is in the traceback, and would hold it in a cycle.
+                result = error.with_traceback(None)
             except UnicodeError as error:
                 # No name can be written so: an empty part between two dots, or one of more than 63 bytes.
                 result = OSError(str(error))

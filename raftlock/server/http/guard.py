@@ -37,7 +37,7 @@ class Guards:
 
     def incoming(self) -> asyncio.Protocol:
         """Make the protocol of a new connection."""
-        return Guard(self, self._make_protocol())
+        return Guard(self, self._make_protocol)
 
     def opened(self, transport: asyncio.BaseTransport, guard: "Guard") -> bool:
         """Know a connection. Return whether it may stay."""
@@ -71,9 +71,11 @@ class Guards:
 class Guard(asyncio.Protocol):
     """Hands everything on to aiohttp's protocol, and watches the time until a request is whole."""
 
-    def __init__(self, guards: Guards, inner: asyncio.Protocol) -> None:
+    def __init__(self, guards: Guards, make_inner: Callable[[], asyncio.Protocol]) -> None:
         self._guards = guards
-        self._inner = inner
+        self._make_inner = make_inner
+        self._inner = asyncio.Protocol()
+        """aiohttp's once the caller is let in: that one is in a cycle until it is told that its connection is lost."""
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._busy = 0
@@ -85,6 +87,7 @@ class Guard(asyncio.Protocol):
             cast("asyncio.Transport", transport).abort()
             return
         self._transport = cast("asyncio.Transport", transport)
+        self._inner = self._make_inner()
         self._inner.connection_made(transport)
         # A caller whose host vanished waits for nothing: his wait is withdrawn like that of one who hangs up.
         tune(transport, silence_ms=CLIENT_SILENCE_MS)

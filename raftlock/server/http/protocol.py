@@ -1,6 +1,7 @@
 """aiohttp's side of a connection, with this interface's last word: what no handler answered is a problem too.
 
-It owns the answers to what is no HTTP, and to a bug in a handler. It must not know what a request asks for.
+It owns the answers to what is no HTTP, and to a bug in a handler. It opens the cycles that aiohttp's refusals are part of:
+each holds a whole request, and a node never collects what is old (`garbage`). It must not know what a request asks for.
 """
 
 import asyncio
@@ -59,6 +60,32 @@ class Protocol(web.RequestHandler):
         response.force_close()
         return response
 
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        """Send an answer (aiohttp.web.RequestHandler)."""
+        _forget_frames(resp)
+        match_info = getattr(request, "_match_info", None)
+        if match_info is not None and match_info.http_exception is not None:
+            _forget_frames(match_info.http_exception)
+            # The route of a 404 or 405 is made for this one request, and refers to itself.
+            vars(match_info.route).clear()
+        try:
+            return await super().finish_response(request, resp, start_time)
+        finally:
+            # What came behind a request for an upgrade is parsed only now.
+            self._forget_frames_of_errors()
+
+    def data_received(self, data: bytes) -> None:
+        """Parse what came (asyncio.Protocol)."""
+        super().data_received(data)
+        self._forget_frames_of_errors()
+
+    def _forget_frames_of_errors(self) -> None:
+        # While they wait for their answer: a caller who hangs up may never have one.
+        for message, _ in self._messages:
+            _forget_frames(getattr(message, "exc", None))
+
     @staticmethod
     def _bug(request: web.BaseRequest, request_id: str) -> Problem:
         logs.event(
@@ -72,6 +99,12 @@ class Protocol(web.RequestHandler):
         )
         why = f"a bug in this node; its log has the event http_failed with the request id {request_id}"
         return Problem("internal", why)
+
+
+def _forget_frames(raised: object) -> None:
+    """Drop the traceback of what is an exception: the frames in it refer back to it."""
+    if isinstance(raised, BaseException):
+        raised.__traceback__ = None
 
 
 def new_id() -> str:

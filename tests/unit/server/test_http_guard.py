@@ -105,16 +105,10 @@ def test_the_second_request_of_a_connection_is_timed_too() -> None:
 
 
 def test_there_are_only_so_many_connections() -> None:
-    """Beyond the bound a connection is ended at once, and its protocol never hears of it."""
+    """Beyond the bound a connection is ended at once, and no protocol is made for it."""
 
     async def main() -> None:
-        inner: list[Mock] = []
-
-        def make() -> Any:
-            inner.append(Mock())
-            return inner[-1]
-
-        counted = refusals()
+        make, counted = Mock(), refusals()
         guards = Guards(make, counted)
         for _ in range(HTTP_CONNECTIONS_MAX):
             connect(guards)
@@ -122,11 +116,19 @@ def test_there_are_only_so_many_connections() -> None:
         await asyncio.sleep(0)
 
         assert refused.ended_s is not None
-        assert inner[-1].mock_calls == []
+        assert make.call_count == HTTP_CONNECTIONS_MAX
         assert len(guards) == HTTP_CONNECTIONS_MAX
         assert counted == {**refusals(), "limit": 1}
 
     run(main)
+
+
+def test_no_protocol_is_made_before_the_handshake_is_over() -> None:
+    """aiohttp's is in a cycle until its connection is lost. Where TLS fails none is, and it would stay for ever."""
+    make = Mock()
+    Guards(make, refusals()).incoming()
+
+    make.assert_not_called()
 
 
 def test_a_silent_host_is_counted() -> None:

@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import gc
 import socket
 import threading
+import weakref
 from collections.abc import Iterator
 from typing import Any
 from unittest.mock import Mock
@@ -181,3 +183,29 @@ async def test_a_system_without_threads_is_a_name_server_that_does_not_answer(
 
     with pytest.raises(OSError, match="no thread"):
         await Resolver(server.lookup).addresses("n1")
+
+
+async def test_a_lookup_that_fails_leaves_no_cycle() -> None:
+    """A container that is down has no name, and is asked for five times a second. A node never collects what is old."""
+    threads: list[threading.Thread] = []
+    errors: list[weakref.ref[OSError]] = []
+
+    class NoSuchName(OSError):
+        def __init__(self) -> None:
+            errors.append(weakref.ref(self))
+
+    def lookup(host: str) -> list[str]:
+        threads.append(threading.current_thread())
+        raise NoSuchName
+
+    resolver = Resolver(lookup)
+    gc.disable()
+    try:
+        for _ in range(2):
+            with contextlib.suppress(OSError):
+                await resolver.addresses("node-2")
+            threads[-1].join()
+
+        assert errors[0]() is None
+    finally:
+        gc.enable()
