@@ -23,6 +23,9 @@ from raftlock_wire.messages import GrantState, Op
 _EXPIRE_LOCK = int(Op.EXPIRE_LOCK)
 ARM_SLICE = 2_000
 """Leases armed a turn by a new leader (L5)."""
+FIRST_SLICE = 100
+FIRST_US = 250_000
+"""And only so many in its first moments: all its clients are waiting then, and each needs several turns until it is served."""
 AHEAD_US = 60_000_000
 """Leases that were found are armed so long before they are due, at the latest. The table is looked at no more often."""
 
@@ -100,10 +103,10 @@ class Leases:
             # Until this look is over there is no next one: that time would pass for work that is overdue.
             self._look_us = NEVER_US
             self._arming = self._arm_locks(table, now_us)
-        armed = 0
+        left = min(FIRST_SLICE, ARM_SLICE) if now_us < self._elected_us + FIRST_US else ARM_SLICE
         for count in self._arming:
-            armed += count
-            if armed >= ARM_SLICE:
+            left -= count
+            if left <= 0:
                 return True
         self._arming = None
         return False

@@ -82,6 +82,19 @@ def test_arming_takes_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     assert (more, first, len(leases.sessions)) == (True, 3, 10)
 
 
+def test_the_first_slices_are_small() -> None:
+    """Those who waited for the election need some turns more: with whole slices in them that took as long again."""
+    log = Log()
+    for _ in range(3 * module.FIRST_SLICE):
+        log.open(ttl_ms=1_000)
+    leases, armed = elected(log, armed=False), []
+    for after_us in (module.FIRST_US - 1, module.FIRST_US):
+        leases.arm_slice(log.table, ELECTED_US + after_us)
+        armed.append(len(leases.sessions))
+
+    assert armed == [module.FIRST_SLICE, 3 * module.FIRST_SLICE]
+
+
 def test_what_was_renewed_before_it_was_armed_keeps_the_later_deadline() -> None:
     """A renewal that comes first arms from its receipt, but never before the full ttl from the election (L5)."""
     log, session = table_with()
