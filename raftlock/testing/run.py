@@ -134,11 +134,9 @@ def _settled(cluster: SimCluster) -> bool:
     if leader is None or leader.driver is None:
         return False
     raft = leader.driver.raft
-    return all(
-        raft.term >= other.driver.raft.term
-        for other in cluster.nodes.values()
-        if other.driver is not None
-    )
+    # A node that was removed may be in a later term, and depose nobody (seed 173).
+    members = (cluster.nodes[member.node_id].driver for member in raft.membership.members)
+    return all(raft.term >= other.raft.term for other in members if other is not None)
 
 
 def _end_clients(cluster: SimCluster) -> None:

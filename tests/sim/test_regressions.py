@@ -18,7 +18,7 @@ from raftlock.server.jobs import WriteDone, WriteJob
 from raftlock.testing.invariants import Violation
 from raftlock.testing.lease_checks import LOOK_EVERY, LeaseChecks
 from raftlock.testing.network import Network, NetworkFaults
-from raftlock.testing.run import TTL_US_MAX, _expect_end, run_seed
+from raftlock.testing.run import TTL_US_MAX, _expect_end, _settled, run_seed
 from raftlock.testing.world import World
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
@@ -208,3 +208,17 @@ def test_a_dead_clients_keep_alive_may_still_be_under_way(under_way_us: int) -> 
 def test_an_answer_about_members_may_come_through_a_follower() -> None:
     """versions, seed 6009: the node that was asked led no more, and passed on an OK before it knew of the commit itself."""
     assert run_seed(6009, "versions").failure == ""
+
+
+@pytest.mark.parametrize(("voters", "settled"), [((1, 2), True), ((1, 2, 3), False)])
+def test_the_term_of_a_removed_node_unsettles_nobody(
+    voters: tuple[int, ...], settled: bool
+) -> None:
+    """everything, seed 173: it never heard of its removal, and won a pre-vote. No member listens to it any more."""
+    nodes = {number: Mock() for number in (1, 2, 3)}
+    for number, term in ((1, 9), (2, 9), (3, 10)):
+        nodes[number].driver.raft.term = term
+    members = (Member(NodeId(i), str(i) * 32, f"n{i}:7411", f"n{i}:7401") for i in voters)
+    nodes[1].driver.raft.membership = Membership(tuple(members))
+
+    assert _settled(Mock(nodes=nodes, leader=lambda: nodes[1])) is settled
