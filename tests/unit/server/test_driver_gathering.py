@@ -64,6 +64,8 @@ def just_kept_alive() -> tuple[Nodes, int, int]:
     """Return nodes, a connection to the leader, and its session, whose first keep-alive was answered at once."""
     nodes = Nodes()
     conn = nodes.connect(nodes.lead())
+    # A new leader asks for turns until it has looked through its table.
+    nodes.until(lambda: not nodes.drivers[nodes.leader()].leading.leases.wants_turn)
     session = nodes.open(conn)
     nodes.ask(conn, keep_alive(3, session), ms=5)
     return nodes, conn, session
