@@ -8,9 +8,10 @@ where there were twenty bytes for each operation.
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple, Protocol
 
-from raftlock_wire.codec import pack, unpack
+from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
 Brief = tuple[int, int]
@@ -47,8 +48,8 @@ def encode_results(applied: Results) -> bytes:
     pairs = zip(applied.answers, applied.brief, strict=True)
     told = [given if short is None else short for given, short in pairs]
     if applied.owners:
-        return pack((told, applied.effects, applied.owners))
-    return pack((told, applied.effects))
+        return pack_own((told, applied.effects, applied.owners))
+    return pack_own((told, applied.effects))
 
 
 def decode_results(results: bytes, groups: Sequence[Any], index: int) -> Told:

@@ -49,6 +49,7 @@ SECTIONS = {
 OF_THE_SERVER = (
     "uvloop",
     "crc32c",
+    "msgspec",
     "sortedcontainers",
     "lz4",
     "aiohttp",

@@ -5,7 +5,7 @@ is packed is what a snapshot holds of the grant beside its resource, so that nei
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, islice, repeat, takewhile
 from operator import itemgetter
 from typing import Any
@@ -13,8 +13,9 @@ from zlib import crc32
 
 from raftlock.locks.applied import Applied
 from raftlock.locks.records import Grant, PlainGrant, as_grant
-from raftlock_wire.codec import Encoder, array_header, pack, unpack_own
+from raftlock_wire.codec import array_header, unpack_own
 from raftlock_wire.messages import GrantState
+from raftlock_wire.own import pack_own
 
 Packed = bytes
 Stored = Grant | PlainGrant | Packed
@@ -22,7 +23,7 @@ Stored = Grant | PlainGrant | Packed
 _FIELDS = len(Grant._fields)
 _HEAD = array_header(_FIELDS)
 _REST_HEAD = array_header(_FIELDS - 1)
-_NAMELESS_HEAD = _HEAD + pack(None)
+_NAMELESS_HEAD = _HEAD + pack_own(None)
 _REST_AT = len(_REST_HEAD)
 _STATES = {int(state): state for state in GrantState}
 NURSERY_MAX = 32_768
@@ -51,11 +52,11 @@ def new_bucket() -> dict[str, Stored]:
     return bucket
 
 
-def packed(grant: Sequence[Any], encode: Callable[[Any], bytes]) -> Packed:
+def packed(grant: Sequence[Any]) -> Packed:
     """Return what an old snapshot holds of a grant as a bucket keeps it. Raise ValueError if it is none."""
     if len(grant) != _FIELDS or grant[3] not in _STATES:
         raise ValueError(f"not a grant: {grant!r:.120}")
-    return encode(grant[1:])[_REST_AT:]
+    return pack_own(grant[1:])[_REST_AT:]
 
 
 def fields_of(stored: Stored) -> PlainGrant:
@@ -85,13 +86,12 @@ def grant_of(resource: str, stored: Stored) -> Grant:
 
 def packed_all(grants: Iterable[Stored]) -> list[Packed]:
     """Return grants as a bucket keeps them when they have been held for a while."""
-    encode = Encoder().pack
-    return [g if type(g) is bytes else encode(tuple(g)[1:])[_REST_AT:] for g in grants]
+    return [g if type(g) is bytes else pack_own(g[1:])[_REST_AT:] for g in grants]
 
 
 def encode_whole(names: Sequence[str], stored: Sequence[Packed]) -> bytes:
     """Return the encoding of an array of grants, each with its resource, as an old snapshot has it."""
-    names_encoded = map(Encoder().pack, names)
+    names_encoded = map(pack_own, names)
     parts = chain.from_iterable((_HEAD, n, s) for n, s in zip(names_encoded, stored, strict=True))
     return array_header(len(names)) + b"".join(parts)
 
@@ -115,7 +115,6 @@ class Young:
 
     def __init__(self, count_max: int | None = None) -> None:
         self._count_max = YOUNG_MAX if count_max is None else count_max
-        self._encode = Encoder().pack
         self._grants: dict[int, PlainGrant] = {}
         """By token: nobody looks into a large table for the many that are over before they are old."""
 
@@ -150,7 +149,7 @@ class Young:
             bucket = buckets[crc32(resource.encode()) & mask]
             # What was changed since may be another record.
             if bucket.get(resource) is grant:
-                bucket[resource] = self._encode(grant[1:])[_REST_AT:]
+                bucket[resource] = pack_own(grant[1:])[_REST_AT:]
                 count += 1
         return count
 

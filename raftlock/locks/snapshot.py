@@ -14,10 +14,11 @@ from zlib import crc32
 from raftlock.locks.packing import Stored, encode_whole, packed, packed_all
 from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Settings, Waiter
 from raftlock.locks.versions import PACKED_SINCE
-from raftlock_wire.codec import Encoder, array_header, pack, unpack
+from raftlock_wire.codec import array_header, unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.invariant import check
 from raftlock_wire.messages import GrantState
+from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
@@ -27,9 +28,9 @@ FORMATS = 1, 2
 """The first one has grants as arrays with their resources; versions of the state machine before PACKED_SINCE write it."""
 HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED = range(7)
 _ARRAY_MAX = 1 << 24
-_LOCKS_HEAD = array_header(2) + pack(LOCKS)
-_PACKED_HEAD = array_header(3) + pack(PACKED)
-_QUEUE_HEAD = array_header(3) + pack(QUEUE)
+_LOCKS_HEAD = array_header(2) + pack_own(LOCKS)
+_PACKED_HEAD = array_header(3) + pack_own(PACKED)
+_QUEUE_HEAD = array_header(3) + pack_own(QUEUE)
 _SESSION_HEAD = array_header(13)
 _OK = int(Status.OK)
 STEP_WORK = 500
@@ -170,8 +171,8 @@ class SnapshotStream:
                 yield from _encode_session(session)
             self._done_sessions = number + 1
             copies.clear()
-        yield pack((ORDER, *self._order))
-        yield pack((END,))
+        yield pack_own((ORDER, *self._order))
+        yield pack_own((END,))
         if self._table.stream is self:
             self._table.stream = None
 
@@ -184,11 +185,11 @@ def encode_state(table: "LockTable") -> Iterator[bytes]:
         if bucket:
             yield _encode_grants(dict(sorted(bucket.items())), table.version)
     for name in sorted(table.queues):
-        yield pack((QUEUE, name, [tuple(waiter) for waiter in table.queues[name].values()]))
+        yield pack_own((QUEUE, name, [tuple(waiter) for waiter in table.queues[name].values()]))
     for sessions in filter(None, table.sessions):
         for session_id in sorted(sessions):
             yield b"".join(_encode_session(sessions[session_id], in_order=True))
-    yield pack((ORDER, list(table.handing_on), list(table.ending)))
+    yield pack_own((ORDER, list(table.handing_on), list(table.ending)))
 
 
 def _number(name: str) -> int:
@@ -197,7 +198,7 @@ def _number(name: str) -> int:
 
 def _head(table: "LockTable") -> bytes:
     packs = table.version >= PACKED_SINCE
-    return pack(
+    return pack_own(
         (
             HEAD,
             FORMATS[packs],
@@ -221,13 +222,13 @@ def _encode_grants(held: Mapping[str, Stored], version: int) -> bytes:
     names, stored = list(held), packed_all(held.values())
     if version < PACKED_SINCE:
         return _LOCKS_HEAD + encode_whole(names, stored)
-    return _PACKED_HEAD + pack(names) + pack(stored)
+    return _PACKED_HEAD + pack_own(names) + pack_own(stored)
 
 
 def _encode_queue(name: str, waiters: Sequence[Waiter]) -> Iterator[bytes]:
     """Yield a queue's one chunk, after b"" for each step but the last."""
     chunk = BytesIO()
-    chunk.write(_QUEUE_HEAD + pack(name))
+    chunk.write(_QUEUE_HEAD + pack_own(name))
     yield from _write_array(chunk, map(tuple, waiters), len(waiters), STEP_WORK)
     yield chunk.getvalue()
 
@@ -250,11 +251,11 @@ def _encode_session(session: Session, *, in_order: bool = False) -> Iterator[byt
     after = (list(session.cut.items()), order(session.waiting.items()))
     if max(len(slots), len(locks) // _LOCKS_TO_A_SLOT) < STEP_WORK:
         # One call for all of it: there may be a million sessions, and nearly all are small.
-        yield pack((*before, list(map(_encode_slot, order(slots))), list(locks), *after))
+        yield pack_own((*before, list(map(_encode_slot, order(slots))), list(locks), *after))
         return
     # What may change before the next step is encoded, or listed, in the first one; the locks are kept as they are.
-    chunk, tail = BytesIO(), pack(after)[1:]
-    chunk.write(_SESSION_HEAD + pack(before)[1:])
+    chunk, tail = BytesIO(), pack_own(after)[1:]
+    chunk.write(_SESSION_HEAD + pack_own(before)[1:])
     yield from _write_array(chunk, map(_encode_slot, order(slots)), len(slots), STEP_WORK)
     yield from _write_array(chunk, locks, len(locks), STEP_WORK * _LOCKS_TO_A_SLOT)
     chunk.write(tail)
@@ -270,7 +271,7 @@ def _write_array(chunk: BytesIO, items: Iterable[Any], count: int, step: int) ->
         if start:
             yield b""
         part = list(islice(left, step))
-        chunk.write(pack(part)[len(array_header(len(part))) :])
+        chunk.write(pack_own(part)[len(array_header(len(part))) :])
 
 
 def _encode_slot(item: tuple[int, Outcome | PlainGrant]) -> tuple[Any, ...]:
@@ -363,11 +364,11 @@ class SnapshotLoader:
         table.settings = Settings(**settings)
 
     def _take_locks(self, grants: Sequence[tuple[Any, ...]]) -> None:
-        table, encode = self._table, Encoder().pack
+        table = self._table
         logged_ttl_ms = table.settings.logged_renewal_ttl_ms
         for values in grants:
             resource, ttl_ms, cut = values[0], values[8], values[16]
-            table.bucket(resource)[resource] = packed(values, encode)
+            table.bucket(resource)[resource] = packed(values)
             if ttl_ms >= logged_ttl_ms and ttl_ms and not cut:
                 table.logged_count += 1
         table.lock_count += len(grants)

@@ -14,9 +14,10 @@ from typing import Any, NamedTuple
 
 from raftlock.server.fair_queue import FairQueue
 from raftlock.server.origin import Origin
-from raftlock_wire.codec import array_header, pack
+from raftlock_wire.codec import array_header
 from raftlock_wire.limits import LIGHT_REQUESTS_MAX
 from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
 
 Request = tuple[Any, ...]
 
@@ -211,7 +212,7 @@ def alone(request: Request) -> bytes:
 def _own_group(own: list[tuple[Request, Any]]) -> Group:
     requests, hooks = zip(*own, strict=True)
     content = ("", "", *requests)
-    return Group(None, content, pack(content), 0, False, hooks)
+    return Group(None, content, pack_own(content), 0, False, hooks)
 
 
 def _counts_of(groups: list[Group], renewals: dict[int, int]) -> list[tuple[int, int]]:

@@ -11,10 +11,11 @@ from typing import Any
 from raftlock.server.effects import Effects, PeerFrame
 from raftlock.server.origin import Origin
 from raftlock.server.peer_codec import encode_forward_result
-from raftlock_wire.codec import Encoder, array_body_offset, array_header, pack
+from raftlock_wire.codec import array_body_offset, array_header
 from raftlock_wire.ids import NodeId
 from raftlock_wire.limits import FRAME_MESSAGES_MAX, SESSION_TTL_MS_MAX
 from raftlock_wire.messages import Event, Op
+from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
 Answer = tuple[Any, ...]
@@ -26,8 +27,6 @@ class Outbox:
     def __init__(self) -> None:
         self._messages: defaultdict[Origin, list[Answer]] = defaultdict(list)
         self._pages: list[tuple[Origin, bytes]] = []
-        # An encoder of its own: `pack` makes a new one each time, which is two thirds of what a small frame costs.
-        self._encode = Encoder().pack
 
     def answers(self, origin: Origin, answers: Sequence[Answer]) -> None:
         """Add answers, each of which ends the attempt with its request id."""
@@ -52,19 +51,19 @@ class Outbox:
         if not (self._messages or self._pages):
             return
         forwarded: dict[NodeId, list[tuple[int, bytes]]] = {}
-        own, encode = effects.client_frames, self._encode
+        own = effects.client_frames
         for origin, messages in self._messages.items():
             frames = own if origin.local else forwarded.setdefault(origin.node, [])
             if 0 < len(messages) <= FRAME_MESSAGES_MAX:
-                frames.append((origin.conn_id, encode((leader_id, *messages))))
+                frames.append((origin.conn_id, pack_own((leader_id, *messages))))
                 continue
             for start in range(0, len(messages), FRAME_MESSAGES_MAX):
                 some = messages[start : start + FRAME_MESSAGES_MAX]
-                frames.append((origin.conn_id, encode((leader_id, *some))))
+                frames.append((origin.conn_id, pack_own((leader_id, *some))))
         for origin, encoded in self._pages:
             frames = own if origin.local else forwarded.setdefault(origin.node, [])
             body = memoryview(encoded)[array_body_offset(encoded) :]
-            frames.append((origin.conn_id, b"".join((array_header(2), pack(leader_id), body))))
+            frames.append((origin.conn_id, b"".join((array_header(2), pack_own(leader_id), body))))
         self._messages.clear()
         self._pages.clear()
         for node, results in forwarded.items():

@@ -16,12 +16,13 @@ from raftlock.raft import (
     RequestVoteResult,
     TimeoutNow,
 )
-from raftlock_wire.codec import pack, unpack
+from raftlock_wire.codec import unpack
 from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import Index, Term
 from raftlock_wire.limits import NUMBER_MAX, REFUSAL_NAME_MAX, REFUSALS_REPORTED_MAX
 from raftlock_wire.membership import decode_membership
+from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
 REQUEST_VOTE = 1
@@ -55,37 +56,37 @@ def encode(message: Message) -> bytes:
         case AppendEntries():
             return _encode_append(message)
         case AppendEntriesResult():
-            return pack(_fields(APPEND_ENTRIES_RESULT, message))
+            return pack_own(_fields(APPEND_ENTRIES_RESULT, message))
         case RequestVote():
-            return pack(_fields(REQUEST_VOTE, message))
+            return pack_own(_fields(REQUEST_VOTE, message))
         case RequestVoteResult():
-            return pack(_fields(REQUEST_VOTE_RESULT, message))
+            return pack_own(_fields(REQUEST_VOTE_RESULT, message))
         case InstallSnapshot():
-            return pack(_fields(INSTALL_SNAPSHOT, message))
+            return pack_own(_fields(INSTALL_SNAPSHOT, message))
         case InstallSnapshotResult():
-            return pack(_fields(INSTALL_SNAPSHOT_RESULT, message))
+            return pack_own(_fields(INSTALL_SNAPSHOT_RESULT, message))
         case TimeoutNow():
-            return pack(_fields(TIMEOUT_NOW, message))
+            return pack_own(_fields(TIMEOUT_NOW, message))
 
 
 def encode_forward(frames: list[tuple[int, str, str, bytes]]) -> bytes:
     """Return the payload that passes clients' frames to the leader."""
-    return pack((FORWARD, frames))
+    return pack_own((FORWARD, frames))
 
 
 def encode_forward_result(results: list[tuple[int, bytes]]) -> bytes:
     """Return the payload that passes answers and events back to a follower's connections."""
-    return pack((FORWARD_RESULT, results))
+    return pack_own((FORWARD_RESULT, results))
 
 
 def encode_forward_closed(conn_ids: list[int]) -> bytes:
     """Return the payload that tells the leader of connections that are gone."""
-    return pack((FORWARD_CLOSED, conn_ids))
+    return pack_own((FORWARD_CLOSED, conn_ids))
 
 
 def encode_refusals(since_us: int, items: list[Refused]) -> bytes:
     """Return the payload that tells the leader what this node refused."""
-    return pack((REFUSALS, ((since_us, items),)))
+    return pack_own((REFUSALS, ((since_us, items),)))
 
 
 def decode(payload: bytes) -> Message | Forwarded:
@@ -167,7 +168,7 @@ def _fields(code: int, message: Any) -> list[Any]:
 def _encode_append(message: AppendEntries) -> bytes:
     # An entry's index follows from prev_log_index: it is not sent.
     entries = [(e.term, e.kind, e.stamp_us, e.wall_us, e.data) for e in message.entries]
-    return pack(
+    return pack_own(
         (
             APPEND_ENTRIES,
             message.term,

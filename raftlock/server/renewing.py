@@ -20,8 +20,8 @@ from raftlock.server.origin import Origin
 from raftlock.server.reads import Reads, Renewal, RenewItem, Together
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
-from raftlock_wire.codec import Encoder
 from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
 Answer = tuple[Any, ...]
@@ -232,7 +232,7 @@ class Renewing:
             for one in set(terms)
         }
         if len(tokens) == len(renewal.items) >= ENCODED_MIN:
-            parts = dict(zip(items, map(Encoder().pack, items.values()), strict=True))
+            parts = dict(zip(items, map(pack_own, items.values()), strict=True))
             self._done(renewal, renewal.encoded(map(parts.__getitem__, terms)))
         elif renewal.answer_all(positions, list(map(items.__getitem__, terms))):
             self._done(renewal, None)

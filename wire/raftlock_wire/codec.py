@@ -62,13 +62,6 @@ def unpack_own(data: bytes) -> Any:
     return msgpack.unpackb(data, use_list=False)
 
 
-class Encoder(msgpack.Packer):  # type: ignore[misc]  # msgpack has no types
-    """Encodes as `pack` does, and keeps its buffer: for what encodes many small values in one thread."""
-
-    def __init__(self) -> None:
-        super().__init__(use_bin_type=True)
-
-
 def array_header(count: int) -> bytes:
     """Return the msgpack header of an array of `count` values, whose encodings the caller appends."""
     if count < 16:

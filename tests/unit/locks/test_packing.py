@@ -8,7 +8,6 @@ import pytest
 from raftlock.locks import LockTable
 from raftlock.locks.packing import NURSERY_US, Young, grant_of, packed, take_oldest
 from raftlock.locks.records import Grant
-from raftlock_wire.codec import Encoder
 from raftlock_wire.messages import GrantState, Op
 from raftlock_wire.status import Status
 from tests.model.logs import random_log
@@ -50,7 +49,7 @@ def test_what_was_packed_comes_back_as_it_was(state: GrantState) -> None:
     """Each field, and the state as the enum that code compares with `is`."""
     before = grant(state=state)
 
-    after = grant_of("r", packed(before, Encoder().pack))
+    after = grant_of("r", packed(before))
 
     assert (after, type(after.state)) == (before, GrantState)
 
@@ -59,7 +58,7 @@ def test_what_was_packed_comes_back_as_it_was(state: GrantState) -> None:
 def test_what_is_no_grant_is_not_packed(bad: Any) -> None:
     """A snapshot that holds something else is refused when it is loaded, not when the lock is looked at."""
     with pytest.raises(ValueError, match="not a grant"):
-        packed(bad, Encoder().pack)
+        packed(bad)
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -5,8 +5,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raftlock.locks.records import Waiter
 from raftlock_wire.codec import array_body_offset, array_header, pack, split_array, unpack
 from raftlock_wire.errors import BadFrame
+from raftlock_wire.messages import GrantState, Op
+from raftlock_wire.own import pack_own
 
 values = st.recursive(
     st.none()
@@ -101,3 +104,27 @@ def test_headers_of_every_size(count: int) -> None:
         pack([None] * count),
         len(header),
     )
+
+
+@given(
+    values | st.floats() | st.sampled_from([*Op, *GrantState, Waiter(*range(len(Waiter._fields)))])
+)
+def test_both_encoders_give_the_same_bytes(value: object) -> None:
+    """Nodes of two builds hash the same audit."""
+    assert pack_own([value]) == pack([value])
+
+
+@pytest.mark.parametrize("bits", [4, 5, 7, 8, 15, 16, 31, 32, 63])
+def test_both_encoders_change_formats_at_the_same_places(bits: int) -> None:
+    """Of numbers, and of the lengths of text, bytes, arrays and maps."""
+    edges = [2**bits - 1, 2**bits]
+    sized = [("x" * n, b"x" * n, [0] * n, dict.fromkeys(map(str, range(n)))) for n in edges if bits <= 16]  # fmt: skip
+    value = [edges, [-n for n in edges], sized]
+
+    assert pack_own(value) == pack(value)
+
+
+@pytest.mark.parametrize("data", [b"\x91\xd6\xff\0\0\0\x01", b"\x91" * 1_020 + b"\x01"], ids=["timestamp", "deep"])  # fmt: skip
+def test_a_node_can_encode_whatever_it_decoded(data: bytes) -> None:
+    """A follower passes on what its leader answered, and looks only at the first fields."""
+    assert pack_own(unpack(data)) == data
