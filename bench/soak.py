@@ -4,20 +4,25 @@ Each minute is one line of a file: an open loop at a steady rate over new connec
 left to expire. A run goes on where the file ends, on a new cluster, so evidence grows over several runs; memory is
 judged within a run, since each begins with an empty node. With --full the load is all that the cluster takes: nothing fails,
 so every election is a false one.
+
+A shared machine may itself become slower in half an hour. So every few minutes the same load goes in short turns to the
+cluster and to a new one: a cluster that ages falls behind that one more and more, and a slower machine hits both.
 """
 
 import argparse
 import json
+import statistics
 import time
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
 import uvloop
 
-from bench.arithmetic import latency_summary, slope
+from bench.arithmetic import latency_summary, mean_ratio, slope
 from bench.cluster import OwnCluster, own_cluster
 from bench.open_loop import OpenTally, open_loop
-from bench.process import descriptors, rss, statuses
+from bench.process import cpu_s, descriptors, rss, statuses
 from bench.report import (
     Ticks,
     add_common,
@@ -28,6 +33,7 @@ from bench.report import (
     write,
     yardstick_ms,
 )
+from bench.rounds import interleaved
 from bench.throughput import WORKLOADS
 from raftlock.client.load import Tally, find_leader, run_load
 
@@ -39,6 +45,10 @@ GROWTH_MAX = 0.02
 LATENCY_GROWTH_MAX = 0.25
 """The same for latency, which a busy machine moves."""
 LATENCIES_MAX = 100_000
+TWIN_EVERY_MINUTES = 3
+TWIN_ROUNDS = 6
+TURNS_A_MINUTE = 40
+OF_TWIN = ("p50_ms", "nodes_us_per_operation")
 STALL = "raftlock_loop_longest_stall_seconds"
 
 
@@ -89,6 +99,54 @@ async def minute(
         ),
         "errors": tally.statuses,
     }
+
+
+async def turn(
+    cluster: OwnCluster, options: argparse.Namespace, errors: Counter[str]
+) -> dict[str, float]:
+    """Load a cluster for a short while, and return the figures OF_TWIN. Add what was refused to `errors`."""
+    leader = await find_leader(cluster.endpoints)
+    pids = [node.pid for node in (await statuses(cluster.endpoints)).values()]
+    seconds, before_s = options.minute_seconds / TURNS_A_MINUTE, sum(map(cpu_s, pids))
+    tally = await load(leader, rate=options.rate, connections=options.connections, seconds=seconds)
+    used_s = sum(map(cpu_s, pids)) - before_s
+    errors.update(tally.statuses)
+    return {
+        "p50_ms": latency_summary(tally.latencies)["p50_ms"],
+        "nodes_us_per_operation": used_s * 1e6 / max(1, len(tally.latencies)),
+    }
+
+
+def beside_new(
+    cluster: OwnCluster, options: argparse.Namespace, errors: Counter[str]
+) -> dict[str, dict[str, float]]:
+    """Return the medians of a cluster's turns, as "old", and of those of one that is started for that, as "new"."""
+    turns: dict[str, list[dict[str, float]]] = {"old": [], "new": []}
+    with own_cluster() as new:
+        for order in interleaved([("old", cluster), ("new", new)], TWIN_ROUNDS):
+            for side, loaded in order:
+                turns[side].append(uvloop.run(turn(loaded, options, errors)))
+    return {
+        side: {key: round(statistics.median(one[key] for one in seen), 3) for key in OF_TWIN}
+        for side, seen in turns.items()
+    }
+
+
+def ageing(samples: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the old cluster's figures over a new one's, with an interval of 95 %: in the younger half of the looks, and in the older."""
+    looks = [one for one in samples if "twins" in one]
+    looks.sort(key=lambda one: one["minute_of_run"])
+    if len(looks) < 2:
+        return []
+    rows = []
+    for key in OF_TWIN:
+        for half in looks[: len(looks) // 2], looks[len(looks) // 2 :]:
+            pairs = [(one["twins"]["old"][key], one["twins"]["new"][key]) for one in half]
+            ratios = [old / new for old, new in pairs if old and new]
+            ratio, low, high = mean_ratio(ratios) if ratios else (None, None, None)
+            ages = f"{half[0]['minute_of_run'] + 1} to {half[-1]['minute_of_run'] + 1}"
+            rows.append({"what": key, "minutes": ages, "ratio": ratio, "low": low, "high": high})
+    return rows
 
 
 def judge(samples: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
@@ -154,6 +212,9 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
                 seconds=options.minute_seconds,
             )
         )
+        if (of_run + 1) % TWIN_EVERY_MINUTES == 0:
+            errors = Counter[str](sample["errors"])
+            sample |= {"twins": beside_new(cluster, options, errors), "errors": errors}
         sample |= {"run": run_number, "minute_of_run": of_run, "elections": sample["term"] - term}
         if sample["elections"]:
             sample["said_of_leaders"] = cluster.said_of_leaders()
@@ -162,7 +223,7 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
             lines.write(json.dumps(sample) + "\n")
         print(
             f"minute {number}: p50 {sample['p50_ms']:.3g} ms, p99 {sample['p99_ms']:.3g} ms, "
-            f"{sample['rss_bytes'] >> 20} MiB, {sample['descriptors']} descriptors, errors {sample['errors'] or 'none'}",
+            f"{sample['rss_bytes'] >> 20} MiB, {sample['descriptors']} descriptors, errors {dict(sample['errors']) or 'none'}",
             flush=True,
         )
 
@@ -192,11 +253,15 @@ def run(options: argparse.Namespace) -> int:
             errors[name] = errors.get(name, 0) + number
     elections = sum(sample.get("elections", 0) for sample in samples)
     print(table(("what", "first", "last", "growth an hour", "flat"), rows))
+    aged = ageing(samples)
+    if aged:
+        heads = ("what", "minutes old", "x a new cluster's", "95 %: from", "to")
+        print(table(heads, [tuple(row.values()) for row in aged]))
     print(
         f"{said}; {len(samples)} minutes in {samples[-1]['run']} runs, {elections} elections, errors {errors or 'none'}; {machine_line()}"
     )
     results = {"rate": options.rate, "verdict": said, "judged": judged, "errors": errors}
-    write(options, {**results, "elections": elections, "samples": samples})
+    write(options, {**results, "ageing": aged, "elections": elections, "samples": samples})
     if any(one["flat"] is None for one in judged.values()):
         return 2
     return 0 if said == "flat" and not errors and not elections else 1

@@ -63,6 +63,32 @@ def test_a_new_run_begins_with_empty_nodes() -> None:
     assert soak.verdict(soak.judge(first + second)) == "flat"
 
 
+@pytest.mark.parametrize(("older", "found"), [(1.0, [1.0, 1.0]), (1.5, [1.0, 1.5])])
+def test_a_new_cluster_tells_ageing_from_a_slower_machine(
+    older: float, found: list[float], monkeypatch: Any
+) -> None:
+    """The machine becomes slower with every turn. Only a cluster that does so itself, from its fifteenth minute on, shows."""
+    slowness, age = itertools.count(100), 0
+    errors: Counter[str] = Counter()
+
+    async def turn(cluster: str, _: Any, errors: Counter[str]) -> dict[str, float]:
+        errors[cluster] += 1
+        own = older if cluster == "old" and age >= 15 else 1.0
+        return dict.fromkeys(soak.OF_TWIN, next(slowness) * own)
+
+    monkeypatch.setattr(soak, "turn", turn)
+    monkeypatch.setattr(soak, "own_cluster", lambda: nullcontext("new"))
+    samples = []
+    for age in range(2, 30, 3):
+        samples.append(sample(age, twins=soak.beside_new("old", Mock(), errors)))  # type: ignore[arg-type]
+
+    rows = [row for row in soak.ageing(samples) if row["what"] == "p50_ms"]
+
+    assert [row["ratio"] for row in rows] == found
+    assert [row["minutes"] for row in rows] == ["3 to 15", "18 to 30"]
+    assert errors == {"old": 60, "new": 60}
+
+
 def test_a_line_that_was_cut_off_is_no_minute(tmp_path: Path) -> None:
     """A soak that was killed while it wrote goes on behind the last whole line."""
     file = tmp_path / "soak.jsonl"
