@@ -8,7 +8,7 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled compiled-test compiled-proof cluster test sim chaos abuse lint bench etcd docs image docker-cluster docker-test compose-test clean
+.PHONY: help setup compiled compiled-test compiled-proof cluster test test-oldest sim chaos abuse lint bench etcd docs image docker-cluster docker-test compose-test clean
 
 help: ## List the verbs
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -68,6 +68,12 @@ cluster: $(if $(AUDIT_S3),$(SHIP_STAMP),$(RUN_STAMP)) ## Run three nodes on loop
 test: export RAFTLOCK_TEST_S3 ?= $(abspath $(wildcard ../shared/s3/server))
 test: $(STAMP) ## Run the whole test suite
 	@$(BIN)/pytest --quiet --numprocesses 3 --dist loadgroup
+
+test-oldest: $(STAMP) ## Run it with the oldest libraries that pyproject.toml allows a user
+	@rm -rf $(VENV)/oldest
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --target $(VENV)/oldest \
+	  $$(sed -n '/^dependencies/,/^sql/p' pyproject.toml | grep -o '[a-z0-9-]*>=[0-9.]*' | tr '>' '=')
+	@PYTHONPATH=$(abspath $(VENV)/oldest) $(MAKE) --no-print-directory test
 
 sim: $(STAMP) ## Run 200 seeds of the simulator
 	@$(BIN)/python -m raftlock.testing.sim --seeds 0-199 --jobs 2
