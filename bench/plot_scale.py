@@ -61,6 +61,7 @@ def draw_soak(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> 
     ):
         right.plot(minutes, [one.get(key) for one in samples], label=label, color=color)
     right.set(yscale="log", ylabel="latency and yardstick, ms")
+    right.margins(y=0.15)  # room for the legend
     lines = [*axes.get_lines(), *right.get_lines()]
     axes.legend(
         lines, [line.get_label() for line in lines], loc="upper center", ncols=4, fontsize=8
