@@ -6,6 +6,8 @@ connections: attached and silent, each with its session. sessions: many of one c
 load of `throughput pipelined`, once before and once after on the same cluster: cost must not grow with what is idle.
 The machine's speed changes between the two, so the same load also goes to the cluster and to an empty twin in short turns.
 What a cluster does unasked, such as renewals, slows its twin too: that is measured by itself, with pauses in turns.
+So does a snapshot, and the next one of a large table may be a minute away: --cycle goes on from the end of one to the end
+of another, and compares processor time, which counts wherever the load is meanwhile.
 
 With --json FILE a run goes on where one was cut off: a size that the file has is not measured again, and keeps its own
 commit and machine.
@@ -73,6 +75,8 @@ IDLE_TURN_S = 0.5
 TURNS = 10
 KEEPING_TURNS = 30
 TURN_WARM_UP_S = 0.1
+CYCLE_TURN_S = 1.0
+CYCLE_TIMEOUT_S = 600.0
 STALL = "raftlock_loop_longest_stall_seconds"
 DEAD = "raftlock_timer_entries_dead"
 SNAPSHOT = "raftlock_snapshot_duration_seconds"
@@ -182,6 +186,48 @@ async def of_twin(leader: str, twin: str, seconds: float, errors: Counter[str]) 
     return round(sum(own) / sum(its), 3)
 
 
+async def until_saved(
+    clusters: tuple[OwnCluster, OwnCluster], seconds: float, errors: Counter[str]
+) -> list[int] | None:
+    """Load two clusters in turns for `seconds` or more, until the first one's leader has just saved a snapshot.
+
+    Return the operations of each; None if it saved none in time.
+    """
+    leaders = [await find_leader(cluster.endpoints) for cluster in clusters]
+    operations, began = [0, 0], time.monotonic()
+    while time.monotonic() - began < CYCLE_TIMEOUT_S:
+        saved = clusters[0].metrics(leaders[0]).get(f"{SNAPSHOT}_count")
+        for side in (0, 1):
+            tally, _ = await run_load(
+                leaders[side], connections=8, depth=256, seconds=CYCLE_TURN_S, warmup=0.0
+            )
+            operations[side] += tally.operations
+            errors.update(tally.statuses)
+        long_enough = time.monotonic() - began >= seconds
+        if long_enough and clusters[0].metrics(leaders[0]).get(f"{SNAPSHOT}_count") != saved:
+            return operations
+    return None
+
+
+async def over_cycle(
+    cluster: OwnCluster, twin: OwnCluster, seconds: float, errors: Counter[str]
+) -> dict[str, float] | None:
+    """Return the microseconds of processor that an operation takes on all nodes of each, over whole cycles of snapshots."""
+    both = cluster, twin
+    pids = [[node.pid for node in (await statuses(one.endpoints)).values()] for one in both]
+    if await until_saved(both, 0.0, errors) is None:
+        return None
+    before = [sum(map(cpu_s, nodes)) for nodes in pids]
+    operations = await until_saved(both, seconds, errors)
+    if operations is None:
+        return None
+    own, its = (
+        (sum(map(cpu_s, nodes)) - was) / done * 1e6
+        for nodes, was, done in zip(pids, before, operations, strict=True)
+    )
+    return {"operations": operations[0], "us": round(own, 2), "twin_us": round(its, 2)}
+
+
 async def keeping_cost(cluster: OwnCluster, held: Held, seconds: float) -> dict[str, float] | None:
     """Return what it costs to renew what is held, or to keep its sessions alive: the same cluster with and without, in turns.
 
@@ -220,9 +266,10 @@ async def pipelined(cluster: OwnCluster, seconds: float) -> dict[str, Any]:
 
 
 async def measure_size(
-    cluster: OwnCluster, twin: OwnCluster, what: str, size: int, seconds: float, *, busy: bool
+    cluster: OwnCluster, twin: OwnCluster, what: str, size: int, options: argparse.Namespace
 ) -> dict[str, Any]:
-    """Fill a fresh cluster, and measure. `busy`: nodes catch up under load."""
+    """Fill a fresh cluster, and measure as the options `seconds`, `cycle` and `busy` say."""
+    seconds, busy = options.seconds, options.busy
     nodes = await caught_up(cluster)
     term = max(node.term for node in nodes.values())
     first = await pipelined(cluster, seconds)
@@ -244,6 +291,9 @@ async def measure_size(
         leader, other = await find_leader(cluster.endpoints), await find_leader(twin.endpoints)
         ratio = await of_twin(leader, other, seconds, held.errors)
         keeping = await keeping_cost(cluster, held, seconds)
+        cycle = await over_cycle(cluster, twin, 4 * seconds, held.errors) if options.cycle else None
+        if options.cycle and cycle is None:
+            held.errors["no snapshot in time"] += 1
         dead.append(await dead_entries(cluster))
         if held.keeping is not None and held.keeping.done():
             # Else what was lost since would pass for the server's doing.
@@ -264,6 +314,7 @@ async def measure_size(
             "operations_per_second": load["operations_per_second"],
             "of_twin": ratio,
             "keeping": keeping,
+            "cycle": cycle,
             "p50_ms": load["p50_ms"],
             "p99_ms": load["p99_ms"],
             "empty_idle_cores": empty_idle,
@@ -326,6 +377,12 @@ def show(what: str, rows: list[dict[str, Any]]) -> str:
         for one in rows
         if one.get("keeping")
     ]
+    lines += [
+        f"beside {one['size']:,}, over whole cycles of snapshots, an operation takes {cycle['us']:g} us of the nodes' "
+        f"processors: {cycle['us'] / cycle['twin_us']:.2f} times the twin's"
+        for one in rows
+        if (cycle := one.get("cycle"))
+    ]
     return "\n".join(lines)
 
 
@@ -348,9 +405,7 @@ def run(options: argparse.Namespace) -> int:
                 continue
             try:
                 with own_cluster(settings) as cluster, own_cluster(settings) as twin:
-                    job = measure_size(
-                        cluster, twin, what, size, options.seconds, busy=options.busy
-                    )
+                    job = measure_size(cluster, twin, what, size, options)
                     done[str(size)] = uvloop.run(job) | {"commit": commit(), "machine": machine()}
             except NotKept as error:
                 print(f"{what} {size:,}: left out: {error.leases:,} were too many", file=sys.stderr)
@@ -377,6 +432,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--hold", nargs="+", choices=HOLD, default=["locks"], metavar="WHAT", help=f"of {', '.join(HOLD)} (default: locks)")  # fmt: skip
     parser.add_argument("--sizes", type=count, nargs="+", metavar="N", help="how many of each (default: some for each kind)")  # fmt: skip
     parser.add_argument("--full", action="store_true", help="also the largest sizes: 1e7 locks, 1e6 renewed, in sessions, waiters, 10,000 connections")  # fmt: skip
+    parser.add_argument("--cycle", action="store_true", help="also the processor time of an operation over whole cycles of snapshots: minutes for a large table")  # fmt: skip
     parser.add_argument("--busy", action="store_true", help="the killed follower and the empty node catch up under 8 x 256 in flight")  # fmt: skip
     parser.add_argument("--memory-left", type=count, default=4 << 30, metavar="BYTES", help="a size that would leave less is left out (default: 4294967296)")  # fmt: skip
     parser.add_argument(

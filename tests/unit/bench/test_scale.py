@@ -152,7 +152,9 @@ def test_an_election_counts_whichever_step_it_came_in(step: str, monkeypatch: An
     monkeypatch.setattr(scale, "HOLD", {"locks": AsyncMock(return_value=Held([]))})
     monkeypatch.setattr(scale, step, election)
 
-    found = asyncio.run(scale.measure_size(cluster, Mock(), "locks", 10, 1.0, busy=False))
+    options = argparse.Namespace(seconds=1.0, cycle=False, busy=False)
+
+    found = asyncio.run(scale.measure_size(cluster, Mock(), "locks", 10, options))
 
     assert (found["terms_passed"], found["said_of_leaders"]) == (1, ["elected"])
 
@@ -225,6 +227,39 @@ def test_a_drifting_machine_leaves_the_ratio_to_the_twin_alone(monkeypatch: Any)
 
     assert asyncio.run(scale.of_twin("full", "empty", 1.0, errors)) == 0.5
     assert errors == {"full": scale.TURNS, "empty": scale.TURNS}
+
+
+@pytest.mark.parametrize(
+    ("first_saved", "found"),
+    [(1, (5_000, 3_000.0)), (4, (5_000, 3_000.0)), (10_000, None)],
+)
+def test_a_cycle_has_one_snapshot_wherever_the_fill_left_the_nodes(
+    first_saved: int, found: tuple[int, float] | None, monkeypatch: Any
+) -> None:
+    """A turn is a thousand operations in a second. Every fifth of the twin's, the other cluster spends ten on a snapshot."""
+    spent, turns, saved = Counter[str](), Counter[str](), [0]
+
+    async def load(endpoint: str, **_: Any) -> tuple[Tally, float]:
+        turns[endpoint] += 1
+        spent[endpoint] += 1
+        since = turns[endpoint] - first_saved
+        if endpoint == "empty" and since >= 0 and since % 5 == 0:
+            spent["full"] += 10
+            saved[0] += 1
+        return Tally(1_000), 1.0
+
+    def cluster(name: str) -> Mock:
+        return Mock(endpoints=name, metrics=lambda _: {f"{scale.SNAPSHOT}_count": saved[0]})
+
+    monkeypatch.setattr(scale, "run_load", load)
+    monkeypatch.setattr(scale, "cpu_s", spent.__getitem__)
+    monkeypatch.setattr(scale, "time", SimpleNamespace(monotonic=turns.total))
+    monkeypatch.setattr(scale, "find_leader", AsyncMock(side_effect=str))
+    monkeypatch.setattr(scale, "statuses", AsyncMock(side_effect=lambda n: {n: Mock(pid=n)}))
+
+    cycle = asyncio.run(scale.over_cycle(cluster("full"), cluster("empty"), 1.0, Counter()))
+
+    assert cycle == (found and {"operations": found[0], "us": found[1], "twin_us": 1_000.0})
 
 
 def test_renewals_are_paused_in_the_turns_of_one_side(monkeypatch: Any) -> None:
