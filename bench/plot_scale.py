@@ -36,13 +36,22 @@ def _draw_speed(axes: Any, results: dict[str, Any]) -> None:
     for what, sizes in results.items():
         points = sorted((one["size"], one["of_twin"]) for one in sizes.values())
         # Renewals are not idle: they slow the twin too.
-        if points and what != "renewed":
-            axes.plot(*zip(*points, strict=True), marker="o", label=what)
+        if not points or what == "renewed":
+            continue
+        (line,) = axes.plot(*zip(*points, strict=True), marker="o", label=f"{what}: op/s in turns")
+        cycles = sorted(
+            (one["size"], cycle["twin_us"] / cycle["us"])
+            for one in sizes.values()
+            if (cycle := one.get("cycle"))
+        )
+        if cycles:
+            label = f"{what}: per processor second, whole cycles"
+            axes.plot(*zip(*cycles, strict=True), "s--", color=line.get_color(), label=label)
     axes.axhline(1.0, color="0.4", linewidth=0.8)
-    axes.set(xscale="log", xlabel="held and idle", ylabel="op/s, times an empty cluster's")
+    axes.set(xscale="log", xlabel="held and idle", ylabel="speed, times an empty cluster's")
     axes.set_ylim(bottom=0)
     axes.grid(alpha=0.3)
-    axes.legend(loc="lower left")
+    axes.legend(loc="lower left", fontsize="small")
 
 
 def draw_soak(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> str:

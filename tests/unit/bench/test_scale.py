@@ -13,8 +13,9 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from matplotlib.figure import Figure
 
-from bench import goals, plot, scale, soak
+from bench import goals, plot, plot_scale, scale, soak
 from bench.arithmetic import slope
 from bench.cluster import OwnCluster
 from bench.hold import Held
@@ -189,6 +190,16 @@ def test_both_have_a_picture(tmp_path: Path) -> None:
     ]
 
     assert files == ["scale.svg", "scale.png", "soak.svg", "soak.png"]
+
+
+def test_the_picture_has_the_cost_of_whole_cycles_as_a_speed() -> None:
+    """Twice the processor time is half the speed, however well the short turns went."""
+    figure, one = Figure(), size(10, cycle={"us": 14.0, "twin_us": 7.0})
+
+    plot_scale.draw_scale(figure, {"locks": {"10": one}}, {})
+
+    in_turns, whole, _ = figure.axes[1].get_lines()
+    assert (in_turns.get_ydata(), whole.get_ydata()) == ([1.0], [0.5])
 
 
 @pytest.mark.parametrize(
