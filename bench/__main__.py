@@ -6,32 +6,36 @@ import gc
 import signal
 import sys
 
-from bench import (
-    account,
-    against,
-    audit_bytes,
-    ceiling,
-    compare,
-    contended,
-    cost,
-    expiry,
-    failover,
-    goals,
-    handover,
-    latency,
-    leases,
-    micro,
-    mixed,
-    one_lock_history,
-    outage,
-    plot,
-    scale,
-    soak,
-    standstill,
-    tamper,
-    throughput,
-)
-from raftlock.client import Unavailable
+try:
+    from bench import (
+        account,
+        against,
+        audit_bytes,
+        ceiling,
+        compare,
+        contended,
+        cost,
+        expiry,
+        failover,
+        goals,
+        handover,
+        latency,
+        leases,
+        micro,
+        mixed,
+        one_lock_history,
+        outage,
+        plot,
+        scale,
+        soak,
+        standstill,
+        tamper,
+        throughput,
+    )
+    from raftlock.client import Unavailable
+except ModuleNotFoundError as missing:
+    # `make cluster` installs only what a node needs.
+    sys.exit(f"bench: {missing}: run `make setup`, and then `.venv/bin/python -m bench`")
 
 COMMANDS = {
     "throughput": throughput,

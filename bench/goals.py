@@ -124,9 +124,9 @@ def expiry(*path: str) -> Measure:
     return read
 
 
-def at_locks(locks: int, key: str) -> Measure:
+def at_locks(locks: int, *path: str) -> Measure:
     """Return what reads a figure of `scale` at a number of locks."""
-    return at("scale", "locks", str(locks), key)
+    return at("scale", "locks", str(locks), *path)
 
 
 def keeping_cost(what: str, share: str) -> Measure:
@@ -182,7 +182,7 @@ GOALS = (
     Goal("failover, SIGSTOP", "max ms", 600, struck("stop", "gap_max_ms"), at_most=True),
     Goal("failover, cut network", "median ms", 600, struck("cut", "gap_median_ms"), at_most=True),
     Goal("failover, cut network", "max ms", 600, struck("cut", "gap_max_ms"), at_most=True),
-    Goal("10 M locks", "op/s, x the empty table's", 0.9, at_locks(LOCKS, "of_twin")),
+    Goal("10 M locks", "operations a processor second, x the empty table's", 0.9, over(at_locks(LOCKS, "cycle", "twin_us"), at_locks(LOCKS, "cycle", "us"))),
     Goal("10 M locks", "memory of a node, GB", 2.5, over(at_locks(LOCKS, "rss_bytes"), lambda _: 1e9), at_most=True),
     Goal("10 M locks", "longest stall ms", 50, at_locks(LOCKS, "longest_stall_ms"), at_most=True),
     Goal("10 M locks", "restart s", 30, at_locks(LOCKS, "restart_s"), at_most=True),

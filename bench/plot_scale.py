@@ -38,14 +38,14 @@ def _draw_speed(axes: Any, results: dict[str, Any]) -> None:
         # Renewals are not idle: they slow the twin too.
         if not points or what == "renewed":
             continue
-        (line,) = axes.plot(*zip(*points, strict=True), marker="o", label=f"{what}: op/s in turns")
+        (line,) = axes.plot(*zip(*points, strict=True), marker="o", label=f"{what}: short turns")
         cycles = sorted(
             (one["size"], cycle["twin_us"] / cycle["us"])
             for one in sizes.values()
             if (cycle := one.get("cycle"))
         )
         if cycles:
-            label = f"{what}: per processor second, whole cycles"
+            label = f"{what}: whole cycles"
             axes.plot(*zip(*cycles, strict=True), "s--", color=line.get_color(), label=label)
     axes.axhline(1.0, color="0.4", linewidth=0.8)
     axes.set(xscale="log", xlabel="held and idle", ylabel="speed, times an empty cluster's")

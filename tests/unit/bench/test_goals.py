@@ -103,7 +103,8 @@ def test_scale_and_expiry_are_read_as_their_commands_write_them() -> None:
             "rss_bytes": 2.4e9,
             "longest_stall_ms": 80.0,
             "restart_s": None,
-            "of_twin": 0.95,
+            "of_twin": 0.5,
+            "cycle": {"us": 4.0, "twin_us": 3.8},
         },
     }
     late = {
@@ -119,7 +120,7 @@ def test_scale_and_expiry_are_read_as_their_commands_write_them() -> None:
     )
 
     assert {key: one for key, one in found.items() if key[0].startswith(("10 M", "1 M"))} == {
-        ("10 M locks", "op/s, x the empty table's"): (0.95, "met"),
+        ("10 M locks", "operations a processor second, x the empty table's"): (0.95, "met"),
         ("10 M locks", "memory of a node, GB"): (2.4, "met"),
         ("10 M locks", "longest stall ms"): (80.0, "not met"),
         ("10 M locks", "restart s"): (None, "not measured"),

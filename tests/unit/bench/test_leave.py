@@ -1,8 +1,11 @@
-"""A bench that is told to end does."""
+"""A bench that is told to end does, and one that cannot begin says why."""
 
 import asyncio
 import signal
 import socket
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 import uvloop
@@ -31,3 +34,14 @@ def test_a_signal_while_answers_are_read_ends_the_run() -> None:
 
     with pytest.raises(SystemExit, match="143"):
         uvloop.run(load())
+
+
+def test_without_its_packages_it_says_what_to_install() -> None:
+    """`make cluster` installs only what a node needs."""
+    run = "import runpy, sys; sys.modules['hdrh'] = None; runpy.run_module('bench', run_name='__main__')"
+    root = Path(__file__).parents[3]
+
+    done = subprocess.run([sys.executable, "-c", run], cwd=root, capture_output=True, text=True)
+
+    (line,) = done.stderr.splitlines()
+    assert (done.returncode, "hdrh" in line, "make setup" in line) == (1, True, True)
