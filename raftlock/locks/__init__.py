@@ -2,9 +2,10 @@
 
 from raftlock.locks.applied import Applied
 from raftlock.locks.life import setting_problem
+from raftlock.locks.loader import SnapshotLoader
 from raftlock.locks.reads import OwnLease, RenewalClass, Terms, own_leases
 from raftlock.locks.records import Grant, PlainGrant, Session, Settings, Waiter
-from raftlock.locks.snapshot import SnapshotLoader, SnapshotStream
+from raftlock.locks.snapshot import SnapshotStream
 from raftlock.locks.table import LockTable
 from raftlock.locks.versions import (
     SETTINGS_SINCE,

@@ -73,6 +73,8 @@ def open_session(
     if table.stream is not None:
         table.stream.before_new_session(session_id)
     table.sessions[session_id & 255][session_id] = session
+    if table.changes is not None:
+        table.changes.sessions[session_id & 255][session_id] = None
     table.nonces[nonce] = session_id
     table.session_count += 1
     applied.opened.append((session_id, ttl_ms))

@@ -54,7 +54,7 @@ def new_life(
     table.index, table.young = fresh.index, fresh.young
     table.nursery.clear()
     table.lock_count = table.waiter_count = table.session_count = table.logged_count = 0
-    table.stream = None
+    table.stream = table.changes = None
     return (0, int(Status.OK), True)
 
 

@@ -1,23 +1,22 @@
 """A snapshot of exactly the state at one index, as a stream of chunks that does not stall the loop (decision 14).
 
 What a resource had at the index is noted before its first change after it, and a session is copied; the rest is read in
-slices as the stream goes. A chunk is one msgpack array that begins with its kind.
+slices as the stream goes. A chunk is one msgpack array that begins with its kind. An increment is such a stream of only
+what has changed since the snapshot before it. storage/FORMAT.md lists the chunks.
 """
 
-from collections import OrderedDict
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from io import BytesIO
 from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
-from raftlock.locks.packing import Stored, encode_whole, packed, packed_all
-from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Settings, Waiter
+from raftlock.locks.changes import Changes, note_changes
+from raftlock.locks.packing import Stored, encode_whole, packed_all
+from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Waiter
 from raftlock.locks.versions import PACKED_SINCE
-from raftlock_wire.codec import array_header, unpack
-from raftlock_wire.errors import BadFrame
+from raftlock_wire.codec import array_header
 from raftlock_wire.invariant import check
-from raftlock_wire.messages import GrantState
 from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
@@ -26,8 +25,7 @@ if TYPE_CHECKING:
 
 FORMATS = 1, 2
 """The first one has grants as arrays with their resources; versions of the state machine before PACKED_SINCE write it."""
-HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED = range(7)
-_ARRAY_MAX = 1 << 24
+HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED, INCREMENT, CHANGED, NO_SESSION = range(10)
 _LOCKS_HEAD = array_header(2) + pack_own(LOCKS)
 _PACKED_HEAD = array_header(3) + pack_own(PACKED)
 _QUEUE_HEAD = array_header(3) + pack_own(QUEUE)
@@ -37,6 +35,8 @@ STEP_WORK = 500
 """Waiters, sessions and their slots that are encoded before a turn has done enough: a few milliseconds."""
 _LOCKS_TO_A_SLOT = 8
 """Locks of a session that take as long as one of its slots."""
+_NAMES_TO_A_SLOT = 32
+"""And names that are freed, or waiters that are listed."""
 _BUCKET_WORK = 4
 """Of a bucket, however little it holds: with a few locks in each, 256 KiB of them took 20 ms."""
 
@@ -74,6 +74,12 @@ class SnapshotStream:
             self._handing_on.setdefault(_number(name), []).append(name)
         self._work = 0
         """Done since a turn had enough. Locks do not count: they are quick, and the bytes of a part bound them."""
+        self._changed = table.changes or Changes(index=0, whole_size=0, saved_count=0)
+        """Before the index. It is freed bucket by bucket."""
+        note_changes(table)
+        self._changes = table.changes
+        """After the index, for the next snapshot."""
+        self._size = 0
         self._parts = self._stream()
 
     def next_chunk(self) -> bytes | None:
@@ -87,14 +93,17 @@ class SnapshotStream:
         if self._work >= STEP_WORK:
             self._work = 0
             return b""
-        return next(self._parts, None)
+        chunk = next(self._parts, None)
+        self._size += len(chunk or b"")
+        return chunk
 
     def close(self) -> list[Any]:
         """End before the snapshot is complete. Return the copies, to be freed part by part."""
         # What makes the chunks refers to this stream, and so to the table: a cycle that is old when the collector looks.
         self._parts.close()
         queues = [queue for noted in self._queues_before.values() for queue in noted.values()]
-        return [self._nursery, *self._session_copies, *self._before, *queues]
+        copies = [self._nursery, *self._session_copies, *self._before, *queues]
+        return copies + self._changed.parts()
 
     def before_resource(self, number: int, resource: str) -> None:
         """Note what a resource of this bucket has, as it is about to change."""
@@ -140,15 +149,40 @@ class SnapshotStream:
         """Note what the nursery had under its buckets, and yield b"" after each step but the last."""
         while self._nursery:
             resource, grant = self._nursery.popitem()
+            number = _number(resource)
             # Over what was noted if it has moved since: then its bucket had nothing.
-            self._before[_number(resource)][resource] = grant
+            self._before[number][resource] = grant
+            self._changed.resources[number][resource] = None
+            if self._changes is not None:
+                # It may be released from there, and the hot path would tell nobody.
+                self._changes.resources[number][resource] = None
             if self._nursery and not len(self._nursery) % (STEP_WORK * _LOCKS_TO_A_SLOT):
                 yield b""
 
     def _stream(self) -> Generator[bytes, None, None]:
         yield self._head
         yield from self._note_nursery()
+        yield from self._stream_resources()
+        yield from self._stream_sessions()
+        yield pack_own((ORDER, *self._order))
+        yield pack_own((END,))
+        if self._changes is not None:
+            self._changes.whole_size, self._changes.saved_count = self._saved()
+        if self._table.stream is self:
+            self._table.stream = None
+
+    def _saved(self) -> tuple[int, int]:
+        """Return the bytes of the last whole snapshot, and how many resources and sessions were added to it."""
+        return self._size, 0
+
+    def _stream_resources(self) -> Iterator[bytes]:
         for number, held in enumerate(self._buckets):
+            if number in self._changed.resources:
+                self._work += len(self._changed.resources.pop(number)) // _NAMES_TO_A_SLOT
+                if self._work >= STEP_WORK:
+                    # An emptied table has many of them, and no chunk in between.
+                    self._work = 0
+                    yield b""
             if not (held or self._before[number] or number in self._handing_on):
                 self._done_buckets = number + 1
                 continue
@@ -157,24 +191,91 @@ class SnapshotStream:
             self._work += _BUCKET_WORK
             if bucket.grants:
                 yield _encode_grants(bucket.grants, self._version)
-            for name, waiters in sorted(bucket.queues.items()):
-                self._work += 1 + len(waiters) % STEP_WORK
-                yield from _encode_queue(name, waiters)
+            yield from self._stream_queues(bucket.queues)
+
+    def _stream_queues(self, queues: Mapping[str, list[Waiter]]) -> Iterator[bytes]:
+        for name, waiters in sorted(queues.items()):
+            self._work += 1 + len(waiters) % STEP_WORK
+            yield from _encode_queue(name, waiters)
+
+    def _stream_sessions(self) -> Iterator[bytes]:
         for number, sessions in enumerate(self._sessions):
             copies = self._session_copies[number]
-            for session_id in sorted(sessions.keys() | copies.keys()):
+            for session_id in sorted(self._session_ids(number)):
                 # Looked up now: it may have changed, or gone, since the chunk before this one.
-                session = copies[session_id] if session_id in copies else sessions[session_id]
-                if session is None:
-                    continue
-                self._work += 1 + len(session.slots) % STEP_WORK
-                yield from _encode_session(session)
+                session = copies.get(session_id, sessions.get(session_id))
+                yield from self._stream_session(session_id, session)
             self._done_sessions = number + 1
+            self._changed.sessions.pop(number, None)
             copies.clear()
-        yield pack_own((ORDER, *self._order))
-        yield pack_own((END,))
-        if self._table.stream is self:
-            self._table.stream = None
+
+    def _session_ids(self, number: int) -> Iterable[int]:
+        return self._sessions[number].keys() | self._session_copies[number].keys()
+
+    def _stream_session(self, session_id: int, session: Session | None) -> Iterator[bytes]:
+        del session_id
+        if session is not None:
+            self._work += 1 + len(session.slots) % STEP_WORK
+            yield from _encode_session(session)
+
+
+class IncrementStream(SnapshotStream):
+    """Of the state at its index, the resources and sessions that changed since the table's last snapshot began."""
+
+    def __init__(self, table: "LockTable") -> None:
+        check(table.changes is not None, "an increment is of changes that were noted")
+        super().__init__(table)
+        self._count = 0
+
+    def _stream(self) -> Generator[bytes, None, None]:
+        yield pack_own((INCREMENT, self._changed.index))
+        yield from super()._stream()
+
+    def _saved(self) -> tuple[int, int]:
+        return self._changed.whole_size, self._changed.saved_count + self._count
+
+    def _stream_resources(self) -> Iterator[bytes]:
+        # Several buckets make a chunk: each has few changes, and a start reads hundreds of increments.
+        grants: dict[str, Stored] = {}
+        queues: dict[str, list[Waiter]] = {}
+        changed = self._changed.resources
+        for number in sorted(changed):
+            bucket = self._of_bucket(number, changed.pop(number))
+            self._done_buckets = number + 1
+            grants |= bucket.grants
+            queues |= bucket.queues
+            self._work += 1 + sum(map(len, bucket.queues.values())) // _NAMES_TO_A_SLOT
+            if len(grants) + self._work >= STEP_WORK or not changed:
+                self._count += len(grants)
+                self._work += len(grants) // _LOCKS_TO_A_SLOT
+                yield pack_own((CHANGED, list(grants), packed_all(grants.values())))
+                yield from self._stream_queues(queues)
+                grants, queues = {}, {}
+        self._done_buckets = len(self._buckets)
+
+    def _of_bucket(self, number: int, names: Iterable[str]) -> Bucket:
+        """Return what these resources of a bucket had at the index, b"" for no grant."""
+        held, noted = self._buckets[number], self._before[number]
+        queues_before = self._queues_before.pop(number, {})
+        bucket = Bucket({}, {})
+        for name in names:
+            bucket.grants[name] = (noted[name] if name in noted else held.get(name)) or b""
+            if name in queues_before:
+                bucket.queues[name] = queues_before[name]
+            elif name in self._all_queues and name not in noted:
+                bucket.queues[name] = list(self._all_queues[name].values())
+        noted.clear()
+        return bucket
+
+    def _session_ids(self, number: int) -> Iterable[int]:
+        return self._changed.sessions.get(number, ())
+
+    def _stream_session(self, session_id: int, session: Session | None) -> Iterator[bytes]:
+        self._count += 1
+        if session is None:
+            self._work += 1
+            yield pack_own((NO_SESSION, session_id))
+        yield from super()._stream_session(session_id, session)
 
 
 def encode_state(table: "LockTable") -> Iterator[bytes]:
@@ -290,145 +391,3 @@ def _encode_slot(item: tuple[int, Outcome | PlainGrant]) -> tuple[Any, ...]:
         tuple(of) if of is not None else None,
         known.detail,
     )
-
-
-class SnapshotLoader:
-    """Builds a table of a snapshot's chunks, fed in order."""
-
-    def __init__(self, table: "LockTable") -> None:
-        self._table = table
-        self._begun = False
-        self._ended = False
-
-    def feed(self, chunk: bytes) -> None:
-        """Take the next chunk. Raise InvariantViolation or BadFrame for one that is none, and UnknownVersion."""
-        check(not self._ended, "nothing follows the end of a snapshot")
-        try:
-            kind, *fields = unpack(chunk, array_count_max=_ARRAY_MAX)
-            # What a lock counts as depends on the settings in the head.
-            check((kind == HEAD) is not self._begun, "a snapshot begins with its head, and has one")
-            self._begun = True
-            self._take(kind, fields)
-        except (TypeError, ValueError, LookupError) as error:
-            raise BadFrame(f"not a chunk of a snapshot: {error}") from error
-
-    def _take(self, kind: int, fields: list[Any]) -> None:
-        if kind == HEAD:
-            self._take_head(fields)
-        elif kind == LOCKS:
-            (grants,) = fields
-            self._take_locks(grants)
-        elif kind == PACKED:
-            names, stored = fields
-            self._take_packed(names, stored)
-        elif kind == QUEUE:
-            name, waiters = fields
-            queue = OrderedDict(((v[0], v[1]), Waiter(*v)) for v in waiters)
-            self._table.queues[name] = queue
-            self._table.waiter_count += len(queue)
-        elif kind == SESSION:
-            self._take_session(fields)
-        elif kind == ORDER:
-            handing_on, ending = fields
-            self._table.handing_on = dict.fromkeys(handing_on)
-            self._table.ending = dict.fromkeys(ending)
-        else:
-            check(kind == END and not fields, "a chunk of a snapshot is of a known kind")
-            self._ended = True
-
-    def finish(self) -> "LockTable":
-        """Return the table. Raise InvariantViolation when the snapshot was not complete."""
-        check(self._ended, "a snapshot is complete")
-        return self._table
-
-    def _take_head(self, fields: list[Any]) -> None:
-        table = self._table
-        format_, *values, settings = fields
-        # The version first, which stands here in every format: a later format comes with one, and the error about it says
-        # what to do.
-        table.applied_index, version = values[0], values[3]
-        table.set_version(version)
-        check(format_ in FORMATS, "a snapshot has a known format")
-        if format_ == 2:
-            table.logged_count = values.pop()
-        (
-            table.applied_index,
-            table.stamp_us,
-            table.wall_us,
-            _,
-            table.initialised,
-            table.token,
-            table.session_counter,
-            table.refuse_until_us,
-        ) = values
-        table.settings = Settings(**settings)
-
-    def _take_locks(self, grants: Sequence[tuple[Any, ...]]) -> None:
-        table = self._table
-        logged_ttl_ms = table.settings.logged_renewal_ttl_ms
-        for values in grants:
-            resource, ttl_ms, cut = values[0], values[8], values[16]
-            table.bucket(resource)[resource] = packed(values)
-            if ttl_ms >= logged_ttl_ms and ttl_ms and not cut:
-                table.logged_count += 1
-        table.lock_count += len(grants)
-
-    def _take_packed(self, names: list[str], stored: list[bytes]) -> None:
-        # They stay as they are: ten million grants that are decoded and packed again take a quarter of a minute.
-        if {*map(type, names)} != {str} or {*map(type, stored)} != {bytes}:
-            raise TypeError("locks are names and what is packed of their grants")
-        table = self._table
-        table.bucket(names[0]).update(zip(names, stored, strict=True))
-        table.lock_count += len(names)
-
-    def _take_session(self, fields: list[Any]) -> None:
-        (
-            session_id,
-            nonce,
-            ttl_ms,
-            rev,
-            principal,
-            address,
-            count,
-            ended,
-            slots,
-            locks,
-            cut,
-            waiting,
-        ) = fields
-        session = Session(
-            session_id=session_id,
-            nonce=nonce,
-            ttl_ms=ttl_ms,
-            rev=rev,
-            principal=principal,
-            address=address,
-        )
-        session.count, session.ended = count, ended
-        for slot, *outcome in slots:
-            session.slots[slot] = self._outcome(outcome)
-        session.locks, session.cut, session.waiting = dict(locks), dict(cut), dict(waiting)
-        table = self._table
-        table.sessions[session_id & 255][session_id] = session
-        if not ended:
-            table.nonces[nonce] = session_id
-            table.session_count += 1
-
-    def _outcome(self, values: list[Any]) -> Outcome | PlainGrant:
-        n, status, kind, of, detail = values
-        if kind == 1:
-            grant = _grant(of)
-            of = grant if status else tuple(grant)
-            if self._table.grant(grant.resource) == grant:
-                # Share the grant with the table again: the slot keeps it anyway.
-                self._table.bucket(grant.resource)[grant.resource] = of
-            if not status:
-                return of
-        elif kind == 2:
-            of = Waiter(*of)
-        return Outcome(n, Status(status), of, detail)
-
-
-def _grant(values: tuple[Any, ...]) -> Grant:
-    grant = Grant(*values)
-    return grant._replace(state=GrantState(grant.state))

@@ -13,7 +13,9 @@ from zlib import crc32
 
 from raftlock.locks import handover, packing, reads
 from raftlock.locks.applied import Answer, Applied
+from raftlock.locks.changes import Changes
 from raftlock.locks.expiry import expire_all
+from raftlock.locks.loader import SnapshotLoader
 from raftlock.locks.packing import (
     Stored,
     Young,
@@ -25,7 +27,7 @@ from raftlock.locks.packing import (
 )
 from raftlock.locks.reads import NameIndex, RenewalClass
 from raftlock.locks.records import Grant, PlainGrant, Session, Settings, Waiter
-from raftlock.locks.snapshot import SnapshotLoader, SnapshotStream, encode_state
+from raftlock.locks.snapshot import IncrementStream, SnapshotStream, encode_state
 from raftlock.locks.versions import OWNERS_SINCE, VERSIONS, UnknownCommand, Versions, known
 from raftlock_wire.invariant import check
 from raftlock_wire.messages import GrantState, ListBy, Op
@@ -86,6 +88,7 @@ class LockTable:
         """Group and position of the command that is being applied, if it is not one of the hot path: for its effects."""
         self.index = NameIndex()
         self.stream: SnapshotStream | None = None
+        self.changes: Changes | None = None
 
     # apply
 
@@ -124,7 +127,6 @@ class LockTable:
         session: Session | None = None
         session_id = 0
         plain, slots_max = self._is_plain(), self.settings.slots_max
-        stream = self.stream
         # A small table is all in the nursery, until a command takes the long way: no bucket need be looked into.
         no_buckets = self.lock_count == len(nursery)
         for group in groups:
@@ -140,10 +142,7 @@ class LockTable:
                         request
                     )
                     if sid != session_id:
-                        session = self.sessions[sid & 255].get(sid)
-                        session_id = sid
-                        if stream is not None and session is not None:
-                            stream.before_session(session)
+                        session, session_id = self.session_to_change(sid), sid
                     if session is not None and not session.ended:
                         known = session.slots.get(slot)
                         if (
@@ -257,6 +256,8 @@ class LockTable:
         number = crc32(resource.encode()) & _MASK
         if self.stream is not None:
             self.stream.before_resource(number, resource)
+        if self.changes is not None:
+            self.changes.resources[number][resource] = None
         bucket = self.buckets[number]
         if resource in self.nursery:
             bucket[resource] = grant = self.nursery.pop(resource)
@@ -273,6 +274,8 @@ class LockTable:
         session = self.sessions[session_id & 255].get(session_id)
         if session is not None and self.stream is not None:
             self.stream.before_session(session)
+        if session is not None and self.changes is not None:
+            self.changes.sessions[session_id & 255][session_id] = None
         return session
 
     def live_session(self, session_id: int) -> Session | None:
@@ -419,16 +422,18 @@ class LockTable:
 
     # snapshots and copies
 
-    def begin_snapshot(self) -> SnapshotStream:
-        """Begin a snapshot of the state now: one at a time."""
+    def begin_snapshot(self, *, increment: bool = False) -> SnapshotStream:
+        """Begin a snapshot of the state now: one at a time. `increment`: of the `changes` since the last one alone."""
         check(self.stream is None, "one snapshot at a time")
-        self.stream = SnapshotStream(self)
+        self.stream = IncrementStream(self) if increment else SnapshotStream(self)
         return self.stream
 
     def give_up(self) -> list[Any]:
         """End the use of this table, and a snapshot under way. Return what it is made of, to be freed part by part."""
         parts = [self.nonces, self.queues, *self.queues.values(), *self.sessions, *self.buckets]
         parts += [self.nursery, *self.index.parts()]
+        if self.changes is not None:
+            parts += self.changes.parts()
         if self.stream is not None:
             parts += self.stream.close()
             self.stream = None

@@ -93,8 +93,11 @@ VERSIONS: Versions = {
     3: _TELLING,
     4: _CHANGING_SETTINGS,
     5: _CHANGING_SETTINGS,
+    6: _CHANGING_SETTINGS,
 }
 
+INCREMENTS_SINCE = 6
+"""From this version on a snapshot may be the one before it and what has changed since."""
 PACKED_SINCE = 5
 """From this version on a snapshot holds grants as buckets keep them: neither who saves nor who loads it looks into them."""
 SETTINGS_SINCE = 4

@@ -83,7 +83,7 @@ class Driver:
             membership=membership,
             auditing=self.auditing,
             effects=self._effects,
-            last_size=applied.size if applied is not None else 0,
+            newest=applied,
             node_id=config.node_id,
             peers=raft.peer_views,
         )

@@ -4,11 +4,11 @@ Production runs the jobs on the disk thread, in order; the simulator runs them i
 each job back with its result.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from raftlock.locks import VERSIONS, LockTable, Versions
-from raftlock.storage import BadSnapshot, NoRoom, SnapshotGone, Store
+from raftlock.storage import BadSnapshot, NoRoom, SnapshotGone, SnapshotWriter, Store
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import SnapshotMeta, Write
 from raftlock_wire.ids import NodeId
@@ -38,7 +38,7 @@ class PrepareJob(NamedTuple):
 
 
 class SaveSnapshotJob(NamedTuple):
-    """Write a snapshot's chunks to a temporary file. Result: None."""
+    """Write a snapshot's chunks. Result: None."""
 
     first: SnapshotMeta | None
     """With the first chunks: what names the snapshot, size and hash not yet known."""
@@ -47,6 +47,8 @@ class SaveSnapshotJob(NamedTuple):
     """Sync and rename. Result: the SnapshotMeta."""
     audit_state: bytes | None = None
     """With the last chunks: the audit at the snapshot's index, None where there is none."""
+    base: SnapshotMeta | None = None
+    """The snapshot that this one is an increment to; None: it is whole."""
 
 
 class CompactJob(NamedTuple):
@@ -100,18 +102,25 @@ class Loaded(NamedTuple):
 
 
 AUDIT_CHUNK = "audit"
-"""Begins the one chunk of a snapshot that is not the table's; the table's begin with a number."""
+"""Begins the one chunk of a snapshot, and of each increment, that is not the table's; the table's begin with a number."""
 
 
 def load_snapshot(store: Store, meta: SnapshotMeta, versions: Versions = VERSIONS) -> Loaded:
     """Read a snapshot's state. Raise UnknownVersion when it is of a version that is not among these."""
+    return load_chunks(store.snapshot_chunks(meta), versions)
+
+
+def load_chunks(chunks: Iterable[bytes], versions: Versions = VERSIONS) -> Loaded:
+    """Return the state that the chunks of a snapshot's file hold. Raise UnknownVersion."""
     loader = LockTable.loader(versions)
     audit_state: bytes | None = None
     head = pack(AUDIT_CHUNK)
-    for chunk in store.snapshot_chunks(meta):
+    for chunk in chunks:
         if chunk[1:].startswith(head):
             audit_state = unpack(chunk)[1]
         else:
+            # An increment that was saved with the audit off must not inherit the state of an earlier index.
+            audit_state = None
             loader.feed(chunk)
     return Loaded(loader.finish(), audit_state)
 
@@ -122,7 +131,7 @@ class JobRunner:
     def __init__(self, store: Store, versions: Versions = VERSIONS) -> None:
         self._store = store
         self._versions = versions
-        self._snapshot: Any = None
+        self._snapshot: SnapshotWriter | None = None
 
     def run(self, job: Job) -> Any:
         """Do one job and return its result."""
@@ -134,12 +143,12 @@ class JobRunner:
                 return store.seal()
             case PrepareJob():
                 return store.prepare()
-            case SaveSnapshotJob(first, chunks, last, audit_state):
+            case SaveSnapshotJob(first, chunks, last, audit_state, base):
                 if audit_state is not None:
                     chunks = (*chunks, pack((AUDIT_CHUNK, audit_state)))
                 try:
-                    return self._save(first, chunks, last=last)
-                except NoRoom:
+                    return self._save(first, base, chunks, last=last)
+                except (NoRoom, SnapshotGone):
                     # Not an error of the disk (decision 12): the next one begins when the log has grown or the room has changed.
                     self._give_up()
                     return None
@@ -158,6 +167,8 @@ class JobRunner:
                     return False
                 return True
             case InstallJob(meta):
+                # An increment under way is written into the file that this one replaces.
+                self._give_up()
                 try:
                     store.install_snapshot(meta)
                 except BadSnapshot:
@@ -170,7 +181,12 @@ class JobRunner:
             snapshot.abort()
 
     def _save(
-        self, first: SnapshotMeta | None, chunks: Sequence[bytes], *, last: bool
+        self,
+        first: SnapshotMeta | None,
+        base: SnapshotMeta | None,
+        chunks: Sequence[bytes],
+        *,
+        last: bool,
     ) -> SnapshotMeta | None:
         if first is not None:
             self._give_up()
@@ -180,12 +196,13 @@ class JobRunner:
                 stamp_us=first.stamp_us,
                 wall_us=first.wall_us,
                 membership=first.membership,
+                base=base,
             )
         if self._snapshot is None:
             return None
         self._snapshot.append(*chunks)
         if not last:
             return None
-        meta: SnapshotMeta = self._snapshot.finish()
+        meta = self._snapshot.finish()
         self._snapshot = None
         return meta

@@ -84,10 +84,8 @@ class JobsDone:
                     self._installed(meta, result)
                 case CompactJob():
                     self._writing.prepare()
-                case SaveSnapshotJob(_, _, last, _):
-                    self._snapshot_saved(result)
-                    if last:
-                        self._snapshots.ended(saved=result is not None)
+                case SaveSnapshotJob():
+                    self._part_saved(job, result)
         self._writing.let_go()
 
     def _installed(self, meta: SnapshotMeta, loaded: Loaded | None) -> None:
@@ -101,9 +99,14 @@ class JobsDone:
         self._raft.snapshot_installed(meta)
         self._effects.notice("snapshot_installed", index=meta.index)
 
-    def _snapshot_saved(self, meta: SnapshotMeta | None) -> None:
+    def _part_saved(self, job: SaveSnapshotJob, meta: SnapshotMeta | None) -> None:
         self._snapshots.part_saved()
+        if job.last:
+            self._snapshots.ended(meta)
         if meta is not None:
             self._raft.compact(meta)
             self._effects.jobs.append(CompactJob(meta))
-            self._effects.notice("snapshot_saved", index=meta.index, size=meta.size)
+            written = meta.size - (job.base.size if job.base is not None else 0)
+            self._effects.notice(
+                "snapshot_saved", index=meta.index, size=meta.size, written=written
+            )

@@ -5,9 +5,12 @@ theirs. It reads a data directory and never writes there. It must not know the c
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
+from io import SEEK_END
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, BinaryIO, NamedTuple
 
 from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.audit.format import Record, decode_groups
@@ -16,10 +19,9 @@ from raftlock.audit.question import Question
 from raftlock.audit.reader import Directory
 from raftlock.audit.union import INDEX_MAX, Disk
 from raftlock.locks import Grant, LockTable, UnknownCommand
-from raftlock.server.jobs import AUDIT_CHUNK
+from raftlock.server.jobs import load_chunks
 from raftlock.storage.disk import Disk as DiskPort
 from raftlock.storage.snapshots import PREFIX, SUFFIX, SnapshotFiles, SnapshotWriter, read_meta
-from raftlock_wire.codec import pack
 from raftlock_wire.entry import EntryKind, SnapshotMeta
 from raftlock_wire.ids import Index, Term
 
@@ -55,25 +57,22 @@ class Base:
     load: Callable[[], tuple[LockTable, SnapshotMeta]]
 
 
-class ReadOnlyDisk:
-    """As much of the disk port as reading a snapshot takes; what would write is not there."""
+class OpenFile:
+    """As much of the disk port as reading one snapshot takes. It is open: a running node renames it with each increment."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
-
-    def list(self) -> list[str]:
-        """See storage's Disk."""
-        return sorted(entry.name for entry in self._path.iterdir())
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
 
     def size(self, name: str) -> int:
         """See storage's Disk."""
-        return (self._path / name).stat().st_size
+        del name
+        return self._file.seek(0, SEEK_END)
 
     def pread(self, name: str, offset: int, size: int) -> bytes:
         """See storage's Disk."""
-        with (self._path / name).open("rb") as file:
-            file.seek(offset)
-            return file.read(size)
+        del name
+        self._file.seek(offset)
+        return self._file.read(size)
 
 
 class Past:
@@ -92,7 +91,11 @@ class Past:
 
     def begin(self, moment: Moment) -> None:
         """Begin at the last state of which the directory has all, at or before a moment. Raise CannotRestore."""
-        for base in reversed([Base(0, lambda: (LockTable(), _NOTHING)), *snapshots(self._data)]):
+        with snapshots(self._data) as saved:
+            self._begin(moment, saved)
+
+    def _begin(self, moment: Moment, saved: list[Base]) -> None:
+        for base in reversed([Base(0, lambda: (LockTable(), _NOTHING)), *saved]):
             if moment.index is not None and base.index > moment.index:
                 continue
             self._records = self._from(base.index)
@@ -105,7 +108,7 @@ class Past:
             if moment.wall_us is None or table.wall_us <= moment.wall_us:
                 self.table, self.term, self.membership = table, meta.term, meta.membership
                 return
-        raise CannotRestore(self._why_not(moment))
+        raise CannotRestore(self._why_not(moment, saved))
 
     def go_to(self, moment: Moment) -> None:
         """Apply what comes up to a moment. Raise CannotRestore if an entry on the way is missing, or it is not yet."""
@@ -139,10 +142,10 @@ class Past:
             if span.record is not None:
                 yield span.record
 
-    def _why_not(self, moment: Moment) -> str:
+    def _why_not(self, moment: Moment, saved: list[Base]) -> str:
         first = next((r.entry.index for r in self._from(0)), None)
         begins = f"its records begin at index {first}" if first else "it has no records"
-        found = ", ".join(str(base.index) for base in snapshots(self._data)) or "none"
+        found = ", ".join(str(base.index) for base in saved) or "none"
         return f"{moment} cannot be had from {self._data}: {begins}, and snapshots are at: {found}"
 
     def save(self, disk: DiskPort) -> SnapshotMeta:
@@ -158,29 +161,25 @@ class Past:
         return writer.finish()
 
 
-def snapshots(data: Path) -> list[Base]:
-    """Return the snapshots in a directory, the oldest first."""
-    disk = ReadOnlyDisk(data)
-    found = []
-    for name in disk.list():
-        if name.startswith(PREFIX) and name.endswith(SUFFIX):
-            index = name.removeprefix(PREFIX).partition("-")[0]
-            found.append(Base(int(index), _reader(disk, name)))
-    return found
+@contextmanager
+def snapshots(data: Path) -> Iterator[list[Base]]:
+    """Open the snapshots in a directory, the oldest first."""
+    with ExitStack() as stack:
+        found = []
+        for path in sorted(data.glob(f"{PREFIX}*{SUFFIX}")):
+            index = path.name.removeprefix(PREFIX).partition("-")[0]
+            file = OpenFile(stack.enter_context(path.open("rb")))
+            found.append(Base(int(index), partial(_load, file, path.name)))
+        yield found
 
 
-def _reader(disk: ReadOnlyDisk, name: str) -> Callable[[], tuple[LockTable, SnapshotMeta]]:
-    def load() -> tuple[LockTable, SnapshotMeta]:
-        port: Any = disk  # reading takes no more of the port
-        meta = read_meta(port, name)
-        loader = LockTable.loader()
-        head = pack(AUDIT_CHUNK)
-        for chunk in SnapshotFiles(port).chunks(meta):
-            if not chunk[1:].startswith(head):
-                loader.feed(chunk)
-        return loader.finish(), meta
-
-    return load
+def _load(file: OpenFile, name: str) -> tuple[LockTable, SnapshotMeta]:
+    port: Any = file  # reading takes no more of the port
+    meta = read_meta(port, name)
+    table = load_chunks(SnapshotFiles(port).chunks(meta)).table
+    # No snapshot follows that would take them.
+    table.changes = None
+    return table, meta
 
 
 def locks_of(table: LockTable, prefix: str = "") -> Iterator[tuple[Grant, int]]:

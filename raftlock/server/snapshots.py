@@ -1,4 +1,4 @@
-"""When this node saves a snapshot, and its parts on the way to the disk (decision 14).
+"""When this node saves a snapshot, whole or as an increment, and its parts on the way to the disk (decision 14).
 
 It owns the stream of the one snapshot being saved. It must not know files.
 """
@@ -6,6 +6,7 @@ It owns the stream of the one snapshot being saved. It must not know files.
 from collections.abc import Callable
 
 from raftlock.locks import LockTable
+from raftlock.locks.changes import increment_pays
 from raftlock.locks.snapshot import SnapshotStream
 from raftlock.raft import PeerView
 from raftlock.server.auditing import Auditing
@@ -19,7 +20,7 @@ from raftlock_wire.membership import Membership
 PART_SIZE = 256 << 10
 """Bytes of one part: what a turn may spend on the snapshot."""
 LOG_SHARE = 4
-"""The log may grow to a quarter of the last snapshot. It stays in memory, and a start takes 40 times as long to apply a byte
+"""Before a whole snapshot the log may grow to a quarter of the last one. It stays in memory, and a start takes 40 times as long to apply a byte
 of it as to load one of a snapshot."""
 LATE_FACTOR = 4
 """For a member that catches up, a leader lets the log grow to so many times as much: beyond that a snapshot is less to send."""
@@ -38,7 +39,7 @@ they take all that a busy node has to spare, and its clients wait until the last
 
 
 def log_size_due(log_size_max: int, last_size: int) -> int:
-    """Return after how many bytes of log the next snapshot is saved, the last one being of `last_size` bytes."""
+    """Return after how many bytes of log the next snapshot is saved, the last one having written `last_size` bytes."""
     early = max(log_size_max // SMALL_TABLE_SHARE, last_size * SMALL_TABLE_FACTOR, 1)
     return max(min(early, log_size_max), last_size // LOG_SHARE)
 
@@ -58,11 +59,11 @@ class Snapshots:
         membership: Membership,
         auditing: Auditing,
         effects: Effects,
-        last_size: int = 0,
+        newest: SnapshotMeta | None = None,
         node_id: int = 0,
         peers: Callable[[], list[PeerView]] = list,
     ) -> None:
-        """`last_size`: bytes of the snapshot that the node began with. `peers`: those whom it leads."""
+        """`newest`: the snapshot that the node began with. `peers`: those whom it leads."""
         self._effects = effects
         self._peers = peers
         self._said_waits = False
@@ -75,7 +76,12 @@ class Snapshots:
         self._log_size = 0
         self._covered_size = self._uncut_size = 0
         """Of the log that the last snapshot stands for, and of that which stays because there was no room for one."""
-        self._last_size = last_size
+        self._last_size = self._file_size = newest.size if newest is not None else 0
+        """Bytes that the last snapshot wrote, and those of its file: after an increment they differ."""
+        self._base = newest
+        """What the next snapshot, or the one under way, may be an increment to."""
+        self._overtaken = False
+        """Whether the leader's snapshot came after the last one of our own began."""
         self._saved_size = 0
         self._membership = membership.encode()
         self._last = (Term(0), 0, 0)
@@ -101,8 +107,10 @@ class Snapshots:
 
     def installed(self, meta: SnapshotMeta) -> None:
         """Begin anew after a snapshot that the leader sent."""
-        self._log_size = 0
-        self._last_size = meta.size
+        # Also what found no room: tried again at this index, it would put other bytes under the name that consensus knows.
+        self._log_size = self._covered_size = self._uncut_size = 0
+        self._last_size = self._file_size = meta.size
+        self._base, self._overtaken = meta, True
         self._last = (meta.term, meta.stamp_us, meta.wall_us)
         self._membership = meta.membership
         self._stream = None
@@ -118,9 +126,13 @@ class Snapshots:
         """Learn that the part under way is on its way to the disk no longer."""
         self._part_under_way = False
 
-    def ended(self, *, saved: bool) -> None:
-        """Learn whether there was room for the last one."""
-        self._uncut_size = 0 if saved else self._uncut_size + self._covered_size
+    def ended(self, meta: SnapshotMeta | None) -> None:
+        """Learn what names the last one; None: it was given up. The table forgot its changes then: the next is whole."""
+        self._base = None if self._overtaken else meta
+        if meta is None:
+            self._uncut_size += self._covered_size
+        else:
+            self._uncut_size, self._file_size = 0, meta.size
 
     def room_changed(self) -> None:
         """Try again what found no room: the log that it would cut may be what fills the disk, and a full one grows no log."""
@@ -136,23 +148,40 @@ class Snapshots:
         if self._part_under_way or now_us < self._next_us:
             return None
         if self._stream is None:
-            due = log_size_due(self._log_size_max, self._last_size)
-            if self._log_size * STAGGER < due * self._sixteenths:
-                return None
-            if self._log_size < due * LATE_FACTOR and self._waits_for_member():
+            if not self._is_due(table):
                 return None
             self._begin(table, applied_index)
         paced = self._log_size_max // PACED_SHARE + 1
         self._next_us = now_us + PAUSE_US * max(0, paced - self._log_size) // paced
         return self._part()
 
-    def _waits_for_member(self) -> bool:
-        """Return whether a member is catching up. A new snapshot would take the old one and the log away from under it.
+    def _is_due(self, table: LockTable) -> bool:
+        """Return whether to begin one now. Leave `_base` only if it is to be an increment."""
+        due = log_size_due(self._log_size_max, self._last_size)
+        if not self._has_grown(min(due, self._log_size_max)) or self._waits_for_member():
+            return False
+        if self._base is not None and not increment_pays(table, self._base.size):
+            self._base = None
+        return self._base is not None or self._has_grown(due)
 
-        Under load it would then begin anew again and again.
+    def _has_grown(self, size: int) -> bool:
+        return self._log_size * STAGGER >= size * self._sixteenths
+
+    def _waits_for_member(self) -> bool:
+        """Return whether a member is late. A new snapshot would take the old one and the log away from under it.
+
+        Under load it would then begin anew again and again. What it would be sent is the whole file, however small
+        the increments are, so that is the measure.
         """
-        late = next(filter(_catches_up, self._peers()), None)
-        if late is None or self._room_changed:
+        due = log_size_due(self._log_size_max, self._file_size)
+        if self._room_changed or self._log_size >= due * LATE_FACTOR:
+            return False
+        peers = self._peers()
+        if not self._has_grown(due):
+            # Also for one that is silent: it may be loading its own snapshot, after a restart.
+            return any(peer.behind > PROMOTE_BEHIND_MAX for peer in peers)
+        late = next(filter(_catches_up, peers), None)
+        if late is None:
             return False
         if not self._said_waits:
             self._said_waits = True
@@ -186,13 +215,13 @@ class Snapshots:
             self._last_size = self._saved_size
         self._part_under_way = True
         audit_state = self._auditing.state if last else None
-        return SaveSnapshotJob(first, tuple(chunks), last, audit_state)
+        return SaveSnapshotJob(first, tuple(chunks), last, audit_state, self._base)
 
     def _begin(self, table: LockTable, applied_index: Index) -> None:
         term, stamp_us, wall_us = self._last
         self._first = SnapshotMeta(applied_index, term, stamp_us, wall_us, self._membership, 0, b"")
-        self._stream = table.begin_snapshot()
+        self._stream = table.begin_snapshot(increment=self._base is not None)
         self._auditing.checkpoint(applied_index)
         self._covered_size, self._log_size = self._log_size, 0
         self._saved_size = 0
-        self._room_changed = self._said_waits = False
+        self._room_changed = self._said_waits = self._overtaken = False

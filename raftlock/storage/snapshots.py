@@ -1,13 +1,16 @@
 """Snapshot files: written in parts, named by index and term, verified as a whole (decision 14).
 
+A file is made of layers: a whole snapshot, and the increments that were added to it. Its name says which layer is the
+last, so one rename commits an increment as it does a whole snapshot.
+
 It owns their files and those on their way. It must not know what a chunk holds.
 """
 
 import hashlib
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain
-from typing import Any
+from typing import Any, NamedTuple
 
 from crc32c import crc32c
 
@@ -18,6 +21,7 @@ from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import Index, Term
+from raftlock_wire.invariant import check
 
 MAGIC = b"RLSNAP01"
 PREFIX, SUFFIX = "snapshot-", ".snap"
@@ -31,26 +35,48 @@ SYNC_SIZE = 4 << 20
 """So much of a snapshot is synced at a time: its end would keep the log from the disk for as long as all of it takes."""
 
 
-class SnapshotWriter:
-    """Writes one snapshot to a temporary file. Raises NoRoom if there is none; DiskFailed ends the process."""
+class _Head(NamedTuple):
+    """The beginning of a layer."""
 
-    def __init__(self, disk: Disk, meta: SnapshotMeta) -> None:
+    meta: SnapshotMeta
+    """Without size and hash."""
+    base_sha256: bytes
+    """Of the layer before it; empty in the first."""
+    offset: int
+    data: bytes
+
+
+class SnapshotWriter:
+    """Writes one snapshot to a temporary file, or as an increment to the end of the file of `base`.
+
+    Raises NoRoom if there is none; DiskFailed ends the process.
+    """
+
+    def __init__(self, disk: Disk, meta: SnapshotMeta, base: SnapshotMeta | None = None) -> None:
         self._disk = disk
         self._meta = meta
+        self._base = base
         self._sha256 = hashlib.sha256()
         self._crc = 0
-        self._size = self._synced = 0
-        with disk_errors("writing a snapshot", asks_room=True):
-            disk.create(SAVING)
-        head = pack([meta.index, meta.term, meta.stamp_us, meta.wall_us, meta.membership])
+        fields = [meta.index, meta.term, meta.stamp_us, meta.wall_us, meta.membership]
+        if base is None:
+            self._name, self._size = SAVING, 0
+            with disk_errors("writing a snapshot", asks_room=True):
+                disk.create(SAVING)
+        else:
+            check(meta.index > base.index, "an increment is of a later index than its base")
+            self._name, self._size = file_name(base), base.size
+            fields.append(base.sha256)
+        self._synced = self._size
+        head = pack(fields)
         self._write(MAGIC + _SIZES.pack(len(head), crc32c(head)) + head)
 
     def _write(self, data: bytes) -> None:
         with disk_errors("writing a snapshot", asks_room=True):
-            self._disk.pwrite(SAVING, self._size, data)
+            self._disk.pwrite(self._name, self._size, data)
             self._size += len(data)
             if self._size - self._synced >= SYNC_SIZE:
-                self._disk.fdatasync(SAVING)
+                self._disk.fdatasync(self._name)
                 self._synced = self._size
         self._sha256.update(data)
         self._crc = crc32c(data, self._crc)
@@ -66,16 +92,19 @@ class SnapshotWriter:
         self._write(_SIZES.pack(_END, self._crc))
         meta = self._meta._replace(size=self._size, sha256=self._sha256.digest())
         with disk_errors("writing a snapshot", asks_room=True):
-            self._disk.fdatasync(SAVING)
+            self._disk.fdatasync(self._name)
         with disk_errors("giving a snapshot its name"):
-            self._disk.rename(SAVING, file_name(meta))
+            self._disk.rename(self._name, file_name(meta))
             self._disk.fsync_dir()
         return meta
 
     def abort(self) -> None:
         """Give the snapshot up."""
         with disk_errors("giving a snapshot up"):
-            self._disk.unlink(SAVING)
+            if self._base is None:
+                self._disk.unlink(SAVING)
+            else:
+                self._disk.shrink(self._name, self._base.size)
 
 
 class SnapshotFiles:
@@ -85,6 +114,14 @@ class SnapshotFiles:
         self._disk = disk
         self._receiving: SnapshotMeta | None = None
         self._received = 0
+        self._installed: SnapshotMeta | None = None
+
+    def begin(self, meta: SnapshotMeta, base: SnapshotMeta | None) -> SnapshotWriter:
+        """Begin a snapshot, or an increment to `base`. Raise SnapshotGone if a received one has replaced that."""
+        got = self._installed
+        if base is not None and got is not None and got != base and got.index >= base.index:
+            raise SnapshotGone(f"{file_name(base)} was replaced")
+        return SnapshotWriter(self._disk, meta, base)
 
     def recover(self) -> SnapshotMeta | None:
         """Verify the newest snapshot, remove older ones, and return its name."""
@@ -93,13 +130,10 @@ class SnapshotFiles:
         if not names:
             return None
         name = names[-1]
-        meta, _ = _read_head(disk, name)
-        if file_name(meta) != name:
-            raise Damaged(file=name, offset=0, problem=f"it says it is {file_name(meta)}")
-        for _ in _spans(disk, name):
-            pass
-        size = disk.size(name)
-        meta = meta._replace(size=size, sha256=_sha256(disk, name, size))
+        meta = read_meta(disk, name)
+        if disk.size(name) > meta.size:
+            # An increment that did not get its name: the log was not cut for it.
+            disk.shrink(name, meta.size)
         # What was read may be in the page cache only (decision 12).
         disk.fdatasync(name)
         # Only now, so that a damaged one leaves what it would have replaced.
@@ -119,13 +153,17 @@ class SnapshotFiles:
         name = file_name(meta)
         if name not in self._disk.list():
             raise SnapshotGone(f"{name} was replaced")
-        return self._disk.pread(name, offset, size)
+        # Not into an increment that is being added.
+        return self._disk.pread(name, offset, max(0, min(size, meta.size - offset)))
 
     def chunks(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """Return the chunks of a snapshot, each verified; the file as a whole is, once all are taken."""
-        name = file_name(meta)
-        for offset, size in _spans(self._disk, name):
-            yield self._disk.pread(name, offset, size)
+        """Return the chunks of all layers of a snapshot, each verified; the file as a whole is, once all are taken."""
+        name, end = file_name(meta), 0
+        while end < meta.size:
+            for offset, size in _spans(self._disk, name, _read_head(self._disk, name, end)):
+                end = offset
+                if size != _END:
+                    yield self._disk.pread(name, offset, size)
 
     def store_chunk(self, meta: SnapshotMeta, offset: int, data: bytes) -> int:
         """Store a part of a received snapshot, in order. Return the offset that comes next."""
@@ -161,20 +199,18 @@ class SnapshotFiles:
         disk.fdatasync(RECEIVING)
         disk.rename(RECEIVING, file_name(meta))
         disk.fsync_dir()
+        self._installed = meta
 
     def _check_received(self, meta: SnapshotMeta) -> None:
         """Verify now what `recover` will: a file in place that cannot be read would keep the node from starting."""
-        disk = self._disk
-        if _sha256(disk, RECEIVING, meta.size) != meta.sha256:
-            raise BadSnapshot("the SHA-256 of what was received is another one")
         try:
-            head, _ = _read_head(disk, RECEIVING)
-            for _ in _spans(disk, RECEIVING):
-                pass
+            found = _verified(self._disk, RECEIVING, last=file_name(meta))
         except Damaged as error:
             raise BadSnapshot(f"what was received is no snapshot: {error}") from error
-        if head != meta._replace(size=0, sha256=b""):
-            raise BadSnapshot(f"what was received says it is {file_name(head)}")
+        if found.sha256 != meta.sha256:
+            raise BadSnapshot("the SHA-256 of what was received is another one")
+        if found != meta:
+            raise BadSnapshot(f"what was received has another head or size: {found!r:.200}")
 
 
 def file_name(meta: SnapshotMeta) -> str:
@@ -183,65 +219,78 @@ def file_name(meta: SnapshotMeta) -> str:
 
 
 def read_meta(disk: Disk, name: str) -> SnapshotMeta:
-    """Return what a snapshot's file says of itself, without size and hash. Raise Damaged if its head is none."""
-    return _read_head(disk, name)[0]
+    """Verify a snapshot's file, and return what names it. Raise Damaged."""
+    return _verified(disk, name, last=name)
 
 
-def _sha256(disk: Disk, name: str, size: int) -> bytes:
-    sha256 = hashlib.sha256()
-    for offset in range(0, size, _READ_SIZE):
-        sha256.update(disk.pread(name, offset, _READ_SIZE))
-    return sha256.digest()
+def _verified(disk: Disk, name: str, *, last: str) -> SnapshotMeta:
+    """Verify a file's layers up to the one whose name is `last`, and return what names that."""
+    end, base_sha256 = 0, b""
+    while True:
+        head = _read_head(disk, name, end)
+        if head.base_sha256 != base_sha256:
+            raise Damaged(file=name, offset=end, problem="an increment to another snapshot")
+        sha256 = hashlib.sha256()
+        end, _ = max(_spans(disk, name, head, sha256.update))
+        base_sha256 = sha256.digest()
+        if file_name(head.meta) == last:
+            return head.meta._replace(size=end, sha256=base_sha256)
+        if end == disk.size(name):
+            problem = f"it says it is {file_name(head.meta)}"
+            raise Damaged(file=name, offset=head.offset, problem=problem)
 
 
-def _read_head(disk: Disk, name: str) -> tuple[SnapshotMeta, bytes]:
-    """Return what a snapshot says of itself, without size and hash, and the bytes before its first chunk."""
-    start = disk.pread(name, 0, len(MAGIC) + _SIZES.size)
+def _read_head(disk: Disk, name: str, offset: int) -> _Head:
+    """Return the head of the layer that begins at an offset."""
+    start = disk.pread(name, offset, len(MAGIC) + _SIZES.size)
     if len(start) != len(MAGIC) + _SIZES.size or not start.startswith(MAGIC):
-        raise Damaged(file=name, offset=0, problem="it does not begin as a snapshot does")
+        raise Damaged(file=name, offset=offset, problem="it does not begin as a snapshot does")
     size, crc = _SIZES.unpack(start[len(MAGIC) :])
-    head = disk.pread(name, len(start), min(size, _HEAD_SIZE_MAX))
+    at = offset + len(start)
+    head = disk.pread(name, at, min(size, _HEAD_SIZE_MAX))
     if len(head) != size or crc32c(head) != crc:
-        raise Damaged(file=name, offset=len(start), problem="the head is damaged")
+        raise Damaged(file=name, offset=at, problem="the head is damaged")
     try:
         fields: Any = unpack(head)
-        index, term, stamp_us, wall_us, membership = fields
+        index, term, stamp_us, wall_us, membership, base = fields if offset else (*fields, b"")
     except (BadFrame, TypeError, ValueError) as error:
-        raise Damaged(file=name, offset=len(start), problem=str(error)) from error
+        raise Damaged(file=name, offset=at, problem=str(error)) from error
     numbers = (index, term, stamp_us, wall_us)
     if any(type(n) is not int or n < 0 for n in numbers) or not isinstance(membership, bytes):
-        raise Damaged(file=name, offset=len(start), problem=f"the head says {fields!r:.120}")
+        raise Damaged(file=name, offset=at, problem=f"the head says {fields!r:.120}")
     meta = SnapshotMeta(Index(index), Term(term), stamp_us, wall_us, membership, 0, b"")
-    return meta, start + head
+    return _Head(meta, base, offset, start + head)
 
 
-def _spans(disk: Disk, name: str) -> Iterator[tuple[int, int]]:
-    """Yield offset and size of each chunk, verified, with no more than _READ_SIZE of it in memory."""
-    _, start = _read_head(disk, name)
-    offset, whole_crc = len(start), crc32c(start)
+def _spans(
+    disk: Disk, name: str, head: _Head, seen: Callable[[bytes], None] = lambda _: None
+) -> Iterator[tuple[int, int]]:
+    """Yield offset and size of each chunk of a layer, verified; at last the offset behind the layer, and _END.
+
+    `seen` gets all bytes of the layer. No more than _READ_SIZE of them are in memory.
+    """
+    offset, layer_crc = head.offset + len(head.data), crc32c(head.data)
+    seen(head.data)
     file_size = disk.size(name)
     while True:
         sizes = disk.pread(name, offset, _SIZES.size)
         if len(sizes) != _SIZES.size:
             raise Damaged(file=name, offset=offset, problem="the file ends before its end")
+        seen(sizes)
         size, crc = _SIZES.unpack(sizes)
         begin = offset + _SIZES.size
         if size == _END:
-            _check_end(name, offset, at_end=begin == file_size, crc=crc, whole_crc=whole_crc)
+            if crc != layer_crc:
+                raise Damaged(file=name, offset=offset, problem="a layer's checksum does not fit")
+            yield begin, _END
             return
-        whole_crc = crc32c(sizes, whole_crc)
+        layer_crc = crc32c(sizes, layer_crc)
         chunk_crc = 0
         for at in range(begin, min(begin + size, file_size), _READ_SIZE):
             part = disk.pread(name, at, min(_READ_SIZE, begin + size - at))
-            chunk_crc, whole_crc = crc32c(part, chunk_crc), crc32c(part, whole_crc)
+            chunk_crc, layer_crc = crc32c(part, chunk_crc), crc32c(part, layer_crc)
+            seen(part)
         if begin + size > file_size or chunk_crc != crc:
             raise Damaged(file=name, offset=offset, problem="a chunk is damaged")
         yield begin, size
         offset = begin + size
-
-
-def _check_end(name: str, offset: int, *, at_end: bool, crc: int, whole_crc: int) -> None:
-    if not at_end:
-        raise Damaged(file=name, offset=offset, problem="something follows the end")
-    if crc != whole_crc:
-        raise Damaged(file=name, offset=offset, problem="the checksum of the file does not fit")

@@ -281,11 +281,21 @@ class Store:
     # snapshots
 
     def begin_snapshot(
-        self, *, index: Index, term: Term, stamp_us: int, wall_us: int, membership: bytes
+        self,
+        *,
+        index: Index,
+        term: Term,
+        stamp_us: int,
+        wall_us: int,
+        membership: bytes,
+        base: SnapshotMeta | None = None,
     ) -> SnapshotWriter:
-        """Begin to save the state after `index`."""
+        """Begin to save the state after `index`: whole, or as an increment to `base`, the newest snapshot.
+
+        Raise SnapshotGone if a received one has replaced that. Before one is installed, the writer must be given up.
+        """
         meta = SnapshotMeta(index, term, stamp_us, wall_us, membership, 0, b"")
-        return SnapshotWriter(self._disk, meta)
+        return self._snapshots.begin(meta, base)
 
     def compact(self, meta: SnapshotMeta) -> None:
         """Take out of use what a durable snapshot replaces: older snapshots, then log segments. `prepare` frees them."""

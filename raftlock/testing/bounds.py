@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
 
-from raftlock.locks import handover, packing
+from raftlock.locks import changes, handover, packing
 from raftlock.locks import snapshot as table_snapshots
 from raftlock.raft import election
 from raftlock.raft import log as raft_log
@@ -71,6 +71,8 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (snapshots, "PAUSE_US", (0, 2_000, 25_000)),
     (applying, "GATHER_FROM", (1, 3, 128)),
     (applying, "GATHER_SIZE", (300, 256 << 10)),
+    (changes, "LARGE_FROM", (0, 0, 0, 8)),
+    (changes, "INCREMENTS_PERCENT", (500, 2_000, 100_000)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

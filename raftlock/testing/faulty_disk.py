@@ -5,7 +5,9 @@ know the files of a node.
 """
 
 import random
+from contextlib import suppress
 
+from raftlock.storage import Damaged
 from raftlock.storage.leavings import SUFFIX as GONE
 from raftlock.storage.records import (
     RECORD_HEADER_SIZE,
@@ -13,6 +15,7 @@ from raftlock.storage.records import (
     SEGMENT_HEADER_SIZE,
     decode_record_header,
 )
+from raftlock.storage.snapshots import read_meta
 from raftlock.testing.disk import SimDisk
 
 LOG_PREFIX = "wal-"
@@ -74,7 +77,9 @@ class FaultyDisk(SimDisk):
                 found.append((name, 0, sealed))
         snapshots = [name for name in self.list() if name.endswith(".snap")]
         for name in snapshots[-1:]:
-            found.append((name, 0, self.size(name)))
+            # Not an increment that has no name yet, which a start cuts; nor a file that has rotted already.
+            with suppress(Damaged):
+                found.append((name, 0, read_meta(self, name).size))
         return found
 
     def _sealed_size(self, name: str) -> int:

@@ -45,6 +45,7 @@ from raftlock.audit.names import rows_of
 from raftlock.audit.results import encode_results
 from raftlock.audit.verify import verify
 from raftlock.locks import LockTable, UnknownVersion
+from raftlock.locks.snapshot import CHANGED, INCREMENT, NO_SESSION
 from raftlock.storage import Damaged
 from raftlock.storage.records import (
     ENTRIES,
@@ -60,14 +61,14 @@ from raftlock.storage.records import (
     encode_record as encode_wal_record,
 )
 from raftlock.storage.small_files import IDENTITY, VOTES, VoteFile, read_identity
-from raftlock.storage.snapshots import SnapshotFiles
+from raftlock.storage.snapshots import SnapshotFiles, SnapshotWriter
 from raftlock.storage.wal import Wal
 from raftlock.testing.fuzz_judge import Target
 from raftlock.testing.fuzz_wire import MEMBERS, NESTED_MEMORY, REQUESTS
 from raftlock.testing.memory_disk import MemoryDisk
 from raftlock.testing.storage_run import record
 from raftlock_wire.codec import pack, unpack
-from raftlock_wire.entry import Entry, EntryKind
+from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import Index, Term
 from raftlock_wire.invariant import InvariantViolation, check
@@ -176,7 +177,7 @@ def _snapshot_file(data: bytes) -> Any:
     check(meta is not None, "there is one")
     assert meta is not None
     chunks = tuple(files.chunks(meta))
-    check(files.read(meta, 0, meta.size) == data, "it is the file")
+    check(files.read(meta, 0, meta.size) == data[: meta.size], "it is the file")
     return meta, chunks
 
 
@@ -187,7 +188,13 @@ def _snapshot_seeds() -> list[bytes]:
     for chunks in ((), (b"abc",), (b"", bytes(100), b"x" * 700)):
         data = start + b"".join(_SIZES.pack(len(c), crc32c(c)) + c for c in chunks)
         found.append(data + _SIZES.pack(0xFFFF_FFFF, crc32c(data)))
-    return found
+    disk = MemoryDisk()
+    meta = SnapshotMeta(Index(9), Term(2), 7, 8, MEMBERS.encode(), 0, b"")
+    base = SnapshotWriter(disk, meta._replace(index=Index(8))).finish()
+    increment = SnapshotWriter(disk, meta, base)
+    increment.append(b"abc")
+    increment.finish()
+    return [*found, disk.files[_SNAPSHOT]]
 
 
 def _mend_snapshot(data: bytes, rng: random.Random) -> bytes:
@@ -253,8 +260,11 @@ def _load(data: bytes) -> bytes:
 
 
 def _load_seeds() -> list[bytes]:
-    chunks, _ = _table()
-    return [pack(chunks), pack((chunks[0], *chunks[-2:])), pack(_table(newest=True)[0])]
+    chunks, entries = _table()
+    newest, _ = _table(newest=True)
+    changes = pack((CHANGED, ["order:1", "b"], [b"", b""])), pack((NO_SESSION, 1))
+    increment = pack((INCREMENT, len(entries))), newest[0], *changes, *newest[-2:]
+    return list(map(pack, (chunks, (chunks[0], *chunks[-2:]), newest, newest + increment)))
 
 
 def _mutate_chunk(data: bytes, rng: random.Random) -> bytes:

@@ -12,7 +12,7 @@ from raftlock.client.acquiring import Acquire
 from raftlock.client.leases import Leases as ClientLeases
 from raftlock.client.sessions import Sessions
 from raftlock.locks import LockTable
-from raftlock.locks.snapshot import SnapshotLoader
+from raftlock.locks.loader import SnapshotLoader
 from raftlock.raft import Role, replication, snapshots, transfer
 from raftlock.raft.state import RaftState
 from raftlock.server import disk_guard, door

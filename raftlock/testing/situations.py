@@ -29,6 +29,8 @@ SITUATIONS: tuple[str, ...] = (
     "a snapshot's transfer outlives its leader",
     "a snapshot file goes while a peer reads it",
     "a snapshot is saved while commands change the table",
+    "a snapshot is saved as an increment",
+    "a snapshot with increments is loaded",
     "a snapshot begins while a membership change is under way",
     "a membership change is undone",
     "a learner becomes a voter",

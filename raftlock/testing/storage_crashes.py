@@ -135,6 +135,9 @@ STEPS: dict[str, Step] = {
     "snapshot": Step(
         _history, lambda run: run.save_snapshot(run.twin.last_index - 2, 600, 0, 800)
     ),
+    "increment": Step(
+        _with_snapshot, lambda run: run.save_increment(run.twin.last_index - 1, 600, 800)
+    ),
     "compaction": Step(_with_snapshot, Run.compact),
     "installation, log kept": Step(partial(_received, past_end=-1), Run.install),
     "installation, log too short": Step(partial(_received, past_end=5), Run.install),

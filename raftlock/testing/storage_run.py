@@ -144,14 +144,28 @@ class Run:
         meta = self.write_snapshot(self.store, index, *sizes)
         self._took(meta)
 
+    def save_increment(self, index: int, *sizes: int) -> None:
+        """Add an increment to the snapshot, likewise."""
+        self._took(self.write_snapshot(self.store, index, *sizes, base=self.twin.snapshot))
+
     def write_snapshot(
-        self, store: Store, index: int, *sizes: int, term: int | None = None
+        self,
+        store: Store,
+        index: int,
+        *sizes: int,
+        term: int | None = None,
+        base: SnapshotMeta | None = None,
     ) -> SnapshotMeta:
         """Write a snapshot into a store's directory and return its name; of the log's own term if none is given."""
         if term is None:
             term = next((e.term for e in self.twin.entries if e.index == index), Term(9))
         writer = store.begin_snapshot(
-            index=Index(index), term=Term(term), stamp_us=7, wall_us=8, membership=MEMBERS.encode()
+            index=Index(index),
+            term=Term(term),
+            stamp_us=7,
+            wall_us=8,
+            membership=MEMBERS.encode(),
+            base=base,
         )
         for size in sizes:
             writer.append(self._rng.randbytes(size))
@@ -253,7 +267,7 @@ class _Recorder:
 
 @lru_cache(maxsize=1)
 def record() -> Recording:
-    """Do the run: about 64 KiB of log, votes, an identity and a snapshot, through the production Store."""
+    """Do the run: about 64 KiB of log, votes, an identity and a snapshot with an increment, through the production Store."""
     recorder = _Recorder()
     run = recorder.run
     run.format()
@@ -265,6 +279,7 @@ def record() -> Recording:
     run.append(300, 300, first=run.twin.last_index - 3)
     index = run.twin.last_index - 5
     recorder.tear("snapshot", lambda: run.save_snapshot(index, 100, 4_000, 0, 1_500))
+    recorder.tear("increment", lambda: run.save_increment(index + 2, 100, 600))
     run.compact()
     segment_size = CONFIG.segment_size
     number = 0

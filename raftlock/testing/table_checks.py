@@ -335,14 +335,20 @@ class TableChecks:
             raise Violation("same digest", f"another state at index {index}")
 
     def begin_snapshot(
-        self, inner: "Callable[..., SnapshotStream]", table: "LockTable"
+        self, inner: "Callable[..., SnapshotStream]", table: "LockTable", *, increment: bool = False
     ) -> "SnapshotStream":
         """Remember what a snapshot that begins now must hold."""
+        if increment:
+            self._world.saw("a snapshot is saved as an increment")
+        stream = inner(table, increment=increment)
+        # Only now: a digest empties the nursery, which the snapshot is to meet.
         self.same_digest(table, table.applied_index)
-        return inner(table)
+        return stream
 
     def loaded(self, table: "LockTable") -> None:
         """Check a table that was loaded of a snapshot."""
+        if table.changes is not None and table.changes.saved_count:
+            self._world.saw("a snapshot with increments is loaded")
         known = self.digests.get(table.applied_index)
         if known is not None and table.digest() != known:
             raise Violation(

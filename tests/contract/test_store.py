@@ -218,14 +218,14 @@ def test_an_installed_snapshot_drops_a_log_that_does_not(run: Run, index: int, t
 
 
 def test_a_snapshot_that_is_not_what_its_name_says_is_refused(run: Run) -> None:
-    """A part that differs makes another hash: nothing is installed, and the next attempt begins anew."""
+    """A part differs: nothing is installed, and the next attempt begins anew."""
     run.append(10)
     run.receive_snapshot(9, 500)
     meta = run.received
     assert meta is not None
     run.store.store_chunk(meta, 0, b"x" * meta.size)
 
-    with pytest.raises(BadSnapshot, match="SHA-256"):
+    with pytest.raises(BadSnapshot, match="is no snapshot"):
         run.store.install_snapshot(meta)
 
     assert (run.open(), [n for n in run.disk.list() if "snap" in n]) == (run.twin.recovered(), [])

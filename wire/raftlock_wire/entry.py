@@ -61,7 +61,7 @@ class SnapshotMeta(NamedTuple):
     size: int
     """Bytes of the file."""
     sha256: bytes
-    """Of the whole file."""
+    """Of the file's last layer, which holds that of the one before it."""
 
 
 class Write(NamedTuple):

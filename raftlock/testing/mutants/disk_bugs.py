@@ -101,6 +101,30 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/storage/test_snapshots.py::test_a_received_snapshot_is_durable_before_it_has_its_name",
     ),
     Mutant(
+        name="an increment after one that failed",
+        breaks="the changes of that one are in no snapshot (decision 14)",
+        edits=(
+            Edit(
+                "raftlock.server.snapshots:Snapshots.ended", "else meta", "else meta or self._base"
+            ),
+        ),
+        directed="unit/server/test_saving_increments.py::test_after_an_increment_without_room_comes_a_whole_snapshot",
+    ),
+    Mutant(
+        name="an increment to a snapshot that was replaced",
+        breaks="its file is gone, and the node ends",
+        edits=(Edit("raftlock.storage.snapshots:SnapshotFiles.begin", "got != base", "False"),),
+        directed="unit/server/test_saving_increments.py::test_the_leaders_snapshot_ends_an_increment",
+    ),
+    Mutant(
+        name="an unfinished increment sent to a peer",
+        breaks="it gets more bytes than were named, and refuses the snapshot",
+        edits=(
+            Edit("raftlock.storage.snapshots:SnapshotFiles.read", "meta.size - offset", "size"),
+        ),
+        directed="unit/storage/test_snapshot_layers.py::test_nobody_sees_an_increment_under_way_and_it_leaves_nothing",
+    ),
+    Mutant(
         name="an emptied directory let in",
         breaks="a node that forgot its votes and its log counts in quorums (decision 13)",
         edits=(
@@ -117,7 +141,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="under load a member gets one snapshot after the other, and never catches up",
         edits=(
             Edit(
-                "raftlock.server.snapshots:Snapshots.next_part", "self._waits_for_member()", "False"
+                "raftlock.server.snapshots:Snapshots._is_due", "self._waits_for_member()", "False"
             ),
         ),
         directed="unit/server/test_driver_bounds.py::test_a_leader_keeps_its_log_until_a_late_member_has_it",

@@ -291,12 +291,64 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a retry after a snapshot was loaded is executed again (R2)",
         edits=(
             Edit(
-                "raftlock.locks.snapshot:SnapshotLoader._take_session",
+                "raftlock.locks.loader:SnapshotLoader._take_session",
                 "session.slots[slot] = self._outcome(outcome)",
                 "outcome[1] in (0, 12) or session.slots.__setitem__(slot, self._outcome(outcome))",
             ),
         ),
         directed="unit/locks/test_snapshot.py::test_a_loaded_outcome_shares_its_grant_with_the_table",
+    ),
+    Mutant(
+        name="an increment without a changed lock",
+        breaks="after a restart it is as the snapshot before had it (decision 14)",
+        edits=(
+            Edit(
+                "raftlock.locks.table:LockTable.bucket_to_change",
+                "self.changes is not None",
+                "False",
+            ),
+        ),
+        directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+    ),
+    Mutant(
+        name="an increment without a changed session",
+        breaks="a retry after a restart is executed again (R2)",
+        edits=(
+            Edit(
+                "raftlock.locks.table:LockTable.session_to_change",
+                "self.changes is not None",
+                "False",
+            ),
+        ),
+        directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+    ),
+    Mutant(
+        name="an increment without a new session",
+        breaks="it is gone after a restart (decision 14)",
+        edits=(Edit("raftlock.locks.commands:open_session", "table.changes is not None", "False"),),
+        directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+    ),
+    Mutant(
+        name="an increment without what left the nursery",
+        breaks="a released lock is held again after a restart (decision 14)",
+        edits=(
+            Edit(
+                "raftlock.locks.snapshot:SnapshotStream._note_nursery",
+                "self._changes is not None",
+                "False",
+            ),
+        ),
+        directed="unit/locks/test_increments.py::test_a_lock_that_was_saved_in_the_nursery_and_released_there_is_gone",
+    ),
+    Mutant(
+        name="an increment with a queue of a later index",
+        breaks="its waiters are queued twice after a restart (decision 14)",
+        edits=(
+            Edit(
+                "raftlock.locks.snapshot:IncrementStream._of_bucket", " and name not in noted", ""
+            ),
+        ),
+        directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
     ),
     Mutant(
         name="buckets by hash()",

@@ -63,7 +63,7 @@ BUGS = (
         breaks="a node that was restarted goes on by the first version's rules",
         edits=(
             Edit(
-                "raftlock.locks.snapshot:SnapshotLoader._take_head",
+                "raftlock.locks.loader:SnapshotLoader._take_head",
                 "    table.set_version(version)",
                 "    table.version = table.next_version = version",
             ),

@@ -8,7 +8,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftlock.locks import SETTINGS_SINCE, LockTable, UnknownVersion, snapshot
-from raftlock.locks.snapshot import END, HEAD, LOCKS, ORDER, PACKED, QUEUE, SESSION, STEP_WORK
+from raftlock.locks.snapshot import (
+    CHANGED,
+    END,
+    HEAD,
+    INCREMENT,
+    LOCKS,
+    NO_SESSION,
+    ORDER,
+    PACKED,
+    QUEUE,
+    SESSION,
+    STEP_WORK,
+)
 from raftlock.locks.versions import PACKED_SINCE
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame
@@ -201,7 +213,7 @@ def test_a_clone_has_no_snapshot_under_way() -> None:
         pack(5),
         pack(()),
         pack({"a": 1}),
-        pack((9,)),
+        pack((99,)),
         pack(("x", 1)),
         pack((HEAD,)),
         pack((HEAD, 1, 2)),
@@ -218,6 +230,10 @@ def test_a_clone_has_no_snapshot_under_way() -> None:
         pack((PACKED, ["r"], [])),
         pack((PACKED, ["r"], ["s"])),
         pack((PACKED, [1], [b""])),
+        pack((CHANGED, ["r"], [])),
+        pack((CHANGED, ["r"], [None])),
+        pack((NO_SESSION, "1")),
+        pack((INCREMENT, 1)),
         pack((ORDER, [])),
         pack((END, 1)),
         pack((LOCKS, [])) + b"\x00",

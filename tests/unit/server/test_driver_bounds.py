@@ -299,7 +299,7 @@ def test_a_leader_keeps_its_log_until_a_late_member_has_it() -> None:
         nodes.acquire(conn, session, f"{slot}", slot=slot, ttl_ms=0)
     for driver in nodes.drivers.values():
         driver.snapshots._log_size_max = 20_000
-        driver.snapshots._last_size = 20_000
+        driver.snapshots._last_size = driver.snapshots._file_size = 20_000
     nodes.run(100)
     began = [node for node in (leader, other) if nodes.drivers[node].snapshots._covered_size]
 

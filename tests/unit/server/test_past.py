@@ -13,7 +13,7 @@ from raftlock.audit import AuditLog
 from raftlock.audit.log import PENDING
 from raftlock.locks import LockTable
 from raftlock.server.jobs import AUDIT_CHUNK
-from raftlock.server.past import CannotRestore, Moment, Past, changes, locks_of
+from raftlock.server.past import CannotRestore, Moment, Past, changes, locks_of, snapshots
 from raftlock.storage.disk_os import OsDisk
 from raftlock.storage.snapshots import SnapshotWriter
 from raftlock_wire.codec import pack
@@ -88,6 +88,16 @@ def test_the_digest_at_an_index_is_the_live_tables(data: Path, index: int) -> No
 def test_a_snapshot_and_the_records_behind_it_give_the_same(cut: Path, index: int) -> None:
     """Where older records are gone, the snapshot stands for them."""
     assert restored(cut, Moment(index=index)).digest() == digests()[index]
+
+
+def test_a_snapshot_is_read_while_its_node_adds_an_increment(cut: Path, tmp_path: Path) -> None:
+    """The file grows, and gets another name."""
+    folder = shutil.copytree(cut, tmp_path / "node")
+    with snapshots(folder) as (base,):
+        _, meta = base.load()
+        SnapshotWriter(OsDisk(folder), meta._replace(index=Index(LENGTH)), meta).finish()
+
+        assert base.load()[0].digest() == digests()[SNAPSHOT]
 
 
 @given(wall_us=st.integers(0, 2_000 * LENGTH))

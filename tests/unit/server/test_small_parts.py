@@ -249,6 +249,11 @@ def entry(index: int, *, size: int = 100, kind: EntryKind = EntryKind.BATCH) -> 
     return Entry(Index(index), Term(3), kind, index * 10, index * 20, b"x" * size)
 
 
+def of_size(size: int) -> SnapshotMeta:
+    """Return what names a snapshot of so many bytes."""
+    return SnapshotMeta(Index(0), Term(3), 0, 0, b"", size, b"h")
+
+
 def saved(snapshots: Snapshots, table: LockTable, index: int) -> list[SaveSnapshotJob]:
     """Take all parts of a snapshot, the changes between them included."""
     jobs = []
@@ -265,7 +270,7 @@ def test_a_snapshot_is_begun_when_the_log_has_grown_enough() -> None:
     table = Log().table
     snapshots = Snapshots(
         log_size_max=2 * (100 + ENTRY_OVERHEAD_SIZE),
-        last_size=100,
+        newest=of_size(100),
         membership=members_of(1),
         auditing=Auditing(on=False),
         effects=Effects(),
@@ -308,7 +313,7 @@ def test_a_snapshot_waits_for_a_member_that_catches_up(
         membership=members_of(1),
         auditing=Auditing(on=False),
         effects=effects,
-        last_size=100,
+        newest=of_size(100),
         peers=lambda: [late._replace(behind=0), late],
     )
     if disk_was_full:
@@ -335,10 +340,10 @@ def test_the_log_grows_to_a_quarter_of_a_large_snapshot(came: str) -> None:
         membership=members_of(1),
         auditing=Auditing(on=False),
         effects=Effects(),
-        last_size=size if came == "at the start" else 0,
+        newest=of_size(size) if came == "at the start" else None,
     )
     if came == "from the leader":
-        snapshots.installed(SnapshotMeta(Index(0), Term(3), 0, 0, b"", size, b"h"))
+        snapshots.installed(of_size(size))
     seen = []
     for index in range(1, 5):
         snapshots.applied(entry(index))

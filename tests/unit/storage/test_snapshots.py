@@ -103,7 +103,7 @@ def test_older_snapshots_outlive_a_damaged_one() -> None:
     disk = saved(b"old")
     newer = META._replace(index=Index(11))
     saved(b"new", disk=disk, meta=newer)
-    disk.files[file_name(newer)] = overwritten(disk.files[file_name(newer)], 60, b"?")
+    disk.files[file_name(newer)] = overwritten(disk.files[file_name(newer)], HEAD_SIZE + 9, b"?")
 
     refusal(disk)
 
@@ -119,8 +119,8 @@ def test_older_snapshots_outlive_a_damaged_one() -> None:
         (HEAD_SIZE, b"\x01", (HEAD_SIZE, "a chunk is damaged")),
         (HEAD_SIZE + 7, b"X", (HEAD_SIZE, "a chunk is damaged")),
         (HEAD_SIZE + 9, b"X", (HEAD_SIZE, "a chunk is damaged")),
-        (HEAD_SIZE, b"\xff\xff\xff\xff", (HEAD_SIZE, "something follows the end")),
-        (-1, b"X", (-8, "the checksum of the file does not fit")),
+        (HEAD_SIZE, b"\xff\xff\xff\xff", (HEAD_SIZE, "a layer's checksum does not fit")),
+        (-1, b"X", (-8, "a layer's checksum does not fit")),
     ],
 )
 def test_damage_is_refused(offset: int, data: bytes, refused: tuple[int, str]) -> None:
@@ -139,7 +139,7 @@ def test_a_missing_chunk_is_seen() -> None:
     content = disk.files[NAME]
     disk.files[NAME] = content[:HEAD_SIZE] + content[HEAD_SIZE + 8 + len(b"first") :]
 
-    assert refusal(disk)[2] == "the checksum of the file does not fit"
+    assert refusal(disk)[2] == "a layer's checksum does not fit"
 
 
 def test_a_cut_snapshot_is_refused() -> None:
@@ -236,8 +236,8 @@ def test_a_received_snapshot_is_verified_wholly() -> None:
     assert [problem[:43] for problem in problems] == [
         "what was received is no snapshot: snapshot.",
         "what was received is no snapshot: snapshot.",
-        f"what was received says it is {NAME}"[:43],
-        f"what was received says it is {NAME}"[:43],
+        "what was received is no snapshot: snapshot.",
+        "what was received has another head or size:",
         "the SHA-256 of what was received is another",
     ]
 
