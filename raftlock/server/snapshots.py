@@ -78,6 +78,7 @@ class Snapshots:
         """Of the log that the last snapshot stands for, and of that which stays because there was no room for one."""
         self._last_size = self._file_size = newest.size if newest is not None else 0
         """Bytes that the last snapshot wrote, and those of its file: after an increment they differ."""
+        self._saved_index = newest.index if newest is not None else 0
         self._base = newest
         """What the next snapshot, or the one under way, may be an increment to."""
         self._overtaken = False
@@ -107,10 +108,9 @@ class Snapshots:
 
     def installed(self, meta: SnapshotMeta) -> None:
         """Begin anew after a snapshot that the leader sent."""
-        # Also what found no room: tried again at this index, it would put other bytes under the name that consensus knows.
         self._log_size = self._covered_size = self._uncut_size = 0
         self._last_size = self._file_size = meta.size
-        self._base, self._overtaken = meta, True
+        self._saved_index, self._base, self._overtaken = meta.index, meta, True
         self._last = (meta.term, meta.stamp_us, meta.wall_us)
         self._membership = meta.membership
         self._stream = None
@@ -133,6 +133,7 @@ class Snapshots:
             self._uncut_size += self._covered_size
         else:
             self._uncut_size, self._file_size = 0, meta.size
+            self._saved_index = max(self._saved_index, meta.index)
 
     def room_changed(self) -> None:
         """Try again what found no room: the log that it would cut may be what fills the disk, and a full one grows no log."""
@@ -148,7 +149,9 @@ class Snapshots:
         if self._part_under_way or now_us < self._next_us:
             return None
         if self._stream is None:
-            if not self._is_due(table):
+            # What found no room is tried again without a new entry. A second snapshot of an index would put other bytes
+            # under the name that consensus knows.
+            if applied_index <= self._saved_index or not self._is_due(table):
                 return None
             self._begin(table, applied_index)
         paced = self._log_size_max // PACED_SHARE + 1

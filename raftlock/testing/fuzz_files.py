@@ -185,7 +185,7 @@ def _snapshot_seeds() -> list[bytes]:
     head = pack([9, 2, 7, 8, MEMBERS.encode()])
     start = b"RLSNAP01" + _SIZES.pack(len(head), crc32c(head)) + head
     found = []
-    for chunks in ((), (b"abc",), (b"", bytes(100), b"x" * 700)):
+    for chunks in ((), (b"abc",), (b"", bytes(100), b"x" * 700), (b"",) * 100):
         data = start + b"".join(_SIZES.pack(len(c), crc32c(c)) + c for c in chunks)
         found.append(data + _SIZES.pack(0xFFFF_FFFF, crc32c(data)))
     disk = MemoryDisk()

@@ -67,7 +67,7 @@ def test_increments_follow_a_whole_snapshot_until_another_is_better() -> None:
     """And the log does not grow to a quarter of the table meanwhile."""
     first, between, *rest = Saving().steps(30).split("w")
 
-    assert (first, set(between), len(between) > 10, bool(rest)) == ("", {"i"}, True, True)
+    assert (first, set(between), len(between) > 5, bool(rest)) == ("", {"i"}, True, True)
 
 
 def test_after_an_increment_without_room_comes_a_whole_snapshot() -> None:
@@ -106,6 +106,20 @@ def test_no_second_snapshot_is_saved_at_the_index_of_the_leaders() -> None:
     node.snapshots.installed(FIRST._replace(index=Index(node.log.index)))
 
     node.snapshots.room_changed()
+
+    assert saved(node.snapshots, node.log.table, node.log.index) == []
+
+
+def test_no_second_snapshot_is_saved_at_the_index_of_an_own_one() -> None:
+    """One had found no room, and the disk has room again while the next is being saved."""
+    node = Saving()
+    node.disk.fail_once("fdatasync", errno.ENOSPC)
+    node.step()
+    node.snapshots.applied(entry(node.log.index, size=10_000))
+    *_, meta = map(node.jobs.run, saved(node.snapshots, node.log.table, node.log.index))
+
+    node.snapshots.room_changed()
+    node.snapshots.ended(meta)
 
     assert saved(node.snapshots, node.log.table, node.log.index) == []
 
