@@ -5,7 +5,7 @@ than has changed, never less. What it names was in the table or is in the log si
 """
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftlock.locks.versions import INCREMENTS_SINCE
 
@@ -15,19 +15,27 @@ if TYPE_CHECKING:
 LARGE_FROM = 20_000
 """Locks, waiters and sessions. A smaller table notes nothing, and is saved whole: that takes some ten milliseconds."""
 INCREMENTS_PERCENT = 50
-"""Increments may add so much to a whole snapshot's bytes, and name so much of the table: a start loads all of them."""
+"""An increment may name so much of the table. A file may be so much larger than a whole snapshot: a start loads all of it."""
+GROWTH_MAX = 4
+"""What a whole snapshot would take is estimated from the last one, up to so many times its size."""
+
+
+class Whole(NamedTuple):
+    """A snapshot that is no increment."""
+
+    size: int
+    """Bytes of its chunks."""
+    item_count: int
 
 
 class Changes:
     """The resources and sessions that were about to change, by bucket: one large dict would stall when it grows."""
 
-    def __init__(self, *, index: int, whole_size: int, saved_count: int) -> None:
+    def __init__(self, index: int) -> None:
         self.index = index
         """Of the snapshot that they are changes to."""
-        self.whole_size = whole_size
-        """Bytes of that snapshot's chunks, without its increments."""
-        self.saved_count = saved_count
-        """Resources and sessions in its increments."""
+        self.whole = Whole(0, 0)
+        """The one that its file begins with."""
         self.resources: defaultdict[int, dict[str, None]] = defaultdict(dict)
         """Not those that came into the nursery, where the next snapshot finds them: the hot path notes no name."""
         self.sessions: defaultdict[int, dict[int, None]] = defaultdict(dict)
@@ -37,13 +45,11 @@ class Changes:
         return [*self.resources.values(), *self.sessions.values()]
 
 
-def note_changes(table: "LockTable", *, whole_size: int = 0, saved_count: int = 0) -> None:
-    """Begin anew at the table's index, if the snapshot after the one of that index may be an increment."""
-    table.changes = None
-    if table.version >= INCREMENTS_SINCE and _items(table) >= LARGE_FROM:
-        table.changes = Changes(
-            index=table.applied_index, whole_size=whole_size, saved_count=saved_count
-        )
+def new_changes(table: "LockTable") -> Changes | None:
+    """Return no changes as of the table's index; None if the snapshot after the one of that index will be whole."""
+    if table.version < INCREMENTS_SINCE or item_count(table) < LARGE_FROM:
+        return None
+    return Changes(table.applied_index)
 
 
 def increment_pays(table: "LockTable", file_size: int) -> bool:
@@ -51,14 +57,16 @@ def increment_pays(table: "LockTable", file_size: int) -> bool:
     changes = table.changes
     if changes is None:
         return False
-    # By count too: the end of a lock adds few bytes, and an emptied table would keep its large file.
-    count = changes.saved_count + sum(map(len, changes.parts()))
-    added_size = file_size - changes.whole_size
-    return (
-        count * 100 <= _items(table) * INCREMENTS_PERCENT
-        and added_size * 100 <= changes.whole_size * INCREMENTS_PERCENT
+    count = item_count(table)
+    # A table that only grows has nothing dead in its file, and one that was emptied little else.
+    whole_size = changes.whole.size * min(count / max(changes.whole.item_count, 1), GROWTH_MAX)
+    return sum(
+        map(len, changes.parts())
+    ) * 100 <= count * INCREMENTS_PERCENT and file_size * 100 <= whole_size * (
+        100 + INCREMENTS_PERCENT
     )
 
 
-def _items(table: "LockTable") -> int:
+def item_count(table: "LockTable") -> int:
+    """Return how many locks, waiters and sessions there are."""
     return table.lock_count + table.waiter_count + table.session_count

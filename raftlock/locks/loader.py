@@ -7,7 +7,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from raftlock.locks.changes import note_changes
+from raftlock.locks.changes import Whole, item_count, new_changes
 from raftlock.locks.packing import packed
 from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Settings, Waiter
 from raftlock.locks.snapshot import (
@@ -42,8 +42,9 @@ class SnapshotLoader:
         self._table = table
         self._begun = False
         self._ended = False
-        self._in_increments = False
-        self._whole_size = self._saved_count = 0
+        self._size = 0
+        self._whole: Whole | None = None
+        """Known at the first end: all that follows is increments."""
 
     def feed(self, chunk: bytes) -> None:
         """Take the next chunk. Raise InvariantViolation or BadFrame for one that is none, and UnknownVersion."""
@@ -52,8 +53,7 @@ class SnapshotLoader:
             if self._ended:
                 self._begin_increment(kind, fields)
                 return
-            if not self._in_increments:
-                self._whole_size += len(chunk)
+            self._size += len(chunk)
             # What a lock counts as depends on the settings in the head.
             check((kind == HEAD) is not self._begun, "a snapshot begins with its head, and has one")
             self._begun = True
@@ -65,7 +65,6 @@ class SnapshotLoader:
         fits = (kind, *fields) == (INCREMENT, self._table.applied_index)
         check(fits, "nothing follows the end of a snapshot but an increment to it")
         self._begun = self._ended = False
-        self._in_increments = True
 
     def _take(self, kind: int, fields: list[Any]) -> None:
         if kind == HEAD:
@@ -96,11 +95,14 @@ class SnapshotLoader:
         else:
             check(kind == END and not fields, "a chunk of a snapshot is of a known kind")
             self._ended = True
+            self._whole = self._whole or Whole(self._size, item_count(self._table))
 
     def finish(self) -> "LockTable":
         """Return the table. Raise InvariantViolation when the snapshot was not complete."""
         check(self._ended, "a snapshot is complete")
-        note_changes(self._table, whole_size=self._whole_size, saved_count=self._saved_count)
+        changes = self._table.changes = new_changes(self._table)
+        if changes is not None and self._whole is not None:
+            changes.whole = self._whole
         return self._table
 
     def _take_head(self, fields: list[Any]) -> None:
@@ -155,11 +157,9 @@ class SnapshotLoader:
         # Those that have a queue still get it from a later chunk.
         for name in filter(table.queues.__contains__, names):
             table.waiter_count -= len(table.queues.pop(name))
-        self._saved_count += len(names)
 
     def _drop_session(self, session_id: int) -> None:
         table = self._table
-        self._saved_count += 1
         session = table.sessions[session_id & 255].pop(session_id, None)
         if session is not None and not session.ended:
             table.session_count -= 1
@@ -194,7 +194,7 @@ class SnapshotLoader:
         for slot, *outcome in slots:
             session.slots[slot] = self._outcome(outcome)
         session.locks, session.cut, session.waiting = dict(locks), dict(cut), dict(waiting)
-        if self._in_increments:
+        if self._whole is not None:
             self._drop_session(session_id)
         table = self._table
         table.sessions[session_id & 255][session_id] = session

@@ -134,8 +134,9 @@ class Young:
                 self._grants = {}
             return
         self._grants.update(zip(map(_token, applied.granted), applied.granted, strict=True))
-        # In C, and without a result: `deque` is what consumes an iterator so.
-        deque(map(self._grants.pop, applied.ended, repeat(None)), maxlen=0)
+        if self._grants:
+            # In C, and without a result: `deque` is what consumes an iterator so.
+            deque(map(self._grants.pop, applied.ended, repeat(None)), maxlen=0)
 
     def settle(self, buckets: Sequence[dict[str, Stored]], mask: int) -> int:
         """Pack the oldest of what is beyond the bound: a slice a call. Return how many were packed."""

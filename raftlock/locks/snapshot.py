@@ -11,7 +11,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
-from raftlock.locks.changes import Changes, note_changes
+from raftlock.locks.changes import Changes, Whole, item_count, new_changes
 from raftlock.locks.packing import Stored, encode_whole, packed_all
 from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Waiter
 from raftlock.locks.versions import PACKED_SINCE
@@ -74,12 +74,11 @@ class SnapshotStream:
             self._handing_on.setdefault(_number(name), []).append(name)
         self._work = 0
         """Done since a turn had enough. Locks do not count: they are quick, and the bytes of a part bound them."""
-        self._changed = table.changes or Changes(index=0, whole_size=0, saved_count=0)
+        self._changed = table.changes or Changes(0)
         """Before the index. It is freed bucket by bucket."""
-        note_changes(table)
-        self._changes = table.changes
+        self._changes = table.changes = new_changes(table)
         """After the index, for the next snapshot."""
-        self._size = 0
+        self._size, self._item_count = 0, item_count(table)
         self._parts = self._stream()
 
     def next_chunk(self) -> bytes | None:
@@ -167,13 +166,12 @@ class SnapshotStream:
         yield pack_own((ORDER, *self._order))
         yield pack_own((END,))
         if self._changes is not None:
-            self._changes.whole_size, self._changes.saved_count = self._saved()
+            self._changes.whole = self._whole()
         if self._table.stream is self:
             self._table.stream = None
 
-    def _saved(self) -> tuple[int, int]:
-        """Return the bytes of the last whole snapshot, and how many resources and sessions were added to it."""
-        return self._size, 0
+    def _whole(self) -> Whole:
+        return Whole(self._size, self._item_count)
 
     def _stream_resources(self) -> Iterator[bytes]:
         for number, held in enumerate(self._buckets):
@@ -225,14 +223,13 @@ class IncrementStream(SnapshotStream):
     def __init__(self, table: "LockTable") -> None:
         check(table.changes is not None, "an increment is of changes that were noted")
         super().__init__(table)
-        self._count = 0
 
     def _stream(self) -> Generator[bytes, None, None]:
         yield pack_own((INCREMENT, self._changed.index))
         yield from super()._stream()
 
-    def _saved(self) -> tuple[int, int]:
-        return self._changed.whole_size, self._changed.saved_count + self._count
+    def _whole(self) -> Whole:
+        return self._changed.whole
 
     def _stream_resources(self) -> Iterator[bytes]:
         # Several buckets make a chunk: each has few changes, and a start reads hundreds of increments.
@@ -246,7 +243,6 @@ class IncrementStream(SnapshotStream):
             queues |= bucket.queues
             self._work += 1 + sum(map(len, bucket.queues.values())) // _NAMES_TO_A_SLOT
             if len(grants) + self._work >= STEP_WORK or not changed:
-                self._count += len(grants)
                 self._work += len(grants) // _LOCKS_TO_A_SLOT
                 yield pack_own((CHANGED, list(grants), packed_all(grants.values())))
                 yield from self._stream_queues(queues)
@@ -271,7 +267,6 @@ class IncrementStream(SnapshotStream):
         return self._changed.sessions.get(number, ())
 
     def _stream_session(self, session_id: int, session: Session | None) -> Iterator[bytes]:
-        self._count += 1
         if session is None:
             self._work += 1
             yield pack_own((NO_SESSION, session_id))

@@ -36,6 +36,7 @@ from raftlock_wire.status import Status
 BUCKETS = 4_096
 _MASK = BUCKETS - 1
 SESSION_BUCKETS = 256
+RELEASED_MAX = 16_384
 
 _ACQUIRE = int(Op.ACQUIRE)
 _RELEASE = int(Op.RELEASE)
@@ -71,6 +72,8 @@ class LockTable:
         self.buckets: list[dict[str, Stored]] = [new_bucket() for _ in range(self.bucket_count)]
         self.nursery: dict[str, PlainGrant] = {}
         """The latest grants that the hot path made and nothing changed since, the oldest first. They are in no bucket."""
+        self.released: set[str] = set()
+        """Names that were released lately and are in no bucket. To look into a large table is most of an acquire's time."""
         self.young = Young()
         self.queues: dict[str, OrderedDict[tuple[int, int], Waiter]] = {}
         self.handing_on: dict[str, None] = {}
@@ -117,7 +120,7 @@ class LockTable:
     def _apply_groups(self, groups: Sequence[tuple[Any, ...]], applied: Applied) -> None:
         # The hot loop: locals instead of attributes, and the two common cases in line, 1.1 us an acquire and 0.7 us a
         # release instead of 1.9 and 1.2 through methods (python -m bench micro).
-        buckets, nursery = self.buckets, self.nursery
+        buckets, nursery, released = self.buckets, self.nursery, self.released
         index, stamp_us, wall_us = self.applied_index, self.stamp_us, self.wall_us
         made, ended = applied.made.append, applied.ended.append
         owners: Callable[[Any], None] = applied.owners.append
@@ -158,6 +161,7 @@ class LockTable:
                             and resource not in nursery
                             and (
                                 no_buckets
+                                or resource in released
                                 or resource not in buckets[crc32(resource.encode()) & _MASK]
                             )
                             and resource not in self.handing_on
@@ -195,6 +199,8 @@ class LockTable:
                         and resource not in queues
                     ):
                         del home[resource]
+                        if not no_buckets:
+                            released.add(resource)
                         self.lock_count -= 1
                         if held[8] >= logged_ttl_ms:
                             self.logged_count -= 1
@@ -222,6 +228,8 @@ class LockTable:
             applied.answers.append(answers)
             applied.brief.append(None if count == _NOT_BRIEF else (token_before, max(count, 0)))
         self.index.bound()
+        if len(released) > RELEASED_MAX:
+            released.clear()
 
     def _is_plain(self) -> bool:
         """Return whether the hot path may be taken: nothing is on that it does not look at."""
@@ -258,6 +266,7 @@ class LockTable:
             self.stream.before_resource(number, resource)
         if self.changes is not None:
             self.changes.resources[number][resource] = None
+        self.released.discard(resource)
         bucket = self.buckets[number]
         if resource in self.nursery:
             bucket[resource] = grant = self.nursery.pop(resource)

@@ -72,6 +72,8 @@ def watching(cluster: "SimCluster") -> Iterator[None]:
             return table
 
         around(SnapshotLoader, "finish", finish)
+        saw = cluster.world.saw
+        _before(stack, SnapshotLoader, "_begin_increment", lambda *_: saw("an increment is loaded"))
 
         def count(refusals: Refusals, _: Any, status: int, __: str) -> None:
             checks.not_reported[refusals._node_id, status] += 1

@@ -30,7 +30,7 @@ SITUATIONS: tuple[str, ...] = (
     "a snapshot file goes while a peer reads it",
     "a snapshot is saved while commands change the table",
     "a snapshot is saved as an increment",
-    "a snapshot with increments is loaded",
+    "an increment is loaded",
     "a snapshot begins while a membership change is under way",
     "a membership change is undone",
     "a learner becomes a voter",

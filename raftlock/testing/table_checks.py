@@ -347,8 +347,6 @@ class TableChecks:
 
     def loaded(self, table: "LockTable") -> None:
         """Check a table that was loaded of a snapshot."""
-        if table.changes is not None and table.changes.saved_count:
-            self._world.saw("a snapshot with increments is loaded")
         known = self.digests.get(table.applied_index)
         if known is not None and table.digest() != known:
             raise Violation(

@@ -351,6 +351,12 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
     ),
     Mutant(
+        name="a name that counts as released for good",
+        breaks="taken again and moved into its bucket, it is granted a second time (guarantee 2)",
+        edits=(Edit(f"{_TABLE}.bucket_to_change", "self.released.discard(resource)", "pass"),),
+        directed="unit/locks/test_packing.py::test_a_name_that_was_released_and_taken_again_is_held",
+    ),
+    Mutant(
         name="buckets by hash()",
         breaks="two processes put a resource into two buckets, and their states differ (decision 6)",
         edits=(

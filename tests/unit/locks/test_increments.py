@@ -152,23 +152,34 @@ def test_a_large_increment_comes_in_small_chunks() -> None:
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-@pytest.mark.parametrize(
-    ("released", "file_percent", "pays"), [(33, 150, True), (34, 100, False), (1, 151, False)]
-)
-def test_increments_pay_until_they_are_half_of_the_table_or_of_the_whole(
-    released: int, file_percent: int, *, pays: bool, restarted: bool
+@pytest.mark.parametrize(("count", "file_percent"), [(100, 150), (50, 75), (200, 300), (500, 600)])
+def test_a_file_may_be_half_as_large_again_as_the_table_needs(
+    count: int, file_percent: int, *, restarted: bool
 ) -> None:
-    """Those that are saved count with the one to come, also on a node that has loaded them."""
-    log = holding(100)
+    """A table of 100 items has shrunk or grown to `count`. A node that has loaded it knows the same."""
+    log = holding(99)
     whole = chunks_of(log.table)
-    log.release("0", log.token("0"))
+    for number in range(count, 100):
+        log.release(f"{number - 1}", log.token(f"{number - 1}"))
+    for number in range(100, count):
+        log.acquire(1, f"{number}", n=number)
+    log.table.empty_nursery()
     chunks = whole + increment_of(log.table)
-    if restarted:
-        log.table = load(chunks)
-    for number in range(1, released):
+    table = load(chunks) if restarted else log.table
+    size = sum(map(len, whole)) * file_percent // 100
+
+    assert (increment_pays(table, size), increment_pays(table, size + 1)) == (True, False)
+
+
+@pytest.mark.parametrize(("released", "pays"), [(33, True), (34, False)])
+def test_an_increment_names_half_of_the_table_at_most(released: int, *, pays: bool) -> None:
+    """Beyond that a whole snapshot is no more work."""
+    log = holding(100)
+    chunks_of(log.table)
+    for number in range(released):
         log.release(f"{number}", log.token(f"{number}"))
 
-    assert increment_pays(log.table, sum(map(len, whole)) * file_percent // 100) is pays
+    assert increment_pays(log.table, 0) is pays
 
 
 @pytest.mark.parametrize("why", ["small", "older version", "new life"])
