@@ -215,8 +215,10 @@ async def over_cycle(
     """Return the microseconds of processor that an operation takes on all nodes of each, over whole cycles of snapshots."""
     both = cluster, twin
     pids = [[node.pid for node in (await statuses(one.endpoints)).values()] for one in both]
-    if await until_saved(both, 0.0, errors) is None:
-        return None
+    # The first one may have begun within the fill: the rest of that is in the second.
+    for _ in range(2):
+        if await until_saved(both, 0.0, errors) is None:
+            return None
     before = [sum(map(cpu_s, nodes)) for nodes in pids]
     operations = await until_saved(both, seconds, errors)
     if operations is None:
@@ -291,7 +293,9 @@ async def measure_size(
         leader, other = await find_leader(cluster.endpoints), await find_leader(twin.endpoints)
         ratio = await of_twin(leader, other, seconds, held.errors)
         keeping = await keeping_cost(cluster, held, seconds)
-        cycle = await over_cycle(cluster, twin, 4 * seconds, held.errors) if options.cycle else None
+        cycle = (
+            await over_cycle(cluster, twin, 20 * seconds, held.errors) if options.cycle else None
+        )
         if options.cycle and cycle is None:
             held.errors["no snapshot in time"] += 1
         dead.append(await dead_entries(cluster))

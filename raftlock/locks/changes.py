@@ -5,9 +5,12 @@ than has changed, never less. What it names was in the table or is in the log si
 """
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, NamedTuple
 
 from raftlock.locks.versions import INCREMENTS_SINCE
+from raftlock_wire.codec import unpack
+from raftlock_wire.own import pack_own
 
 if TYPE_CHECKING:
     from raftlock.locks.table import LockTable
@@ -16,6 +19,8 @@ LARGE_FROM = 20_000
 """Locks, waiters and sessions. A smaller table notes nothing, and is saved whole: that takes some ten milliseconds."""
 INCREMENTS_PERCENT = 50
 """An increment may name so much of the table. A file may be so much larger than a whole snapshot: a start loads all of it."""
+PAGE_NAMES = 2_048
+"""Names that are encoded together, and later make one chunk."""
 GROWTH_MAX = 4
 """What a whole snapshot would take is estimated from the last one, up to so many times its size."""
 
@@ -29,20 +34,40 @@ class Whole(NamedTuple):
 
 
 class Changes:
-    """The resources and sessions that were about to change, by bucket: one large dict would stall when it grows."""
+    """The resources and sessions that were about to change."""
 
     def __init__(self, index: int) -> None:
         self.index = index
         """Of the snapshot that they are changes to."""
         self.whole = Whole(0, 0)
         """The one that its file begins with."""
-        self.resources: defaultdict[int, dict[str, None]] = defaultdict(dict)
-        """Not those that came into the nursery, where the next snapshot finds them: the hot path notes no name."""
         self.sessions: defaultdict[int, dict[int, None]] = defaultdict(dict)
+        """By bucket."""
+        # A journal, in which a name may stand on several pages. A set of them all is in no cache: it took a quarter of a
+        # follower's time in a mass expiry, and kept each name's object alive.
+        self._page: dict[str, None] = {}
+        self._pages: list[bytes] = []
 
-    def parts(self) -> list[Any]:
-        """Return the dicts that it is made of."""
-        return [*self.resources.values(), *self.sessions.values()]
+    @property
+    def count(self) -> int:
+        """Return how many records an increment would have, about."""
+        names = len(self._pages) * PAGE_NAMES + len(self._page)
+        return names + sum(map(len, self.sessions.values()))
+
+    def note(self, resource: str) -> None:
+        """Note a resource. One that comes into the nursery needs no note: the next snapshot finds it there."""
+        page = self._page
+        page[resource] = None
+        if len(page) >= PAGE_NAMES:
+            self._pages.append(pack_own(list(page)))
+            page.clear()
+
+    def pages(self) -> Iterator[tuple[str, ...]]:
+        """Yield the resources, a page at a time."""
+        for page in self._pages:
+            yield unpack(page, array_count_max=PAGE_NAMES)
+        if self._page:
+            yield tuple(self._page)
 
 
 def new_changes(table: "LockTable") -> Changes | None:
@@ -60,11 +85,8 @@ def increment_pays(table: "LockTable", file_size: int) -> bool:
     count = item_count(table)
     # A table that only grows has nothing dead in its file, and one that was emptied little else.
     whole_size = changes.whole.size * min(count / max(changes.whole.item_count, 1), GROWTH_MAX)
-    return sum(
-        map(len, changes.parts())
-    ) * 100 <= count * INCREMENTS_PERCENT and file_size * 100 <= whole_size * (
-        100 + INCREMENTS_PERCENT
-    )
+    share = INCREMENTS_PERCENT / 100
+    return changes.count <= count * share and file_size <= whole_size * (1 + share)
 
 
 def item_count(table: "LockTable") -> int:

@@ -35,8 +35,8 @@ STEP_WORK = 500
 """Waiters, sessions and their slots that are encoded before a turn has done enough: a few milliseconds."""
 _LOCKS_TO_A_SLOT = 8
 """Locks of a session that take as long as one of its slots."""
-_NAMES_TO_A_SLOT = 32
-"""And names that are freed, or waiters that are listed."""
+_NAMES_TO_A_SLOT, _FREED_TO_A_SLOT = 4, 32
+"""And names that an increment looks up, and notes that it frees."""
 _BUCKET_WORK = 4
 """Of a bucket, however little it holds: with a few locks in each, 256 KiB of them took 20 ms."""
 
@@ -75,7 +75,7 @@ class SnapshotStream:
         self._work = 0
         """Done since a turn had enough. Locks do not count: they are quick, and the bytes of a part bound them."""
         self._changed = table.changes or Changes(0)
-        """Before the index. It is freed bucket by bucket."""
+        """Before the index."""
         self._changes = table.changes = new_changes(table)
         """After the index, for the next snapshot."""
         self._size, self._item_count = 0, item_count(table)
@@ -101,8 +101,7 @@ class SnapshotStream:
         # What makes the chunks refers to this stream, and so to the table: a cycle that is old when the collector looks.
         self._parts.close()
         queues = [queue for noted in self._queues_before.values() for queue in noted.values()]
-        copies = [self._nursery, *self._session_copies, *self._before, *queues]
-        return copies + self._changed.parts()
+        return [self._nursery, *self._session_copies, *self._before, *queues]
 
     def before_resource(self, number: int, resource: str) -> None:
         """Note what a resource of this bucket has, as it is about to change."""
@@ -148,13 +147,12 @@ class SnapshotStream:
         """Note what the nursery had under its buckets, and yield b"" after each step but the last."""
         while self._nursery:
             resource, grant = self._nursery.popitem()
-            number = _number(resource)
             # Over what was noted if it has moved since: then its bucket had nothing.
-            self._before[number][resource] = grant
-            self._changed.resources[number][resource] = None
+            self._before[_number(resource)][resource] = grant
+            self._changed.note(resource)
             if self._changes is not None:
                 # It may be released from there, and the hot path would tell nobody.
-                self._changes.resources[number][resource] = None
+                self._changes.note(resource)
             if self._nursery and not len(self._nursery) % (STEP_WORK * _LOCKS_TO_A_SLOT):
                 yield b""
 
@@ -175,12 +173,6 @@ class SnapshotStream:
 
     def _stream_resources(self) -> Iterator[bytes]:
         for number, held in enumerate(self._buckets):
-            if number in self._changed.resources:
-                self._work += len(self._changed.resources.pop(number)) // _NAMES_TO_A_SLOT
-                if self._work >= STEP_WORK:
-                    # An emptied table has many of them, and no chunk in between.
-                    self._work = 0
-                    yield b""
             if not (held or self._before[number] or number in self._handing_on):
                 self._done_buckets = number + 1
                 continue
@@ -232,36 +224,40 @@ class IncrementStream(SnapshotStream):
         return self._changed.whole
 
     def _stream_resources(self) -> Iterator[bytes]:
-        # Several buckets make a chunk: each has few changes, and a start reads hundreds of increments.
-        grants: dict[str, Stored] = {}
-        queues: dict[str, list[Waiter]] = {}
-        changed = self._changed.resources
-        for number in sorted(changed):
-            bucket = self._of_bucket(number, changed.pop(number))
-            self._done_buckets = number + 1
-            grants |= bucket.grants
-            queues |= bucket.queues
-            self._work += 1 + sum(map(len, bucket.queues.values())) // _NAMES_TO_A_SLOT
-            if len(grants) + self._work >= STEP_WORK or not changed:
-                self._work += len(grants) // _LOCKS_TO_A_SLOT
-                yield pack_own((CHANGED, list(grants), packed_all(grants.values())))
-                yield from self._stream_queues(queues)
-                grants, queues = {}, {}
-        self._done_buckets = len(self._buckets)
+        queued: set[str] = set()
+        for page in self._changed.pages():
+            # A lock that is waited for may stand on every page, and its queue may be long.
+            names = [name for name in page if name not in queued]
+            if not names:
+                continue
+            numbers = list(map(_number, names))
+            self._work += len(names) // _NAMES_TO_A_SLOT
+            yield pack_own((CHANGED, names, packed_all(map(self._grant_then, numbers, names))))
+            for number, name in zip(numbers, names, strict=True):
+                if waiters := self._queue_then(number, name):
+                    queued.add(name)
+                    yield from self._stream_queues({name: waiters})
+        yield from self._free_notes()
 
-    def _of_bucket(self, number: int, names: Iterable[str]) -> Bucket:
-        """Return what these resources of a bucket had at the index, b"" for no grant."""
-        held, noted = self._buckets[number], self._before[number]
-        queues_before = self._queues_before.pop(number, {})
-        bucket = Bucket({}, {})
-        for name in names:
-            bucket.grants[name] = (noted[name] if name in noted else held.get(name)) or b""
-            if name in queues_before:
-                bucket.queues[name] = queues_before[name]
-            elif name in self._all_queues and name not in noted:
-                bucket.queues[name] = list(self._all_queues[name].values())
-        noted.clear()
-        return bucket
+    def _grant_then(self, number: int, resource: str) -> Stored:
+        """Return the grant that a resource of this bucket had at the index, b"" for none."""
+        noted = self._before[number]
+        return (noted if resource in noted else self._buckets[number]).get(resource) or b""
+
+    def _queue_then(self, number: int, resource: str) -> list[Waiter] | None:
+        if resource in self._all_queues and resource not in self._before[number]:
+            return list(self._all_queues[resource].values())
+        return self._queues_before.get(number, {}).get(resource)
+
+    def _free_notes(self) -> Iterator[bytes]:
+        """Forget what the resources had that changed meanwhile, and yield b"" after each step."""
+        self._done_buckets, freed = len(self._buckets), 0
+        for noted in filter(None, self._before):
+            freed += len(noted)
+            noted.clear()
+            if freed >= STEP_WORK * _FREED_TO_A_SLOT:
+                freed = 0
+                yield b""
 
     def _session_ids(self, number: int) -> Iterable[int]:
         return self._changed.sessions.get(number, ())

@@ -265,7 +265,7 @@ class LockTable:
         if self.stream is not None:
             self.stream.before_resource(number, resource)
         if self.changes is not None:
-            self.changes.resources[number][resource] = None
+            self.changes.note(resource)
         self.released.discard(resource)
         bucket = self.buckets[number]
         if resource in self.nursery:
@@ -442,7 +442,7 @@ class LockTable:
         parts = [self.nonces, self.queues, *self.queues.values(), *self.sessions, *self.buckets]
         parts += [self.nursery, *self.index.parts()]
         if self.changes is not None:
-            parts += self.changes.parts()
+            parts += self.changes.sessions.values()
         if self.stream is not None:
             parts += self.stream.close()
             self.stream = None

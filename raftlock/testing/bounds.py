@@ -71,6 +71,7 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (snapshots, "PAUSE_US", (0, 2_000, 25_000)),
     (applying, "GATHER_FROM", (1, 3, 128)),
     (applying, "GATHER_SIZE", (300, 256 << 10)),
+    (changes, "PAGE_NAMES", (1, 3, 2_048)),
     (changes, "LARGE_FROM", (0, 0, 0, 8)),
     (changes, "INCREMENTS_PERCENT", (500, 2_000, 100_000)),
 )

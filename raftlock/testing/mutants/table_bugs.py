@@ -345,7 +345,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="its waiters are queued twice after a restart (decision 14)",
         edits=(
             Edit(
-                "raftlock.locks.snapshot:IncrementStream._of_bucket", " and name not in noted", ""
+                "raftlock.locks.snapshot:IncrementStream._queue_then",
+                " and resource not in self._before[number]",
+                "",
             ),
         ),
         directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",

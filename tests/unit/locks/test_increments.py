@@ -8,8 +8,8 @@ from unittest.mock import patch
 import pytest
 
 from raftlock.locks import LockTable, changes, handover, packing, snapshot
-from raftlock.locks.changes import increment_pays
-from raftlock.locks.snapshot import CHANGED, NO_SESSION, SESSION, STEP_WORK
+from raftlock.locks.changes import PAGE_NAMES, increment_pays
+from raftlock.locks.snapshot import CHANGED, NO_SESSION, QUEUE, SESSION
 from raftlock.locks.versions import INCREMENTS_SINCE
 from raftlock_wire.codec import unpack
 from raftlock_wire.invariant import InvariantViolation
@@ -56,6 +56,7 @@ def test_a_snapshot_and_its_increments_are_the_state(seed: int) -> None:
     with (
         patch.object(logs, "NAMES", (*NEIGHBOURS, *"abcdefg")[: rng.choice((3, 10))]),
         patch.object(packing, "NURSERY_MAX", rng.choice((0, 2, 100))),
+        patch.object(changes, "PAGE_NAMES", rng.choice((1, 3, 100))),
         patch.object(snapshot, "STEP_WORK", rng.choice((2, 500))),
         patch.object(handover, "STEPS_PER_COMMAND_MAX", rng.choice((2, 500))),
     ):
@@ -139,16 +140,29 @@ def test_an_increment_to_another_snapshot_is_refused() -> None:
         load(whole + increment_of(log.table))
 
 
-def test_a_large_increment_comes_in_small_chunks() -> None:
+def test_a_large_increment_takes_a_turn_for_each_page() -> None:
     """No turn encodes all of it (decision 17)."""
     log = holding(0)
     chunks_of(log.table)
-    for number in range(4 * STEP_WORK):
+    for number in range(2 * PAGE_NAMES):
         log.acquire(1, f"{number}", n=number + 1)
+    log.table.empty_nursery()
 
-    sizes = [len(c[1]) for c in map(unpack, increment_of(log.table)) if c[0] == CHANGED]
+    steps = list(iter(log.table.begin_snapshot(increment=True).next_step, None))
 
-    assert (sum(sizes), max(sizes) <= STEP_WORK) == (4 * STEP_WORK, True)
+    assert [step and len(unpack(step)[1]) for step in steps[2:6]] == [PAGE_NAMES, b""] * 2
+
+
+def test_a_queue_is_saved_once_however_often_it_changed() -> None:
+    """Its name stands on every page."""
+    log = holding(1)
+    chunks_of(log.table)
+    with patch.object(changes, "PAGE_NAMES", 1):
+        for slot in (1, 2, 3):
+            log.queue(1, "0", slot=slot)
+        kinds = [unpack(chunk)[0] for chunk in increment_of(log.table)]
+
+    assert kinds[2:-2] == [CHANGED, QUEUE, SESSION]
 
 
 @pytest.mark.parametrize("restarted", [False, True])
