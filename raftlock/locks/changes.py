@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
 from raftlock.locks.versions import INCREMENTS_SINCE
-from raftlock_wire.codec import unpack
+from raftlock_wire.codec import unpack_own
 from raftlock_wire.own import pack_own
 
 if TYPE_CHECKING:
@@ -47,25 +47,30 @@ class Changes:
         # follower's time in a mass expiry, and kept each name's object alive.
         self._page: dict[str, None] = {}
         self._pages: list[bytes] = []
+        self._paged_count = 0
 
     @property
     def count(self) -> int:
         """Return how many records an increment would have, about."""
-        names = len(self._pages) * PAGE_NAMES + len(self._page)
+        names = self._paged_count + len(self._page)
         return names + sum(map(len, self.sessions.values()))
 
     def note(self, resource: str) -> None:
         """Note a resource. One that comes into the nursery needs no note: the next snapshot finds it there."""
-        page = self._page
-        page[resource] = None
-        if len(page) >= PAGE_NAMES:
-            self._pages.append(pack_own(list(page)))
-            page.clear()
+        self._page[resource] = None
+        if len(self._page) >= PAGE_NAMES:
+            self.note_page(list(self._page))
+            self._page.clear()
+
+    def note_page(self, resources: list[str]) -> None:
+        """Note resources together, as many as an entry may name at most."""
+        self._pages.append(pack_own(resources))
+        self._paged_count += len(resources)
 
     def pages(self) -> Iterator[tuple[str, ...]]:
         """Yield the resources, a page at a time."""
         for page in self._pages:
-            yield unpack(page, array_count_max=PAGE_NAMES)
+            yield unpack_own(page)
         if self._page:
             yield tuple(self._page)
 

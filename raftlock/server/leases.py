@@ -6,6 +6,7 @@ means: only an applied command ends one (L2).
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from raftlock.locks import Grant, LockTable, PlainGrant, Terms
@@ -38,8 +39,9 @@ class Wait(NamedTuple):
     n: int
 
 
-class Due(NamedTuple):
-    """A lease that is due: its command is proposed, and comes back with its entry."""
+@dataclass(slots=True)
+class Due:
+    """A lease that is due: its command is proposed, and comes back with its entry. (Made faster than a named tuple.)"""
 
     key: int
     deadline_us: int
@@ -317,7 +319,7 @@ class Leases:
         if locks:
             self._expire_locks(table, locks, found, now_us)
         in_flight = self._in_flight
-        for key, _, _ in found:
+        for key in [due.key for due in found]:
             in_flight[key] = in_flight.get(key, 0) + 1
             self._expiring.add(key)
         return found

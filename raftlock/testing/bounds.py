@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
 
-from raftlock.locks import changes, handover, packing
+from raftlock.locks import changes, expiry, handover, packing
 from raftlock.locks import snapshot as table_snapshots
 from raftlock.raft import election
 from raftlock.raft import log as raft_log
@@ -71,6 +71,7 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (snapshots, "PAUSE_US", (0, 2_000, 25_000)),
     (applying, "GATHER_FROM", (1, 3, 128)),
     (applying, "GATHER_SIZE", (300, 256 << 10)),
+    (expiry, "MANY", (1, 64)),
     (changes, "PAGE_NAMES", (1, 3, 2_048)),
     (changes, "LARGE_FROM", (0, 0, 0, 8)),
     (changes, "INCREMENTS_PERCENT", (500, 2_000, 100_000)),

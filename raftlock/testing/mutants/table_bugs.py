@@ -359,6 +359,16 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/locks/test_packing.py::test_a_name_that_was_released_and_taken_again_is_held",
     ),
     Mutant(
+        name="an increment without a mass expiry",
+        breaks="the leases are held again after a restart (decision 14)",
+        edits=(
+            Edit(
+                "raftlock.locks.expiry:_buckets_to_take_from", "table.changes is not None", "False"
+            ),
+        ),
+        directed="unit/locks/test_increments.py::test_many_leases_that_end_together_end_in_the_increment",
+    ),
+    Mutant(
         name="buckets by hash()",
         breaks="two processes put a resource into two buckets, and their states differ (decision 6)",
         edits=(
