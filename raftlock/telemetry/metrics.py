@@ -77,7 +77,7 @@ METRICS = (
     Metric("raftlock_disk_job_duration_seconds", _H, "One job of the disk thread other than a write of the log.", ("job",)),
     Metric("raftlock_snapshots_total", _C, "Snapshots saved, installed or refused.", ("outcome",)),
     Metric("raftlock_snapshot_duration_seconds", _H, "From a snapshot's first part to its rename."),
-    Metric("raftlock_snapshot_size_bytes", _G, "Bytes of the last snapshot that this node saved."),
+    Metric("raftlock_snapshot_size_bytes", _G, "Bytes of the last snapshot that this node saved, with all its increments."),
     Metric("raftlock_wall_clock_behind_seconds", _G, "How far this node's wall clock is behind the log's time: it was set back, or the leader's was wrong."),
     # the audit
     Metric("raftlock_audit_on", _G, "1 when this node records the audit."),
