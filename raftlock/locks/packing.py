@@ -12,9 +12,8 @@ from typing import Any
 from zlib import crc32
 
 from raftlock.locks.applied import Applied
-from raftlock.locks.records import Grant, PlainGrant, as_grant
+from raftlock.locks.records import STATES, Grant, PlainGrant, as_grant
 from raftlock_wire.codec import array_header, unpack_own
-from raftlock_wire.messages import GrantState
 from raftlock_wire.own import pack_own
 
 Packed = bytes
@@ -25,7 +24,6 @@ _HEAD = array_header(_FIELDS)
 _REST_HEAD = array_header(_FIELDS - 1)
 _NAMELESS_HEAD = _HEAD + pack_own(None)
 _REST_AT = len(_REST_HEAD)
-_STATES = {int(state): state for state in GrantState}
 NURSERY_MAX = 32_768
 """Grants that stay out of the buckets: most locks are released before as many others are held, and never packed."""
 NURSERY_FEW = 4_096
@@ -54,13 +52,13 @@ def new_bucket() -> dict[str, Stored]:
 
 def packed(grant: Sequence[Any]) -> Packed:
     """Return what an old snapshot holds of a grant as a bucket keeps it. Raise ValueError if it is none."""
-    if len(grant) != _FIELDS or grant[3] not in _STATES:
+    if len(grant) != _FIELDS or grant[3] not in STATES:
         raise ValueError(f"not a grant: {grant!r:.120}")
     return pack_own(grant[1:])[_REST_AT:]
 
 
 def fields_of(stored: Stored) -> PlainGrant:
-    """Return a grant's fields without their names. Of a packed one the resource is None, and the state a number."""
+    """Return a grant's fields without their names. Of a packed one the resource is None."""
     fields: PlainGrant = unpack_own(_NAMELESS_HEAD + stored) if type(stored) is bytes else stored  # type: ignore[assignment]  # mypy does not narrow by `type(...) is`, the faster test
     return fields
 
@@ -80,8 +78,7 @@ def grant_of(resource: str, stored: Stored) -> Grant:
         return as_grant(stored)
     if type(stored) is not bytes:
         return stored  # type: ignore[return-value]  # mypy does not narrow by `type(...) is`, the faster test
-    token, rev, state, *rest = unpack_own(_REST_HEAD + stored)
-    return as_grant((resource, token, rev, _STATES[state], *rest))
+    return as_grant((resource, *unpack_own(_REST_HEAD + stored)))
 
 
 def packed_all(grants: Iterable[Stored]) -> list[Packed]:
@@ -163,8 +160,5 @@ def grants_in(bucket: Mapping[str, Stored]) -> list[Grant]:
     found = [grant_of(name, stored) for name, stored in bucket.items() if name not in kept]
     # Decoded together: one by one each takes half as long again.
     rows = unpack_own(array_header(len(kept)) + b"".join([_REST_HEAD + s for s in kept.values()]))
-    found += [
-        as_grant((name, token, rev, _STATES[state], *rest))
-        for name, (token, rev, state, *rest) in zip(kept, rows, strict=True)
-    ]
+    found += [as_grant((name, *row)) for name, row in zip(kept, rows, strict=True)]
     return found

@@ -1,7 +1,8 @@
 """What the table keeps: grants, waiters, sessions with their slots, and replicated settings.
 
 A grant that an acquire got at once is a plain tuple of a Grant's fields, until somebody looks at it by name: a tuple of
-a class of its own takes four times as long to make, and the garbage collector never stops looking at it.
+a class of its own takes four times as long to make, and the garbage collector never stops looking at it. Nor would it
+with a member of an enum in it: the state is a number there.
 """
 
 from typing import Any, NamedTuple
@@ -11,6 +12,7 @@ from raftlock_wire.messages import GrantState
 from raftlock_wire.status import Status
 
 _new = tuple.__new__
+STATES = {int(state): state for state in GrantState}
 
 Content = tuple[str, str, int, int, dict[str, str] | None]
 """What an acquire asks for: (resource, owner, ttl_ms, wait_ms, metadata)."""
@@ -48,12 +50,14 @@ class Grant(NamedTuple):
 
 
 PlainGrant = tuple[Any, ...]
-"""The fields of a Grant, in order."""
+"""The fields of a Grant, in order. Its state may be a number."""
 
 
 def as_grant(plain: PlainGrant) -> Grant:
     """Return a grant by the names of its fields."""
-    return _new(Grant, plain)
+    fields = list(plain)
+    fields[3] = STATES[fields[3]]
+    return _new(Grant, fields)
 
 
 class Waiter(NamedTuple):

@@ -41,7 +41,7 @@ RELEASED_MAX = 16_384
 _ACQUIRE = int(Op.ACQUIRE)
 _RELEASE = int(Op.RELEASE)
 _EXPIRE_LOCK = int(Op.EXPIRE_LOCK)
-_HELD = GrantState.HELD
+_HELD = int(GrantState.HELD)
 _OK = int(Status.OK)
 _QUEUED = int(Status.QUEUED)
 

@@ -10,6 +10,7 @@ Where nobody else has asked for a while, they have all of it.
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from itertools import repeat
 from typing import Any, NamedTuple
 
 from raftlock.server.fair_queue import FairQueue
@@ -121,9 +122,9 @@ class Batcher:
         """Add a command of the leader's own. Those of a turn go first, in order."""
         self._own.append((request, hook))
 
-    def commands(self, commands: Iterable[tuple[Request, Any]]) -> None:
-        """Add many commands of the leader's own, each with its hook."""
-        self._own += commands
+    def commands(self, requests: Iterable[Request], hook: Any) -> None:
+        """Add many commands of the leader's own, all with one hook."""
+        self._own += zip(requests, repeat(hook))
 
     def take(self, renewals: dict[int, int] | None = None) -> Batch:
         """Remove and return what fits into one entry.

@@ -1,4 +1,4 @@
-"""Deadlines that are far away, in columns: a sixth of the memory that `timers` takes for each.
+"""Deadlines that are far away, in columns: 14 bytes each at best, a tenth of what `timers` takes.
 
 It owns the columns alone; when a deadline belongs here, `timers` decides, which also takes it back before it is due. The keys
 lie in blocks in their order, as in a B+ tree of two levels: to find one costs two binary searches, some ten times what a dict
@@ -6,12 +6,13 @@ does.
 """
 
 import heapq
-from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import chain
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Generic, TypeVar
+
+from raftlock.server.column import Column
 
 BLOCK_MAX = 2_048
 ONE_BY_ONE_MAX = 256
@@ -22,6 +23,7 @@ NEVER_US = 1 << 62
 
 Item = TypeVar("Item")
 _earliest = attrgetter("earliest_us")
+_key, _item, _deadline = map(itemgetter, range(3))
 
 
 class Block(Generic[Item]):
@@ -30,10 +32,11 @@ class Block(Generic[Item]):
     __slots__ = ("deadlines", "earliest_us", "items", "keys")
 
     def __init__(self, entries: Sequence[tuple[int, Item, int]]) -> None:
-        self.keys = array("q", [key for key, _, _ in entries])
-        self.items = [item for _, item, _ in entries]
-        self.deadlines = array("q", [deadline_us for _, _, deadline_us in entries])
-        self.earliest_us = min(self.deadlines)
+        self.keys = Column(list(map(_key, entries)))
+        # Made of a tuple it has no room to spare.
+        self.items: list[Item] = [*tuple(map(_item, entries))]
+        self.deadlines = Column(list(map(_deadline, entries)))
+        self.earliest_us = self.deadlines.least()
         """Nothing here is due before. What was earliest may have gone since."""
 
     def entries(self) -> list[tuple[int, Item, int]]:
@@ -80,7 +83,7 @@ class FarTimers(Generic[Item]):
                     self._insert(entry)
             begin = end
         self.count += len(entries)
-        self.next_us = min(self.next_us, *[deadline_us for _, _, deadline_us in entries])
+        self.next_us = min(self.next_us, *map(_deadline, entries))
 
     def _append(self, entries: Sequence[tuple[int, Item, int]]) -> None:
         if self._blocks and len(self._blocks[-1].keys) + len(entries) <= BLOCK_MAX:
@@ -100,7 +103,7 @@ class FarTimers(Generic[Item]):
         key, item, deadline_us = entry
         number = bisect_left(self._lasts, key)
         block = self._blocks[number]
-        at = bisect_left(block.keys, key)
+        at = block.keys.bisect(key)
         block.keys.insert(at, key)
         block.items.insert(at, item)
         block.deadlines.insert(at, deadline_us)
@@ -125,7 +128,7 @@ class FarTimers(Generic[Item]):
             block, at = found
             del block.keys[at], block.items[at], block.deadlines[at]
             self.count -= 1
-            if not block.keys:
+            if not block.items:
                 number = bisect_left(self._lasts, key)
                 del self._blocks[number], self._lasts[number]
 
@@ -134,7 +137,7 @@ class FarTimers(Generic[Item]):
         found: list[tuple[int, Item, int]] = []
         for block in heapq.nsmallest(LOOKS_MAX, self._blocks, key=_earliest):
             # What was earliest may have been extended, or have gone, since it was looked at.
-            block.earliest_us = min(block.deadlines)
+            block.earliest_us = block.deadlines.least()
             if block.earliest_us <= until_us:
                 found = self._take(block, until_us)
                 break
@@ -155,9 +158,8 @@ class FarTimers(Generic[Item]):
     def _find(self, key: int) -> tuple[Block[Item], int] | None:
         number = bisect_left(self._lasts, key)
         if number < len(self._lasts):
-            keys = self._blocks[number].keys
-            at = bisect_left(keys, key)
-            if at < len(keys) and keys[at] == key:
+            at = self._blocks[number].keys.find(key)
+            if at is not None:
                 return self._blocks[number], at
         return None
 
@@ -179,7 +181,3 @@ def _split(entries: Sequence[tuple[int, Item, int]]) -> Iterator[Sequence[tuple[
     count = len(entries) // BLOCK_MAX + 1
     for part in range(count):
         yield entries[part * len(entries) // count : (part + 1) * len(entries) // count]
-
-
-def _key(entry: tuple[int, object, int]) -> int:
-    return entry[0]

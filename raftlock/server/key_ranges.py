@@ -12,7 +12,7 @@ from itertools import chain, pairwise, repeat
 from typing import Generic, TypeVar
 
 RANGE_MAX = 32_768
-"""Keys from which on a dict is split: that takes a few milliseconds."""
+"""Keys from which on a dict is split: that takes up to 20 ms."""
 SPARSE = 8
 """Dicts are merged when they are less than one part in so many full on average: one that was emptied keeps its room."""
 
@@ -62,12 +62,16 @@ class KeyRanges(Generic[Value]):
         return chain.from_iterable(one.items() for one in self.dicts)
 
     def balance(self) -> None:
-        """Split the largest dict if it is too large, or else merge two if there are too many."""
-        if not self._firsts and len(self.dicts[0]) < RANGE_MAX:
+        """Split the largest dict if it is too large, or begin one behind the last, or merge two if there are too many."""
+        if not self._firsts and len(self.dicts[0]) <= RANGE_MAX // 2:
             return
         sizes = list(map(len, self.dicts))
         if max(sizes) >= RANGE_MAX:
             self._split(sizes.index(max(sizes)))
+        elif sizes[-1] > RANGE_MAX // 2:
+            # Tokens grow. So nothing need be moved for them, as with the rightmost leaf of a B+ tree.
+            self._firsts.append(max(self.dicts[-1]) + 1)
+            self.dicts.append({})
         elif sum(sizes) * SPARSE < len(sizes) * RANGE_MAX:
             together = [one + other for one, other in pairwise(sizes)]
             at = together.index(min(together))

@@ -4,12 +4,13 @@ It owns the batcher, the reads, the leases, their renewals and the push routes o
 about the disk, the network or elections: the driver tells it when leadership begins and ends.
 """
 
-from typing import Any, NamedTuple
+from enum import Enum, auto
+from typing import Any
 
 from raftlock.locks import Applied, LockTable
 from raftlock.server.batcher import Batch, Batcher, Group
 from raftlock.server.door import Sorted, no_quorum, overloaded, unknown
-from raftlock.server.leases import Due, Leases
+from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
 from raftlock.server.outbox import Outbox
 from raftlock.server.reads import (
@@ -46,8 +47,13 @@ _OF_SETTINGS = frozenset({int(Op.SETTINGS), int(Op.CHANGE_SETTING)})
 _NOT_LEADING = "this node does not lead any more"
 
 
-class SweepHook(NamedTuple):
-    """Marks a Sweep of the leader's own: the next ones are proposed when these are applied."""
+class Hook(Enum):
+    """Marks a command of the leader's own that something waits for."""
+
+    EXPIRE = auto()
+    """Renewals of its lease do (L3)."""
+    SWEEP = auto()
+    """The next Sweeps do."""
 
 
 class Leading:
@@ -280,16 +286,16 @@ class Leading:
     def _own_applied(
         self, table: LockTable, group: Group, answers: list[Any], ended: list[int], now_us: int
     ) -> None:
-        expires: list[Due] = []
-        for hook, answer in zip(group.hooks, answers, strict=True):
-            if isinstance(hook, Due):
-                expires.append(hook)
+        expires, expire = [], Hook.EXPIRE
+        for command, hook, answer in zip(group.requests[2:], group.hooks, answers, strict=True):
+            if hook is expire:
+                expires.append(command)
             elif isinstance(hook, RenewItem):
                 self.renewing.logged(table, hook, answer, now_us)
-            elif isinstance(hook, SweepHook):
+            elif hook is Hook.SWEEP:
                 self._sweeps_in_flight -= 1
         if expires:
-            self._unblock(table, self.leases.expires_applied(table, expires, ended))
+            self._unblock(table, self.leases.expires_applied(table, expires, ended, now_us))
 
     def _unblock(self, table: LockTable, keys: list[int]) -> None:
         """Let waiting renewals and keep-alives go on, by the new state, each with its own receipt (L3)."""
@@ -318,11 +324,11 @@ class Leading:
         room = max(EXPIRIES_PER_ENTRY_MAX - len(due), TIMEOUTS_PER_ENTRY_MIN)
         waits = self.leases.waits_due(now_us, room)
         if due:
-            self.batcher.commands([(item.command, item) for item in due])
+            self.batcher.commands(due, Hook.EXPIRE)
         for command in waits:
             self.batcher.command(command)
         if self._counters is not None and (due or waits):
-            sessions = sum(item.key < 0 for item in due)
+            sessions = [command[0] for command in due].count(int(Op.EXPIRE_SESSION))
             self._counters.expiries["session"] += sessions
             self._counters.expiries["lock"] += len(due) - sessions
             self._counters.expiries["wait"] += len(waits)
@@ -331,7 +337,7 @@ class Leading:
                 self._sweeps_in_flight += 1
                 if self._counters is not None:
                     self._counters.sweeps += 1
-                self.batcher.command(command, SweepHook())
+                self.batcher.command(command, Hook.SWEEP)
 
     # the ends of leadership and of connections
 

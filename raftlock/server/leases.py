@@ -6,11 +6,11 @@ means: only an applied command ends one (L2).
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from raftlock.locks import Grant, LockTable, PlainGrant, Terms
 from raftlock.server.far_timers import NEVER_US
+from raftlock.server.first_revs import FirstRevs
 from raftlock.server.known_leases import KnownLeases
 from raftlock.server.timers import Timers
 from raftlock_wire.limits import (
@@ -20,6 +20,8 @@ from raftlock_wire.limits import (
     STEPS_PER_COMMAND_MAX,
 )
 from raftlock_wire.messages import GrantState, Op
+
+Command = tuple[Any, ...]
 
 _EXPIRE_LOCK = int(Op.EXPIRE_LOCK)
 ARM_SLICE = 2_000
@@ -39,15 +41,6 @@ class Wait(NamedTuple):
     n: int
 
 
-@dataclass(slots=True)
-class Due:
-    """A lease that is due: its command is proposed, and comes back with its entry. (Made faster than a named tuple.)"""
-
-    key: int
-    deadline_us: int
-    command: tuple[Any, ...]
-
-
 class Leases:
     """All deadlines of one leadership, on the lease clock."""
 
@@ -56,6 +49,7 @@ class Leases:
         self.sessions: Timers[int] = Timers()
         self.waits: Timers[Wait] = Timers()
         self.own = KnownLeases()
+        self._revs = FirstRevs()
         self._in_flight: dict[int, int] = {}
         self._expiring: set[int] = set()
         """Keys whose Expire is in flight: arming them again would lead to a second one of the same rev (L3)."""
@@ -86,6 +80,7 @@ class Leases:
         self.sessions.clear()
         self.waits.clear()
         self.own = KnownLeases()
+        self._revs = FirstRevs()
         self._in_flight.clear()
         self._expiring.clear()
         self.renewals.clear()
@@ -186,6 +181,7 @@ class Leases:
     def made(self, grants: Sequence[PlainGrant]) -> None:
         """Arm the leases of grants that acquires of one entry got at once."""
         stamp_us = grants[0][14]
+        self._revs.add(range(grants[0][1], grants[-1][1] + 1), rev=grants[0][2])
         # Nearly always all have one ttl, and so one deadline: they are armed together, at the speed of C.
         by_ttl: defaultdict[int, dict[int, str]] = defaultdict(dict)
         for grant in grants:
@@ -196,7 +192,9 @@ class Leases:
 
     def granted(self, table: LockTable, grants: Sequence[Grant], now_us: int) -> None:
         """Arm grants just made out of a queue, taken up, changed or renewed in the log."""
-        self.own.forget([grant.token for grant in grants])
+        tokens = [grant.token for grant in grants]
+        self.own.forget(tokens)
+        self._revs.forget(tokens)
         for grant in grants:
             if grant.state == GrantState.HELD and grant.token not in self.locks:
                 if grant.ttl_ms:
@@ -295,12 +293,10 @@ class Leases:
 
     def command_ends(self, key: int) -> bool:
         """Note that it was applied. Return whether no other command on the lease is in flight."""
-        count = self._in_flight.get(key, 0) - 1
+        count = self._in_flight.pop(key, 0) - 1
         if count > 0:
             self._in_flight[key] = count
-            return False
-        self._in_flight.pop(key, None)
-        return True
+        return count <= 0
 
     def in_flight(self, key: int) -> bool:
         """Return whether an unlogged renewal of this lease, or keep-alive of this session, must wait (L3)."""
@@ -308,78 +304,80 @@ class Leases:
 
     # expiry
 
-    def due(self, table: LockTable, now_us: int) -> list[Due]:
-        """Return the commands for what is due, as many as one entry may hold, and note them as in flight."""
-        found: list[Due] = []
+    def due(self, table: LockTable, now_us: int) -> list[Command]:
+        """Return the Expires for what is due, as many as one entry may hold, and note them as in flight."""
+        found: list[Command] = []
         for session, _ in self.sessions.due(now_us, EXPIRIES_PER_ENTRY_MAX):
             view = table.session(session)
             if view is not None and not view.ended:
-                found.append(Due(-session, now_us, (int(Op.EXPIRE_SESSION), 0, session, view.rev)))
+                found.append((int(Op.EXPIRE_SESSION), 0, session, view.rev))
         locks = self.locks.due(now_us, EXPIRIES_PER_ENTRY_MAX - len(found))
         if locks:
-            self._expire_locks(table, locks, found, now_us)
-        in_flight = self._in_flight
-        for key in [due.key for due in found]:
-            in_flight[key] = in_flight.get(key, 0) + 1
-            self._expiring.add(key)
+            self._expire_locks(table, locks, found)
+        if found:
+            keys, in_flight = _keys_of(found), self._in_flight
+            self._expiring.update(keys)
+            for key in keys:
+                in_flight[key] = in_flight.get(key, 0) + 1
         return found
 
     def _expire_locks(
-        self, table: LockTable, locks: list[tuple[int, str]], found: list[Due], now_us: int
+        self, table: LockTable, locks: list[tuple[int, str]], found: list[Command]
     ) -> None:
         """Add the commands for leases that are due. What is too much work for this entry is the first of the next."""
         steps, queues = len(found), table.queues
-        for at, rev in enumerate(table.revs_of(locks)):
+        for at, rev in enumerate(self._revs_of(table, locks)):
             if steps >= EXPIRIES_PER_ENTRY_MAX:
                 self.locks.put_back(locks[at:])
                 break
             if rev:
                 token, resource = locks[at]
-                found.append(Due(token, now_us, (_EXPIRE_LOCK, 0, resource, token, rev)))
+                found.append((_EXPIRE_LOCK, 0, resource, token, rev))
                 # Each may pass over hundreds of dead waiters, and all nodes apply the entry in one go.
                 queue = queues.get(resource)
                 steps += min(STEPS_PER_COMMAND_MAX, 1 + len(queue)) if queue else 1
 
+    def _revs_of(self, table: LockTable, locks: list[tuple[int, str]]) -> list[int]:
+        """Return what `LockTable.revs_of` does for leases that were armed: no grant that is over is among them."""
+        revs = self._revs.get_all([token for token, _ in locks])
+        if all(revs):
+            return revs
+        read = iter(table.revs_of([lock for lock, rev in zip(locks, revs, strict=True) if not rev]))
+        return [rev or next(read) for rev in revs]
+
     def expires_applied(
-        self, table: LockTable, items: list[Due], ended: Iterable[int]
+        self, table: LockTable, commands: Sequence[Command], ended: Iterable[int], now_us: int
     ) -> list[int]:
-        """Do as `expire_applied` for an entry that `ended` these tokens. Return the keys whose renewals may go on."""
-        over, in_flight, free = set(ended), self._in_flight, []
-        for item in items:
-            key = item.key
-            if key in over and in_flight[key] == 1:
-                # Nearly all: nothing is left to look for in the table.
-                del in_flight[key]
-                self._expiring.discard(key)
-                free.append(key)
-            elif self.expire_applied(table, item):
-                free.append(key)
-        return free
+        """Learn that an entry with these Expires `ended` these tokens. Return the keys whose renewals may go on."""
+        keys, over = _keys_of(commands), set(ended)
+        self._expiring.difference_update(keys)
+        if not over.issuperset(keys):
+            for key, command in zip(keys, commands, strict=True):
+                if key not in over:
+                    self._leave_due(table, command, now_us)
+        return [key for key in keys if self.command_ends(key)]
 
-    def expire_applied(self, table: LockTable, item: Due) -> bool:
-        """Learn that an Expire was applied. One without effect leaves the lease due, to be proposed again (L3).
-
-        Return whether waiting renewals of the lease may go on.
-        """
-        self._expiring.discard(item.key)
-        if item.key > 0:
-            current = table.lookup(item.command[2])
+    def _leave_due(self, table: LockTable, command: Command, now_us: int) -> None:
+        """Arm what an Expire has not ended, so that it is proposed again (L3)."""
+        if command[0] == _EXPIRE_LOCK:
+            _, _, resource, token, _ = command
+            current = table.lookup(resource)
             # One that was taken up into its session meanwhile ends with the session: nothing is left to be due, and an
             # Expire of its new rev would end it early (seed 0 of `overload` with other bounds; commits took a second).
             if (
                 current is not None
-                and current.token == item.key
+                and current.token == token
                 and has_deadline(current)
-                and item.key not in self.locks
+                and token not in self.locks
             ):
-                self.locks.arm(item.key, current.resource, item.deadline_us)
+                self.locks.arm(token, resource, now_us)
         else:
-            view = table.session(-item.key)
-            if view is not None and not view.ended and -item.key not in self.sessions:
-                self.sessions.arm(-item.key, -item.key, item.deadline_us)
-        return self.command_ends(item.key)
+            session = command[2]
+            view = table.session(session)
+            if view is not None and not view.ended and session not in self.sessions:
+                self.sessions.arm(session, session, now_us)
 
-    def waits_due(self, now_us: int, most: int) -> list[tuple[Any, ...]]:
+    def waits_due(self, now_us: int, most: int) -> list[Command]:
         """Return the WaitTimeout commands that are due (R5), at most so many."""
         return [
             (int(Op.WAIT_TIMEOUT), 0, wait.session, wait.slot, wait.n)
@@ -431,6 +429,11 @@ class Leases:
         self.sessions.tidy()
         self.waits.tidy()
         self.own.tidy()
+
+
+def _keys_of(expires: Iterable[Command]) -> list[int]:
+    """Return what each is in flight under: the token of a lease, or minus the id of a session."""
+    return [one[3] if one[0] == _EXPIRE_LOCK else -one[2] for one in expires]
 
 
 def has_deadline(grant: Grant) -> bool:

@@ -13,7 +13,7 @@ into buckets before they are due.
 
 import heapq
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, islice, repeat
 from typing import Any, Generic, TypeVar
 
 from raftlock.server.far_timers import NEVER_US, FarTimers
@@ -288,16 +288,15 @@ class Timers(Generic[Item]):
 
     def _settle_bucket(self, bucket: dict[int, Item], count_max: int) -> int:
         """Move up to `count_max` entries of a bucket, and drop the dead among them. Return how many it looked at."""
-        entries = [bucket.popitem() for _ in range(min(len(bucket), count_max))]
-        self._entries -= len(entries)
-        near = self._near.of
-        moved = [
-            (key, item, us) for key, item in entries if (us := near(key).pop(key, None)) is not None
-        ]
+        # The oldest first: tokens grow, and what is above all keys in the columns is added without a merge.
+        keys = sorted(islice(bucket, count_max))
+        self._entries -= len(keys)
+        deadlines: Iterable[Any] = map(dict.pop, self._near.of_all(keys), keys, repeat(None))
+        entries = zip(keys, map(bucket.pop, keys), deadlines, strict=True)
+        moved = [entry for entry in entries if entry[2] is not None]
         if moved:
-            moved.sort(key=_key)
             self._far.add(moved)
-        return len(entries)
+        return len(keys)
 
     def parts(self) -> list[Any]:
         """Return the large containers that it is made of."""
@@ -333,7 +332,3 @@ class Timers(Generic[Item]):
             bucket = self._buckets[tick] = {}
             heapq.heappush(self._order, tick)
         return bucket
-
-
-def _key(entry: tuple[int, object, int]) -> int:
-    return entry[0]

@@ -17,6 +17,7 @@ from raftlock.server import (
     applying,
     batcher,
     far_timers,
+    first_revs,
     key_ranges,
     leases,
     remains,
@@ -75,6 +76,8 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (changes, "PAGE_NAMES", (1, 3, 2_048)),
     (changes, "LARGE_FROM", (0, 0, 0, 8)),
     (changes, "INCREMENTS_PERCENT", (500, 2_000, 100_000)),
+    (first_revs, "GRANTS_MIN", (1, 1, 2)),
+    (first_revs, "RANGES_MAX", (4, 131_072)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

@@ -63,8 +63,20 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a lease renewed by what the leader knew before its change",
         breaks="it is answered OK with a ttl that it has no more, or after an administrator let it run out (L3)",
-        edits=(Edit(f"{_LEASES}.granted", "for grant in grants])", "for grant in grants[:0]])"),),
+        edits=(Edit(f"{_LEASES}.granted", "self.own.forget(tokens)", "pass"),),
         directed=_TOGETHER,
+    ),
+    Mutant(
+        name="an Expire with the rev that a lease had before its change",
+        breaks="it has no effect, however often it is proposed: the lease never ends (L2, guarantee 4)",
+        edits=(Edit(f"{_LEASES}.granted", "self._revs.forget(tokens)", "pass"),),
+        directed="unit/server/test_first_revs.py::test_an_expire_names_the_rev_that_the_table_has",
+    ),
+    Mutant(
+        name="an Expire with a rev from an earlier leadership",
+        breaks="a lease that was changed under another leader never ends (L1, guarantee 4)",
+        edits=(Edit(f"{_LEASES}.end", "self._revs = FirstRevs()", "pass"),),
+        directed="unit/server/test_first_revs.py::test_an_expire_names_the_rev_that_the_table_has",
     ),
     Mutant(
         name="leases renewed together, and none re-armed",
@@ -141,7 +153,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="an offer's Expire proposed again for the lock that was taken up",
         breaks="a lock in a session has no deadline of its own: it ends early (L3, L10)",
-        edits=(Edit(f"{_LEASES}.expire_applied", "and has_deadline(current)", ""),),
+        edits=(Edit(f"{_LEASES}._leave_due", "and has_deadline(current)", ""),),
         directed=(
             "unit/server/test_leases.py::"
             "test_an_expire_of_an_offer_that_met_its_first_renewal_leaves_no_deadline_of_the_offer"
@@ -296,13 +308,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="an Expire without effect that is not proposed again",
         breaks="the lease has no deadline any more, and never ends (L3)",
-        edits=(
-            Edit(
-                f"{_LEASES}.expire_applied",
-                "if item.key > 0:",
-                "if item.key:\n        pass\n    elif item.key > 0:",
-            ),
-        ),
+        edits=(Edit(f"{_LEASES}.expires_applied", "if key not in over:", "if False:"),),
         directed="unit/server/test_leases.py::test_an_expire_without_effect_leaves_the_lease_due",
     ),
     Mutant(
@@ -335,7 +341,7 @@ BUGS: tuple[Mutant, ...] = (
             Edit(
                 f"{_LEASES}._expire_locks",
                 "self.locks.put_back(locks[at:])",
-                "self.locks.arm_together(dict(locks[at:]), now_us)",
+                "self.locks.arm_together(dict(locks[at:]), self.locks._seen_us)",
             ),
         ),
         directed="unit/server/test_leases.py::test_leases_end_in_the_order_of_their_deadlines",

@@ -8,7 +8,7 @@ import pytest
 
 from raftlock.locks import LockTable, RenewalClass
 from raftlock.server import leases as module
-from raftlock.server.leases import Due, Leases
+from raftlock.server.leases import Command, Leases
 from raftlock_wire.messages import Op
 from tests.unit.locks.kit import ADDRESS
 
@@ -33,7 +33,7 @@ class Leader:
             self.apply((int(Op.OPEN_SESSION), 1, bytes([nonce]) * 16, SESSION_TTL_MS))
         self.elect()
 
-    def apply(self, *commands: tuple[Any, ...], due: tuple[Due, ...] = ()) -> None:
+    def apply(self, *commands: tuple[Any, ...], due: tuple[Command, ...] = ()) -> None:
         """Apply one entry, and keep the deadlines as it says."""
         index = self.table.applied_index + 1
         applied = self.table.apply(index, self.now_us, self.now_us, (("", ADDRESS, *commands),))
@@ -42,8 +42,7 @@ class Leader:
         self.leases.granted(self.table, applied.granted, self.now_us)
         self.leases.ended(applied.ended)
         self.leases.waits_changed(applied.queued, applied.unqueued, self.now_us)
-        for item in due:
-            self.leases.expire_applied(self.table, item)
+        self.leases.expires_applied(self.table, due, applied.ended, self.now_us)
         self.ended.update(applied.ended)
 
     def renew(self, resource: str) -> None:
@@ -70,7 +69,7 @@ class Leader:
                 waits = self.leases.waits_due(now_us, 100)
                 if not due and not waits and not self.leases.behind:
                     return self.leases.next_us() or ALL_AT_ONCE
-                self.apply(*[item.command for item in due], *waits, due=due)
+                self.apply(*due, *waits, due=due)
 
 
 def command(rng: random.Random, table: LockTable, n: int) -> tuple[Any, ...]:

@@ -194,7 +194,7 @@ def test_expires_in_is_an_estimate_and_never_negative() -> None:
 
 def due(leases: Leases, log: Log, now_us: int) -> list[tuple[Any, ...]]:
     """Return the commands for what is due."""
-    return [item.command for item in leases.due(log.table, now_us)]
+    return leases.due(log.table, now_us)
 
 
 def test_what_is_due_is_proposed_once_with_the_rev_of_now() -> None:
@@ -282,7 +282,7 @@ def test_leases_end_in_the_order_of_their_deadlines(held: list[tuple[int, int]],
     with mock.patch.object(module, "EXPIRIES_PER_ENTRY_MAX", most):
         entries = [leases.due(log.table, ELECTED_US + 9 * S + n * BUCKET_US) for n in range(12)]
 
-    ttls_s = [held[int(one.command[2])][0] for entry in entries for one in entry]
+    ttls_s = [held[int(one[2])][0] for entry in entries for one in entry]
     assert ttls_s == sorted(ttl_s for ttl_s, _ in held)
 
 
@@ -303,13 +303,13 @@ def test_an_expire_without_effect_leaves_the_lease_due(kind: str) -> None:
     log, session = table_with()
     leases = elected(log)
     now_us = ELECTED_US + (1_100_000 if kind == "lock" else 20 * S)
-    items = [i for i in leases.due(log.table, now_us) if (i.key > 0) is (kind == "lock")]
+    code, what = (Op.EXPIRE_LOCK, "r") if kind == "lock" else (Op.EXPIRE_SESSION, session)
+    commands = [one for one in leases.due(log.table, now_us) if one[0] == code]
 
-    free = [leases.expire_applied(log.table, item) for item in items]
+    free = leases.expires_applied(log.table, commands, (), now_us)
     again = [c[:3] for c in due(leases, log, now_us + 20_000)]
 
-    code, what = (Op.EXPIRE_LOCK, "r") if kind == "lock" else (Op.EXPIRE_SESSION, session)
-    assert (free, (code, 0, what) in again) == ([True], True)
+    assert (free, (code, 0, what) in again) == ([1_001 if kind == "lock" else -session], True)
 
 
 @pytest.mark.parametrize("ttl_ms", [0, 60_000])
@@ -323,13 +323,13 @@ def test_an_expire_of_an_offer_that_met_its_first_renewal_leaves_no_deadline_of_
     log.release("r", 1_001)
     applied(leases, log, ELECTED_US)
     # Both are in the log before either is applied: its majority took longer than the offer.
-    (item,) = leases.due(log.table, ELECTED_US + 3 * S)
+    (command,) = leases.due(log.table, ELECTED_US + 3 * S)
     log.renew("r", 1_002)
     lease = log.table.stamp_us + ttl_ms * 1_000
     applied(leases, log, ELECTED_US)
-    log.expire(*item.command[2:])
+    log.expire(*command[2:])
     applied(leases, log, ELECTED_US)
-    leases.expire_applied(log.table, item)
+    leases.expires_applied(log.table, [command], log.last.ended, ELECTED_US + 3 * S)
 
     assert dict(leases.locks.items()) == ({1_002: lease} if ttl_ms else {})
 
@@ -338,11 +338,13 @@ def test_an_expire_that_took_effect_leaves_nothing() -> None:
     """Neither a deadline nor a command in flight."""
     log, _ = table_with()
     leases = elected(log)
-    (item,) = leases.due(log.table, ELECTED_US + 1_100_000)
+    commands = leases.due(log.table, ELECTED_US + 1_100_000)
     log.expire("r", 1_001, 3)
     applied(leases, log, 0)
 
-    assert (leases.expire_applied(log.table, item), len(leases.locks)) == (True, 0)
+    free = leases.expires_applied(log.table, commands, log.last.ended, ELECTED_US + 2 * S)
+
+    assert (free, len(leases.locks), leases.commands_in_flight) == ([1_001], 0, 0)
 
 
 def test_renewals_wait_for_all_commands_in_flight() -> None:
@@ -369,7 +371,7 @@ def test_a_due_item_names_its_lease() -> None:
     log, session = table_with()
     leases = elected(log)
 
-    assert [i.key for i in leases.due(log.table, ELECTED_US + 20 * S)] == [-session, 1_001]
+    assert [one[2] for one in leases.due(log.table, ELECTED_US + 20 * S)] == [session, "r"]
 
 
 # at_expiry (L9)
