@@ -12,7 +12,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from chaos import known_bad, network
+from chaos import known_bad, large_table, network
 from chaos.abuse import command as abuse
 from chaos.audit import command as audit
 from chaos.conductor import Conductor, Options
@@ -32,6 +32,11 @@ def _arguments() -> argparse.ArgumentParser:
     parser.add_argument("--only", action="append", default=[], help="this fault alone; repeatable")
     parser.add_argument(
         "--proxies", action="store_true", help="TCP proxies on the loopback device, no namespaces"
+    )
+    parser.add_argument(
+        "--large-table",
+        action="store_true",
+        help=f"hold {large_table.LOCKS:,} locks more, and save snapshots every few seconds",
     )
     parser.add_argument(
         "--planted",
@@ -74,6 +79,7 @@ def main() -> int:
                 only=tuple(options.only),
                 proxies=proxies,
                 planted=options.planted,
+                large_table=options.large_table,
             )
         )
     except OSError as error:

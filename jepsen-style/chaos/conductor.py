@@ -9,11 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from chaos import large_table
 from chaos.checks import Check, all_checks
 from chaos.history import merged
 from chaos.nemesis import Nemesis, Strike, schedule
 from chaos.network import Network, die_with_parent
-from chaos.nodes import Nodes
+from chaos.nodes import SNAPSHOT_LOG_SIZE, Nodes
 from chaos.proxies import ProxyNetwork
 from chaos.report import Fault, Run, write_report
 from chaos.wiring import Wiring
@@ -41,6 +42,8 @@ class Options:
     """TCP proxies on the loopback device, and no namespaces."""
     planted: str = ""
     """A bug of raftlock.testing.mutants that all nodes and workers get: the run must fail."""
+    large_table: bool = False
+    """Many locks are held beside the workers', and the nodes save often."""
 
 
 class Conductor:
@@ -50,9 +53,13 @@ class Conductor:
         self._options = options
         make = ProxyNetwork if options.proxies else Network
         self._network: Wiring = make(range(1, options.nodes + 1))
-        self._nodes = Nodes(self._network, options.folder, planted=options.planted)
+        log_size = large_table.SNAPSHOT_LOG_SIZE if options.large_table else SNAPSHOT_LOG_SIZE
+        self._nodes = Nodes(
+            self._network, options.folder, planted=options.planted, snapshot_log_size=log_size
+        )
         self._nemesis = Nemesis(self._network, self._nodes, self._leader)
-        self._processes: list[subprocess.Popen[bytes]] = []
+        self._processes: dict[subprocess.Popen[bytes], Path] = {}
+        """Each with its log."""
         self._statuses = options.folder / "statuses.jsonl"
         self._faults: list[Fault] = []
 
@@ -64,6 +71,8 @@ class Conductor:
             self._nodes.make_disks()
             self._nodes.bootstrap()
             asyncio.run(self._serves())
+            if options.large_table:
+                asyncio.run(large_table.fill(self._nodes.endpoints, options.folder))
             names = [n for n in self._nemesis.names if not options.only or n in options.only]
             strikes = schedule(options.seed, options.seconds, names)
             for name, why in sorted(self._nemesis.left_out.items()):
@@ -73,6 +82,7 @@ class Conductor:
             self._strike_all(strikes, began)
             lost = self._wait(workers)
             afterwards = asyncio.run(self._afterwards())
+            more = [self._check_large_table()] if options.large_table else []
         finally:
             for process in self._processes:
                 process.kill()
@@ -80,18 +90,19 @@ class Conductor:
             self._nodes.stop()
             self._network.down()
         problems = [*self._nodes.unexpected, *self._nodes.bad_words(), *self._nemesis.findings]
-        return self._judge([*problems, *lost], afterwards)
+        return self._judge([*problems, *lost], afterwards, more)
 
     # workers
 
     def _spawn(self, *arguments: str) -> subprocess.Popen[bytes]:
         name = arguments[1].rpartition(".")[2] + f"-{len(self._processes)}"
-        with (self._options.folder / f"{name}.log").open("wb") as log:
+        path = self._options.folder / f"{name}.log"
+        with path.open("wb") as log:
             process = subprocess.Popen(
                 [sys.executable, *arguments],
                 cwd=HERE, stdout=log, stderr=log, preexec_fn=die_with_parent,
             )  # fmt: skip
-        self._processes.append(process)
+        self._processes[process] = path
         return process
 
     @property
@@ -102,14 +113,24 @@ class Conductor:
     def _start_workers(self, seconds: float) -> list[subprocess.Popen[bytes]]:
         options, endpoints = self._options, ",".join(self._nodes.endpoints)
         self._spawn("-m", "chaos.observer", "--endpoints", endpoints, "--file", str(self._statuses))
-        return [
+        common = (
+            "--endpoints",
+            endpoints,
+            "--folder",
+            str(options.folder),
+            "--seconds",
+            str(seconds),
+        )
+        workers = [
             self._spawn(
-                *self._program, "--endpoints", endpoints, "--folder", str(options.folder),
-                "--seed", str(options.seed), "--name", f"w{number}", "--seconds", str(seconds),
+                *self._program, *common, "--seed", str(options.seed), "--name", f"w{number}",
                 "--clients", str(options.clients), "--raw", "3",
             )
             for number in range(options.workers)
         ]  # fmt: skip
+        if options.large_table:
+            workers.append(self._spawn("-m", "chaos.large_table", *common))
+        return workers
 
     def _wait(self, workers: list[subprocess.Popen[bytes]]) -> list[str]:
         problems = []
@@ -120,7 +141,7 @@ class Conductor:
                 problems.append(f"worker {number} did not end")
                 continue
             if code:
-                log = self._options.folder / f"worker-{number + 1}.log"
+                log = self._processes[worker]
                 problems.append(f"worker {number} failed with code {code}; see {log}")
         return problems
 
@@ -183,6 +204,10 @@ class Conductor:
             found = await asyncio.gather(*(problem(client, r) for r in (*RESOURCES, FAIR_RESOURCE)))
         return list(filter(None, found))
 
+    def _check_large_table(self) -> Check:
+        logs = map(self._nodes.log, self._nodes.ids)
+        return asyncio.run(large_table.check(self._nodes.endpoints, self._options.folder, logs))
+
     # the end
 
     @property
@@ -192,13 +217,14 @@ class Conductor:
         planted = self._options.planted
         return kind + (f"; planted: {planted}" if planted else "")
 
-    def _judge(self, node_problems: list[str], afterwards: list[str]) -> bool:
+    def _judge(self, node_problems: list[str], afterwards: list[str], more: list[Check]) -> bool:
         options = self._options
         events = merged(sorted(options.folder.glob("history-*.jsonl")))
         (options.folder / "history.jsonl").write_text("".join(json.dumps(e) + "\n" for e in events))
         checks, ops = all_checks(
             events, options.folder, node_problems=node_problems, afterwards=afterwards
         )
+        checks += more
         run = Run(
             seed=options.seed,
             seconds=options.seconds,

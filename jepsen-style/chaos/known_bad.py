@@ -15,6 +15,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from chaos import large_table
 from chaos.checks import no_two_believe
 from chaos.history import merged
 from chaos.network import die_with_parent
@@ -23,7 +24,7 @@ from chaos.register import lost_updates
 from chaos.wiring import free_ports
 from raftlock.testing.linearizability import operations
 
-PROVES = ("linearizable", "no two holders", "no lost update")
+PROVES = ("linearizable", "no two holders", "no lost update", large_table.NAME)
 """The checks whose failure says that a bug was found. A node that stops itself is no finding about its answers."""
 PYSYNCOBJ = "pysyncobj"
 TRIES = 3
@@ -39,6 +40,7 @@ class Known:
     name: str
     faults: tuple[str, ...] = ()
     """These alone; none: any."""
+    options: tuple[str, ...] = ()
 
 
 KNOWN = (
@@ -48,6 +50,7 @@ KNOWN = (
     Known("a release that ignores the token", ("kill -9 leader", "pause leader")),
     Known("a keep-alive that re-arms nothing", ("slow disk", "pause one")),
     Known("the same n executed again", ("links reset", "kill -9 leader")),
+    Known("an increment without a changed lock", ("kill -9 leader",), ("--large-table",)),
 )
 
 
@@ -69,7 +72,7 @@ def look_for(known: Known, seed: int, minutes: float, folder: Path, *, proxies: 
     """Run the rig with a bug planted, and return what it found."""
     command = [
         sys.executable, str(RIG), "--planted", known.name, "--seed", str(seed), "--minutes", str(minutes),
-        "--folder", str(folder), *(["--proxies"] if proxies else []),
+        "--folder", str(folder), *(["--proxies"] if proxies else []), *known.options,
     ]  # fmt: skip
     for fault in known.faults:
         command += ["--only", fault]

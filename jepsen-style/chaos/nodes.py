@@ -22,6 +22,7 @@ FAULTS_SOURCE = Path(__file__).with_name("faults.c")
 BAD_WORDS = ("Traceback", "InvariantViolation")
 LISTENS = b'"listening"'
 """The event in a node's log that says that it has started."""
+SNAPSHOT_LOG_SIZE = 8 << 20
 HANGS_S = 180.0
 """What has not ended by then never will, on the slowest machine: verdicts must not depend on how fast it is."""
 
@@ -37,7 +38,7 @@ class Nodes:
         planted: str = "",
         program: Sequence[str] = ("-m", "raftlock.cli.main"),
         settings: Mapping[str, str] | None = None,
-        snapshot_log_size: int = 8 << 20,
+        snapshot_log_size: int = SNAPSHOT_LOG_SIZE,
     ) -> None:
         """`program` runs a node unless a bug is `planted`; `settings` are RAFTLOCK_… and other variables for all."""
         self.network = network
