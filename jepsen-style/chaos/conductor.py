@@ -82,7 +82,7 @@ class Conductor:
             self._strike_all(strikes, began)
             lost = self._wait(workers)
             afterwards = asyncio.run(self._afterwards())
-            more = [self._check_large_table()] if options.large_table else []
+            more = self._check_large_table() if options.large_table else []
         finally:
             for process in self._processes:
                 process.kill()
@@ -204,9 +204,9 @@ class Conductor:
             found = await asyncio.gather(*(problem(client, r) for r in (*RESOURCES, FAIR_RESOURCE)))
         return list(filter(None, found))
 
-    def _check_large_table(self) -> Check:
+    def _check_large_table(self) -> list[Check]:
         logs = map(self._nodes.log, self._nodes.ids)
-        return asyncio.run(large_table.check(self._nodes.endpoints, self._options.folder, logs))
+        return asyncio.run(large_table.checks(self._nodes.endpoints, self._options.folder, logs))
 
     # the end
 

@@ -11,6 +11,7 @@ import json
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +33,8 @@ SNAPSHOT_LOG_SIZE = 128 << 10
 PREFIX = "large:"
 FILL_AT_ONCE = 200
 EXCHANGE_AT_ONCE = 20
+YOUNG = 500
+"""A lock with so many after it is some seconds old: still in a nursery, and in a snapshot by now."""
 PAUSE_S = 0.1
 CATCH_UP_S = 60.0
 
@@ -72,11 +75,11 @@ class Book:
         self.held[name] = lock.token
         return True
 
-    async def exchange(self, client: AsyncClient) -> None:
-        """Take a new lock, and release the oldest one for it."""
+    async def exchange(self, client: AsyncClient, *, young: bool) -> None:
+        """Take a new lock, and release a young one for it, or the oldest."""
         if not await self.acquire(client):
             return
-        name = next(iter(self.held))
+        name = next(islice(reversed(self.held), YOUNG, None) if young else iter(self.held))
         try:
             await client.release_token(name, self.held.pop(name))
             self.released += 1
@@ -110,7 +113,9 @@ async def exchange(endpoints: str, folder: Path, seconds: float) -> None:
     book, until = Book.load(folder), time.monotonic() + seconds
     async with AsyncClient(endpoints) as client:
         while time.monotonic() < until:
-            await asyncio.gather(*(book.exchange(client) for _ in range(EXCHANGE_AT_ONCE)))
+            await asyncio.gather(
+                *(book.exchange(client, young=n % 2 == 0) for n in range(EXCHANGE_AT_ONCE))
+            )
             await asyncio.sleep(PAUSE_S)
     book.save(folder)
 
@@ -143,10 +148,10 @@ async def _next_answer(frames: asyncio.Queue[bytes]) -> Any:
                 return message
 
 
-async def check(endpoints: Sequence[str], folder: Path, logs: Iterable[Path]) -> Check:
+async def checks(endpoints: Sequence[str], folder: Path, logs: Iterable[Path]) -> list[Check]:
     """Hold every node's table against the book, once it has applied all that is committed."""
     book = Book.load(folder)
-    problems = list(book.problems)
+    problems, unseen = list(book.problems), []
     try:
         async with asyncio.timeout(CATCH_UP_S):
             index = max([(await fetch_status(one)).commit_index for one in endpoints])
@@ -156,15 +161,13 @@ async def check(endpoints: Sequence[str], folder: Path, logs: Iterable[Path]) ->
                 table = await own_table(endpoint)
                 problems += [f"at {endpoint} {one}" for one in book.differences(table)]
     except (OSError, RaftlockError) as error:
-        problems.append(f"not every node caught up and listed its table: {error!r}")
+        unseen.append(f"not every node caught up and listed its table: {error!r}")
     increments, installed = snapshots_in(logs)
     if not increments:
-        problems.append("no node saved an increment")
-    says = (
-        f"{len(book.held)} locks on every node, {book.released} exchanged, {len(book.unsure)} unsure; "
-        f"{increments} increments saved, {installed} snapshots installed"
-    )
-    return Check(NAME, says, problems)
+        unseen.append("no node saved an increment")
+    of_locks = f"{len(book.held)} locks, {book.released} exchanged, {len(book.unsure)} unsure"
+    of_snapshots = f"{increments} increments saved, {installed} snapshots installed"
+    return [Check(NAME, of_locks, problems), Check(f"{NAME} was tried", of_snapshots, unseen)]
 
 
 def snapshots_in(logs: Iterable[Path]) -> tuple[int, int]:

@@ -93,9 +93,14 @@ def encode_whole(names: Sequence[str], stored: Sequence[Packed]) -> bytes:
     return array_header(len(names)) + b"".join(parts)
 
 
+def is_crowded(nursery: dict[str, PlainGrant]) -> bool:
+    """Return whether grants must leave a nursery, however young they are."""
+    return len(nursery) > NURSERY_MAX
+
+
 def take_oldest(nursery: dict[str, PlainGrant], stamp_us: int) -> Iterable[tuple[str, Packed]]:
     """Remove what is too much or too old for a nursery, a slice a call. Return it by resource, packed."""
-    if len(nursery) > NURSERY_MAX:
+    if is_crowded(nursery):
         resources = list(islice(nursery, min(len(nursery) - NURSERY_MAX, SETTLE_SLICE)))
     elif len(nursery) > NURSERY_FEW:
         oldest = islice(nursery, min(len(nursery) - NURSERY_FEW, AGED_SLICE))

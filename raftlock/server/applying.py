@@ -68,6 +68,10 @@ class Applying:
         self.entries: deque[Entry] = deque()
         """Committed, and to be applied in this order."""
         self.remains = Remains()
+        self.commands_in_turn = 0
+        """Applied since the last `tick`."""
+        self.paused = False
+        """Whether the chores that the last entries left have their turns first."""
         self._rests_until_us: int | None = None
         self._gathers_until_us: int | None = None
         self._was_large = False
@@ -106,6 +110,7 @@ class Applying:
 
     def tick(self, now_us: int) -> None:
         """Begin to gather, or end that or a rest: when its time is over, or this node leads after all."""
+        self.commands_in_turn = 0
         if self._leading.serves_from is not None:
             self._rests_until_us = self._gathers_until_us = None
             return
@@ -126,7 +131,7 @@ class Applying:
 
     @property
     def _may_apply(self) -> bool:
-        return self.wake_us is None and self._auditing.has_room
+        return not self.paused and self.wake_us is None and self._auditing.has_room
 
     @property
     def wants_turn(self) -> bool:
@@ -176,3 +181,4 @@ class Applying:
                 self._effects.notice("serving", term=entry.term)
             if entry.kind is EntryKind.MEMBERSHIP:
                 self._members.applied(entry)
+        self.commands_in_turn += commands

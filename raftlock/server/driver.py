@@ -20,6 +20,7 @@ from raftlock.server.access import Access
 from raftlock.server.applying import Applying
 from raftlock.server.audit_jobs import AuditJob
 from raftlock.server.auditing import Auditing
+from raftlock.server.chores import Chores
 from raftlock.server.clients import UNKNOWN_KEY, Clients
 from raftlock.server.disk_guard import DiskGuard, hand_over
 from raftlock.server.driver_config import DriverConfig
@@ -158,8 +159,15 @@ class Driver:
         self._stalls = Stalls(
             raft=raft, disk_guard=self.disk_guard, election_min_us=config.election_min_us
         )
-        of_disk = self.writing, self.auditing, self.snapshots
-        self._timed = (*of_disk, self.front.leaderless, self.refusals, self.applying, self._stalls)
+        self._chores = Chores(
+            applying=self.applying,
+            leading=self.leading,
+            snapshots=self.snapshots,
+            clock=self.clock,
+            effects=self._effects,
+        )
+        beside = self.writing, self.auditing, self.snapshots, self._chores
+        self._timed = (*beside, self.front.leaderless, self.refusals, self.applying, self._stalls)
         self.removal = Removal(raft=raft, effects=self._effects, incarnation=config.incarnation)
         self.reaches: Callable[[NodeId], bool] = lambda _: True
         """Whether a member can be asked, and answer: a leader may be heard and out of reach."""
@@ -454,10 +462,6 @@ class Driver:
     # background
 
     def _background(self, table: LockTable, now_us: int) -> None:
-        if self.leading.serving:
-            self.leading.leases.arm_slice(table, self.clock.stamp_us)
-            self.leading.leases.tidy(self.clock.stamp_us)
-        self.applying.settle()
         applied_index = self.applying.applied_index
         # The log may hold a change that the table does not have yet: by the setting before it, a node that starts would
         # delete records that the cluster keeps.
@@ -465,9 +469,7 @@ class Driver:
             self.auditing.at_limit(table.settings.audit_full)
         self.disk_guard.turn(now_us)
         self.writing.seal(now_us)
-        job = self.snapshots.next_part(table, applied_index, now_us)
-        if job is not None:
-            self._effects.jobs.append(job)
+        self._chores.turn(now_us)
 
     # the end
 

@@ -16,6 +16,7 @@ from raftlock.raft import log as raft_log
 from raftlock.server import (
     applying,
     batcher,
+    chores,
     far_timers,
     first_revs,
     key_ranges,
@@ -78,6 +79,7 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (changes, "INCREMENTS_PERCENT", (500, 2_000, 100_000)),
     (first_revs, "GRANTS_MIN", (1, 1, 2)),
     (first_revs, "RANGES_MAX", (4, 131_072)),
+    (chores, "LONG_TURN_COMMANDS", (1, 4, 256)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

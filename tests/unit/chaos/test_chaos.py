@@ -13,6 +13,7 @@ sys.path.insert(0, str(Path(__file__).parents[3] / "jepsen-style"))
 from chaos.checks import all_checks, longest_gap, no_two_believe
 from chaos.drill import around
 from chaos.history import Recorder, merged
+from chaos.large_table import Book
 from chaos.nemesis import schedule
 from chaos.nodes import Nodes
 from chaos.register import Register, StaleToken, lost_updates
@@ -268,3 +269,18 @@ def test_what_was_damaged_is_not_put_back_into_another_directory(tmp_path: Path)
     nodes.repair(1)
 
     assert (nodes.data(1).exists(), nodes.is_damaged(1)) == (False, False)
+
+
+@pytest.mark.parametrize(
+    ("table", "found"),
+    [
+        ({"a": 1}, []),
+        ({"a": 1, "unsure": 2}, []),
+        ({}, ["a is free, and was acknowledged as held under 1"]),
+        ({"a": 2}, ["a is held under 2, and was acknowledged as held under 1"]),
+        ({"a": 1, "b": 3}, ["b is held under 3, and was acknowledged as free"]),
+    ],
+)
+def test_a_table_has_what_was_acknowledged(table: dict[str, int], found: list[str]) -> None:
+    """Nothing lost, nothing granted again, nothing back from its release. What got no answer may be there or not."""
+    assert Book(held={"a": 1}, unsure=["unsure"]).differences(table) == found

@@ -1,5 +1,6 @@
 """Grants that have been held for a while are packed, and nobody can tell."""
 
+import gc
 import random
 from typing import Any
 from unittest.mock import patch
@@ -239,3 +240,16 @@ def test_released_names_are_bounded() -> None:
             known.append(len(log.table.released))
 
     assert known == [1, 2, 0, 1, 2]
+
+
+def test_the_collector_looks_at_a_new_grant_once() -> None:
+    """It forgets a tuple of numbers and text. By its names the grant has a GrantState all the same."""
+    log = Log()
+    log.acquire(log.open(), "r")
+
+    gc.collect(1)
+
+    grant = log.table.grant("r")
+    assert not gc.is_tracked(log.table.nursery["r"])
+    assert grant is not None
+    assert grant.state is GrantState.HELD

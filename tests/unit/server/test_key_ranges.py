@@ -37,3 +37,16 @@ def test_ranges_hold_what_one_dict_does(steps: list[tuple[bool, list[int]]]) -> 
         assert (sorted(ranges.items()), len(ranges)) == (sorted(twin.items()), len(twin))
         assert max(map(len, ranges.dicts)) < RANGE_MAX
         assert len(ranges.dicts) <= max(1, len(twin) * key_ranges.SPARSE // RANGE_MAX)
+
+
+@patch.object(key_ranges, "RANGE_MAX", RANGE_MAX)
+def test_keys_that_only_grow_are_never_moved() -> None:
+    """A split of a full dict was the longest slice of a leader whose table filled."""
+    ranges: KeyRanges[int] = KeyRanges()
+    homes = []
+    for key in range(100):
+        ranges.of(key)[key] = 0
+        homes.append(ranges.of(key))
+        ranges.balance()
+
+    assert [key for key, home in enumerate(homes) if ranges.of(key) is not home] == []

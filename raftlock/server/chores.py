@@ -1,0 +1,78 @@
+"""What a node does in slices beside its requests: deadlines are tidied, grants packed, a snapshot is made.
+
+It owns in which turn each of them has its slice. It must not know what a slice is.
+
+Nearly always they have little to do, and all go at the end of every turn. While a table fills, each takes as long as the
+entry did that made the work. Then they get a turn each, and apply waits for them: the entry's answers leave first, and
+members and readers are heard in between (decision 17).
+"""
+
+from collections import deque
+from collections.abc import Callable
+
+from raftlock.locks.packing import is_crowded
+from raftlock.server.applying import Applying
+from raftlock.server.effects import Effects
+from raftlock.server.leading import Leading
+from raftlock.server.lease_clock import LeaseClock
+from raftlock.server.snapshots import Snapshots
+
+LONG_TURN_COMMANDS = 256
+"""A turn that has applied so many takes on no chore that is real work."""
+
+
+class Chores:
+    """The slices at the end of a turn."""
+
+    def __init__(
+        self,
+        *,
+        applying: Applying,
+        leading: Leading,
+        snapshots: Snapshots,
+        clock: LeaseClock,
+        effects: Effects,
+    ) -> None:
+        self._applying = applying
+        self._leading = leading
+        self._snapshots = snapshots
+        self._clock = clock
+        self._effects = effects
+        self._put_off: deque[Callable[[int], None]] = deque()
+
+    @property
+    def wake_us(self) -> int | None:
+        """Return a time that has passed while a chore waits for its turn, else None."""
+        return 0 if self._put_off else None
+
+    def turn(self, now_us: int) -> None:
+        """Do a slice of each; or of the next one that was put off; or put them off."""
+        applying = self._applying
+        if self._put_off:
+            self._put_off.popleft()(now_us)
+        elif applying.commands_in_turn >= LONG_TURN_COMMANDS and self._are_heavy(now_us):
+            self._put_off.extend((self._tidy, self._settle, self._save))
+        else:
+            self._tidy(now_us)
+            self._settle(now_us)
+            self._save(now_us)
+        applying.paused = bool(self._put_off)
+
+    def _are_heavy(self, now_us: int) -> bool:
+        part_us = self._snapshots.wake_us
+        return is_crowded(self._applying.table.nursery) or (
+            part_us is not None and part_us <= now_us
+        )
+
+    def _tidy(self, _now_us: int) -> None:
+        if self._leading.serving:
+            self._leading.leases.arm_slice(self._applying.table, self._clock.stamp_us)
+            self._leading.leases.tidy(self._clock.stamp_us)
+
+    def _settle(self, _now_us: int) -> None:
+        self._applying.settle()
+
+    def _save(self, now_us: int) -> None:
+        job = self._snapshots.next_part(self._applying.table, self._applying.applied_index, now_us)
+        if job is not None:
+            self._effects.jobs.append(job)

@@ -1,0 +1,66 @@
+"""While a table fills, apply and the chores that it leaves take turns (decision 17)."""
+
+from itertools import pairwise
+
+import pytest
+
+from raftlock.locks import packing
+from raftlock.server import applying, batcher, chores
+from tests.unit.server.kit import ACQUIRE, Nodes
+
+ENTRY = 10
+ENTRIES = 6
+
+
+@pytest.fixture
+def filling(monkeypatch: pytest.MonkeyPatch) -> Nodes:
+    """Return one node that has been sent some entries' worth of acquires, each entry a long turn."""
+    monkeypatch.setattr(batcher, "BATCH_COMMANDS_MAX", ENTRY)
+    monkeypatch.setattr(applying, "APPLY_COMMANDS_MAX", ENTRY)
+    monkeypatch.setattr(chores, "LONG_TURN_COMMANDS", ENTRY)
+    nodes = Nodes(1)
+    conn = nodes.connect(nodes.lead())
+    session = nodes.open(conn, ttl_ms=60_000)
+    # A new leader empties the nursery while it looks for leases.
+    nodes.until(lambda: not nodes.drivers[1].leading.wants_turn)
+    for first in range(0, ENTRY * ENTRIES, ENTRY):
+        slots = range(first, first + ENTRY)
+        nodes.send(
+            conn, *[(ACQUIRE, 9 + n, session, n, 1, str(n), "ann", 9_000, 0, None) for n in slots]
+        )
+    return nodes
+
+
+def turns_of(nodes: Nodes) -> str:
+    """Return a letter a turn, from the first to the last in which locks were applied (a), packed (p) or both (b)."""
+    table, counts = nodes.table(), [(0, 0)]
+    for _ in range(50):
+        nodes.step()
+        counts.append((table.lock_count, table.lock_count - len(table.nursery)))
+    did = [(new[0] > old[0]) + 2 * (new[1] > old[1]) for old, new in pairwise(counts)]
+    return "".join(".apb"[one] for one in did).strip(".")
+
+
+def test_a_long_turn_packs_nothing_and_packing_keeps_up(
+    filling: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The next entry waits for it: else the nursery would have no bound."""
+    monkeypatch.setattr(packing, "NURSERY_MAX", 0)
+
+    assert turns_of(filling).replace(".", "") == "ap" * ENTRIES
+
+
+def test_what_is_put_off_has_the_next_turn_at_once(
+    filling: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nothing else would wake the node before its next heartbeat."""
+    monkeypatch.setattr(packing, "NURSERY_MAX", 0)
+
+    filling.until(lambda: filling.table().lock_count == ENTRY * ENTRIES)
+
+    assert filling.wakes[1] <= filling.now_us
+
+
+def test_apply_waits_for_no_chore_that_has_nothing_to_do(filling: Nodes) -> None:
+    """That is every turn of a table that does not grow."""
+    assert turns_of(filling) == "a" * ENTRIES
