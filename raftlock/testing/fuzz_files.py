@@ -190,18 +190,30 @@ def _snapshot_seeds() -> list[bytes]:
         found.append(data + _SIZES.pack(0xFFFF_FFFF, crc32c(data)))
     disk = MemoryDisk()
     meta = SnapshotMeta(Index(9), Term(2), 7, 8, MEMBERS.encode(), 0, b"")
-    base = SnapshotWriter(disk, meta._replace(index=Index(8))).finish()
-    increment = SnapshotWriter(disk, meta, base)
-    increment.append(b"abc")
-    increment.finish()
+    base = None
+    for index in (8, 9):
+        layer = SnapshotWriter(disk, meta._replace(index=Index(index)), base)
+        layer.append(b"abc")
+        base = layer.finish()
     return [*found, disk.files[_SNAPSHOT]]
 
 
 def _mend_snapshot(data: bytes, rng: random.Random) -> bytes:
-    """Write head and chunks anew as they stand there, with right checksums."""
+    """Write each layer anew with right checksums, and let an increment name what its base is then."""
     del rng
-    if len(data) < 16:
-        return data
+    mended = b""
+    while len(data) >= 16:
+        layer, rest = _mend_layer(data)
+        mended += layer
+        base = pack(hashlib.sha256(layer).digest())
+        # The first thing there that is packed as a hash is.
+        before, found, after = rest.partition(base[:2])
+        data = before + base + after[len(base) - 2 :] if found else rest
+    return mended + data
+
+
+def _mend_layer(data: bytes) -> tuple[bytes, bytes]:
+    """Return the first layer's head and chunks as they stand there, with right checksums, and what follows it."""
     size = min(_SIZES.unpack_from(data, 8)[0], len(data) - 16)
     head = data[16 : 16 + size]
     content = b"RLSNAP01" + _SIZES.pack(size, crc32c(head)) + head
@@ -209,11 +221,11 @@ def _mend_snapshot(data: bytes, rng: random.Random) -> bytes:
     while len(data) - offset >= 8:
         claimed, _ = _SIZES.unpack_from(data, offset)
         if claimed == 0xFFFF_FFFF:
-            return content + _SIZES.pack(claimed, crc32c(content)) + data[offset + 8 :]
+            return content + _SIZES.pack(claimed, crc32c(content)), data[offset + 8 :]
         chunk = data[offset + 8 : offset + 8 + min(claimed, len(data) - offset - 8)]
         content += _SIZES.pack(len(chunk), crc32c(chunk)) + chunk
         offset += 8 + len(chunk)
-    return content + _SIZES.pack(0xFFFF_FFFF, crc32c(content))
+    return content + _SIZES.pack(0xFFFF_FFFF, crc32c(content)), b""
 
 
 @lru_cache(maxsize=2)

@@ -67,6 +67,17 @@ def test_fresh_inputs_are_taken_or_refused_as_documented(name: str) -> None:
     assert ran.failures == ()
 
 
+def test_changes_in_every_layer_of_a_snapshot_get_past_its_checksums() -> None:
+    """Else nothing but the checksum of an increment would ever be tried."""
+    target = TARGETS["snapshot-file"]
+    *_, layered = target.seeds()
+    assert target.mend is not None
+
+    _, chunks = target.run(target.mend(layered.replace(b"abc", b"xyz"), random.Random(0)))
+
+    assert chunks == (b"xyz", b"xyz")
+
+
 def test_a_seed_is_a_run() -> None:
     """The same seed and corpus give the same inputs, and another seed gives others."""
     runs = [run_batch(Batch("request", seed, 0, 300)).kinds for seed in (1, 1, 2)]
