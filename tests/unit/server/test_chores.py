@@ -1,12 +1,13 @@
 """While a table fills, apply and the chores that it leaves take turns (decision 17)."""
 
 from itertools import pairwise
+from unittest.mock import Mock
 
 import pytest
 
 from raftlock.locks import packing
 from raftlock.server import applying, batcher, chores
-from tests.unit.server.kit import ACQUIRE, Nodes
+from tests.unit.server.kit import ACQUIRE, Nodes, replaces_a_method
 
 ENTRY = 10
 ENTRIES = 6
@@ -64,3 +65,23 @@ def test_what_is_put_off_has_the_next_turn_at_once(
 def test_apply_waits_for_no_chore_that_has_nothing_to_do(filling: Nodes) -> None:
     """That is every turn of a table that does not grow."""
     assert turns_of(filling) == "a" * ENTRIES
+
+
+@replaces_a_method
+@pytest.mark.parametrize(("part_us", "shares_the_turn"), [(100, False), (101, True)])
+def test_a_part_of_a_snapshot_that_is_due_shares_no_long_turn(
+    part_us: int, shares_the_turn: bool
+) -> None:
+    """Apply goes on when it has been made. It does not wait for one that is still in its pause."""
+    applied = Mock(commands_in_turn=chores.LONG_TURN_COMMANDS, table=Mock(nursery={}))
+    snapshots = Mock(wake_us=part_us)
+    slices = chores.Chores(
+        applying=applied, leading=Mock(), snapshots=snapshots, clock=Mock(), effects=Mock()
+    )
+
+    slices.turn(100)
+    at_once = snapshots.next_part.called
+    while applied.paused:
+        slices.turn(100)
+
+    assert (at_once, snapshots.next_part.call_count) == (shares_the_turn, 1)
