@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from bench.scale import CYCLES
+
 PER_MIB = 1 << 20
 
 
@@ -39,14 +41,15 @@ def _draw_speed(axes: Any, results: dict[str, Any]) -> None:
         if not points or what == "renewed":
             continue
         (line,) = axes.plot(*zip(*points, strict=True), marker="o", label=f"{what}: short turns")
-        cycles = sorted(
-            (one["size"], cycle["twin_us"] / cycle["us"])
-            for one in sizes.values()
-            if (cycle := one.get("cycle"))
-        )
-        if cycles:
-            label = f"{what}: whole cycles"
-            axes.plot(*zip(*cycles, strict=True), "s--", color=line.get_color(), label=label)
+        for (key, names), style in zip(CYCLES.items(), ("s--", "^:"), strict=True):
+            cycles = sorted(
+                (one["size"], cycle["twin_us"] / cycle["us"])
+                for one in sizes.values()
+                if (cycle := one.get(key))
+            )
+            if cycles:
+                label = f"{what}: whole cycles, {names}"
+                axes.plot(*zip(*cycles, strict=True), style, color=line.get_color(), label=label)
     axes.axhline(1.0, color="0.4", linewidth=0.8)
     axes.set(xscale="log", xlabel="held and idle", ylabel="speed, times an empty cluster's")
     axes.set_ylim(bottom=0)

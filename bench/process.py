@@ -18,10 +18,19 @@ DYING = ("setpriv", "--pdeathsig", "KILL") if shutil.which("setpriv") else ()
 
 def rss(pid: int) -> int:
     """Return a process' resident bytes."""
+    return _memory(pid, "VmRSS")
+
+
+def peak_rss(pid: int) -> int:
+    """Return the most resident bytes that a process has had: what a limit on its memory must allow."""
+    return _memory(pid, "VmHWM")
+
+
+def _memory(pid: int, name: str) -> int:
     for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith("VmRSS:"):
+        if line.startswith(f"{name}:"):
             return int(line.split()[1]) * 1_024
-    raise ProcessLookupError(f"{pid} has no VmRSS: it is gone")
+    raise ProcessLookupError(f"{pid} has no {name}: it is gone")
 
 
 def available() -> int:

@@ -7,7 +7,8 @@ load of `throughput pipelined`, once before and once after on the same cluster: 
 The machine's speed changes between the two, so the same load also goes to the cluster and to an empty twin in short turns.
 What a cluster does unasked, such as renewals, slows its twin too: that is measured by itself, with pauses in turns.
 So does a snapshot, and the next one of a large table may be a minute away: --cycle goes on from the end of one to the end
-of another, and compares processor time, which counts wherever the load is meanwhile.
+of another, and compares processor time, which counts wherever the load is meanwhile. It does so twice: a node remembers names
+that were released lately, and looks into its large table only for a new one.
 
 With --json FILE a run goes on where one was cut off: a size that the file has is not measured again, and keeps its own
 commit and machine.
@@ -34,7 +35,7 @@ from bench.cluster import OwnCluster, own_cluster
 from bench.hold import HOLD, Held, Pause
 from bench.leases import NotKept
 from bench.peers.base import free_ports, servers
-from bench.process import age_s, available, cpu_s, rss, statuses
+from bench.process import age_s, available, cpu_s, peak_rss, rss, statuses
 from bench.report import add_common, commit, count, machine, machine_line, table, write
 from bench.throughput import measure, under_load
 from raftlock.client import NodeStatus
@@ -77,6 +78,8 @@ KEEPING_TURNS = 30
 TURN_WARM_UP_S = 0.1
 CYCLE_TURN_S = 1.0
 CYCLE_TIMEOUT_S = 600.0
+CYCLES = {"cycle": "the same names", "cycle_new_names": "new names"}
+"""Their keys in a result, and what the load acquires in each."""
 STALL = "raftlock_loop_longest_stall_seconds"
 DEAD = "raftlock_timer_entries_dead"
 SNAPSHOT = "raftlock_snapshot_duration_seconds"
@@ -187,11 +190,15 @@ async def of_twin(leader: str, twin: str, seconds: float, errors: Counter[str]) 
 
 
 async def until_saved(
-    clusters: tuple[OwnCluster, OwnCluster], seconds: float, errors: Counter[str]
+    clusters: tuple[OwnCluster, OwnCluster],
+    seconds: float,
+    errors: Counter[str],
+    *,
+    new_names: bool = False,
 ) -> list[int] | None:
     """Load two clusters in turns for `seconds` or more, until the first one's leader has just saved a snapshot.
 
-    Return the operations of each; None if it saved none in time.
+    Return the operations of each; None if it saved none in time, which is one of the `errors`.
     """
     leaders = [await find_leader(cluster.endpoints) for cluster in clusters]
     operations, began = [0, 0], time.monotonic()
@@ -199,28 +206,43 @@ async def until_saved(
         saved = clusters[0].metrics(leaders[0]).get(f"{SNAPSHOT}_count")
         for side in (0, 1):
             tally, _ = await run_load(
-                leaders[side], connections=8, depth=256, seconds=CYCLE_TURN_S, warmup=0.0
+                leaders[side],
+                connections=8,
+                depth=256,
+                seconds=CYCLE_TURN_S,
+                warmup=0.0,
+                new_names=new_names,
             )
             operations[side] += tally.operations
             errors.update(tally.statuses)
         long_enough = time.monotonic() - began >= seconds
         if long_enough and clusters[0].metrics(leaders[0]).get(f"{SNAPSHOT}_count") != saved:
             return operations
+    errors["no snapshot in time"] += 1
     return None
 
 
-async def over_cycle(
-    cluster: OwnCluster, twin: OwnCluster, seconds: float, errors: Counter[str]
-) -> dict[str, float] | None:
-    """Return the microseconds of processor that an operation takes on all nodes of each, over whole cycles of snapshots."""
-    both = cluster, twin
-    pids = [[node.pid for node in (await statuses(one.endpoints)).values()] for one in both]
+async def over_cycles(
+    both: tuple[OwnCluster, OwnCluster], seconds: float, errors: Counter[str]
+) -> dict[str, dict[str, float] | None]:
+    """Return each of CYCLES, of a cluster and its twin; nothing if it saves no snapshot."""
     # The first one may have begun within the fill: the rest of that is in the second.
     for _ in range(2):
         if await until_saved(both, 0.0, errors) is None:
-            return None
+            return {}
+    return {
+        "cycle": await _over_cycle(both, seconds, errors, new_names=False),
+        "cycle_new_names": await _over_cycle(both, seconds, errors, new_names=True),
+    }
+
+
+async def _over_cycle(
+    both: tuple[OwnCluster, OwnCluster], seconds: float, errors: Counter[str], *, new_names: bool
+) -> dict[str, float] | None:
+    """Return the microseconds of processor that an operation takes on all nodes of each, until a snapshot ends."""
+    pids = [[node.pid for node in (await statuses(one.endpoints)).values()] for one in both]
     before = [sum(map(cpu_s, nodes)) for nodes in pids]
-    operations = await until_saved(both, seconds, errors)
+    operations = await until_saved(both, seconds, errors, new_names=new_names)
     if operations is None:
         return None
     own, its = (
@@ -293,11 +315,9 @@ async def measure_size(
         leader, other = await find_leader(cluster.endpoints), await find_leader(twin.endpoints)
         ratio = await of_twin(leader, other, seconds, held.errors)
         keeping = await keeping_cost(cluster, held, seconds)
-        cycle = (
-            await over_cycle(cluster, twin, 20 * seconds, held.errors) if options.cycle else None
+        cycles = (
+            await over_cycles((cluster, twin), 20 * seconds, held.errors) if options.cycle else {}
         )
-        if options.cycle and cycle is None:
-            held.errors["no snapshot in time"] += 1
         dead.append(await dead_entries(cluster))
         if held.keeping is not None and held.keeping.done():
             # Else what was lost since would pass for the server's doing.
@@ -306,10 +326,13 @@ async def measure_size(
         metrics = [cluster.metrics(endpoint) for endpoint in nodes]
         snapshots = sum(m.get(f"{SNAPSHOT}_count", 0.0) for m in metrics)
         taken = sum(m.get(f"{SNAPSHOT}_sum", 0.0) for m in metrics)
+        peaks = [peak_rss(node.pid) for node in nodes.values()]
         async with under_load(cluster.endpoints, held.errors) if busy else nullcontext():
             restart_s, catch_up_s = await restart(cluster), await catch_up(cluster)
+        after = (await statuses(cluster.endpoints)).values()
+        peaks += [peak_rss(node.pid) for node in after]
         # A node that comes back, or is new, must not cost a leader either.
-        terms = max(node.term for node in (await statuses(cluster.endpoints)).values()) - term
+        terms = max(node.term for node in after) - term
         said = cluster.said_of_leaders() if terms else []
         return {
             "size": size,
@@ -318,7 +341,7 @@ async def measure_size(
             "operations_per_second": load["operations_per_second"],
             "of_twin": ratio,
             "keeping": keeping,
-            "cycle": cycle,
+            **cycles,
             "p50_ms": load["p50_ms"],
             "p99_ms": load["p99_ms"],
             "empty_idle_cores": empty_idle,
@@ -326,6 +349,7 @@ async def measure_size(
             "longest_stall_ms": round(max(m[STALL] for m in metrics) * 1e3, 1),
             "dead_timer_entries": max(dead),
             "rss_bytes": max(full.values()),
+            "peak_rss_bytes": max(peaks),
             "rss_bytes_per_item": round(max(full[e] - empty[e] for e in full) / size),
             "snapshots": round(snapshots),
             "snapshot_s": round(taken / snapshots, 3) if snapshots else None,
@@ -372,8 +396,8 @@ def known(options: argparse.Namespace) -> dict[str, dict[str, dict[str, Any]]]:
 
 def show(what: str, rows: list[dict[str, Any]]) -> str:
     """Return the table of one kind."""
-    keys = ("size", "fill_per_second", "empty_operations_per_second", "operations_per_second", "of_twin", "p50_ms", "p99_ms", "idle_cores", "longest_stall_ms", "rss_bytes_per_item", "snapshots", "snapshot_s", "restart_s", "catch_up_s", "terms_passed", "errors")  # fmt: skip
-    heads = (what, "made/s", "op/s empty", "op/s", "x twin", "p50 ms", "p99 ms", "idle cores", "stall ms", "B/item", "snapshots", "each s", "restart s", "empty node s", "elections", "errors")  # fmt: skip
+    keys = ("size", "fill_per_second", "empty_operations_per_second", "operations_per_second", "of_twin", "p50_ms", "p99_ms", "idle_cores", "longest_stall_ms", "rss_bytes_per_item", "peak_rss_bytes", "snapshots", "snapshot_s", "restart_s", "catch_up_s", "terms_passed", "errors")  # fmt: skip
+    heads = (what, "made/s", "op/s empty", "op/s", "x twin", "p50 ms", "p99 ms", "idle cores", "stall ms", "B/item", "peak B", "snapshots", "each s", "restart s", "empty node s", "elections", "errors")  # fmt: skip
     lines = [table(heads, [[one.get(key) for key in keys] for one in rows])]
     lines += [
         f"to keep {one['size']:,} costs {one['keeping']['of_throughput']:.1%} of the op/s; "
@@ -382,10 +406,11 @@ def show(what: str, rows: list[dict[str, Any]]) -> str:
         if one.get("keeping")
     ]
     lines += [
-        f"beside {one['size']:,}, over whole cycles of snapshots, an operation takes {cycle['us']:g} us of the nodes' "
+        f"beside {one['size']:,}, over whole cycles of snapshots, an operation on {names} takes {cycle['us']:g} us of the nodes' "
         f"processors: {cycle['us'] / cycle['twin_us']:.2f} times the twin's"
         for one in rows
-        if (cycle := one.get("cycle"))
+        for key, names in CYCLES.items()
+        if (cycle := one.get(key))
     ]
     return "\n".join(lines)
 
@@ -424,7 +449,7 @@ def run(options: argparse.Namespace) -> int:
         f"op/s: acquire and release, 8 x 256 in flight, {options.seconds:g} s, before and beside what is held; "
         "x twin: over an empty cluster's, in turns; idle cores: "
         f"what all nodes take of one core meanwhile; the longest stall of any node's loop since its start; B/item: growth of "
-        f"the largest node; restart of a killed follower until it has caught up; snapshots after "
+        f"the largest node; peak B: the most that a node ever had; restart of a killed follower until it has caught up; snapshots after "
         f"{options.snapshot_log_size:,} B of log; {machine_line()}"
     )
     return 1 if bad else 0

@@ -9,6 +9,7 @@ import ssl
 import time
 from array import array
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from raftlock.client.connection import fetch_status
@@ -49,10 +50,14 @@ class Tally:
 
 
 class LoadConnection(LeanConnection):
-    """A connection with `depth` slots that acquire and release for as long as it runs."""
+    """A connection with `depth` slots that acquire and release for as long as it runs.
 
-    def __init__(self, number: int, depth: int, tally: Tally) -> None:
+    A slot keeps its resource. With `new_names` each acquire is of one that never came before, as orders or jobs are.
+    """
+
+    def __init__(self, number: int, depth: int, tally: Tally, *, new_names: bool = False) -> None:
         super().__init__()
+        self._new_names = new_names
         self._depth = depth
         self._tally = tally
         self._n = 0
@@ -62,7 +67,8 @@ class LoadConnection(LeanConnection):
         # A slot's request id is its number + 1; it acquires and releases in turn.
         # Names of this run only: a lease that an earlier run left behind must not be in the way.
         run = os.urandom(3).hex()
-        self._names = [f"bench:{run}:{number}:{slot}" for slot in range(depth)]
+        self._first_names = [f"bench:{run}:{number}:{slot}" for slot in range(depth)]
+        self._names = self._first_names.copy()
         self._tokens = [0] * depth
         self._ns = [0] * depth
         self._last_tokens = [0] * depth
@@ -99,6 +105,7 @@ class LoadConnection(LeanConnection):
         frame: list[Any] = []
         send, running = frame.append, self._running
         latency = tally.latencies.append
+        suffix = f":{n}" if self._new_names else None
         for message in messages:
             slot = message[0] - 1
             if slot < 0 or message[1] != _OK:
@@ -120,6 +127,8 @@ class LoadConnection(LeanConnection):
             if running:
                 sent_at[slot] = now
                 ns[slot] = n
+                if suffix:
+                    names[slot] = self._first_names[slot] + suffix
                 # In line, as `_acquire` has it: a call more is a tenth of what an operation costs here.
                 send(
                     (
@@ -180,14 +189,14 @@ async def run_load(
     depth: int,
     seconds: float,
     warmup: float,
+    new_names: bool = False,
     tls: ssl.SSLContext | None = None,
     access_key: str | None = None,
 ) -> tuple[Tally, float]:
     """Drive `connections` x `depth` operations in flight for `seconds`. Return the tally and the time that it took."""
     tally = Tally()
-    opened = await open_all(
-        endpoint, lambda number: LoadConnection(number, depth, tally), connections, tls, access_key
-    )
+    make = partial(LoadConnection, depth=depth, tally=tally, new_names=new_names)
+    opened = await open_all(endpoint, make, connections, tls, access_key)
     try:
         for protocol in opened:
             protocol.start()

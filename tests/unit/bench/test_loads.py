@@ -19,7 +19,7 @@ from bench.peers.etcd_api import acquire_request, outcome, release_request
 from bench.peers.protobuf import chunk, fields, number, varint
 from bench.stub import Stub
 from raftlock.client.lean import OWN_IDS, LeanConnection, open_all
-from raftlock.client.load import Tally, run_load
+from raftlock.client.load import LoadConnection, Tally, run_load
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 
@@ -95,6 +95,24 @@ async def test_load_repeats_what_was_not_taken() -> None:
         ["NO_QUORUM"],
         0,
     )
+
+
+@pytest.mark.parametrize(("new_names", "names"), [(False, 12), (True, 120)])
+async def test_a_load_releases_what_it_acquired_also_with_new_names(
+    new_names: bool, names: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Twelve slots acquire ten times each."""
+    frames: list[list[Any]] = []
+    connection = LoadConnection(0, 12, Tally(), new_names=new_names)
+    monkeypatch.setattr(connection, "send", frames.append)
+
+    connection.start()
+    for token in range(1, 20):
+        connection.answered([(request[1], Status.OK, True, 0, token) for request in frames[-1]])
+
+    acquired = [request[5] for frame in frames[::2] for request in frame]
+    released = [request[2] for frame in frames[1::2] for request in frame]
+    assert (released, len(set(acquired))) == (acquired, names)
 
 
 async def test_keep_alive_beside_the_load_takes_no_answers_from_it() -> None:

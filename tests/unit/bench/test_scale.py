@@ -5,6 +5,8 @@ import asyncio
 import itertools
 import json
 import logging
+import mmap
+import os
 from collections import Counter, defaultdict
 from contextlib import nullcontext
 from pathlib import Path
@@ -15,7 +17,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from matplotlib.figure import Figure
 
-from bench import goals, plot, plot_scale, scale, soak
+from bench import goals, plot, plot_scale, process, scale, soak
 from bench.arithmetic import slope
 from bench.cluster import OwnCluster
 from bench.hold import Held
@@ -137,7 +139,9 @@ def test_a_size_keeps_the_commit_and_the_machine_that_it_was_measured_on(
 
 
 @pytest.mark.parametrize("step", ["of_twin", "restart", "catch_up"])
-def test_an_election_counts_whichever_step_it_came_in(step: str, monkeypatch: Any) -> None:
+def test_an_election_and_a_peak_of_memory_count_whichever_step_they_came_in(
+    step: str, monkeypatch: Any
+) -> None:
     """Also in the last ones, when the other figures have been taken."""
     node = Mock(term=3, locks=10, waiters=0, sessions=1)
     cluster = Mock(metrics=lambda _: defaultdict(float), said_of_leaders=lambda: ["elected"])
@@ -150,6 +154,7 @@ def test_an_election_counts_whichever_step_it_came_in(step: str, monkeypatch: An
     for name in ("caught_up", "statuses"):
         monkeypatch.setattr(scale, name, AsyncMock(return_value={"node": node}))
     monkeypatch.setattr(scale, "rss", lambda _: 0)
+    monkeypatch.setattr(scale, "peak_rss", lambda _: 100 * node.term)
     monkeypatch.setattr(scale, "HOLD", {"locks": AsyncMock(return_value=Held([]))})
     monkeypatch.setattr(scale, step, election)
 
@@ -158,6 +163,7 @@ def test_an_election_counts_whichever_step_it_came_in(step: str, monkeypatch: An
     found = asyncio.run(scale.measure_size(cluster, Mock(), "locks", 10, options))
 
     assert (found["terms_passed"], found["said_of_leaders"]) == (1, ["elected"])
+    assert found["peak_rss_bytes"] == 400
 
 
 @pytest.mark.parametrize(
@@ -173,6 +179,15 @@ def test_what_the_nodes_do_not_count_was_not_held(
 ) -> None:
     """A figure for ten of something is one only when there were ten."""
     assert scale.missing(size(10, counted=counted), what) == lost
+
+
+def test_the_peak_has_memory_that_was_given_back() -> None:
+    """Half of it at least: the kernel counts lazily."""
+    taken = 64 << 20
+
+    mmap.mmap(-1, taken, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE).close()
+
+    assert process.peak_rss(os.getpid()) - process.rss(os.getpid()) > taken / 2
 
 
 def test_both_have_a_picture(tmp_path: Path) -> None:
@@ -194,12 +209,13 @@ def test_both_have_a_picture(tmp_path: Path) -> None:
 
 def test_the_picture_has_the_cost_of_whole_cycles_as_a_speed() -> None:
     """Twice the processor time is half the speed, however well the short turns went."""
-    figure, one = Figure(), size(10, cycle={"us": 14.0, "twin_us": 7.0})
+    figure = Figure()
+    one = size(10, cycle={"us": 14.0, "twin_us": 7.0}, cycle_new_names={"us": 32.0, "twin_us": 8.0})
 
     plot_scale.draw_scale(figure, {"locks": {"10": one}}, {})
 
-    in_turns, whole, _ = figure.axes[1].get_lines()
-    assert (in_turns.get_ydata(), whole.get_ydata()) == ([1.0], [0.5])
+    *speeds, _ = figure.axes[1].get_lines()
+    assert [line.get_ydata() for line in speeds] == [[1.0], [0.5], [0.25]]
 
 
 @pytest.mark.parametrize(
@@ -240,19 +256,26 @@ def test_a_drifting_machine_leaves_the_ratio_to_the_twin_alone(monkeypatch: Any)
     assert errors == {"full": scale.TURNS, "empty": scale.TURNS}
 
 
+CYCLES = {
+    "cycle": {"operations": 5_000, "us": 3_000.0, "twin_us": 1_000.0},
+    "cycle_new_names": {"operations": 5_000, "us": 4_000.0, "twin_us": 2_000.0},
+}
+
+
 @pytest.mark.parametrize(
     ("first_saved", "found"),
-    [(1, (5_000, 3_000.0)), (4, (5_000, 3_000.0)), (10_000, None)],
+    [(1, (CYCLES, {})), (4, (CYCLES, {})), (10_000, ({}, {"no snapshot in time": 1}))],
 )
 def test_a_cycle_has_one_snapshot_wherever_the_fill_left_the_nodes(
-    first_saved: int, found: tuple[int, float] | None, monkeypatch: Any
+    first_saved: int, found: tuple[Any, Any], monkeypatch: Any
 ) -> None:
-    """A turn is a thousand operations in a second. Every fifth of the twin's, the other cluster spends ten on a snapshot."""
+    """A turn is a thousand operations in a second, on new names in two. Every fifth of the twin's, the other cluster spends ten on a snapshot."""
+    errors: Counter[str] = Counter()
     spent, turns, saved = Counter[str](), Counter[str](), [0]
 
-    async def load(endpoint: str, **_: Any) -> tuple[Tally, float]:
+    async def load(endpoint: str, *, new_names: bool, **_: Any) -> tuple[Tally, float]:
         turns[endpoint] += 1
-        spent[endpoint] += 1
+        spent[endpoint] += 2 if new_names else 1
         since = turns[endpoint] - first_saved
         if endpoint == "empty" and since >= 0 and since % 5 == 0:
             spent["full"] += 10
@@ -268,9 +291,9 @@ def test_a_cycle_has_one_snapshot_wherever_the_fill_left_the_nodes(
     monkeypatch.setattr(scale, "find_leader", AsyncMock(side_effect=str))
     monkeypatch.setattr(scale, "statuses", AsyncMock(side_effect=lambda n: {n: Mock(pid=n)}))
 
-    cycle = asyncio.run(scale.over_cycle(cluster("full"), cluster("empty"), 1.0, Counter()))
+    cycles = asyncio.run(scale.over_cycles((cluster("full"), cluster("empty")), 1.0, errors))
 
-    assert cycle == (found and {"operations": found[0], "us": found[1], "twin_us": 1_000.0})
+    assert (cycles, errors) == found
 
 
 def test_renewals_are_paused_in_the_turns_of_one_side(monkeypatch: Any) -> None:
