@@ -104,18 +104,26 @@ class Going(MemoryTier):
         return super().read(key, start=start, size=size)
 
 
+@pytest.fixture(scope="module")
+def going(tmp_path_factory: pytest.TempPathFactory) -> dict[int, Going]:
+    """Stores by the first segment that they have. Nobody writes to them."""
+    tiers = {0: Going(), 7: Going()}
+    for begins, tier in tiers.items():
+        Shipper(node(tmp_path_factory.mktemp("going"), dict(FILES[begins:])), tier).run_once()
+    return tiers
+
+
 @settings(max_examples=30)
 @given(begins=st.sampled_from((0, 7)), which=st.sets(st.integers(0, len(FILES) - 8)))
 def test_what_goes_away_meanwhile_is_no_empty_answer(
     whole: Directory,
     everything: list[dict[str, Any]],
-    tmp_path_factory: pytest.TempPathFactory,
+    going: dict[int, Going],
     begins: int,
     which: set[int],
 ) -> None:
     """Objects that are gone when they are read: a node tells of them, or they are named as missing."""
-    tier = Going()
-    Shipper(node(tmp_path_factory.mktemp("going"), dict(FILES[begins:])), tier).run_once()
+    tier = going[begins]
     objects = listed_records(tier.list(RECORDS))
     tier.gone = frozenset(objects[i].key for i in which)
     lost = {i for at in which for i in range(objects[at].first, objects[at].last + 1)}
