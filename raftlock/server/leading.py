@@ -45,6 +45,9 @@ OF_MEMBERS = frozenset(
 _OF_SESSIONS = frozenset({int(Op.KEEP_ALIVE), int(Op.ATTACH)})
 _OF_SETTINGS = frozenset({int(Op.SETTINGS), int(Op.CHANGE_SETTING)})
 _NOT_LEADING = "this node does not lead any more"
+DUE_IN_FLIGHT_MAX = 3 * EXPIRIES_PER_ENTRY_MAX
+"""With so many Expires and WaitTimeouts not applied yet, no more are proposed: a client's next entry waits behind all of them.
+Three entries keep the followers busy (bench/PROFILE.md)."""
 
 
 class Hook(Enum):
@@ -52,6 +55,8 @@ class Hook(Enum):
 
     EXPIRE = auto()
     """Renewals of its lease do (L3)."""
+    TIMEOUT = auto()
+    """What is due after it does."""
     SWEEP = auto()
     """The next Sweeps do."""
 
@@ -92,7 +97,7 @@ class Leading:
         )
         self._blocked: dict[int, list[Read]] = {}
         """Keep-alives that wait for an Expire of their session, by minus its id."""
-        self._sweeps_in_flight = 0
+        self._sweeps_in_flight = self._due_in_flight = 0
         self._confirmed: list[Read] = []
         """What a majority has confirmed, and no turn had room to answer yet."""
         self._answers_left = 0
@@ -292,9 +297,12 @@ class Leading:
                 expires.append(command)
             elif isinstance(hook, RenewItem):
                 self.renewing.logged(table, hook, answer, now_us)
+            elif hook is Hook.TIMEOUT:
+                self._due_in_flight -= 1
             elif hook is Hook.SWEEP:
                 self._sweeps_in_flight -= 1
         if expires:
+            self._due_in_flight -= len(expires)
             self._unblock(table, self.leases.expires_applied(table, expires, ended, now_us))
 
     def _unblock(self, table: LockTable, keys: list[int]) -> None:
@@ -313,20 +321,28 @@ class Leading:
 
     # the leader's own commands
 
+    @property
+    def has_room_for_due(self) -> bool:
+        """Return whether more that is due may be proposed. Until then it stays due, and can be renewed."""
+        return self._due_in_flight < DUE_IN_FLIGHT_MAX
+
     def propose_due(self, table: LockTable, now_us: int, handled_until_us: int) -> None:
         """Add Expire, WaitTimeout and Sweep for what is due, after the input before it was handled (L3).
 
         `handled_until_us`: what came up to this time is handled. A renewal that came before its lease was due and still
         waits for its turn is not overtaken by the Expire.
         """
+        if not self.has_room_for_due:
+            return
         handled_until_us = self.renewing.handled_until_us(handled_until_us)
         due = self.leases.due(table, min(now_us, handled_until_us))
         room = max(EXPIRIES_PER_ENTRY_MAX - len(due), TIMEOUTS_PER_ENTRY_MIN)
         waits = self.leases.waits_due(now_us, room)
+        self._due_in_flight += len(due) + len(waits)
         if due:
             self.batcher.commands(due, Hook.EXPIRE)
         for command in waits:
-            self.batcher.command(command)
+            self.batcher.command(command, Hook.TIMEOUT)
         if self._counters is not None and (due or waits):
             sessions = [command[0] for command in due].count(int(Op.EXPIRE_SESSION))
             self._counters.expiries["session"] += sessions
@@ -372,7 +388,8 @@ class Leading:
         self.of_members.clear()
         self.routes.clear()
         self.leases.end()
-        self.ordinary = self.requests = self.pages = self._sweeps_in_flight = 0
+        self.ordinary = self.requests = self.pages = 0
+        self._sweeps_in_flight = self._due_in_flight = 0
         self.serving = False
         self.serves_from = None
 

@@ -95,6 +95,65 @@ def test_a_wait_times_out_in_a_mass_expiry(monkeypatch: pytest.MonkeyPatch) -> N
     assert 100 < nodes.table().lock_count < 200
 
 
+def overdue_behind_slow_followers(monkeypatch: pytest.MonkeyPatch, what: str) -> Nodes:
+    """Return nodes with a hundred leases or waits that are due, whose followers write nothing. Thirty may be in flight."""
+    for name in ("leases.EXPIRIES_PER_ENTRY_MAX", "leading.EXPIRIES_PER_ENTRY_MAX"):
+        monkeypatch.setattr(f"raftlock.server.{name}", 10)
+    monkeypatch.setattr("raftlock.server.leading.TIMEOUTS_PER_ENTRY_MIN", 1)
+    monkeypatch.setattr("raftlock.server.leading.DUE_IN_FLIGHT_MAX", 30)
+    nodes = Nodes(3)
+    leader = nodes.lead()
+    conn = nodes.connect(leader)
+    session = nodes.open(conn, ttl_ms=60_000)
+    nodes.acquire(conn, session, slot=200, ttl_ms=60_000)
+    names = [f"s{i}" if what == "leases" else "r" for i in range(100)]
+    asked = [(ACQUIRE, 9 + i, session, i, 1, name) for i, name in enumerate(names)]
+    nodes.send(conn, *[(*one, "bob", 1_000, 1_000, None) for one in asked])
+    nodes.run(990)
+    nodes.slow_disks = set(nodes.drivers) - {leader}
+    nodes.run(60)
+    return nodes
+
+
+@pytest.mark.parametrize("what", ["leases", "waits"])
+def test_a_leader_does_not_run_ahead_of_its_followers_with_what_is_due(
+    monkeypatch: pytest.MonkeyPatch, what: str
+) -> None:
+    """A client's entry would wait behind all of it. The rest follows as they answer, and waits for no timer."""
+    nodes = overdue_behind_slow_followers(monkeypatch, what)
+    ahead = len(nodes.drivers[nodes.leader()].proposals)
+
+    for node in list(nodes.slow_disks):
+        nodes.disk_goes_on(node)
+    nodes.run(20)
+
+    assert (ahead, nodes.table().lock_count, nodes.table().waiter_count) == (3, 1, 0)
+
+
+def test_a_leader_with_no_room_for_what_is_due_sleeps(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also if its timers stopped in the middle of a look, and want the next turn at once."""
+    monkeypatch.setattr("raftlock.server.timers.DUE_SLICE", 5)
+    nodes = overdue_behind_slow_followers(monkeypatch, "leases")
+    leader = nodes.leader()
+
+    assert nodes.drivers[leader].leading.leases.behind
+    assert nodes.wakes[leader] > nodes.now_us
+
+
+def test_what_was_in_flight_takes_no_room_in_the_next_leadership(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Nothing tells a node of those entries any more: it would never end a lease again."""
+    nodes = overdue_behind_slow_followers(monkeypatch, "leases")
+    driver = nodes.drivers[nodes.leader()]
+    before = driver.leading.has_room_for_due
+
+    nodes.isolate(nodes.leader())
+    nodes.until(lambda: not driver.is_leader)
+
+    assert (before, driver.leading.has_room_for_due) == (False, True)
+
+
 def test_a_lease_that_is_due_while_the_log_is_written_can_be_renewed() -> None:
     """No Expire of it is in flight before the next entry takes it, so the renewal does not wait for one (L3)."""
     nodes = Nodes(3)
