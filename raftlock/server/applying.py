@@ -14,6 +14,7 @@ from raftlock.server.members import Members
 from raftlock.server.proposals import Proposals
 from raftlock.server.remains import Remains
 from raftlock.server.snapshots import Snapshots
+from raftlock.server.writing import Writing
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.codec import unpack
 from raftlock_wire.entry import Entry, EntryKind
@@ -35,6 +36,9 @@ GATHER_US = 50_000
 GATHER_SIZE = 256 << 10
 """After an entry of so many commands a follower lets the next ones gather: for so long, or until they have so many bytes.
 Applied in a row they find the table in the processor's cache, and no write waits for them in between (bench/PROFILE.md)."""
+YIELD_US = 25_000
+"""For so long after that, the run stops for each write of the log. The disk thread hardly gets the interpreter from a loop that
+applies without a pause, and the leader waits for that write. Not for longer: on a slow disk there always is one."""
 
 
 class Applying:
@@ -46,6 +50,7 @@ class Applying:
         table: LockTable,
         applied_index: Index,
         proposals: Proposals,
+        writing: Writing,
         leading: Leading,
         members: Members,
         snapshots: Snapshots,
@@ -59,6 +64,7 @@ class Applying:
         """What the leader had committed, and when this node heard of it."""
         self._fresh_us = 0
         self._proposals = proposals
+        self._writing = writing
         self._leading = leading
         self._members = members
         self._snapshots = snapshots
@@ -74,6 +80,7 @@ class Applying:
         """Whether the chores that the last entries left have their turns first."""
         self._rests_until_us: int | None = None
         self._gathers_until_us: int | None = None
+        self._yields_until_us: int | None = None
         self._was_large = False
         """Whether the last entry that was applied is one after which the next ones gather."""
 
@@ -109,17 +116,19 @@ class Applying:
             self._rests_until_us = now_us + REST_US
 
     def tick(self, now_us: int) -> None:
-        """Begin to gather, or end that or a rest: when its time is over, or this node leads after all."""
+        """Begin to gather, or end that, yielding or a rest: when its time is over, or this node leads after all."""
         self.commands_in_turn = 0
         if self._leading.serves_from is not None:
-            self._rests_until_us = self._gathers_until_us = None
+            self._rests_until_us = self._gathers_until_us = self._yields_until_us = None
             return
         if self._rests_until_us is not None and now_us >= self._rests_until_us:
             self._rests_until_us = None
+        if self._yields_until_us is not None and now_us >= self._yields_until_us:
+            self._yields_until_us = None
         if self._gathers_until_us is not None:
             size = sum([len(entry.data) for entry in self.entries])
             if now_us >= self._gathers_until_us or size >= GATHER_SIZE:
-                self._gathers_until_us = None
+                self._gathers_until_us, self._yields_until_us = None, now_us + YIELD_US
         elif self._was_large and not self.entries:
             self._was_large = False
             self._gathers_until_us = now_us + GATHER_US
@@ -127,7 +136,8 @@ class Applying:
     @property
     def wake_us(self) -> int | None:
         """Return until when it applies nothing, by its own choice; None: it does not wait."""
-        return self._rests_until_us or self._gathers_until_us
+        yields_until_us = None if self._writing.since_us is None else self._yields_until_us
+        return self._rests_until_us or self._gathers_until_us or yields_until_us
 
     @property
     def _may_apply(self) -> bool:

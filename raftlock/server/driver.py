@@ -112,6 +112,7 @@ class Driver:
             table=table,
             applied_index=applied.index if applied is not None else Index(0),
             proposals=self.proposals,
+            writing=self.writing,
             leading=self.leading,
             members=self.members,
             snapshots=self.snapshots,

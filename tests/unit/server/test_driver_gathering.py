@@ -48,6 +48,24 @@ def test_entries_gather_only_up_to_a_size(monkeypatch: pytest.MonkeyPatch) -> No
     assert nodes.table(nodes.follower()).lock_count == 0
 
 
+@pytest.mark.parametrize("ends", [True, False])
+def test_what_has_gathered_lets_a_write_go_first(ends: bool) -> None:
+    """It is applied when the write is done, or has taken too long: a slow disk must not keep the table back."""
+    nodes, _, conn, _ = with_lock(ttl_ms=60_000)
+    follow(nodes, conn, after=LARGE)
+    follower = nodes.follower()
+    nodes.slow_disks = {follower}
+    nodes.send(conn, (RELEASE, 6, "other", 1))
+    nodes.run(GATHER_MS)
+    waited = (nodes.table(follower).lock_count, nodes.wakes[follower] > nodes.now_us)
+
+    if ends:
+        nodes.disk_goes_on(follower)
+    nodes.run(1 if ends else applying.YIELD_US // MS)
+
+    assert (waited, nodes.table(follower).lock_count) == ((1, True), 0)
+
+
 def test_a_follower_that_comes_to_lead_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     """It serves with all that had gathered, long before the time for that is over."""
     monkeypatch.setattr(applying, "GATHER_US", 60_000 * MS)
