@@ -10,6 +10,7 @@ from typing import Any
 from raftlock.locks import Applied, LockTable
 from raftlock.server.batcher import Batch, Batcher, Group
 from raftlock.server.door import Sorted, no_quorum, overloaded, unknown
+from raftlock.server.due_window import DueWindow
 from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
 from raftlock.server.outbox import Outbox
@@ -45,9 +46,6 @@ OF_MEMBERS = frozenset(
 _OF_SESSIONS = frozenset({int(Op.KEEP_ALIVE), int(Op.ATTACH)})
 _OF_SETTINGS = frozenset({int(Op.SETTINGS), int(Op.CHANGE_SETTING)})
 _NOT_LEADING = "this node does not lead any more"
-DUE_IN_FLIGHT_MAX = 3 * EXPIRIES_PER_ENTRY_MAX
-"""With so many Expires and WaitTimeouts not applied yet, no more are proposed: a client's next entry waits behind all of them.
-Three entries keep the followers busy (bench/PROFILE.md)."""
 
 
 class Hook(Enum):
@@ -72,6 +70,7 @@ class Leading:
         self.batcher = Batcher()
         self.reads = Reads()
         self.leases = Leases()
+        self.due_window = DueWindow()
         self.serves_from: Index | None = None
         """The first entry of the own term; None: this node does not lead."""
         self.serving = False
@@ -97,7 +96,7 @@ class Leading:
         )
         self._blocked: dict[int, list[Read]] = {}
         """Keep-alives that wait for an Expire of their session, by minus its id."""
-        self._sweeps_in_flight = self._due_in_flight = 0
+        self._sweeps_in_flight = 0
         self._confirmed: list[Read] = []
         """What a majority has confirmed, and no turn had room to answer yet."""
         self._answers_left = 0
@@ -298,11 +297,11 @@ class Leading:
             elif isinstance(hook, RenewItem):
                 self.renewing.logged(table, hook, answer, now_us)
             elif hook is Hook.TIMEOUT:
-                self._due_in_flight -= 1
+                self.due_window.applied(1)
             elif hook is Hook.SWEEP:
                 self._sweeps_in_flight -= 1
         if expires:
-            self._due_in_flight -= len(expires)
+            self.due_window.applied(len(expires))
             self._unblock(table, self.leases.expires_applied(table, expires, ended, now_us))
 
     def _unblock(self, table: LockTable, keys: list[int]) -> None:
@@ -321,24 +320,20 @@ class Leading:
 
     # the leader's own commands
 
-    @property
-    def has_room_for_due(self) -> bool:
-        """Return whether more that is due may be proposed. Until then it stays due, and can be renewed."""
-        return self._due_in_flight < DUE_IN_FLIGHT_MAX
-
     def propose_due(self, table: LockTable, now_us: int, handled_until_us: int) -> None:
         """Add Expire, WaitTimeout and Sweep for what is due, after the input before it was handled (L3).
 
         `handled_until_us`: what came up to this time is handled. A renewal that came before its lease was due and still
         waits for its turn is not overtaken by the Expire.
         """
-        if not self.has_room_for_due:
+        self.due_window.tick(now_us)
+        if not self.due_window.has_room:
             return
         handled_until_us = self.renewing.handled_until_us(handled_until_us)
         due = self.leases.due(table, min(now_us, handled_until_us))
         room = max(EXPIRIES_PER_ENTRY_MAX - len(due), TIMEOUTS_PER_ENTRY_MIN)
         waits = self.leases.waits_due(now_us, room)
-        self._due_in_flight += len(due) + len(waits)
+        self.due_window.proposed(len(due) + len(waits), now_us)
         if due:
             self.batcher.commands(due, Hook.EXPIRE)
         for command in waits:
@@ -388,8 +383,8 @@ class Leading:
         self.of_members.clear()
         self.routes.clear()
         self.leases.end()
-        self.ordinary = self.requests = self.pages = 0
-        self._sweeps_in_flight = self._due_in_flight = 0
+        self.due_window = DueWindow()
+        self.ordinary = self.requests = self.pages = self._sweeps_in_flight = 0
         self.serving = False
         self.serves_from = None
 

@@ -55,7 +55,7 @@ class Proposals:
         if leading.serving and leading.reads.wants_round and leading.reads.is_pressing:
             return True
         return self.allowed and (
-            bool(leading.batcher) or (leading.leases.behind and leading.has_room_for_due)
+            bool(leading.batcher) or (leading.leases.behind and leading.due_window.has_room)
         )
 
     def propose(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:

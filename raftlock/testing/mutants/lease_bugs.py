@@ -353,11 +353,10 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/server/test_driver_bounds.py::test_a_wait_times_out_in_a_mass_expiry",
     ),
     Mutant(
-        name="Expires of an earlier leadership still count as in flight",
-        breaks="a node that lost its office in a mass expiry ends nothing when it leads again (guarantee 4)",
-        edits=(Edit(f"{_LEADING}.end", "self._due_in_flight = 0", "0"),),
-        directed="unit/server/test_driver_bounds.py"
-        "::test_what_was_in_flight_takes_no_room_in_the_next_leadership",
+        name="what is due waits for commits however slow they are",
+        breaks="with followers far away, leases end ever later at the promised rate (guarantee 4)",
+        edits=(Edit(f"{_LEADING}.propose_due", "self.due_window.tick(now_us)", "pass"),),
+        directed="unit/server/test_driver_bounds.py::test_slow_commits_hold_nothing_back_at_the_promised_rate",
     ),
     Mutant(
         name="a renewed lease ends from its old bucket",

@@ -100,7 +100,8 @@ def overdue_behind_slow_followers(monkeypatch: pytest.MonkeyPatch, what: str) ->
     for name in ("leases.EXPIRIES_PER_ENTRY_MAX", "leading.EXPIRIES_PER_ENTRY_MAX"):
         monkeypatch.setattr(f"raftlock.server.{name}", 10)
     monkeypatch.setattr("raftlock.server.leading.TIMEOUTS_PER_ENTRY_MIN", 1)
-    monkeypatch.setattr("raftlock.server.leading.DUE_IN_FLIGHT_MAX", 30)
+    monkeypatch.setattr("raftlock.server.due_window.WINDOW_COMMANDS", 30)
+    monkeypatch.setattr("raftlock.server.due_window.WINDOW_US", 1_000 * MS)
     nodes = Nodes(3)
     leader = nodes.lead()
     conn = nodes.connect(leader)
@@ -143,15 +144,33 @@ def test_a_leader_with_no_room_for_what_is_due_sleeps(monkeypatch: pytest.Monkey
 def test_what_was_in_flight_takes_no_room_in_the_next_leadership(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Nothing tells a node of those entries any more: it would never end a lease again."""
+    """Nothing tells a node of those entries any more, and its lease clock is another one."""
     nodes = overdue_behind_slow_followers(monkeypatch, "leases")
     driver = nodes.drivers[nodes.leader()]
-    before = driver.leading.has_room_for_due
+    before = driver.leading.due_window.has_room
 
     nodes.isolate(nodes.leader())
     nodes.until(lambda: not driver.is_leader)
 
-    assert (before, driver.leading.has_room_for_due) == (False, True)
+    assert (before, driver.leading.due_window.has_room) == (False, True)
+
+
+def test_slow_commits_hold_nothing_back_at_the_promised_rate() -> None:
+    """20,000 leases a second are in the log as they come due, however far away the followers are (guarantee 4)."""
+    nodes = Nodes(3)
+    leader = nodes.lead()
+    conn = nodes.connect(leader)
+    session = nodes.open(conn, ttl_ms=60_000)
+    for first in range(0, 2_400, 200):
+        asked = [(ACQUIRE, 9 + i, session, i, 1, f"s{i}") for i in range(first, first + 200)]
+        nodes.send(conn, *[(*one, "ann", 1_000, 0, None) for one in asked])
+        nodes.run(10)
+    nodes.run(875)
+
+    nodes.slow_disks = set(nodes.drivers) - {leader}
+    nodes.run(135)
+
+    assert nodes.drivers[leader].leading.leases.commands_in_flight == 2_400
 
 
 def test_a_lease_that_is_due_while_the_log_is_written_can_be_renewed() -> None:
