@@ -10,7 +10,6 @@ from typing import Any
 from raftlock.locks import Applied, LockTable
 from raftlock.server.batcher import Batch, Batcher, Group
 from raftlock.server.door import Sorted, no_quorum, overloaded, unknown
-from raftlock.server.due_window import DueWindow
 from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
 from raftlock.server.outbox import Outbox
@@ -53,8 +52,6 @@ class Hook(Enum):
 
     EXPIRE = auto()
     """Renewals of its lease do (L3)."""
-    TIMEOUT = auto()
-    """What is due after it does."""
     SWEEP = auto()
     """The next Sweeps do."""
 
@@ -70,7 +67,6 @@ class Leading:
         self.batcher = Batcher()
         self.reads = Reads()
         self.leases = Leases()
-        self.due_window = DueWindow()
         self.serves_from: Index | None = None
         """The first entry of the own term; None: this node does not lead."""
         self.serving = False
@@ -296,12 +292,9 @@ class Leading:
                 expires.append(command)
             elif isinstance(hook, RenewItem):
                 self.renewing.logged(table, hook, answer, now_us)
-            elif hook is Hook.TIMEOUT:
-                self.due_window.applied(1)
             elif hook is Hook.SWEEP:
                 self._sweeps_in_flight -= 1
         if expires:
-            self.due_window.applied(len(expires))
             self._unblock(table, self.leases.expires_applied(table, expires, ended, now_us))
 
     def _unblock(self, table: LockTable, keys: list[int]) -> None:
@@ -326,18 +319,14 @@ class Leading:
         `handled_until_us`: what came up to this time is handled. A renewal that came before its lease was due and still
         waits for its turn is not overtaken by the Expire.
         """
-        self.due_window.tick(now_us)
-        if not self.due_window.has_room:
-            return
         handled_until_us = self.renewing.handled_until_us(handled_until_us)
         due = self.leases.due(table, min(now_us, handled_until_us))
         room = max(EXPIRIES_PER_ENTRY_MAX - len(due), TIMEOUTS_PER_ENTRY_MIN)
         waits = self.leases.waits_due(now_us, room)
-        self.due_window.proposed(len(due) + len(waits), now_us)
         if due:
             self.batcher.commands(due, Hook.EXPIRE)
         for command in waits:
-            self.batcher.command(command, Hook.TIMEOUT)
+            self.batcher.command(command)
         if self._counters is not None and (due or waits):
             sessions = [command[0] for command in due].count(int(Op.EXPIRE_SESSION))
             self._counters.expiries["session"] += sessions
@@ -383,7 +372,6 @@ class Leading:
         self.of_members.clear()
         self.routes.clear()
         self.leases.end()
-        self.due_window = DueWindow()
         self.ordinary = self.requests = self.pages = self._sweeps_in_flight = 0
         self.serving = False
         self.serves_from = None

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from raftlock.locks import Grant, LockTable, PlainGrant, Terms
+from raftlock.server.due_window import DueWindow
 from raftlock.server.far_timers import NEVER_US
 from raftlock.server.first_revs import FirstRevs
 from raftlock.server.known_leases import KnownLeases
@@ -53,6 +54,7 @@ class Leases:
         self._in_flight: dict[int, int] = {}
         self._expiring: set[int] = set()
         """Keys whose Expire is in flight: arming them again would lead to a second one of the same rev (L3)."""
+        self._window = DueWindow()
         self.renewals: dict[int, int] = {}
         """Token to how often its lease was renewed without the log since a command of it carried that, for the audit."""
         self._elected_us = 0
@@ -83,6 +85,7 @@ class Leases:
         self._revs = FirstRevs()
         self._in_flight.clear()
         self._expiring.clear()
+        self._window = DueWindow()
         self.renewals.clear()
         self._arming = None
         self._look_us = NEVER_US
@@ -306,6 +309,9 @@ class Leases:
 
     def due(self, table: LockTable, now_us: int) -> list[Command]:
         """Return the Expires for what is due, as many as one entry may hold, and note them as in flight."""
+        self._window.tick(now_us)
+        if not self._window.has_room(len(self._expiring)):
+            return []
         found: list[Command] = []
         for session, _ in self.sessions.due(now_us, EXPIRIES_PER_ENTRY_MAX):
             view = table.session(session)
@@ -315,6 +321,7 @@ class Leases:
         if locks:
             self._expire_locks(table, locks, found)
         if found:
+            self._window.proposed(len(found), now_us)
             keys, in_flight = _keys_of(found), self._in_flight
             self._expiring.update(keys)
             for key in keys:
@@ -406,7 +413,8 @@ class Leases:
     @property
     def behind(self) -> bool:
         """Return whether `due` and `waits_due` have more to look at: they do so in slices."""
-        return self.locks.behind or self.sessions.behind or self.waits.behind
+        leases = self.locks.behind or self.sessions.behind
+        return self.waits.behind or (leases and self._window.has_room(len(self._expiring)))
 
     @property
     def commands_in_flight(self) -> int:

@@ -54,9 +54,7 @@ class Proposals:
         leading = self._leading
         if leading.serving and leading.reads.wants_round and leading.reads.is_pressing:
             return True
-        return self.allowed and (
-            bool(leading.batcher) or (leading.leases.behind and leading.due_window.has_room)
-        )
+        return self.allowed and (bool(leading.batcher) or leading.leases.behind)
 
     def propose(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
         """Begin a round if one is wanted, and propose what has gathered, or else a stamp that is due."""

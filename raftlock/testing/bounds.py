@@ -81,8 +81,9 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (first_revs, "GRANTS_MIN", (1, 1, 2)),
     (first_revs, "RANGES_MAX", (4, 131_072)),
     (chores, "LONG_TURN_COMMANDS", (1, 4, 256)),
-    (due_window, "WINDOW_COMMANDS", (4, 1_500)),
-    (due_window, "WINDOW_US", (5_000, 20_000)),
+    (due_window, "WINDOW_EXPIRES", (1, 1_500)),
+    (due_window, "PROMISED_EXPIRES", (3, 20_000)),
+    (due_window, "LATELY_US", (5_000, 20_000)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

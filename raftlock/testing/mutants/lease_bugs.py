@@ -353,9 +353,9 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/server/test_driver_bounds.py::test_a_wait_times_out_in_a_mass_expiry",
     ),
     Mutant(
-        name="what is due waits for commits however slow they are",
-        breaks="with followers far away, leases end ever later at the promised rate (guarantee 4)",
-        edits=(Edit(f"{_LEADING}.propose_due", "self.due_window.tick(now_us)", "pass"),),
+        name="Expires of long ago count towards a mass expiry",
+        breaks="with followers far away, leases end late at the promised rate (guarantee 4)",
+        edits=(Edit(f"{_LEASES}.due", "self._window.tick(now_us)", "pass"),),
         directed="unit/server/test_driver_bounds.py::test_slow_commits_hold_nothing_back_at_the_promised_rate",
     ),
     Mutant(

@@ -95,82 +95,61 @@ def test_a_wait_times_out_in_a_mass_expiry(monkeypatch: pytest.MonkeyPatch) -> N
     assert 100 < nodes.table().lock_count < 200
 
 
-def overdue_behind_slow_followers(monkeypatch: pytest.MonkeyPatch, what: str) -> Nodes:
-    """Return nodes with a hundred leases or waits that are due, whose followers write nothing. Thirty may be in flight."""
-    for name in ("leases.EXPIRIES_PER_ENTRY_MAX", "leading.EXPIRIES_PER_ENTRY_MAX"):
-        monkeypatch.setattr(f"raftlock.server.{name}", 10)
-    monkeypatch.setattr("raftlock.server.leading.TIMEOUTS_PER_ENTRY_MIN", 1)
-    monkeypatch.setattr("raftlock.server.due_window.WINDOW_COMMANDS", 30)
-    monkeypatch.setattr("raftlock.server.due_window.WINDOW_US", 1_000 * MS)
-    nodes = Nodes(3)
+@pytest.fixture
+def narrow(monkeypatch: pytest.MonkeyPatch) -> Nodes:
+    """Return nodes whose entries take ten Expires. Thirty may be in flight, once the promised fifty are exceeded."""
+    monkeypatch.setattr("raftlock.server.leases.EXPIRIES_PER_ENTRY_MAX", 10)
+    monkeypatch.setattr("raftlock.server.due_window.WINDOW_EXPIRES", 30)
+    monkeypatch.setattr("raftlock.server.due_window.PROMISED_EXPIRES", 50)
+    return Nodes(3)
+
+
+def expire_behind_slow_followers(nodes: Nodes, count: int) -> int:
+    """Let so many leases be due at once in a second, when no follower writes. Return how many Expires are in flight then."""
     leader = nodes.lead()
     conn = nodes.connect(leader)
     session = nodes.open(conn, ttl_ms=60_000)
-    nodes.acquire(conn, session, slot=200, ttl_ms=60_000)
-    names = [f"s{i}" if what == "leases" else "r" for i in range(100)]
-    asked = [(ACQUIRE, 9 + i, session, i, 1, name) for i, name in enumerate(names)]
-    nodes.send(conn, *[(*one, "bob", 1_000, 1_000, None) for one in asked])
+    short = [(ACQUIRE, 9 + i, session, i, 1, f"s{i}", "ann", 1_000, 0, None) for i in range(count)]
+    nodes.send(conn, *short)
     nodes.run(990)
     nodes.slow_disks = set(nodes.drivers) - {leader}
     nodes.run(60)
-    return nodes
+    return nodes.drivers[leader].leading.leases.commands_in_flight
 
 
-@pytest.mark.parametrize("what", ["leases", "waits"])
-def test_a_leader_does_not_run_ahead_of_its_followers_with_what_is_due(
-    monkeypatch: pytest.MonkeyPatch, what: str
-) -> None:
-    """A client's entry would wait behind all of it. The rest follows as they answer, and waits for no timer."""
-    nodes = overdue_behind_slow_followers(monkeypatch, what)
-    ahead = len(nodes.drivers[nodes.leader()].proposals)
-
+def catch_up(nodes: Nodes) -> None:
+    """Let the followers write, for less time than a leader may sleep."""
     for node in list(nodes.slow_disks):
         nodes.disk_goes_on(node)
     nodes.run(20)
 
-    assert (ahead, nodes.table().lock_count, nodes.table().waiter_count) == (3, 1, 0)
+
+def test_a_leader_does_not_run_ahead_of_its_followers_in_a_mass_expiry(narrow: Nodes) -> None:
+    """A client's entry would wait behind all of it. The rest follows as they answer, and waits for no timer."""
+    ahead = expire_behind_slow_followers(narrow, 150)
+
+    catch_up(narrow)
+
+    assert (ahead, narrow.table().lock_count) == (60, 0)
 
 
-def test_a_leader_with_no_room_for_what_is_due_sleeps(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_commits_hold_nothing_back_at_the_promised_rate(narrow: Nodes) -> None:
+    """Not even if all of a second's leases are due at one moment, second after second (guarantee 4)."""
+    for _ in range(3):
+        assert expire_behind_slow_followers(narrow, 50) == 50
+        catch_up(narrow)
+
+
+def test_a_leader_with_no_room_for_expires_sleeps(
+    narrow: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Also if its timers stopped in the middle of a look, and want the next turn at once."""
     monkeypatch.setattr("raftlock.server.timers.DUE_SLICE", 5)
-    nodes = overdue_behind_slow_followers(monkeypatch, "leases")
-    leader = nodes.leader()
+    expire_behind_slow_followers(narrow, 150)
+    leader = narrow.leader()
 
-    assert nodes.drivers[leader].leading.leases.behind
-    assert nodes.wakes[leader] > nodes.now_us
-
-
-def test_what_was_in_flight_takes_no_room_in_the_next_leadership(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """Nothing tells a node of those entries any more, and its lease clock is another one."""
-    nodes = overdue_behind_slow_followers(monkeypatch, "leases")
-    driver = nodes.drivers[nodes.leader()]
-    before = driver.leading.due_window.has_room
-
-    nodes.isolate(nodes.leader())
-    nodes.until(lambda: not driver.is_leader)
-
-    assert (before, driver.leading.due_window.has_room) == (False, True)
-
-
-def test_slow_commits_hold_nothing_back_at_the_promised_rate() -> None:
-    """20,000 leases a second are in the log as they come due, however far away the followers are (guarantee 4)."""
-    nodes = Nodes(3)
-    leader = nodes.lead()
-    conn = nodes.connect(leader)
-    session = nodes.open(conn, ttl_ms=60_000)
-    for first in range(0, 2_400, 200):
-        asked = [(ACQUIRE, 9 + i, session, i, 1, f"s{i}") for i in range(first, first + 200)]
-        nodes.send(conn, *[(*one, "ann", 1_000, 0, None) for one in asked])
-        nodes.run(10)
-    nodes.run(875)
-
-    nodes.slow_disks = set(nodes.drivers) - {leader}
-    nodes.run(135)
-
-    assert nodes.drivers[leader].leading.leases.commands_in_flight == 2_400
+    assert narrow.drivers[leader].leading.leases.locks.behind
+    assert narrow.wakes[leader] > narrow.now_us
 
 
 def test_a_lease_that_is_due_while_the_log_is_written_can_be_renewed() -> None:
