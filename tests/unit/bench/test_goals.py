@@ -98,13 +98,15 @@ def test_a_run_that_failed_misses_its_goal_without_a_figure() -> None:
 def test_scale_and_expiry_are_read_as_their_commands_write_them() -> None:
     """The row of ten million locks counts, and no other."""
     rows = {
-        "1000000": {"rss_bytes": 3e8, "longest_stall_ms": 20.0, "restart_s": 5.0},
+        "1000000": {"peak_rss_bytes": 3e8, "longest_stall_ms": 20.0, "restart_s": 5.0},
         "10000000": {
-            "rss_bytes": 2.4e9,
+            "rss_bytes": 2.2e9,
+            "peak_rss_bytes": 2.4e9,
             "longest_stall_ms": 80.0,
             "restart_s": None,
             "of_twin": 0.5,
-            "cycle": {"us": 4.0, "twin_us": 3.8},
+            "cycle": {"us": 3.8, "twin_us": 3.8},
+            "cycle_new_names": {"us": 4.0, "twin_us": 3.8},
         },
     }
     late = {
