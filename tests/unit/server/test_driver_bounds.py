@@ -140,6 +140,17 @@ def test_slow_commits_hold_nothing_back_at_the_promised_rate(narrow: Nodes) -> N
         catch_up(narrow)
 
 
+def test_a_mass_expiry_is_forgotten_with_the_leadership(narrow: Nodes) -> None:
+    """The next one has another lease clock, on which those Expires might pass for recent."""
+    ahead = expire_behind_slow_followers(narrow, 150)
+    leases = narrow.drivers[narrow.leader()].leading.leases
+    before = leases._window.has_room(ahead)
+
+    leases.end()
+
+    assert (before, leases._window.has_room(ahead)) == (False, True)
+
+
 def test_a_leader_with_no_room_for_expires_sleeps(
     narrow: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
