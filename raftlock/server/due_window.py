@@ -1,6 +1,6 @@
 """How far a leader may run ahead of its followers in a mass expiry: a client's next entry waits behind all of it.
 
-It owns how many Expires were proposed lately. It must not know what they end.
+It owns how many Expires were proposed lately; another one does so for WaitTimeouts. It must not know what they end.
 """
 
 from collections import deque

@@ -52,6 +52,8 @@ class Hook(Enum):
 
     EXPIRE = auto()
     """Renewals of its lease do (L3)."""
+    TIMEOUT = auto()
+    """The next WaitTimeouts do, where very many are due."""
     SWEEP = auto()
     """The next Sweeps do."""
 
@@ -290,6 +292,8 @@ class Leading:
         for command, hook, answer in zip(group.requests[2:], group.hooks, answers, strict=True):
             if hook is expire:
                 expires.append(command)
+            elif hook is Hook.TIMEOUT:
+                self.leases.timeouts_in_flight -= 1
             elif isinstance(hook, RenewItem):
                 self.renewing.logged(table, hook, answer, now_us)
             elif hook is Hook.SWEEP:
@@ -325,8 +329,8 @@ class Leading:
         waits = self.leases.waits_due(now_us, room)
         if due:
             self.batcher.commands(due, Hook.EXPIRE)
-        for command in waits:
-            self.batcher.command(command)
+        if waits:
+            self.batcher.commands(waits, Hook.TIMEOUT)
         if self._counters is not None and (due or waits):
             sessions = [command[0] for command in due].count(int(Op.EXPIRE_SESSION))
             self._counters.expiries["session"] += sessions

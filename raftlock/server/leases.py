@@ -55,6 +55,9 @@ class Leases:
         self._expiring: set[int] = set()
         """Keys whose Expire is in flight: arming them again would lead to a second one of the same rev (L3)."""
         self._window = DueWindow()
+        self._waits_window = DueWindow()
+        """Their own: no wait is held back by a mass expiry (R5), and no lease by waits."""
+        self.timeouts_in_flight = 0
         self.renewals: dict[int, int] = {}
         """Token to how often its lease was renewed without the log since a command of it carried that, for the audit."""
         self._elected_us = 0
@@ -85,7 +88,8 @@ class Leases:
         self._revs = FirstRevs()
         self._in_flight.clear()
         self._expiring.clear()
-        self._window = DueWindow()
+        self._window, self._waits_window = DueWindow(), DueWindow()
+        self.timeouts_in_flight = 0
         self.renewals.clear()
         self._arming = None
         self._look_us = NEVER_US
@@ -385,11 +389,15 @@ class Leases:
                 self.sessions.arm(session, session, now_us)
 
     def waits_due(self, now_us: int, most: int) -> list[Command]:
-        """Return the WaitTimeout commands that are due (R5), at most so many."""
-        return [
-            (int(Op.WAIT_TIMEOUT), 0, wait.session, wait.slot, wait.n)
-            for _, wait in self.waits.due(now_us, most)
-        ]
+        """Return the WaitTimeout commands that are due (R5), at most so many, and count them as in flight."""
+        self._waits_window.tick(now_us)
+        if not self._waits_window.has_room(self.timeouts_in_flight):
+            return []
+        waits = self.waits.due(now_us, most)
+        if waits:
+            self._waits_window.proposed(len(waits), now_us)
+            self.timeouts_in_flight += len(waits)
+        return [(int(Op.WAIT_TIMEOUT), 0, wait.session, wait.slot, wait.n) for _, wait in waits]
 
     def waits_changed(
         self,
@@ -414,7 +422,8 @@ class Leases:
     def behind(self) -> bool:
         """Return whether `due` and `waits_due` have more to look at: they do so in slices."""
         leases = self.locks.behind or self.sessions.behind
-        return self.waits.behind or (leases and self._window.has_room(len(self._expiring)))
+        waits = self.waits.behind and self._waits_window.has_room(self.timeouts_in_flight)
+        return waits or (leases and self._window.has_room(len(self._expiring)))
 
     @property
     def commands_in_flight(self) -> int:

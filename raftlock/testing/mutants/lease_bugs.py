@@ -359,6 +359,14 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/server/test_driver_bounds.py::test_slow_commits_hold_nothing_back_at_the_promised_rate",
     ),
     Mutant(
+        name="timeouts stay in flight for ever",
+        breaks="when very many waits end, the last ones do so seconds late (R5)",
+        edits=(
+            Edit(f"{_LEADING}._own_applied", "timeouts_in_flight -= 1", "timeouts_in_flight -= 0"),
+        ),
+        directed="unit/server/test_driver_bounds.py::test_nor_does_it_when_very_many_waits_end",
+    ),
+    Mutant(
         name="a renewed lease ends from its old bucket",
         breaks="in a mass expiry it ends before leases that were due earlier (guarantee 4)",
         edits=(
@@ -376,11 +384,12 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_LEADING}.propose_due",
-                "    for command in waits:",
+                "    if waits:",
                 "    for command in waits:\n"
                 "        view = table.session(command[2])\n"
                 "        if view is not None:\n"
-                "            self._push((0, int(Event.TIMEOUT), command[2], view.count + 1, *command[3:5]))",
+                "            self._push((0, int(Event.TIMEOUT), command[2], view.count + 1, *command[3:5]))\n"
+                "    if waits:",
             ),
         ),
     ),

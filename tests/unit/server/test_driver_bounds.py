@@ -133,6 +133,28 @@ def test_a_leader_does_not_run_ahead_of_its_followers_in_a_mass_expiry(narrow: N
     assert (ahead, narrow.table().lock_count) == (60, 0)
 
 
+def test_nor_does_it_when_very_many_waits_end(
+    narrow: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It sleeps meanwhile, also in the middle of a look. A second later the same holds again."""
+    monkeypatch.setattr("raftlock.server.timers.DUE_SLICE", 10)
+    leader = narrow.lead()
+    conn = narrow.connect(leader)
+    session = narrow.open(conn, ttl_ms=60_000)
+    narrow.acquire(conn, session, slot=200, ttl_ms=60_000)
+    for n in 1, 2:
+        waits = [(ACQUIRE, 9 + i, session, i, n, "r", "bob", 900, 1_000, None) for i in range(150)]
+        narrow.send(conn, *waits)
+        narrow.run(990)
+        narrow.slow_disks = set(narrow.drivers) - {leader}
+        narrow.run(60)
+        held_back = len(narrow.drivers[leader].leading.leases.waits)
+        sleeps = narrow.wakes[leader] > narrow.now_us
+        catch_up(narrow)
+
+        assert (held_back, sleeps, narrow.table().waiter_count) == (90, True, 0)
+
+
 def test_slow_commits_hold_nothing_back_at_the_promised_rate(narrow: Nodes) -> None:
     """Not even if all of a second's leases are due at one moment, second after second (guarantee 4)."""
     for _ in range(3):
