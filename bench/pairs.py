@@ -14,10 +14,11 @@ from typing import Any
 
 import uvloop
 
-from bench.arithmetic import mean_ratio
+from bench.arithmetic import latency_summary, mean_ratio
 from bench.cluster import own_cluster
+from bench.open_loop import OpenTally, open_loop
 from bench.process import cpu_s, statuses
-from bench.report import add_common, count, machine_line, table
+from bench.report import add_common, count, machine_line, positive, table
 from bench.throughput import WORKLOADS
 from raftlock.client.load import find_leader, run_load
 
@@ -34,21 +35,39 @@ Round = dict[str, dict[str, float]]
 """The figures of one pair of clusters, under those names and in their order."""
 
 
+async def _closed_loop(
+    leader: str, options: argparse.Namespace, errors: Counter[str]
+) -> dict[str, float]:
+    connections, depth = WORKLOADS[options.workload]
+    tally, took = await run_load(
+        leader, connections=connections, depth=depth, seconds=options.seconds, warmup=WARM_UP_S
+    )
+    errors += Counter({**tally.statuses, "a token did not grow": tally.token_errors})
+    p50_ms, p99_ms = tally.percentiles_ms(0.5, 0.99)
+    return {"rate": tally.operations / took, "p50_ms": p50_ms, "p99_ms": p99_ms, "took": took}
+
+
+async def _open_loop(
+    leader: str, options: argparse.Namespace, errors: Counter[str]
+) -> dict[str, float]:
+    (connections, _), tally, took = WORKLOADS[options.workload], OpenTally(), options.seconds
+    await open_loop(
+        leader, rate=options.rate, connections=connections, seconds=WARM_UP_S + took, tally=tally
+    )
+    errors.update(tally.statuses)
+    latency = latency_summary(tally.latencies[round(options.rate * WARM_UP_S) :])
+    return {**latency, "rate": latency["count"] / took, "took": took}
+
+
 async def one_slice(
     endpoints: list[str], options: argparse.Namespace, errors: Counter[str]
 ) -> dict[str, float]:
     """Load a cluster for one slice. Add what went wrong to `errors`."""
-    connections, depth = WORKLOADS[options.workload]
     leader = await find_leader(endpoints)
     pids = [node.pid for node in (await statuses(endpoints)).values()]
     before_s = sum(map(cpu_s, pids))
-    tally, took = await run_load(
-        leader, connections=connections, depth=depth, seconds=options.seconds, warmup=WARM_UP_S
-    )
-    cores = (sum(map(cpu_s, pids)) - before_s) / (took + WARM_UP_S)
-    errors += Counter({**tally.statuses, "a token did not grow": tally.token_errors})
-    p50_ms, p99_ms = tally.percentiles_ms(0.5, 0.99)
-    return {"rate": tally.operations / took, "p50_ms": p50_ms, "p99_ms": p99_ms, "cores": cores}
+    seen = await (_open_loop if options.rate else _closed_loop)(leader, options, errors)
+    return {**seen, "cores": (sum(map(cpu_s, pids)) - before_s) / (seen["took"] + WARM_UP_S)}
 
 
 def figures(slices: list[dict[str, float]]) -> dict[str, float]:
@@ -107,8 +126,9 @@ def show(results: dict[str, dict[str, dict[str, Any]]], first: str, second: str)
 
 def foot(options: argparse.Namespace, errors: Counter[str]) -> str:
     """Return the line below the table."""
+    paced = f", as an open loop of {options.rate:,g}/s" if options.rate else ""
     return (
-        f"{options.workload}; {options.rounds} pairs of clusters, {options.slices} slices of {options.seconds:g} s each; "
+        f"{options.workload}{paced}; {options.rounds} pairs of clusters, {options.slices} slices of {options.seconds:g} s each; "
         f"errors {dict(errors) or 'none'}; {machine_line()}"
     )
 
@@ -120,3 +140,4 @@ def add_options(parser: argparse.ArgumentParser, *, rounds: int, slices: int) ->
     add("--rounds", type=count, default=rounds, help=f"pairs of clusters (default: {rounds})")
     add("--slices", type=count, default=slices, help=f"for each cluster (default: {slices})")
     add("--workload", choices=WORKLOADS, default="pipelined", help="default: pipelined")
+    add("--rate", type=positive, help="op/s of an open loop over the workload's connections")

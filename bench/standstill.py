@@ -1,6 +1,7 @@
 """`python -m bench standstill`: all nodes stand still together under full load, as on a host that has other guests.
 
 No leader may be lost for that. The load goes on meanwhile, so the nodes come back to full sockets.
+With --disk the nodes run, and it is their disk that another program keeps busy.
 """
 
 import argparse
@@ -9,8 +10,10 @@ import contextlib
 import os
 import random
 import signal
+import tempfile
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any
 
 import uvloop
@@ -24,6 +27,7 @@ HELP = "all nodes are stopped together under full load, again and again: is a le
 PAUSE_S = (0.3, 0.6)
 """Around the election timeouts: the nodes wake just before theirs, and just after."""
 BETWEEN_S = 0.7
+COPY_MIB = 1_024
 
 
 @contextlib.contextmanager
@@ -38,13 +42,23 @@ def stopped(pids: Sequence[int], rng: random.Random) -> Iterator[None]:
             os.kill(pid, signal.SIGCONT)
 
 
-async def measure(cluster: OwnCluster, *, pauses: int, seed: int) -> dict[str, Any]:
+def copy_into(folder: Path) -> None:
+    """Write a large file, sync it and delete it, as a backup or the pull of an image would."""
+    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+        file.writelines([bytes(1 << 20)] * COPY_MIB)
+        os.fsync(file)
+
+
+async def measure(cluster: OwnCluster, *, pauses: int, seed: int, disk: bool) -> dict[str, Any]:
     """Return how many terms passed over the pauses, what the nodes said of it, and what was refused."""
     rng, errors = random.Random(seed), Counter[str]()
     before = (await statuses(cluster.endpoints)).values()
     async with under_load(cluster.endpoints, errors):
         for _ in range(pauses):
             await asyncio.sleep(BETWEEN_S)
+            if disk:
+                await asyncio.to_thread(copy_into, cluster.folder)
+                continue
             with stopped([node.pid for node in before], rng):
                 await asyncio.sleep(rng.uniform(*PAUSE_S))
     after = (await statuses(cluster.endpoints)).values()
@@ -56,10 +70,17 @@ async def measure(cluster: OwnCluster, *, pauses: int, seed: int) -> dict[str, A
 def run(options: argparse.Namespace) -> int:
     """Pause a cluster of our own; print and write what was seen. Return 1 if a leader was lost."""
     with own_cluster() as cluster:
-        result = uvloop.run(measure(cluster, pauses=options.pauses, seed=options.seed))
+        result = uvloop.run(
+            measure(cluster, pauses=options.pauses, seed=options.seed, disk=options.disk)
+        )
     slow_disks = sum(one.get("why") == "disk_slow" for one in result["said_of_leaders"])
+    what = (
+        f"files of {COPY_MIB:,} MiB"
+        if options.disk
+        else f"pauses of {PAUSE_S[0]:g} to {PAUSE_S[1]:g} s"
+    )
     print(
-        f"{options.pauses} pauses of {PAUSE_S[0]:g} to {PAUSE_S[1]:g} s: {result['terms_passed']} terms passed, "
+        f"{options.pauses} {what}: {result['terms_passed']} terms passed, "
         f"{slow_disks} hand-overs for a slow disk; errors: {result['errors'] or 'none'}; {machine_line()}"
     )
     write(options, result)
@@ -70,4 +91,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
     parser.add_argument("--pauses", type=count, default=100, help="default: 100")
     parser.add_argument("--seed", type=int, default=1, help="of their lengths (default: 1)")
+    parser.add_argument(
+        "--disk", action="store_true", help="write a large file instead of each pause"
+    )
     add_common(parser, endpoints=False)

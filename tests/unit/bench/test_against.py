@@ -1,14 +1,19 @@
 """The other side of `bench against` runs the other commit's code."""
 
+import argparse
+import asyncio
 import os
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
-from bench import against
+from bench import against, pairs
 from bench.__main__ import main
+from bench.open_loop import OpenTally
 
 
 def test_nodes_run_the_commit_and_not_what_is_installed_or_changed_since(
@@ -48,3 +53,23 @@ def test_what_names_no_commit_is_refused_before_anything_starts(
         main(["against", "no-such-branch"])
 
     assert "no-such-branch names no commit" in capsys.readouterr().err
+
+
+def test_an_open_loop_counts_without_its_warm_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its refusals are errors of the run."""
+
+    async def load(
+        _: str, *, rate: float, connections: int, seconds: float, tally: OpenTally
+    ) -> None:
+        assert connections == 8
+        tally.latencies.extend([1.0] * 10 + [0.002] * (round(rate * seconds) - 10))
+        tally.refused("OVERLOADED")
+
+    monkeypatch.setattr(pairs, "open_loop", load)
+    monkeypatch.setattr(pairs, "find_leader", AsyncMock())
+    monkeypatch.setattr(pairs, "statuses", AsyncMock(return_value={}))
+    options, errors = argparse.Namespace(workload="pipelined", rate=100, seconds=2), Counter[str]()
+
+    seen = asyncio.run(pairs.one_slice([], options, errors))
+
+    assert (seen["rate"], seen["p99_ms"], errors) == (100, 2, {"OVERLOADED": 1})

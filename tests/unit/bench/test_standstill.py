@@ -3,8 +3,10 @@
 import argparse
 import asyncio
 import contextlib
+import os
 import random
 import signal
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -61,7 +63,20 @@ def test_a_lost_leader_or_a_refusal_fails_the_run(
     monkeypatch.setattr(throughput, "find_leader", AsyncMock())
     monkeypatch.setattr(throughput, "run_load", load)
 
-    found = standstill.run(argparse.Namespace(pauses=3, seed=1, json=None))
+    found = standstill.run(argparse.Namespace(pauses=3, seed=1, disk=False, json=None))
 
     assert (found, f"{term - 4} terms passed" in capsys.readouterr().out) == (code, True)
     assert (loaded_at[0], loaded_at[-1]) == (0, 6)
+
+
+def test_a_copy_reaches_the_disk_and_leaves_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One that stayed in the page cache would hold nobody up."""
+    synced = []
+    monkeypatch.setattr(standstill, "COPY_MIB", 2)
+    monkeypatch.setattr(os, "fsync", lambda file: synced.append(os.fstat(file.fileno()).st_size))
+
+    standstill.copy_into(tmp_path)
+
+    assert (synced, list(tmp_path.iterdir())) == ([2 << 20], [])
