@@ -254,8 +254,8 @@ class Raft:
 
     @property
     def disk_lags(self) -> bool:
-        """Return whether a voter that was heard of late has made durable what this node's disk has not."""
-        return transfer.disk_lags(self._state, self._now_us)
+        """Return whether the others have committed this leader's whole log without its own disk."""
+        return transfer.disk_lags(self._state)
 
     # the disk
 

@@ -69,9 +69,9 @@ def best_target(state: RaftState, now_us: int) -> NodeId:
     return NodeId(-max(fresh)[1]) if fresh else NO_NODE
 
 
-def disk_lags(state: RaftState, now_us: int) -> bool:
-    """Return whether a voter that was heard of late has made durable what this node's disk has not."""
-    return any(p.match_index > state.durable_index for _, p in _fresh(state, now_us))
+def disk_lags(state: RaftState) -> bool:
+    """Return whether the others have committed a leader's whole log without its own disk (thesis 10.2.1)."""
+    return state.durable_index < state.commit_index == state.log.last_index
 
 
 def _fresh(state: RaftState, now_us: int) -> list[tuple[NodeId, Progress]]:

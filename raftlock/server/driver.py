@@ -155,7 +155,11 @@ class Driver:
         """What was committed when that round was confirmed: its reads wait until this is applied (thesis 6.4)."""
         self._leader_seen = (raft.term, NO_NODE)
         self.disk_guard = DiskGuard(
-            raft=raft, writing=self.writing, effects=self._effects, stuck_us=config.election_min_us
+            raft=raft,
+            writing=self.writing,
+            proposals=self.proposals,
+            effects=self._effects,
+            stuck_us=config.election_min_us,
         )
         self._stalls = Stalls(
             raft=raft, disk_guard=self.disk_guard, election_min_us=config.election_min_us

@@ -33,6 +33,9 @@ class Proposals:
         self._batches: dict[Index, Batch] = {}
         self._own_round_us = 0
         """From when on keep-alives may have a round of their own again, on the lease clock."""
+        self._trial_wanted = False
+        self.trial_us: int | None = None
+        """The stamp of an entry that did not wait for the write before it, until the log is written."""
 
     def __len__(self) -> int:
         return len(self._batches)
@@ -42,7 +45,7 @@ class Proposals:
         """Return whether an entry may be proposed now."""
         # While the log is being written the next batch gathers by itself (decision 1).
         return (
-            self._writing.since_us is None
+            (self._writing.since_us is None or self._trial_wanted)
             and self._leading.serves_from is not None
             and self._raft.role is Role.LEADER
             and not self._raft.transferring
@@ -54,7 +57,13 @@ class Proposals:
         leading = self._leading
         if leading.serving and leading.reads.wants_round and leading.reads.is_pressing:
             return True
-        return self.allowed and (bool(leading.batcher) or leading.leases.behind)
+        return self.allowed and (
+            bool(leading.batcher) or leading.leases.behind or self._trial_wanted
+        )
+
+    def want_trial(self) -> None:
+        """Let one entry go beside the write that is under way, if only an empty one: it shows whether the others can write."""
+        self._trial_wanted = True
 
     def propose(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
         """Begin a round if one is wanted, and propose what has gathered, or else a stamp that is due."""
@@ -63,9 +72,13 @@ class Proposals:
             self._begin_round(stamp_us)
         if not self.allowed:
             return
+        is_trial, self._trial_wanted = self._writing.since_us is not None, False
+        self.trial_us = stamp_us if is_trial else None
         if leading.batcher:
             self._propose_batches(stamp_us, wall_us)
-        elif table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US:
+        elif is_trial or (
+            table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US
+        ):
             self._append(_NO_GROUPS, stamp_us, wall_us)
 
     def _begin_round(self, stamp_us: int) -> None:
@@ -114,4 +127,5 @@ class Proposals:
         batches = list(self._batches.values())
         self._batches.clear()
         self._own_round_us = 0
+        self._trial_wanted, self.trial_us = False, None
         return batches

@@ -20,7 +20,7 @@ EVENTS = {
     "waiting": "The node has no cluster yet: it waits for `raftlock bootstrap`, or `raftlock members add`.",
     "elected": "This node won an election.",
     "serving": "This node leads and has applied an entry of its term: it answers.",
-    "handing_over": "This leader asks another member to lead, because of its own disk. `why` is `disk_slow`, a write that takes longer than `election_min_ms` while others have theirs done, or `disk_full`.",
+    "handing_over": "This leader asks another member to lead, because of its own disk. `why` is `disk_slow`, a write that takes longer than `election_min_ms` while the others commit without it, or `disk_full`.",
     "stepped_down": "This node leads no more.",
     "leader": "This node learned who leads.",
     "no_leader": "This node has known no leader for so many `seconds`; `unreached` are the members that it has no link with. Again each minute, until there is one.",

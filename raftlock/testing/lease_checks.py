@@ -157,7 +157,8 @@ class LeaseChecks:
         # not late by that (seed 2815).
         began_us, read_us = driver.writing.since_us, driver.clock.read_us
         writing_us = 0 if began_us is None or read_us is None else read_us - began_us
-        latest_us = stamp_us - writing_us - LATE_US
+        # The write of a trial follows the one before it without a pause, and holds what was due when it was proposed.
+        latest_us = min(stamp_us - writing_us, driver.proposals.trial_us or stamp_us) - LATE_US
         # A new leader that applied its log for a while finds leases that are over, and ends them from then on (seed 47).
         office = (int(node.node_id), node.life, int(driver.raft.term))
         waits = waits or stamp_us - self._serves.setdefault(office, stamp_us) < LATE_US

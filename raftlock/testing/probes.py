@@ -20,6 +20,7 @@ from raftlock.server.clients import Clients
 from raftlock.server.front import Front
 from raftlock.server.leading import Leading
 from raftlock.server.leases import Leases
+from raftlock.server.proposals import Proposals
 from raftlock.server.reads import Renewal, Together
 from raftlock.server.refusals import Refusals
 from raftlock.server.renewing import Renewing
@@ -277,6 +278,11 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         (Clients, "leader_lost", leader_lost),
         (Front, "_go_on_with_unserved", go_on),
         (Writing, "try_room", try_room),
+        (
+            Proposals,
+            "want_trial",
+            lambda _: saw("an entry is proposed beside a write that is stuck"),
+        ),
         (disk_guard, "hand_over", lambda *_: saw("a leader hands over because of its disk")),
         (door, "overloaded", overloaded),
         (Refusals, "reported", lambda *_: saw("a follower reports what it refused")),

@@ -47,6 +47,7 @@ SITUATIONS: tuple[str, ...] = (
     "a start is cut off by another crash",
     "a node ends because a sync failed",
     "a node is without room for the next segment",
+    "an entry is proposed beside a write that is stuck",
     "a leader hands over because of its disk",
     "a node refuses to start on changed data",
     "a node with an emptied directory is refused",

@@ -166,4 +166,16 @@ BUGS: tuple[Mutant, ...] = (
             ),
         ),
     ),
+    Mutant(
+        name="a hand-over without a trial",
+        breaks="nodes that share a disk lose their leader whenever it is busy (decision 17)",
+        edits=(
+            Edit(
+                "raftlock.server.disk_guard:DiskGuard._left_behind",
+                "trial_us is not None",
+                "trial_us is None",
+            ),
+        ),
+        directed="unit/server/test_disk_guard.py::test_a_stall_of_all_disks_costs_no_leader",
+    ),
 )

@@ -55,7 +55,7 @@ def test_a_write_that_stood_still_with_the_machine_is_no_slow_disk(pauses: list[
 
 
 def test_a_leader_whose_every_turn_stalls_still_hands_over_for_its_disk() -> None:
-    """Each turn counts a quarter of a timeout."""
+    """Each turn counts a quarter of a timeout: five until the write is stuck, three for the trial, and two after it."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
     raft = nodes.drivers[leader].raft
     nodes.slow_disks = {leader}
@@ -63,11 +63,11 @@ def test_a_leader_whose_every_turn_stalls_still_hands_over_for_its_disk() -> Non
     nodes.step()
     handing_over = []
 
-    for _ in range(5):
+    for _ in range(10):
         nodes.step(LONG_US)
         handing_over.append(raft.transferring)
 
-    assert handing_over == [False] * 4 + [True]
+    assert handing_over == [False] * 9 + [True]
 
 
 def test_nodes_whose_every_turn_stalls_still_come_to_their_timeouts() -> None:
