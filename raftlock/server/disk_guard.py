@@ -64,7 +64,7 @@ class DiskGuard:
             self._without_room(now_us)
 
     def _left_behind(self, since_us: int, now_us: int) -> None:
-        if self._proposals.trial_us is not None:
+        if self._proposals.on_trial:
             self._hand_over("disk_slow", now_us)
         elif now_us - max(since_us, self._counted_from_us) > self._stuck_us:
             self._proposals.want_trial()

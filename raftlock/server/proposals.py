@@ -34,8 +34,8 @@ class Proposals:
         self._own_round_us = 0
         """From when on keep-alives may have a round of their own again, on the lease clock."""
         self._trial_wanted = False
-        self.trial_us: int | None = None
-        """The stamp of an entry that did not wait for the write before it, until the log is written."""
+        self.on_trial = False
+        """Whether the last entry did not wait for the write before it, and the log is not written yet."""
 
     def __len__(self) -> int:
         return len(self._batches)
@@ -72,11 +72,10 @@ class Proposals:
             self._begin_round(stamp_us)
         if not self.allowed:
             return
-        is_trial, self._trial_wanted = self._writing.since_us is not None, False
-        self.trial_us = stamp_us if is_trial else None
+        self.on_trial, self._trial_wanted = self._writing.since_us is not None, False
         if leading.batcher:
             self._propose_batches(stamp_us, wall_us)
-        elif is_trial or (
+        elif self.on_trial or (
             table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US
         ):
             self._append(_NO_GROUPS, stamp_us, wall_us)
@@ -127,5 +126,5 @@ class Proposals:
         batches = list(self._batches.values())
         self._batches.clear()
         self._own_round_us = 0
-        self._trial_wanted, self.trial_us = False, None
+        self._trial_wanted = self.on_trial = False
         return batches

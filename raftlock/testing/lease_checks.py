@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from raftlock.client.handles import Handle
 from raftlock.locks import Grant, LockTable
 from raftlock.server import leases as server_leases
+from raftlock.server.driver import Driver
 from raftlock.server.leases import Leases
 from raftlock.testing.invariants import Violation
 from raftlock.testing.node import SimNode
@@ -25,6 +26,8 @@ ROUNDING_US = 10
 LATE_US = 250_000
 """Guarantee 4."""
 LOOK_EVERY = 48
+SLOW_WRITE_US = 100_000
+"""A write of the log that took so long still excuses what it held up when it is over."""
 
 
 class LeaseChecks:
@@ -47,6 +50,8 @@ class LeaseChecks:
         """By node, life and term: since when on its lease clock a leader was seen to serve."""
         self._put_back: dict[tuple[tuple[int, int, int], int], int] = {}
         """By that office and key: since when a lease was seen to be first in line for the next entry."""
+        self._slow_writes: dict[tuple[int, int, int], dict[int, tuple[int, int]]] = {}
+        """By that office and a write's begin: from when to when on the lease clock it was seen to last."""
         self._tellers: dict[int, tuple[int, int]] = {}
         self.looked_at = 0
         """How often a client's deadline was compared with the leader's."""
@@ -122,6 +127,7 @@ class LeaseChecks:
         if self._applied.get(node.node_id) != applied:
             self._applied[node.node_id] = applied
             self._check_holders(node)
+        self._note_slow_write(node)
         self._turns += 1
         if self._turns % LOOK_EVERY == 0 and driver.serving:
             self._check_deadlines(node)
@@ -144,6 +150,22 @@ class LeaseChecks:
                     f"while c{client.number} still counts on it",
                 )
 
+    def _note_slow_write(self, node: SimNode) -> None:
+        assert node.driver is not None
+        began_us, stamp_us = node.driver.writing.since_us, node.driver.clock.stamp_us
+        if began_us is not None and (took_us := _writing_us(node.driver)) >= SLOW_WRITE_US:
+            writes = self._slow_writes.setdefault(_office(node), {})
+            writes[began_us] = (stamp_us - took_us, stamp_us)
+
+    def _held_up_us(self, node: SimNode, since_us: int) -> int:
+        """Return how much of the time since then went to slow writes that are over: the next entry may be full (seed 436)."""
+        assert node.driver is not None
+        return sum(
+            max(0, until_us - max(from_us, since_us))
+            for began_us, (from_us, until_us) in self._slow_writes.get(_office(node), {}).items()
+            if began_us != node.driver.writing.since_us
+        )
+
     def _check_deadlines(self, node: SimNode) -> None:
         """Every lease has a deadline or its end is on its way, and none is long overdue (guarantees 4 and 7)."""
         assert node.driver is not None
@@ -155,12 +177,9 @@ class LeaseChecks:
         )
         # Nothing is proposed while the log is being written, and a slow disk takes its time: what came due meanwhile is
         # not late by that (seed 2815).
-        began_us, read_us = driver.writing.since_us, driver.clock.read_us
-        writing_us = 0 if began_us is None or read_us is None else read_us - began_us
-        # The write of a trial follows the one before it without a pause, and holds what was due when it was proposed.
-        latest_us = min(stamp_us - writing_us, driver.proposals.trial_us or stamp_us) - LATE_US
+        latest_us = stamp_us - _writing_us(driver) - LATE_US
         # A new leader that applied its log for a while finds leases that are over, and ends them from then on (seed 47).
-        office = (int(node.node_id), node.life, int(driver.raft.term))
+        office = _office(node)
         waits = waits or stamp_us - self._serves.setdefault(office, stamp_us) < LATE_US
         for timers, what in ((leases.locks, "lease"), (leases.sessions, "session")):
             for key, due_us in timers.items():
@@ -168,7 +187,7 @@ class LeaseChecks:
                 if due_us:
                     self._put_back.pop((office, key), None)
                 since_us = due_us or self._put_back.setdefault((office, key), stamp_us)
-                if since_us < latest_us and not waits:
+                if since_us + self._held_up_us(node, since_us) < latest_us and not waits:
                     raise Violation(
                         "bounded late",
                         f"node {node.node_id} has not ended {what} {key}, "
@@ -244,3 +263,14 @@ def is_looked_at_again(leases: Leases, table: LockTable, grant: Grant) -> bool:
     """Return whether a lease that a new leader found is not armed yet, and will be before it is due."""
     deadline_us = leases._found_us(table, grant) if grant.token <= leases._token_found else 0
     return deadline_us >= leases._look_us + server_leases.AHEAD_US
+
+
+def _office(node: SimNode) -> tuple[int, int, int]:
+    assert node.driver is not None
+    return int(node.node_id), node.life, int(node.driver.raft.term)
+
+
+def _writing_us(driver: Driver) -> int:
+    """Return for how long the write of the log has lasted that is under way, if any."""
+    began_us, read_us = driver.writing.since_us, driver.clock.read_us
+    return 0 if began_us is None or read_us is None else read_us - began_us

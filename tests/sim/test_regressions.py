@@ -169,6 +169,32 @@ def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
         look()
 
 
+def test_nor_is_it_late_as_soon_as_that_write_is_over() -> None:
+    """everything, seed 436: the next entry had room for two Expires. The time of that write is taken off, and no more."""
+    nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
+    driver = nodes.drivers[leader]
+    checks: Any = LeaseChecks(World(0), {}, lambda: None)
+
+    def look(due_us: int) -> None:
+        driver.leading.leases.locks.shorten(token, "r", due_us)
+        for _ in range(LOOK_EVERY):
+            checks.after_turn(SimpleNamespace(node_id=leader, life=1, driver=driver))
+
+    nodes.run(2 * LATE_MS)
+    look(60_000 * MS)
+    began_us = driver.clock.stamp_us
+    nodes.slow_disks.add(leader)
+    nodes.send(conn, (int(Op.OPEN_SESSION), 4, bytes(16), 60_000))
+    nodes.run(4 * LATE_MS)
+    look(60_000 * MS)
+    nodes.disk_goes_on(leader)
+    nodes.run(1)
+
+    look(began_us - (LATE_MS - 10) * MS)
+    with pytest.raises(Violation, match="has not ended lease"):
+        look(began_us - (LATE_MS + 10) * MS)
+
+
 def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
     """everything, seed 161: it is armed again at 0, and was called late by the age of the cluster. If it stays there, it is."""
     nodes, leader, _, token = with_lock(ttl_ms=60_000, count=1)

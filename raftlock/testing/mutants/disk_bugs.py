@@ -172,8 +172,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 "raftlock.server.disk_guard:DiskGuard._left_behind",
-                "trial_us is not None",
-                "trial_us is None",
+                "if self._proposals.on_trial",
+                "if not self._proposals.on_trial",
             ),
         ),
         directed="unit/server/test_disk_guard.py::test_a_stall_of_all_disks_costs_no_leader",
