@@ -224,7 +224,7 @@ class Driver:
     def job_done(self, job: Job, result: Any) -> bool:
         """Take a job back, done. Jobs come back in the order in which they were given. Return whether it wants a turn."""
         self._jobs_done.add(job, result)
-        return not isinstance(job, WriteJob) or not result.is_prepared or self._waits_for_disk()
+        return not isinstance(job, WriteJob) or result.is_behind or self._waits_for_disk()
 
     def _waits_for_disk(self) -> bool:
         """Return whether anything could go on now that the log is written; else the next turn is soon enough.

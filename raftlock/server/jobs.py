@@ -27,6 +27,8 @@ class WriteDone(NamedTuple):
     """All writes up to this one are durable."""
     is_prepared: bool
     """Whether no PrepareJob is wanted."""
+    is_behind: bool = False
+    """Whether one is wanted at once."""
 
 
 class SealJob(NamedTuple):
@@ -138,7 +140,7 @@ class JobRunner:
         store = self._store
         match job:
             case WriteJob(writes):
-                return WriteDone(store.write(writes), store.is_prepared)
+                return WriteDone(store.write(writes), store.is_prepared, store.is_behind)
             case SealJob():
                 return store.seal()
             case PrepareJob():

@@ -122,7 +122,7 @@ class NodeStore:
         if recovered is None:
             raise InvariantViolation("a data directory has one core at a time")
         # The first write must not wait for a whole segment: a leader would be taken for lost meanwhile.
-        while self.store.prepare() is Prepared.MORE:
+        while self.store.prepare() in (Prepared.MORE, Prepared.BEHIND):
             pass
         snapshot = recovered.snapshot
         loaded = (

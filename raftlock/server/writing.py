@@ -12,6 +12,9 @@ from raftlock.storage import Prepared
 from raftlock_wire.entry import Write
 
 SEAL_AFTER_US = 20_000
+SLICE_EVERY_US = 100_000
+"""While the log is being written, slices are so far apart, unless they fall behind it. With one between any two writes,
+each new segment took the disk for half a second, on all nodes at once (bench/PROFILE.md)."""
 ROOM_EVERY_US = 1_000_000
 """While the disk is full, whether it still is is tried so often."""
 
@@ -59,7 +62,9 @@ class Writing:
         # installed before that term is durable.
         if self._writes:
             self._start(now_us)
-        if not done.is_prepared and not self._found_none:
+        if done.is_prepared or self._found_none:
+            return
+        if done.is_behind or self._slice_is_due(now_us):
             self.prepare()
 
     @property
@@ -89,15 +94,19 @@ class Writing:
             self._preparing = True
             self._effects.jobs.append(PrepareJob())
 
+    def _slice_is_due(self, now_us: int) -> bool:
+        # A sealed log rests: nobody waits for the disk.
+        return self._sealed or not self.room or now_us - self._room_tried_us >= SLICE_EVERY_US
+
     def prepared(self, result: Prepared, now_us: int) -> None:
-        """Learn whether there was room for a slice of the next segment, and go on with the next one."""
+        """Learn whether there was room for a slice of the next segment, and go on if the next one is due."""
         self._preparing = False
         self._found_none = result is Prepared.NO_ROOM
         self._room_tried_us = now_us
-        if result is Prepared.MORE:
+        if result in (Prepared.MORE, Prepared.BEHIND):
             # Says nothing of a disk that was full: each try begins anew, and its first slices may only be the room that
             # the try before has given back.
-            if self.since_us is None:
+            if self.since_us is None and (result is Prepared.BEHIND or self._slice_is_due(now_us)):
                 self.prepare()
             return
         room = result is Prepared.READY

@@ -35,6 +35,8 @@ from raftlock_wire.membership import Membership
 
 TEMPORARY = (SPARE, REWRITE, SAVING, RECEIVING)
 """Files that are of use only to the process that made them."""
+FREE_EVERY_SIZE = 256 << 10
+"""Bytes of log after which a slice of old files is freed at the latest: they go faster than log and snapshots make them."""
 
 
 class Prepared(Enum):
@@ -42,6 +44,8 @@ class Prepared(Enum):
 
     READY = auto()
     MORE = auto()
+    BEHIND = auto()
+    """There is more, and it must not be put off."""
     NO_ROOM = auto()
 
 
@@ -86,6 +90,7 @@ class Store:
         self._votes = votes
         self._snapshots = snapshots
         self._leavings = Leavings(disk)
+        self._freed_at_size = 0
         self._terms: list[tuple[Index, Term]] = []
         """(first index, term) of each run of one term in the log."""
         self._last_index = Index(0)
@@ -254,6 +259,14 @@ class Store:
         """Return whether the next segment is preallocated, and nothing is left to free."""
         return self._wal.spare_is_ready and not self._leavings
 
+    @property
+    def is_behind(self) -> bool:
+        """Return whether the log has grown so much that `prepare` must not be put off."""
+        if not self._wal.spare_is_ready:
+            return self._wal.spare_is_behind
+        grown = self._wal.written_size - self._freed_at_size
+        return grown >= FREE_EVERY_SIZE and bool(self._leavings)
+
     def prepare(self) -> Prepared:
         """Preallocate a slice of the next segment, or else free one of what was left behind.
 
@@ -269,13 +282,16 @@ class Store:
                 self.free_slice()
         else:
             self.free_slice()
-        return Prepared.READY if self.is_prepared else Prepared.MORE
+        if self.is_prepared:
+            return Prepared.READY
+        return Prepared.BEHIND if self.is_behind else Prepared.MORE
 
     def free_slice(self) -> bool:
         """Free a part of what is out of use. Return whether there is more."""
         if self._leavings:
             with disk_errors("removing what a snapshot replaces"):
                 self._leavings.free_slice()
+            self._freed_at_size = self._wal.written_size
         return bool(self._leavings)
 
     # snapshots

@@ -35,6 +35,8 @@ PREFIX, SUFFIX = "wal-", ".log"
 SEGMENT_SIZE_MIN = 4 << 10
 SLICE_SIZE = 1 << 20
 """Bytes that are preallocated at a time, so that a log write never waits for a whole segment."""
+LEAD = 4
+"""The next segment is to grow so many times as fast as the log: a full disk is then found with three quarters of one left."""
 
 
 @dataclass(slots=True)
@@ -64,6 +66,8 @@ class Wal:
         self._number = 0
         self._sealed = True
         self._spare_size = 0
+        self.written_size = 0
+        """Bytes of all records since the start."""
 
     # writing
 
@@ -96,6 +100,7 @@ class Wal:
         self._disk.pwrite(segment.name, self._offset - len(header), header + record)
         self._disk.fdatasync(segment.name)
         self._offset += len(record)
+        self.written_size += len(record)
         self._number, self._seed = number, crc
 
     def _next_segment(self, record_size: int) -> bytes:
@@ -132,6 +137,11 @@ class Wal:
     def spare_is_ready(self) -> bool:
         """Return whether the next segment is preallocated."""
         return self._spare_size >= self._segment_size
+
+    @property
+    def spare_is_behind(self) -> bool:
+        """Return whether the next segment has lost its LEAD."""
+        return self._spare_size < min(self._segment_size, LEAD * self._offset)
 
     def prepare_slice(self) -> None:
         """Preallocate a part of the next segment. Raise NoRoom if there is none."""

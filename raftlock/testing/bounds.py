@@ -27,7 +27,7 @@ from raftlock.server import (
     snapshots,
     timers,
 )
-from raftlock.storage import leavings
+from raftlock.storage import leavings, store
 from raftlock.storage import snapshots as snapshot_files
 from raftlock_wire import limits
 
@@ -84,6 +84,7 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (due_window, "WINDOW_EXPIRES", (1, 1_500)),
     (due_window, "PROMISED_EXPIRES", (3, 20_000)),
     (due_window, "LATELY_US", (5_000, 20_000)),
+    (store, "FREE_EVERY_SIZE", (100, 256 << 10)),
 )
 BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
 

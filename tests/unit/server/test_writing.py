@@ -1,25 +1,28 @@
-"""Whether there is room for the log's next segment, as the writing learns it from a real store on a simulated disk."""
+"""When the log's next segment is preallocated, and whether there is room for it: the writing on a real store."""
+
+import pytest
 
 from raftlock.server.effects import Effects
 from raftlock.server.jobs import JobRunner, PrepareJob, WriteJob
-from raftlock.server.writing import ROOM_EVERY_US, Writing
+from raftlock.server.writing import ROOM_EVERY_US, SEAL_AFTER_US, SLICE_EVERY_US, Writing
 from raftlock.storage import Store, StoreConfig
-from raftlock.storage.wal import SLICE_SIZE
-from raftlock.testing.disk import SimDisk
+from raftlock.storage.disk import Disk
+from raftlock.storage.wal import SLICE_SIZE, SPARE
+from raftlock.testing.memory_disk import MemoryDisk
 from raftlock.testing.storage_run import NODE
 from raftlock_wire.entry import Write
-from tests.unit.storage.kit import entries, run_on, sim_disk
+from tests.unit.storage.kit import entry, run_on, sim_disk
 
 SLICES = 3
 """A segment is preallocated in so many parts."""
 
 
 class Node:
-    """The writing and its disk thread. It writes an entry every tenth of a second."""
+    """The writing and its disk thread."""
 
-    def __init__(self, disk: SimDisk) -> None:
+    def __init__(self, disk: Disk, slices: int = SLICES) -> None:
         run_on(disk)
-        config = StoreConfig(segment_size=SLICES * SLICE_SIZE)
+        config = StoreConfig(segment_size=slices * SLICE_SIZE)
         self._jobs = JobRunner(Store.open(disk, node_id=NODE, config=config)[0])
         self._effects = Effects()
         self._writing = Writing(self._effects)
@@ -27,18 +30,24 @@ class Node:
         self._written = 0
         self.slices_tried = 0
 
-    def run(self, us: int) -> list[str]:
-        """Let time pass. Return what an operator was told."""
+    def run(self, us: int, *, every_us: int = 100_000, size: int = 10) -> list[str]:
+        """Write entries for a time. Return what an operator was told."""
         until_us = self._now_us + us
         while self._now_us < until_us:
             self._written += 1
             self._writing.write(
-                Write(self._written, None, tuple(entries(self._written, 1))), self._now_us
+                Write(self._written, None, (entry(self._written, data=bytes(size)),)), self._now_us
             )
             self._writing.try_room(self._now_us)
             self._do_jobs()
-            self._now_us += 100_000
+            self._now_us += every_us
         return [notice.event for notice in self._effects.take(0).notices]
+
+    def rest(self) -> None:
+        """Write nothing until the log is sealed."""
+        self._now_us += SEAL_AFTER_US
+        self._writing.seal(self._now_us)
+        self._do_jobs()
 
     def _do_jobs(self) -> None:
         while self._effects.jobs:
@@ -65,3 +74,34 @@ def test_a_disk_with_room_for_half_a_segment_is_full_until_there_is_room_for_all
     assert (full, freed) == (["disk_full"], ["disk_has_room"])
     # Half a segment is a slice and a half: each try fills one and fails at the next.
     assert tried == 2 * 5
+
+
+def test_under_load_the_slices_of_a_segment_are_far_apart() -> None:
+    """Hundreds of small writes wait for three slices, not each for one."""
+    node = Node(MemoryDisk(), slices=16)
+
+    node.run(3 * SLICE_EVERY_US, every_us=1_000)
+
+    assert node.slices_tried == 3
+
+
+def test_a_log_that_rests_gets_its_next_segment_at_once() -> None:
+    """No write would come to ask for the next slice."""
+    disk = MemoryDisk()
+    node = Node(disk, slices=16)
+    node.run(1)
+
+    node.rest()
+
+    assert disk.size(SPARE) == 16 * SLICE_SIZE
+
+
+@pytest.mark.parametrize("size", [4 << 10, 256 << 10, 2 << 20])
+def test_the_next_segment_is_ready_after_a_quarter_of_this_one(size: int) -> None:
+    """However fast that is written, and in whatever records."""
+    disk = MemoryDisk()
+    node = Node(disk, slices=16)
+
+    node.run(4 * SLICE_SIZE // size, every_us=1, size=size)
+
+    assert disk.size(SPARE) == 16 * SLICE_SIZE

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from raftlock.storage import Prepared, Store, leavings, snapshots
+from raftlock.storage import Prepared, Store, leavings, snapshots, store
 from raftlock.storage.leavings import Leavings, leave
 from raftlock.testing.disk import SimDisk
 from raftlock.testing.memory_disk import MemoryDisk
@@ -99,3 +99,17 @@ def test_a_snapshot_is_synced_on_the_way(monkeypatch: pytest.MonkeyPatch) -> Non
     run.save_snapshot(1, *[500] * 10)
 
     assert disk.syncs - before >= 5
+
+
+def test_freeing_keeps_up_with_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    """By time alone, a fast log would leave old files faster than they go."""
+    monkeypatch.setattr(store, "FREE_EVERY_SIZE", 300)
+    run = compacted_on(MemoryDisk())
+    while run.store.is_behind:
+        run.store.prepare()
+
+    run.append(10)
+    after_little = run.store.is_behind
+    run.append(300)
+
+    assert (after_little, run.store.is_behind, run.store.is_prepared) == (False, True, False)
