@@ -7,6 +7,7 @@ function of (state, entry).
 import random
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from types import ModuleType
 from unittest.mock import patch
 
 from raftlock.locks import changes, expiry, handover, packing
@@ -27,11 +28,11 @@ from raftlock.server import (
     snapshots,
     timers,
 )
-from raftlock.storage import leavings, store
+from raftlock.storage import leavings, store, wal
 from raftlock.storage import snapshots as snapshot_files
 from raftlock_wire import limits
 
-SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
+SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (handover, "STEPS_PER_COMMAND_MAX", (2, 2, 4, 500)),
     (handover, "SWEEP_STEPS_AT_ONCE", (1, 6, 2_000)),
     (packing, "NURSERY_MAX", (0, 2, 32_768)),
@@ -85,19 +86,23 @@ SMALL: tuple[tuple[object, str, tuple[int, ...]], ...] = (
     (due_window, "PROMISED_EXPIRES", (3, 20_000)),
     (due_window, "LATELY_US", (5_000, 20_000)),
     (store, "FREE_EVERY_SIZE", (100, 256 << 10)),
+    (wal, "SLICE_SIZE", (1_000, 5_000, 1 << 20)),
 )
-BUSY: tuple[tuple[object, str, tuple[int, ...]], ...] = ((limits, "ORDINARY_REQUESTS_MAX", (3, 8)),)
+BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
+    (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),
+)
 
 
 @contextmanager
 def small_bounds(rng: random.Random, *, small: bool, busy: bool) -> Iterator[dict[str, int]]:
-    """Run with bounds drawn from the lists above. Yield what was drawn."""
+    """Run with bounds drawn from the lists above. Yield what was drawn, by "module.NAME"."""
     drawn: dict[str, int] = {}
     with ExitStack() as stack:
-        for owner, name, choices in (*(SMALL if small else ()), *(BUSY if busy else ())):
-            drawn[name] = rng.choice(choices)
-            stack.enter_context(patch.object(owner, name, drawn[name]))
-        steps = drawn.get("STEPS_PER_COMMAND_MAX", limits.STEPS_PER_COMMAND_MAX)
+        for module, name, choices in (*(SMALL if small else ()), *(BUSY if busy else ())):
+            value = rng.choice(choices)
+            drawn[f"{module.__name__.rpartition('.')[2]}.{name}"] = value
+            stack.enter_context(patch.object(module, name, value))
+        steps = drawn.get("handover.STEPS_PER_COMMAND_MAX", limits.STEPS_PER_COMMAND_MAX)
         # A default is bound when the function is made: the number in the module alone would not reach it.
         stack.enter_context(patch.object(handover.end_grant, "__defaults__", (steps,)))
         yield drawn

@@ -26,6 +26,7 @@ from raftlock.server.refusals import Refusals
 from raftlock.server.renewing import Renewing
 from raftlock.server.versions import MemberVersions
 from raftlock.server.writing import Writing
+from raftlock.storage.wal import Wal
 from raftlock.testing.promise_checks import PromiseChecks
 from raftlock.testing.round_checks import RoundChecks
 from raftlock.testing.sources import is_compiled
@@ -150,7 +151,7 @@ def _before(stack: ExitStack, owner: Any, name: str, note: Note) -> None:
 
 def _notes(world: World) -> list[tuple[Any, str, Note]]:
     """Return what is looked at, and what each call tells."""
-    return [*_consensus(world), *_leaders(world), *_clients(world)]
+    return [*_consensus(world), *_storage(world), *_leaders(world), *_clients(world)]
 
 
 def _consensus(world: World) -> list[tuple[Any, str, Note]]:
@@ -206,6 +207,19 @@ def _consensus(world: World) -> list[tuple[Any, str, Note]]:
         (snapshots, "restart", lambda *_: saw("a snapshot file goes while a peer reads it")),
         (snapshots, "compact", compact),
     ]
+
+
+def _storage(world: World) -> list[tuple[Any, str, Note]]:
+    def while_partial(situation: str) -> Note:
+        def note(wal: Wal, _: Any) -> None:
+            if wal._spare_size and not wal.spare_is_ready:
+                world.saw(situation)
+
+        return note
+
+    grows = while_partial("the log grows while the next segment is partly preallocated")
+    needed = while_partial("a segment is needed while it is partly preallocated")
+    return [(Wal, "append", grows), (Wal, "_next_segment", needed)]
 
 
 def _leaders(world: World) -> list[tuple[Any, str, Note]]:

@@ -47,6 +47,8 @@ SITUATIONS: tuple[str, ...] = (
     "a start is cut off by another crash",
     "a node ends because a sync failed",
     "a node is without room for the next segment",
+    "the log grows while the next segment is partly preallocated",
+    "a segment is needed while it is partly preallocated",
     "an entry is proposed beside a write that is stuck",
     "a leader hands over because of its disk",
     "a node refuses to start on changed data",
