@@ -9,6 +9,7 @@ import time
 from array import array
 from collections import deque
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -200,12 +201,14 @@ async def open_loop(
     seconds: float,
     tally: OpenTally,
     enough: Callable[[], bool] = lambda: False,
+    meter: AbstractContextManager[None] | None = None,
 ) -> None:
-    """Run an open loop against a node."""
+    """Run an open loop against a node. `meter` is entered once the connections are open, until the last answer."""
     slots = slots_each(rate, connections)
     opened = await open_all(endpoint, lambda n: OpenConnection(n, slots, tally), connections)
     try:
-        await OpenLoop(list(opened), tally, rate).run(seconds, enough)
+        with meter or nullcontext():
+            await OpenLoop(list(opened), tally, rate).run(seconds, enough)
     finally:
         for connection in opened:
             connection.close()

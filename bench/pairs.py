@@ -35,28 +35,53 @@ Round = dict[str, dict[str, float]]
 """The figures of one pair of clusters, under those names and in their order."""
 
 
+class _Meter:
+    """The processor time that some processes use within a `with`."""
+
+    def __init__(self, pids: list[int]) -> None:
+        self._pids = pids
+        self.used_s = 0.0
+
+    def __enter__(self) -> None:
+        self.used_s -= sum(map(cpu_s, self._pids))
+
+    def __exit__(self, *_: object) -> None:
+        self.used_s += sum(map(cpu_s, self._pids))
+
+
 async def _closed_loop(
-    leader: str, options: argparse.Namespace, errors: Counter[str]
+    leader: str, meter: _Meter, options: argparse.Namespace, errors: Counter[str]
 ) -> dict[str, float]:
     connections, depth = WORKLOADS[options.workload]
     tally, took = await run_load(
-        leader, connections=connections, depth=depth, seconds=options.seconds, warmup=WARM_UP_S
+        leader,
+        connections=connections,
+        depth=depth,
+        seconds=options.seconds,
+        warmup=WARM_UP_S,
+        meter=meter,
     )
     errors += Counter({**tally.statuses, "a token did not grow": tally.token_errors})
     p50_ms, p99_ms = tally.percentiles_ms(0.5, 0.99)
-    return {"rate": tally.operations / took, "p50_ms": p50_ms, "p99_ms": p99_ms, "took": took}
+    rate, cores = tally.operations / took, meter.used_s / took
+    return {"rate": rate, "cores": cores, "p50_ms": p50_ms, "p99_ms": p99_ms}
 
 
 async def _open_loop(
-    leader: str, options: argparse.Namespace, errors: Counter[str]
+    leader: str, meter: _Meter, options: argparse.Namespace, errors: Counter[str]
 ) -> dict[str, float]:
     (connections, _), tally, took = WORKLOADS[options.workload], OpenTally(), options.seconds
     await open_loop(
-        leader, rate=options.rate, connections=connections, seconds=WARM_UP_S + took, tally=tally
+        leader,
+        rate=options.rate,
+        connections=connections,
+        seconds=WARM_UP_S + took,
+        tally=tally,
+        meter=meter,
     )
     errors.update(tally.statuses)
     latency = latency_summary(tally.latencies[round(options.rate * WARM_UP_S) :])
-    return {**latency, "rate": latency["count"] / took, "took": took}
+    return {**latency, "rate": latency["count"] / took, "cores": meter.used_s / (WARM_UP_S + took)}
 
 
 async def one_slice(
@@ -64,10 +89,8 @@ async def one_slice(
 ) -> dict[str, float]:
     """Load a cluster for one slice. Add what went wrong to `errors`."""
     leader = await find_leader(endpoints)
-    pids = [node.pid for node in (await statuses(endpoints)).values()]
-    before_s = sum(map(cpu_s, pids))
-    seen = await (_open_loop if options.rate else _closed_loop)(leader, options, errors)
-    return {**seen, "cores": (sum(map(cpu_s, pids)) - before_s) / (seen["took"] + WARM_UP_S)}
+    meter = _Meter([node.pid for node in (await statuses(endpoints)).values()])
+    return await (_open_loop if options.rate else _closed_loop)(leader, meter, options, errors)
 
 
 def figures(slices: list[dict[str, float]]) -> dict[str, float]:

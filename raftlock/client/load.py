@@ -8,6 +8,7 @@ import os
 import ssl
 import time
 from array import array
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -192,8 +193,12 @@ async def run_load(
     new_names: bool = False,
     tls: ssl.SSLContext | None = None,
     access_key: str | None = None,
+    meter: AbstractContextManager[None] | None = None,
 ) -> tuple[Tally, float]:
-    """Drive `connections` x `depth` operations in flight for `seconds`. Return the tally and the time that it took."""
+    """Drive `connections` x `depth` operations in flight for `seconds`. Return the tally and the time that it took.
+
+    `meter` is entered for just that time: not while connections open, warm up or close.
+    """
     tally = Tally()
     make = partial(LoadConnection, depth=depth, tally=tally, new_names=new_names)
     opened = await open_all(endpoint, make, connections, tls, access_key)
@@ -203,7 +208,8 @@ async def run_load(
         await asyncio.sleep(warmup)
         tally.operations, tally.latencies = 0, array("d")
         began = time.perf_counter()
-        await sleep_and_keep_alive(opened, seconds)
+        with meter or nullcontext():
+            await sleep_and_keep_alive(opened, seconds)
         took = time.perf_counter() - began
         counted = Tally(
             tally.operations, tally.latencies[:], dict(tally.statuses), tally.token_errors

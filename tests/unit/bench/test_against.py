@@ -59,7 +59,7 @@ def test_an_open_loop_counts_without_its_warm_up(monkeypatch: pytest.MonkeyPatch
     """Its refusals are errors of the run."""
 
     async def load(
-        _: str, *, rate: float, connections: int, seconds: float, tally: OpenTally
+        _: str, *, rate: float, connections: int, seconds: float, tally: OpenTally, **__: object
     ) -> None:
         assert connections == 8
         tally.latencies.extend([1.0] * 10 + [0.002] * (round(rate * seconds) - 10))

@@ -3,7 +3,9 @@
 import argparse
 import asyncio
 import contextlib
+import itertools
 from argparse import Namespace
+from collections import Counter
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
@@ -12,7 +14,7 @@ from unittest.mock import AsyncMock
 import msgpack
 import pytest
 
-from bench import expiry, leases
+from bench import expiry, leases, pairs
 from bench.contended import Contender, Contest
 from bench.open_loop import OpenTally, open_loop
 from bench.peers.etcd_api import acquire_request, outcome, release_request
@@ -142,6 +144,28 @@ async def test_open_loop_sends_what_its_rate_says() -> None:
     # The times are the schedule's, a millisecond apart, and not those of the sending.
     ordered = sorted(tally.intended)
     assert round(ordered[-1] - ordered[0], 6) == round((tally.sent - 1) / 1_000, 6)
+
+
+@pytest.mark.parametrize("rate", [None, 100.0])
+async def test_what_it_costs_to_connect_is_no_cost_of_an_operation(
+    rate: float | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With 1,000 connections it made three cores of two. Here a connection takes an hour, and the load a millisecond."""
+    connected, looks = [], itertools.count()
+
+    class Counted(Stub):
+        def __init__(self) -> None:
+            super().__init__()
+            connected.append(self)
+
+    monkeypatch.setattr(pairs, "cpu_s", lambda _: 3_600 * len(connected) + next(looks) / 1_000)
+    monkeypatch.setattr(pairs, "statuses", AsyncMock(return_value={"": SimpleNamespace(pid=1)}))
+    options = Namespace(workload="closed_1", rate=rate, seconds=0.05)
+    async with serving(Counted) as endpoint:
+        monkeypatch.setattr(pairs, "find_leader", AsyncMock(return_value=endpoint))
+        seen = await pairs.one_slice([], options, Counter())
+
+    assert 0 < seen["cores"] < 1
 
 
 async def test_leases_have_ended_when_only_the_others_locks_are_left(
