@@ -53,13 +53,20 @@ class OwnCluster:
 
     def said_of_leaders(self) -> list[dict[str, Any]]:
         """Return what the nodes have logged of who leads and why, by time: the logs go with the cluster."""
+        return self._logged(*OF_LEADERS)
+
+    def largest_snapshot(self) -> int:
+        """Return the most bytes that a node has written for one snapshot so far."""
+        return max((one["written"] for one in self._logged("snapshot_saved")), default=0)
+
+    def _logged(self, *names: str) -> list[dict[str, Any]]:
         lines = [
             line
             for log in self.folder.glob("node-*.log")
             for line in log.read_text().split("\n")[:-1]
         ]
         events = [json.loads(line) for line in lines if line.startswith("{")]
-        return sorted((one for one in events if one["event"] in OF_LEADERS), key=itemgetter("time"))
+        return sorted((one for one in events if one["event"] in names), key=itemgetter("time"))
 
 
 def free_base_port() -> int:

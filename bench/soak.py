@@ -7,6 +7,9 @@ so every election is a false one.
 
 A shared machine may itself become slower in half an hour. So every few minutes the same load goes in short turns to the
 cluster and to a new one: a cluster that ages falls behind that one more and more, and a slower machine hits both.
+
+Much of a small node's memory is its log, whose length goes by the size of the last snapshot (`log_size_due`). So each minute
+names the largest snapshot so far, and a small --snapshot-log-size takes that cause of growth away.
 """
 
 import argparse
@@ -52,6 +55,12 @@ OF_TWIN = ("p50_ms", "nodes_us_per_operation")
 STALL = "raftlock_loop_longest_stall_seconds"
 
 
+def settings(options: argparse.Namespace) -> dict[str, str]:
+    """Return the variables of the nodes."""
+    size = options.snapshot_log_size
+    return {"RAFTLOCK_SNAPSHOT_LOG_SIZE": str(size)} if size else {}
+
+
 async def load(
     leader: str, *, rate: float | None, connections: int, seconds: float
 ) -> Tally | OpenTally:
@@ -90,6 +99,7 @@ async def minute(
         "yardstick_ms": yardstick_ms(),
         "steal": Ticks.now().steal_since(ticks),
         "rss_bytes": max(rss(pid) for pid in pids),
+        "largest_snapshot_bytes": cluster.largest_snapshot(),
         "descriptors": max(descriptors(pid) for pid in pids),
         "locks": max(node.locks for node in nodes.values()),
         "sessions": max(node.sessions for node in nodes.values()),
@@ -122,7 +132,7 @@ def beside_new(
 ) -> dict[str, dict[str, float]]:
     """Return the medians of a cluster's turns, as "old", and of those of one that is started for that, as "new"."""
     turns: dict[str, list[dict[str, float]]] = {"old": [], "new": []}
-    with own_cluster() as new:
+    with own_cluster(settings(options)) as new:
         for order in interleaved([("old", cluster), ("new", new)], TWIN_ROUNDS):
             for side, loaded in order:
                 turns[side].append(uvloop.run(turn(loaded, options, errors)))
@@ -232,7 +242,7 @@ def run(options: argparse.Namespace) -> int:
     """Soak, judge, print, write JSON. Return 1 if something grows, was refused or a leader was lost, 2 if it is too short to say."""
     file = Path(options.samples)
     if len(recorded(file)) < options.minutes:
-        with own_cluster() as cluster:
+        with own_cluster(settings(options)) as cluster:
             add(cluster, file, options)
     samples = recorded(file)
     judged = judge(samples)
@@ -275,4 +285,5 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rate", type=positive, default=30_000.0, help="operations a second: half of what the machine does (default: 30000)")  # fmt: skip
     parser.add_argument("--full", dest="rate", action="store_const", const=None, help="as much as the cluster takes, 8 x 256 in flight")  # fmt: skip
     parser.add_argument("--connections", type=count, default=50, help="new ones each minute (default: 50)")  # fmt: skip
+    parser.add_argument("--snapshot-log-size", type=count, metavar="BYTES", help="of log between snapshots at most (default: a node's)")  # fmt: skip
     parser.add_argument("--samples", default="soak.jsonl", metavar="FILE", help="a line a minute; a run goes on where it ends (default: soak.jsonl)")  # fmt: skip

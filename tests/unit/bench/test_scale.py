@@ -80,7 +80,7 @@ def test_a_new_cluster_tells_ageing_from_a_slower_machine(
         return dict.fromkeys(soak.OF_TWIN, next(slowness) * own)
 
     monkeypatch.setattr(soak, "turn", turn)
-    monkeypatch.setattr(soak, "own_cluster", lambda: nullcontext("new"))
+    monkeypatch.setattr(soak, "own_cluster", lambda _: nullcontext("new"))
     samples = []
     for age in range(2, 30, 3):
         samples.append(sample(age, twins=soak.beside_new("old", Mock(), errors)))  # type: ignore[arg-type]
@@ -340,6 +340,19 @@ def test_what_nodes_said_of_an_election_is_kept_in_its_order(tmp_path: Path) -> 
     said = [one["event"] for one in OwnCluster(0, tmp_path).said_of_leaders()]
 
     assert said == ["handing_over", "elected", "stepped_down"]
+
+
+def test_the_largest_snapshot_is_of_any_node_and_any_time(tmp_path: Path) -> None:
+    """An increment counts by what it wrote, as it does for the length of the log."""
+    cluster = OwnCluster(0, tmp_path)
+    assert cluster.largest_snapshot() == 0
+
+    for node, written in (1, 5), (2, 8), (2, 3):
+        record = {"event": "snapshot_saved", "fields": {"size": 20, "written": written}}
+        with (tmp_path / f"node-{node}.log").open("a") as log:
+            print(JsonFormatter(node).format(logging.makeLogRecord(record)), file=log)
+
+    assert cluster.largest_snapshot() == 8
 
 
 @pytest.mark.parametrize(
