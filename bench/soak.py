@@ -16,7 +16,7 @@ import argparse
 import json
 import statistics
 import time
-from collections import Counter
+from collections import Counter, deque
 from pathlib import Path
 from typing import Any
 
@@ -49,6 +49,8 @@ LATENCY_GROWTH_MAX = 0.25
 """The same for latency, which a busy machine moves."""
 LATENCIES_MAX = 100_000
 TWIN_EVERY_MINUTES = 3
+TWIN_WARM_UP_ROUNDS = 4
+"""They last longer than a lease, and do not count: a new cluster has nothing to expire yet, and its start keeps the disk busy."""
 TWIN_ROUNDS = 6
 TURNS_A_MINUTE = 40
 OF_TWIN = ("p50_ms", "nodes_us_per_operation")
@@ -130,10 +132,11 @@ async def turn(
 def beside_new(
     cluster: OwnCluster, options: argparse.Namespace, errors: Counter[str]
 ) -> dict[str, dict[str, float]]:
-    """Return the medians of a cluster's turns, as "old", and of those of one that is started for that, as "new"."""
-    turns: dict[str, list[dict[str, float]]] = {"old": [], "new": []}
+    """Return the medians of a cluster's last turns, as "old", and of those of one that is started for that, as "new"."""
+    turns = {side: deque[dict[str, float]](maxlen=TWIN_ROUNDS) for side in ("old", "new")}
     with own_cluster(settings(options)) as new:
-        for order in interleaved([("old", cluster), ("new", new)], TWIN_ROUNDS):
+        sides = [("old", cluster), ("new", new)]
+        for order in interleaved(sides, TWIN_WARM_UP_ROUNDS + TWIN_ROUNDS):
             for side, loaded in order:
                 turns[side].append(uvloop.run(turn(loaded, options, errors)))
     return {

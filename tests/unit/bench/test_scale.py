@@ -22,7 +22,7 @@ from bench.arithmetic import slope
 from bench.cluster import OwnCluster
 from bench.hold import Held
 from bench.leases import Renewals
-from raftlock.client.load import Tally
+from raftlock.client.load import LEASE_TTL_MS, Tally
 from raftlock.telemetry.logs import JsonFormatter
 
 
@@ -89,7 +89,23 @@ def test_a_new_cluster_tells_ageing_from_a_slower_machine(
 
     assert [row["ratio"] for row in rows] == found
     assert [row["minutes"] for row in rows] == ["3 to 15", "18 to 30"]
-    assert errors == {"old": 60, "new": 60}
+    assert errors == {"old": 100, "new": 100}
+
+
+def test_a_new_cluster_counts_when_its_locks_expire_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Until its first leases are over it has less to do than the old one, which would look aged beside it."""
+    clock = itertools.count(0.0, 60 / soak.TURNS_A_MINUTE)
+
+    async def turn(cluster: str, *_: Any) -> dict[str, float]:
+        expires = next(clock) * 1e3 > LEASE_TTL_MS or cluster == "old"
+        return dict.fromkeys(soak.OF_TWIN, 8.0 if expires else 5.0)
+
+    monkeypatch.setattr(soak, "turn", turn)
+    monkeypatch.setattr(soak, "own_cluster", lambda _: nullcontext("new"))
+
+    twins = soak.beside_new("old", Mock(), Counter())  # type: ignore[arg-type]
+
+    assert twins["new"] == twins["old"]
 
 
 def test_a_line_that_was_cut_off_is_no_minute(tmp_path: Path) -> None:
