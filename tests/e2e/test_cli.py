@@ -15,6 +15,16 @@ from tests.e2e.conftest import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cli")]
 
+BEATING = """
+import signal, time
+heard = []
+signal.signal(signal.SIGTERM, lambda *_: heard.append("TERM"))
+while True:
+    print(heard.pop() if heard else "beat", time.clock_gettime(time.CLOCK_BOOTTIME), flush=True)
+    time.sleep(0.01)
+"""
+"""Tells when it is alive and when it got SIGTERM. The handler must not print: it can run in the middle of a `print`."""
+
 
 class CommandLine:
     """`raftlock` as a user runs it."""
@@ -115,13 +125,8 @@ def test_the_command_is_dead_by_the_deadline(cluster: Cluster, tmp_path: Path) -
     """All nodes stopped: SIGTERM a grace before the deadline, SIGKILL to the whole group by it (guarantee 10)."""
     raftlock = CommandLine(cluster)
     beats = tmp_path / "beats"
-    script = (
-        # Clock and token of each beat of a grandchild that ignores SIGTERM; the child goes on too.
-        f"{sys.executable} -c \"import time, signal\n"
-        "signal.signal(signal.SIGTERM, lambda *_: print('TERM', time.clock_gettime(time.CLOCK_BOOTTIME), flush=True))\n"
-        "while True: print('beat', time.clock_gettime(time.CLOCK_BOOTTIME), flush=True); time.sleep(0.01)\n"
-        f"\" > {beats} & trap '' TERM; wait; wait"
-    )  # fmt: skip
+    # The child goes on after SIGTERM, as the grandchild does.
+    script = f"{sys.executable} -c '{BEATING}' > {beats} & trap '' TERM; wait; wait"
     # The grace is a fifth of it: time enough for a beat also where a machine stalls for some seconds.
     ttl = 20.0
     process = raftlock.start("lock", "r", "--ttl", f"{ttl}s", "--", "sh", "-c", script)
@@ -139,7 +144,7 @@ def test_the_command_is_dead_by_the_deadline(cluster: Cluster, tmp_path: Path) -
     assert (process.returncode, "was lost" in err) == (70, True)
     # Whatever was renewed was sent before the nodes stopped, so nothing counts on the lock after that and a ttl.
     assert last < stopped + ttl
-    assert terms
+    assert terms, f"no SIGTERM; the last beat came {last - stopped:.1f} s after the stop; {err}"
     assert terms[0] < last
     time.sleep(0.1)
     assert beats.stat().st_size == size
