@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from matplotlib.ticker import LogFormatter
+
 from bench.scale import CYCLES
 
 PER_MIB = 1 << 20
@@ -73,6 +75,7 @@ def draw_soak(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> 
     ):
         right.plot(minutes, [one.get(key) for one in samples], label=label, color=color)
     right.set(yscale="log", ylabel="latency and yardstick, ms")
+    right.yaxis.set(major_formatter="{x:g}", minor_formatter=LogFormatter())
     right.margins(y=0.15)  # room for the legend
     lines = [*axes.get_lines(), *right.get_lines()]
     axes.legend(
