@@ -173,8 +173,9 @@ class Raft:
         election.on_link_made(self._state, now_us)
 
     def applied(self, index: Index) -> None:
-        """Learn how far the state machine is: a node that would serve late lets others lead."""
+        """Learn how far the state machine is. A node that would serve late lets others lead, and applied log is compressed."""
         self._state.applied_index = index
+        self._state.log.compress_before(index)
 
     def stalled(self, missed_us: int) -> None:
         """Learn, before the input of a turn, that this node was not running for so long since the last one."""
@@ -438,6 +439,6 @@ class Raft:
             state.commit_index,
             state.log.base_index,
             state.log.base_term,
-            [(e.index, e.term, e.kind, e.data) for e in state.log.entries],
+            [(e.index, e.term, e.kind, e.data) for e in state.log.all_entries()],
         )
         return hashlib.blake2b(repr(parts).encode(), digest_size=16).digest()

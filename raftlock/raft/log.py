@@ -1,34 +1,39 @@
-"""The log in memory: entries after a base, with what is committed and handed out.
+"""The log in memory: entries after a base. Those that are applied lie in compressed blocks, which no caller can tell.
 
 It owns the entries since the last compaction. It must not know terms of office, votes or peers.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 
-from raftlock_wire.entry import ENTRY_OVERHEAD_SIZE, Entry, SnapshotMeta
+from raftlock.raft.block import Block, compress, decompress, entry_size
+from raftlock_wire.entry import Entry, SnapshotMeta
 from raftlock_wire.ids import Index, Term
 from raftlock_wire.invariant import check
 
-_term = attrgetter("term")
-BLOCK = 1_024
-"""Entries whose size is known as one. To look at each of the 65,536 that may be kept behind a snapshot takes 20 ms."""
+_last = attrgetter("last")
+BLOCK_SIZE = 64 << 10
+"""Bytes of entries that fill a block: as far as lz4 looks back, and 256 entries at most."""
+COMPRESS_SLICE = 8
+"""Blocks made in one call of `compress_before`: some milliseconds, and more than a turn usually applies."""
 FREE_SLICE = 5_000
 """Dropped entries freed in one call of `free`: about a millisecond. All of a long log at once are some hundred."""
 
 
 class Log:
-    """Entries `first_index` to `last_index`, after a base whose term is known."""
+    """Entries up to `last_index`, after a base whose term is known."""
 
     __slots__ = (
-        "_sizes",
+        "_blocks",
+        "_open_count",
+        "_open_size",
+        "_recent",
         "base_index",
         "base_stamp_us",
         "base_term",
         "base_wall_us",
         "dropped",
-        "entries",
         "last_index",
     )
 
@@ -37,13 +42,16 @@ class Log:
         self.base_term = snapshot.term if snapshot is not None else Term(0)
         self.base_stamp_us = snapshot.stamp_us if snapshot is not None else 0
         self.base_wall_us = snapshot.wall_us if snapshot is not None else 0
-        self.entries: list[Entry] = []
         self.last_index = self.base_index
         """Of the last entry; the base's where there is none."""
+        self._blocks: list[Block] = []
+        """The base may lie within the first one."""
+        self._recent: list[Entry] = []
+        """All that follows the blocks. The last entry is always here."""
+        self._open_count = self._open_size = 0
+        """Of the first recent entries, as far as they are known to belong to the next block."""
         self.dropped: list[Entry] = []
         """No part of the log any more, and not freed yet."""
-        self._sizes: dict[int, int] = {}
-        """Bytes in memory of the entries `BLOCK * key` up to the next key's; those of the first may be compacted."""
         for entry in entries:
             if entry.index > self.base_index:
                 check(entry.index == self.last_index + 1, "the recovered log has no gap")
@@ -52,38 +60,38 @@ class Log:
     @property
     def last_term(self) -> Term:
         """Return the term of the last entry."""
-        return self.entries[-1].term if self.entries else self.base_term
+        return self._recent[-1].term if self._recent else self.base_term
 
     @property
     def last_stamp_us(self) -> int:
         """Return the highest stamp in the log (rule L7)."""
-        return self.entries[-1].stamp_us if self.entries else self.base_stamp_us
+        return self._recent[-1].stamp_us if self._recent else self.base_stamp_us
 
     @property
     def last_wall_us(self) -> int:
         """Return the highest wall time in the log."""
-        return self.entries[-1].wall_us if self.entries else self.base_wall_us
+        return self._recent[-1].wall_us if self._recent else self.base_wall_us
 
     def term_at(self, index: int) -> Term | None:
         """Return the term at `index`; None before the base or after the end."""
-        if index == self.base_index:
-            return self.base_term
-        position = index - self.base_index - 1
-        if 0 <= position < len(self.entries):
-            return self.entries[position].term
-        return None
+        if self.base_index < index <= self.last_index:
+            return self._term_of(index)
+        return self.base_term if index == self.base_index else None
 
     def entry(self, index: int) -> Entry:
         """Return the entry at an index that the log holds."""
         check(index > self.base_index, "the entry was not compacted")
-        return self.entries[index - self.base_index - 1]
+        return self.between(index, index)[0]
+
+    def all_entries(self) -> list[Entry]:
+        """Return every entry, for a start and for checkers."""
+        return self.between(self.base_index + 1, self.last_index)
 
     def slice(self, first: int, count_max: int, size_max: int) -> tuple[Entry, ...]:
         """Return entries from `first` on: at least one if there is any, then up to the bounds."""
-        position = first - self.base_index - 1
         found: list[Entry] = []
         size = 0
-        for entry in self.entries[position : position + count_max]:
+        for entry in self._read(first, first + count_max - 1):
             size += len(entry.data)
             if found and size > size_max:
                 break
@@ -92,79 +100,121 @@ class Log:
 
     def between(self, first: int, last: int) -> list[Entry]:
         """Return entries `first` to `last`, both included."""
-        return self.entries[first - self.base_index - 1 : last - self.base_index]
+        return list(self._read(first, last))
 
     def append(self, entry: Entry) -> None:
         """Add the entry after the last one."""
-        self.entries.append(entry)
+        self._recent.append(entry)
         self.last_index = entry.index
-        block = entry.index // BLOCK
-        self._sizes[block] = self._sizes.get(block, 0) + _size(entry)
 
     def truncate(self, from_index: int) -> None:
         """Remove the entry at `from_index` and all after it."""
-        position = from_index - self.base_index - 1
-        for entry in self.entries[position:]:
-            self._sizes[entry.index // BLOCK] -= _size(entry)
-        del self.entries[position:]
-        self.last_index = Index(self.base_index + len(self.entries))
+        position = self._position(from_index)
+        check(position > 0 or not self._blocks, "what is applied is not cut off")
+        del self._recent[position:]
+        self.last_index = self._recent[-1].index if self._recent else self.base_index
 
     def first_index_of_term(self, term: Term, until: int) -> Index:
         """Return the first index of the run of entries of `term` that reaches `until`."""
-        end = until - self.base_index
-        return Index(self.base_index + 1 + bisect_left(self.entries, term, 0, end, key=_term))
+        indexes = range(self.base_index + 1, until + 1)
+        return Index(indexes.start + bisect_left(indexes, term, key=self._term_of))
 
     def last_index_of_term(self, term: Term, before: int) -> Index:
         """Return the last index up to `before` whose entry is of `term` or an earlier one; the base if none is."""
-        end = min(before, self.last_index) - self.base_index
-        return Index(self.base_index + bisect_right(self.entries, term, 0, max(end, 0), key=_term))
+        indexes = range(self.base_index + 1, min(before, self.last_index) + 1)
+        return Index(self.base_index + bisect_right(indexes, term, key=self._term_of))
 
     def tail_from(self, last: int, size_min: int) -> Index:
-        """Return where the shortest tail up to `last` begins that takes `size_min` bytes of memory, or all there is."""
-        first, size = last + 1, 0
-        while first - 1 > self.base_index and size < size_min:
-            block = (first - 1) // BLOCK
-            if first % BLOCK == 0 and size + self._sizes[block] < size_min:
-                first = max(block * BLOCK, self.base_index + 1)
-                size += self._sizes[block]
+        """Return where the shortest tail up to `last` begins whose `entry_size` is `size_min`, or all there is."""
+        recent = self._recent[: max(self._position(last + 1), 0)]
+        first, missing = _extend_tail(last + 1, size_min, recent)
+        for block in reversed(self._blocks[: self._block_number(last) + 1]):
+            if missing <= 0:
+                break
+            if block.last <= last and block.size <= missing:
+                first, missing = block.first, missing - block.size
             else:
-                first -= 1
-                size += _size(self.entry(first))
-        return Index(first)
+                first, missing = _extend_tail(first, missing, self.between(block.first, first - 1))
+        return Index(max(first, self.base_index + 1))
+
+    def compress_before(self, applied_index: int) -> None:
+        """Put the entries before the last applied one into blocks, as far as they fill them: a slice a call."""
+        recent, left = self._recent, COMPRESS_SLICE
+        while left and self._open_count < self._position(applied_index):
+            entry = recent[self._open_count]
+            self._open_count += 1
+            self._open_size += entry_size(entry)
+            if self._open_size >= BLOCK_SIZE or recent[self._open_count].term != entry.term:
+                self._blocks.append(compress(recent[: self._open_count]))
+                del recent[: self._open_count]
+                self._open_count = self._open_size = 0
+                left -= 1
 
     def compact(self, meta: SnapshotMeta, keep_from: int) -> None:
         """Drop entries before `keep_from`, which lies at most one after the snapshot's index."""
         base = min(keep_from - 1, meta.index)
-        if base <= self.base_index:
-            return
-        entry = self.entry(base)
-        self._drop(base - self.base_index)
-        for block in range(self.base_index // BLOCK, base // BLOCK):
-            self._sizes.pop(block, None)
-        self.base_index, self.base_term = entry.index, entry.term
-        self.base_stamp_us, self.base_wall_us = entry.stamp_us, entry.wall_us
+        if base > self.base_index:
+            entry = self.entry(base)
+            self._drop_before(base + 1)
+            self._set_base(entry)
 
     def reset(self, meta: SnapshotMeta) -> None:
         """Hold nothing but the state of a snapshot."""
-        self._drop(len(self.entries))
-        self._sizes.clear()
+        self._drop_before(self.last_index + 1)
+        self._set_base(meta)
         self.last_index = meta.index
-        self.base_index, self.base_term = meta.index, meta.term
-        self.base_stamp_us, self.base_wall_us = meta.stamp_us, meta.wall_us
-
-    def _drop(self, count: int) -> None:
-        """Take the first entries out of the log, for `free` to free them."""
-        dropped, self.entries = self.entries, self.entries[count:]
-        del dropped[count:]
-        # Freed from the end on, where a list gives up items without moving the others.
-        dropped.reverse()
-        self.dropped = dropped + self.dropped if self.dropped else dropped
 
     def free(self) -> None:
         """Free a slice of what was dropped."""
         del self.dropped[-FREE_SLICE:]
 
+    def _position(self, index: int) -> int:
+        """Return where an index is among the recent entries: below 0 if it is before them."""
+        return index - self.last_index - 1 + len(self._recent)
 
-def _size(entry: Entry) -> int:
-    # Not the data alone: an idle cluster's entries have next to none, and millions of them would be kept.
-    return len(entry.data) + ENTRY_OVERHEAD_SIZE
+    def _block_number(self, index: int) -> int:
+        return bisect_left(self._blocks, index, key=_last)
+
+    def _term_of(self, index: int) -> Term:
+        position = self._position(index)
+        if position >= 0:
+            return self._recent[position].term
+        return self._blocks[self._block_number(index)].term
+
+    def _read(self, first: int, last: int) -> Iterable[Entry]:
+        position = self._position(first)
+        if position < 0:
+            return self._read_from_blocks(first, last)
+        return self._recent[position : position + last + 1 - first]
+
+    def _read_from_blocks(self, first: int, last: int) -> Iterator[Entry]:
+        """Decompress no block before it is needed: a message may be full after the first."""
+        for block in self._blocks[self._block_number(first) : self._block_number(last) + 1]:
+            yield from decompress(block, first, last)
+        yield from self._recent[: max(self._position(last + 1), 0)]
+
+    def _set_base(self, base: Entry | SnapshotMeta) -> None:
+        self.base_index, self.base_term = base.index, base.term
+        self.base_stamp_us, self.base_wall_us = base.stamp_us, base.wall_us
+
+    def _drop_before(self, index: int) -> None:
+        """Take entries out of the log. Blocks are few and go at once, the others are left to `free`."""
+        del self._blocks[: self._block_number(index)]
+        count = self._position(index)
+        if count <= 0:
+            return
+        dropped, self._recent = self._recent, self._recent[count:]
+        del dropped[count:]
+        # Freed from the end on, where a list gives up items without moving the others.
+        dropped.reverse()
+        self.dropped = dropped + self.dropped if self.dropped else dropped
+        self._open_count = self._open_size = 0
+
+
+def _extend_tail(first: int, missing: int, before: Sequence[Entry]) -> tuple[int, int]:
+    """Add the entries just before a tail to it, until no bytes are missing. Return its first index, and how many are."""
+    for entry in reversed(before):
+        if missing <= 0:
+            break
+        first, missing = entry.index, missing - entry_size(entry)
+    return first, missing

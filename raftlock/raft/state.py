@@ -147,7 +147,7 @@ class RaftState:
         self._voters_of = membership
         self._voters = membership.voters
         self.memberships: list[tuple[Index, Membership]] = []
-        for entry in self.log.entries:
+        for entry in self.log.all_entries():
             self.note_membership(entry)
         self.commit_index = self.log.base_index
         self.handed_index = self.log.base_index

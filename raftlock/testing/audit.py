@@ -66,7 +66,7 @@ def _walls_us(nodes: Mapping[int, SimNode]) -> list[int]:
     found: list[int] = []
     for node in nodes.values():
         if node.driver is not None:
-            entries = node.driver.raft.state.log.entries
+            entries = node.driver.raft.state.log.all_entries()
             walls = [e.wall_us for e in entries if e.index <= node.driver.applied_index]
             found = max(found, walls, key=_windows)
     return found

@@ -63,7 +63,7 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (snapshots, "PART_SIZE", (200, 2_000, 256 << 10)),
     (table_snapshots, "STEP_WORK", (3, 20, 500)),
     (remains, "FREE_SLICE", (100, 2_000)),
-    (raft_log, "BLOCK", (2, 10, 1_024)),
+    (raft_log, "BLOCK_SIZE", (1, 2_000, 64 << 10)),
     (snapshot_files, "SYNC_SIZE", (300, 4 << 20)),
     (leavings, "SLICE_SIZE", (1_000, 20_000, 4 << 20)),
     (leases, "AHEAD_US", (0, 300_000, 60_000_000)),

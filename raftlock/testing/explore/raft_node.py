@@ -141,7 +141,7 @@ class RaftNode:
         return RaftFacts(
             role=raft.role,
             term=raft.term,
-            log=tuple(state.log.entries),
+            log=tuple(state.log.all_entries()),
             commit_index=raft.commit_index,
             voters=state.voters,
             disk=(self._hard_state, tuple(self._durable)),
@@ -161,7 +161,7 @@ class RaftNode:
         return (
             (state.current_term, name(state.voted_for), state.role.name, name(state.leader_id)),
             name(state.config.node_id),
-            _entries(state.log.entries, name),
+            _entries(state.log.all_entries(), name),
             (state.commit_index, state.handed_index, state.elections, state.round),
             (state.term_begun, state.own_first_index, state.round_wanted, name(state.transfer_to)),
             self._since(state.leader_heard_us),

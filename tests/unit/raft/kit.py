@@ -123,7 +123,7 @@ def sent(raft: Raft, to: int | None = None) -> list[Message]:
 
 def terms(raft: Raft) -> list[int]:
     """Return the terms of the log's entries."""
-    return [e.term for e in raft.state.log.entries]
+    return [e.term for e in raft.state.log.all_entries()]
 
 
 @dataclass
@@ -251,7 +251,7 @@ class Cluster:
 
     def check_log_matching(self) -> None:
         """Two logs with the same (index, term) are the same up to there (Raft figure 3)."""
-        logs = [{e.index: e for e in raft.state.log.entries} for raft in self.nodes.values()]
+        logs = [{e.index: e for e in raft.state.log.all_entries()} for raft in self.nodes.values()]
         for one in logs:
             for other in logs:
                 same = [i for i in one if i in other and one[i].term == other[i].term]

@@ -1,10 +1,9 @@
 """What is left of a log behind a snapshot, by its size in memory, and that the rest is freed without a stall (decision 17)."""
 
-import random
 from collections import Counter
 
 from raftlock.raft import Raft, RaftConfig
-from raftlock.raft.log import BLOCK, FREE_SLICE, Log
+from raftlock.raft.log import FREE_SLICE
 from raftlock_wire.entry import ENTRY_OVERHEAD_SIZE, SnapshotMeta
 from raftlock_wire.ids import Index, NodeId, Term
 from tests.unit.raft.kit import append, entry, members, node, settle
@@ -62,44 +61,3 @@ def test_a_log_that_an_installed_snapshot_replaces_is_freed_in_slices() -> None:
     raft.ready()
 
     assert (before, freed["entries"], raft.last_index) == (0, FREE_SLICE, count + 5)
-
-
-def test_the_tail_is_the_one_that_a_look_at_each_entry_finds() -> None:
-    """Sizes are counted by blocks, whatever was appended, cut off and compacted."""
-    rng = random.Random(1)
-    log = Log(None, [])
-    differ = []
-    for _ in range(60):
-        for _ in range(rng.randrange(2 * BLOCK)):
-            log.append(entry(log.last_index + 1, 1, b"x" * rng.randrange(20)))
-        log.truncate(
-            rng.randint(max(log.base_index + 1, log.last_index - BLOCK), log.last_index + 1)
-        )
-        last = rng.randint(log.base_index, log.last_index)
-        size_min = rng.randrange(4 * BLOCK * ENTRY_OVERHEAD_SIZE)
-        first, size = last + 1, 0
-        while first - 1 > log.base_index and size < size_min:
-            first -= 1
-            size += len(log.entry(first).data) + ENTRY_OVERHEAD_SIZE
-        found = log.tail_from(last, size_min)
-        if found != first:
-            differ.append((found, first))
-        log.compact(meta(last), found)
-
-    assert differ == []
-
-
-def test_few_entries_are_looked_at_to_find_the_tail() -> None:
-    """Two blocks of them at most, however many are kept."""
-    looked_at: Counter[str] = Counter()
-
-    class Data(bytes):
-        def __len__(self) -> int:
-            looked_at["entries"] += 1
-            return 1
-
-    log = Log(None, [entry(i, 1, Data(b"x")) for i in range(1, 20 * BLOCK)])
-    looked_at.clear()
-    first = log.tail_from(20 * BLOCK - 500, 15 * BLOCK * (1 + ENTRY_OVERHEAD_SIZE))
-
-    assert (first, looked_at["entries"] <= 2 * BLOCK) == (5 * BLOCK - 499, True)

@@ -191,7 +191,7 @@ def test_two_logs_are_made_equal_in_a_few_refusals(
         if one.state.progress[NodeId(2)].match_index == one.last_index:
             break
 
-    assert other.state.log.entries == one.state.log.entries
+    assert other.state.log.all_entries() == one.state.log.all_entries()
     assert refusals <= len({*theirs, *ours}) + 1
 
 

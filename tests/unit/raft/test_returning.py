@@ -87,9 +87,8 @@ def lead(terms: Iterable[int], *, term: int, base: int) -> Raft:
 def test_one_that_led_before_and_comes_back_to_a_round_catches_up() -> None:
     """Its refusals name where its own term began, which lies before what a heartbeat has shown to match."""
     leader = lead([5] * 30 + [6], term=7, base=20)
-    follower = node(2, term=5, snapshot=meta(10, 5), log=[entry(i, 5) for i in range(11, 34)])
-    for index in range(11, 31):
-        follower.state.log.entries[index - 11] = log_of(*[5] * 30)[index - 1]
+    own = [entry(i, 5) for i in range(31, 34)]
+    follower = node(2, term=5, snapshot=meta(10, 5), log=[*log_of(*[5] * 30)[10:], *own])
     leader.start_round()
 
     exchange(leader, follower, heartbeats=5)

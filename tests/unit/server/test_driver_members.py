@@ -277,7 +277,9 @@ def test_the_log_says_who_asked_for_a_change() -> None:
     nodes.run(100)
 
     log = nodes.drivers[leader].raft.state.log
-    groups = [group for entry in log.entries if entry.kind == 1 for group in unpack(entry.data)]
+    groups = [
+        group for entry in log.all_entries() if entry.kind == 1 for group in unpack(entry.data)
+    ]
     said = [r[2:] for group in groups for r in group[2:] if r[0] == Op.MEMBER_CHANGE]
     asked = (int(Op.ADD_MEMBER), 4)
     why = f"incarnation: node 4 is a member with incarnation {incarnation(4)}: remove that first"
@@ -363,6 +365,8 @@ def test_the_log_says_who_removed_a_leader_whose_disk_was_busy() -> None:
     nodes.until(lambda: nodes.leader() not in (0, old))
 
     log = nodes.drivers[nodes.leader()].raft.state.log
-    groups = [group for entry in log.entries if entry.kind == 1 for group in unpack(entry.data)]
+    groups = [
+        group for entry in log.all_entries() if entry.kind == 1 for group in unpack(entry.data)
+    ]
     said = [r[2:] for group in groups for r in group[2:] if r[0] == Op.MEMBER_CHANGE]
     assert said == [(REMOVE, old, OK, "", "", f"c{conn}", "INC-4711")]

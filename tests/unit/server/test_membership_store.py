@@ -159,7 +159,7 @@ def test_what_a_start_read_is_let_go() -> None:
     again = opened(disk)
     driver = again.make_driver(CONFIG, now_us=0, rng=random.Random(1))
 
-    driver.raft.state.log.entries.clear()
+    driver.raft.state.log.truncate(1)
 
     gc.collect()
     kept = [o for o in gc.get_objects() if type(o) is Entry and o.data == b"read at a start"]

@@ -23,7 +23,9 @@ NOT_ATTACHED = (ACQUIRE, 9, 77, 0, 1, "r", "ann", 1_000, 0, None)
 def logged(nodes: Nodes, node: int = 0) -> list[tuple[Any, ...]]:
     """Return the refusals that a node's log holds, each (node, since, items)."""
     log = nodes.drivers[node or nodes.leader()].raft.state.log
-    groups = [group for entry in log.entries if entry.kind == 1 for group in unpack(entry.data)]
+    groups = [
+        group for entry in log.all_entries() if entry.kind == 1 for group in unpack(entry.data)
+    ]
     return [request[2:] for group in groups for request in group[2:] if request[0] == REFUSALS]
 
 

@@ -14,7 +14,7 @@ RENEWALS, EXPIRE, CHANGE_TTL = int(Op.RENEWALS), int(Op.EXPIRE_LOCK), int(Op.CHA
 def counted(nodes: Nodes) -> list[tuple[int, int, tuple[int, ...]]]:
     """Return (token, count, codes of the commands behind it) of each entry with a count."""
     found = []
-    for entry in nodes.drivers[nodes.leader()].raft.state.log.entries:
+    for entry in nodes.drivers[nodes.leader()].raft.state.log.all_entries():
         requests = [r for group in unpack(entry.data) for r in group[2:]] if entry.kind == 1 else []
         if requests and requests[0][0] == RENEWALS:
             codes = tuple(request[0] for request in requests[1:])
