@@ -8,6 +8,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
+import lz4.block
+
 from raftlock.locks.versions import INCREMENTS_SINCE
 from raftlock_wire.codec import unpack_own
 from raftlock_wire.own import pack_own
@@ -47,6 +49,7 @@ class Changes:
         # follower's time in a mass expiry, and kept each name's object alive.
         self._page: dict[str, None] = {}
         self._pages: list[bytes] = []
+        """Compressed: millions of names may change while a whole snapshot is saved, and they have much in common."""
         self._paged_count = 0
 
     @property
@@ -64,13 +67,13 @@ class Changes:
 
     def note_page(self, resources: list[str]) -> None:
         """Note resources together, as many as an entry may name at most."""
-        self._pages.append(pack_own(resources))
+        self._pages.append(lz4.block.compress(pack_own(resources)))
         self._paged_count += len(resources)
 
     def pages(self) -> Iterator[tuple[str, ...]]:
         """Yield the resources, a page at a time."""
         for page in self._pages:
-            yield unpack_own(page)
+            yield unpack_own(lz4.block.decompress(page))
         if self._page:
             yield tuple(self._page)
 

@@ -1,6 +1,7 @@
 """Increments: a snapshot and the changes since are the state, and cost what has changed (decision 14)."""
 
 import random
+import tracemalloc
 from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch
@@ -226,3 +227,19 @@ def test_some_tables_are_saved_whole(why: str) -> None:
         log.do(Op.NEW_LIFE, 0, 0)
 
     assert not increment_pays(log.table, 0)
+
+
+def test_the_journal_takes_less_memory_than_the_text_of_its_names() -> None:
+    """Millions of them may come while one snapshot is saved."""
+    names = [f"orders/europe/{number}" for number in range(10 * PAGE_NAMES)]
+    journal = changes.Changes(0)
+    tracemalloc.start()
+    try:
+        for name in names:
+            journal.note(name)
+        size, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert [name for page in journal.pages() for name in page] == names
+    assert size < sum(map(len, names)) / 2
