@@ -14,6 +14,7 @@ from raftlock.client.sessions import Sessions
 from raftlock.locks import LockTable
 from raftlock.locks.loader import SnapshotLoader
 from raftlock.raft import Role, replication, snapshots, transfer
+from raftlock.raft.log import Log
 from raftlock.raft.state import RaftState
 from raftlock.server import disk_guard, door
 from raftlock.server.clients import Clients
@@ -196,7 +197,12 @@ def _consensus(world: World) -> list[tuple[Any, str, Note]]:
         if state.memberships and state.memberships[-1][0] > state.commit_index:
             saw("a snapshot begins while a membership change is under way")
 
+    def slice_(log: Log, first: int, *_: Any) -> None:
+        if log._position(first) < 0:
+            saw("a late member is sent entries that were compressed")
+
     return [
+        (Log, "slice", slice_),
         (RaftState, "truncate", truncate),
         (RaftState, "become_follower", become_follower),
         (replication, "stale_append", lambda *_: saw("a message of an older leader arrives")),

@@ -28,6 +28,7 @@ SITUATIONS: tuple[str, ...] = (
     "a follower's diverging log is dropped for a snapshot",
     "a snapshot's transfer outlives its leader",
     "a snapshot file goes while a peer reads it",
+    "a late member is sent entries that were compressed",
     "a snapshot is saved while commands change the table",
     "a snapshot is saved as an increment",
     "an increment is loaded",
