@@ -9,11 +9,17 @@ import itertools
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from bench.leases import RENEWALS_PER_TTL, Renewals, filled
 from raftlock.client.lean import LeanConnection, open_all
-from raftlock_wire.limits import RENEW_ITEMS_MAX, SESSIONS_PER_CONNECTION_MAX, SLOTS_MAX
+from raftlock_wire.limits import (
+    RENEW_ITEMS_MAX,
+    SESSIONS_PER_CONNECTION_MAX,
+    SLOTS_MAX,
+    WAITERS_PER_RESOURCE_MAX,
+)
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
@@ -178,9 +184,9 @@ async def hold_in_sessions(endpoint: str, number: int) -> Held:
     return await _asked(askers, KEPT_TTL_S / RENEWALS_PER_TTL)
 
 
-async def hold_waiters(endpoint: str, number: int, *, of_one: bool) -> Held:
-    """Let acquires wait: ten for each of many locks, or all for one."""
-    resources = 1 if of_one else max(1, number // WAITERS_A_LOCK)
+async def hold_waiters(endpoint: str, number: int, *, queue_size: int) -> Held:
+    """Let acquires wait: for as few locks as give each a queue of `queue_size` at most."""
+    resources = -(-number // queue_size)
     holders = await open_all(endpoint, lambda _: Asker(), 1)
     acquires = [_acquire(holders[0], n + 1, n, f"wait:{n}", 0) for n in range(resources)]
     # A slot is free again after each answer: a handful are in flight at once.
@@ -238,8 +244,8 @@ HOLD: dict[str, Callable[[str, int], Awaitable[Held]]] = {
     "locks": hold_locks,
     "renewed": hold_renewed,
     "in-sessions": hold_in_sessions,
-    "waiters": lambda endpoint, number: hold_waiters(endpoint, number, of_one=False),
-    "waiters-of-one": lambda endpoint, number: hold_waiters(endpoint, number, of_one=True),
+    "waiters": partial(hold_waiters, queue_size=WAITERS_A_LOCK),
+    "waiters-of-few": partial(hold_waiters, queue_size=WAITERS_PER_RESOURCE_MAX),
     "connections": hold_connections,
     "sessions": hold_sessions,
 }

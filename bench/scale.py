@@ -1,7 +1,7 @@
 """`python -m bench scale`: what is held and idle, and what it costs those who work. Each size on a cluster of its own.
 
 locks: leases of twelve hours, so none ends. renewed: leases of 10 s. in-sessions: a thousand locks a session.
-waiters: in queues of many locks, or of one (those in tens of thousands).
+waiters: ten a lock. waiters-of-few: 100,000 a lock, the most that may wait for one.
 connections: attached and silent, each with its session. sessions: many of one connection. Beside what is held runs the
 load of `throughput pipelined`, once before and once after on the same cluster: cost must not grow with what is idle.
 The machine's speed changes between the two, so the same load also goes to the cluster and to an empty twin in short turns.
@@ -48,7 +48,7 @@ SIZES = {
     "renewed": (100_000,),
     "in-sessions": (100_000,),
     "waiters": (100, 10_000, 100_000),
-    "waiters-of-one": (100, 10_000),
+    "waiters-of-few": (100, 10_000, 100_000),
     "connections": (10, 1_000),
     "sessions": (1_000, 100_000),
 }
@@ -57,13 +57,14 @@ FULL = {
     "renewed": (1_000_000,),
     "in-sessions": (1_000_000,),
     "waiters": (1_000_000,),
+    "waiters-of-few": (1_000_000,),
     "connections": (10_000,),
 }
 """Only with --full: gigabytes, or more open files than many machines allow."""
 COUNTED_AS = {
     "renewed": "locks",
     "in-sessions": "locks",
-    "waiters-of-one": "waiters",
+    "waiters-of-few": "waiters",
     "connections": "sessions",
 }
 BYTES_PER_ITEM = 1_000

@@ -186,7 +186,7 @@ def test_an_election_and_a_peak_of_memory_count_whichever_step_they_came_in(
     ("what", "counted", "lost"),
     [
         ("locks", {"locks": 9, "waiters": 0, "sessions": 99}, 1),
-        ("waiters-of-one", {"locks": 1, "waiters": 10, "sessions": 1}, 0),
+        ("waiters-of-few", {"locks": 1, "waiters": 10, "sessions": 1}, 0),
         ("connections", {"locks": 0, "waiters": 0, "sessions": 7}, 3),
     ],
 )
