@@ -3,11 +3,11 @@
 Every function is (table, request, principal, address, applied) -> answer.
 """
 
-from collections import OrderedDict
 from typing import TYPE_CHECKING, Any
 
 from raftlock.locks.handover import drop_waiter, end_grant, end_session, push
 from raftlock.locks.records import Content, Grant, Outcome, Session, Waiter
+from raftlock.locks.wait_queue import WaitQueue
 from raftlock_wire.messages import Event, GrantState
 from raftlock_wire.status import Status
 
@@ -206,7 +206,7 @@ def _queue(
         session.slots[slot] = Outcome(n, Status.QUOTA_EXCEEDED, content, detail)
         return (request_id, int(Status.QUOTA_EXCEEDED), True, *detail)
     if queue is None:
-        queue = table.queues[resource] = OrderedDict()
+        queue = table.queues[resource] = WaitQueue()
     waiter = Waiter(
         session_id,
         slot,

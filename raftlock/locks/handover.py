@@ -55,7 +55,7 @@ def hand_on(table: "LockTable", resource: str, applied: "Applied", steps: int) -
     table.bucket_to_change(resource)
     while queue and steps > 0:
         steps -= 1
-        _, waiter = queue.popitem(last=False)
+        waiter = queue.pop_first()
         table.waiter_count -= 1
         session = table.session_to_change(waiter.session)
         if session is not None:

@@ -3,7 +3,6 @@
 It owns the table until that is complete. It must not know files.
 """
 
-from collections import OrderedDict
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +22,7 @@ from raftlock.locks.snapshot import (
     QUEUE,
     SESSION,
 )
+from raftlock.locks.wait_queue import WaitQueue
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.invariant import check
@@ -80,8 +80,8 @@ class SnapshotLoader:
             self._take_changed(names, stored)
         elif kind == QUEUE:
             name, waiters = fields
-            queue = OrderedDict(((v[0], v[1]), Waiter(*v)) for v in waiters)
-            self._table.queues[name] = queue
+            queue = self._table.queues[name] = WaitQueue()
+            queue.update(((v[0], v[1]), Waiter(*v)) for v in waiters)
             self._table.waiter_count += len(queue)
         elif kind == SESSION:
             self._take_session(fields)

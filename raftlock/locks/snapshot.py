@@ -33,6 +33,8 @@ _SESSION_HEAD = array_header(13)
 _OK = int(Status.OK)
 STEP_WORK = 500
 """Waiters, sessions and their slots that are encoded before a turn has done enough: a few milliseconds."""
+MUCH_COPIED = 100_000
+"""Waiters and slots whose copies Python's collector takes ten milliseconds to look through."""
 _LOCKS_TO_A_SLOT = 8
 """Locks of a session that take as long as one of its slots."""
 _NAMES_TO_A_SLOT, _FREED_TO_A_SLOT = 4, 32
@@ -69,6 +71,7 @@ class SnapshotStream:
         self._session_copies: list[dict[int, Session | None]] = [{} for _ in table.sessions]
         """By bucket: sessions as they were before they changed, None for one that was not there."""
         self._done_sessions = 0
+        self._copied_count = 0
         self._handing_on: dict[int, list[str]] = {}
         for name in table.handing_on:
             self._handing_on.setdefault(_number(name), []).append(name)
@@ -103,6 +106,13 @@ class SnapshotStream:
         queues = [queue for noted in self._queues_before.values() for queue in noted.values()]
         return [self._nursery, *self._session_copies, *self._before, *queues]
 
+    def has_copied_much(self) -> bool:
+        """Return whether changes have made it copy MUCH_COPIED since it last said so."""
+        much = self._copied_count >= MUCH_COPIED
+        if much:
+            self._copied_count = 0
+        return much
+
     def before_resource(self, number: int, resource: str) -> None:
         """Note what a resource of this bucket has, as it is about to change."""
         noted = self._before[number]
@@ -111,6 +121,7 @@ class SnapshotStream:
             queue = self._all_queues.get(resource)
             if queue:
                 self._queues_before.setdefault(number, {})[resource] = list(queue.values())
+                self._copied_count += len(queue)
 
     def before_session(self, session: Session) -> None:
         """Copy a session that is about to change, unless it has been streamed or copied."""
@@ -118,6 +129,7 @@ class SnapshotStream:
         copies = self._session_copies[number]
         if number >= self._done_sessions and session.session_id not in copies:
             copied = copies[session.session_id] = session.copy()
+            self._copied_count += len(session.slots)
             # This may be between two steps of its locks: what those are read from is the snapshot's own from now on.
             copied.locks, session.locks = session.locks, copied.locks
 

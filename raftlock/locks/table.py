@@ -5,7 +5,6 @@ It owns locks, queues and sessions. Everything else is in `commands`, `expiry`, 
 
 import copy
 import hashlib
-from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any
@@ -26,9 +25,10 @@ from raftlock.locks.packing import (
     new_bucket,
 )
 from raftlock.locks.reads import NameIndex, RenewalClass
-from raftlock.locks.records import Grant, PlainGrant, Session, Settings, Waiter
+from raftlock.locks.records import Grant, PlainGrant, Session, Settings
 from raftlock.locks.snapshot import IncrementStream, SnapshotStream, encode_state
 from raftlock.locks.versions import OWNERS_SINCE, VERSIONS, UnknownCommand, Versions, known
+from raftlock.locks.wait_queue import WaitQueue
 from raftlock_wire.invariant import check
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
@@ -75,7 +75,7 @@ class LockTable:
         self.released: set[str] = set()
         """Names that were released lately and are in no bucket. To look into a large table is most of an acquire's time."""
         self.young = Young()
-        self.queues: dict[str, OrderedDict[tuple[int, int], Waiter]] = {}
+        self.queues: dict[str, WaitQueue] = {}
         self.handing_on: dict[str, None] = {}
         """Resources without a grant whose queue is still being looked through (decision 9)."""
         self.sessions: list[dict[int, Session]] = [{} for _ in range(SESSION_BUCKETS)]

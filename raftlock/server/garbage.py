@@ -8,6 +8,8 @@ leave one, in a library neither (tests/e2e/test_cycles.py).
 import asyncio
 import gc
 
+from raftlock.locks import LockTable
+
 LOOK_EVERY_S = 0.05
 """What came since the last time is looked at: at 67,000 operations a second a quarter of a second of it took up to 19 ms."""
 LOOKS_A_GENERATION = 5
@@ -19,16 +21,19 @@ bounds a look."""
 
 def begin(loop: asyncio.AbstractEventLoop) -> None:
     """Take the collector over: what there is now lives as long as the process, and is never looked at again."""
-    # No full collection: it would go through the whole table, and forget its buckets (`packing.new_bucket`).
-    gc.collect(1)
+    # No collection first: the whole table is young when it has just been loaded.
     gc.freeze()
     gc.disable()
     _look_later(loop)
 
 
-def after_turn() -> None:
-    """Look at what is young, if that is much."""
-    if gc.get_count()[0] > YOUNG_MAX:
+def after_turn(table: LockTable) -> None:
+    """Look at what is young, if that is much; pass it over for good, if it holds a snapshot's large copies."""
+    if table.stream is not None and table.stream.has_copied_much():
+        # A long queue's copy counts as one object, and a look visits each waiter. What is frozen is still freed when
+        # nothing refers to it.
+        gc.freeze()
+    elif gc.get_count()[0] > YOUNG_MAX:
         gc.collect(1)
 
 

@@ -254,7 +254,7 @@ class Node:
             self._driver.auditing.shipped(self.shipping.spans)
         ended_us = self._now_us()
         self.meter.turn(began_us, ended_us, self._driver.counters)
-        garbage.after_turn()
+        garbage.after_turn(self._driver.table)
         if effects.wake_us <= ended_us:
             self.wake()
         else:

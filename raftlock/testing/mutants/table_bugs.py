@@ -184,9 +184,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="the newest waiter served first",
         breaks="a queue that is not in the order of the log (guarantee 5)",
-        edits=(
-            Edit(f"{_HANDOVER}:hand_on", "queue.popitem(last=False)", "queue.popitem(last=True)"),
-        ),
+        edits=(Edit(f"{_HANDOVER}:hand_on", "queue.pop_first()", "queue.popitem()[1]"),),
     ),
     Mutant(
         name="waiters queued by where they came in",
@@ -197,7 +195,7 @@ BUGS: tuple[Mutant, ...] = (
                 "    queue[session_id, slot] = waiter",
                 "    queue[session_id, slot] = waiter\n"
                 "    for key in [key for key, other in queue.items() if other.address > address]:\n"
-                "        queue.move_to_end(key)",
+                "        queue[key] = queue.pop(key)",
             ),
         ),
     ),
