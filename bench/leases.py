@@ -8,10 +8,11 @@ import asyncio
 import contextlib
 import math
 import os
+import re
 import time
 from array import array
 from collections import Counter, deque
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import Any
 
 import uvloop
@@ -23,6 +24,7 @@ from bench.report import add_common, count, machine_line, positive, table, write
 from bench.throughput import WORKLOADS, measure
 from raftlock.client.lean import LeanConnection, open_all
 from raftlock.client.load import find_leader
+from raftlock_wire.codec import array_header, pack, unpack
 from raftlock_wire.limits import RENEW_ITEMS_MAX, TTL_MS_MAX, TTL_MS_MIN
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -35,6 +37,12 @@ RENEWALS_PER_TTL = 3
 KEEP_ALIVE_EVERY_S = 15.0
 LATE_TIMEOUT_S = 60.0
 _OK = int(Status.OK)
+_NUMBER = b"(?:[\x00-\x7f]|\xcc.|\xcd.{2}|\xce.{4}|\xcf.{8})"
+_ALL_RENEWED = re.compile(
+    b"(?s)\x92%(n)b\x94(?P<id>%(n)b)%(ok)c\xc3\xdc(?P<count>..)"
+    b"(?:(?P<item>\x95%(ok)c\xc0%(n)b%(n)b%(n)b)(?P=item)*+)++" % {b"n": _NUMBER, b"ok": _OK}
+)
+"""[leader, [id, OK, true, [[OK, nil, rev, ttl_ms, expires_in_ms], ...]]], of sixteen leases or more."""
 
 
 class NotKept(Exception):
@@ -60,6 +68,8 @@ class Filler(LeanConnection):
         self.grants: list[tuple[str, int]] = []
         self.statuses: Counter[str] = Counter()
         self.filled: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._batches: dict[int, bytes] = {}
+        """The encoding of each batch that was sent, by its first grant."""
         self.renewing: dict[int, float] = {}
         self.renewed = array("d")
         self.items_ok = 0
@@ -103,7 +113,24 @@ class Filler(LeanConnection):
     def renew(self, number: int, first: int, size: int, intended: float) -> None:
         """Renew a batch of the grants, under a request id of its own."""
         self.renewing[number] = intended
-        self.send([(int(Op.RENEW), FILL_SLOTS + number, self.grants[first : first + size])])
+        if first not in self._batches:
+            self._batches[first] = pack(self.grants[first : first + size])
+        head = array_header(1) + array_header(3) + pack(int(Op.RENEW)) + pack(FILL_SLOTS + number)
+        self.send_encoded(head + self._batches[first])
+
+    def reorder(self, first: int, size: int) -> None:
+        """Let the first lease of a batch be its last: the next request is none that the leader has seen."""
+        batch = self.grants[first : first + size]
+        self.grants[first : first + size] = [*batch[1:], batch[0]]
+        self._batches.pop(first, None)
+
+    def messages_of(self, payload: bytearray) -> Sequence[tuple[Any, ...]]:
+        """Count an answer that says OK of each lease as it lies: to make objects of them costs more than the servers' work."""
+        found = _ALL_RENEWED.fullmatch(payload)
+        if found is None:
+            return super().messages_of(payload)
+        self.items_ok += int.from_bytes(found["count"], "big")
+        return [(unpack(found["id"]), _OK, True, ())]
 
     def answered(self, messages: list[tuple[Any, ...]]) -> None:
         """Keep grants and acquire more; check renewals item by item."""
@@ -180,7 +207,9 @@ async def filled(
 class Renewals:
     """Renews every lease three times a ttl, from its acquire on, in batches that each have their time."""
 
-    def __init__(self, *, batch: int, ttl_s: float) -> None:
+    def __init__(self, *, batch: int, ttl_s: float, changing: bool = False) -> None:
+        """`changing`: no request is like the one before it for the same leases."""
+        self._changing = changing
         self._batch = batch
         self._every_s = ttl_s / RENEWALS_PER_TTL
         self._due: deque[tuple[float, Filler, int]] = deque()
@@ -223,6 +252,8 @@ class Renewals:
                 self._due.append((intended + self._every_s, filler, first))
                 self.sent += 1
                 self.late_max = max(self.late_max, now - intended)
+                if self._changing:
+                    filler.reorder(first, self._batch)
                 filler.renew(self.sent, first, self._batch, intended)
             oldest = min(
                 (next(iter(f.renewing.values())) for f in fillers if f.renewing), default=now
@@ -238,7 +269,7 @@ class Renewals:
 
 async def renew(endpoints: list[str], options: argparse.Namespace) -> dict[str, Any]:
     """Fill and renew; measure for `seconds` once all leases are there."""
-    renewals = Renewals(batch=options.batch, ttl_s=options.ttl)
+    renewals = Renewals(batch=options.batch, ttl_s=options.ttl, changing=options.changing)
     leader = await find_leader(endpoints)
     fillers, fill_s = await filled(
         leader, options.leases, ttl_ms=round(options.ttl * 1_000), meanwhile=renewals.go_on
@@ -266,6 +297,7 @@ async def renew(endpoints: list[str], options: argparse.Namespace) -> dict[str, 
         "leases": options.leases,
         "batch": options.batch,
         "ttl_s": options.ttl,
+        "changing": options.changing,
         "fill_per_second": round(options.leases / fill_s),
         "batches": renewals.sent - sent_before,
         "renewals_per_second": round(sum(f.items_ok for f in fillers) / options.seconds),
@@ -318,6 +350,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument(
         "--ttl", type=positive, default=10.0, help="of each lease, in seconds (default: 10)"
+    )
+    parser.add_argument(
+        "--changing",
+        action="store_true",
+        help="no request is the same as before, as for a holder whose leases come and go",
     )
     parser.add_argument(
         "--beside", choices=WORKLOADS, help="a workload of `throughput` that runs meanwhile"

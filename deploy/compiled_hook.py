@@ -14,9 +14,9 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 MODULES = (
-    "applying", "auditing", "batcher", "chores", "clients", "door", "driver", "effects", "fair_queue", "front", "jobs_done",
-    "leading", "lease_clock", "leases", "origin", "outbox", "peer_codec", "proposals", "reads", "renewing", "routes",
-    "snapshots", "stalls", "timers", "writing",
+    "applying", "auditing", "batcher", "chores", "clients", "cohorts", "door", "driver", "effects", "fair_queue", "front",
+    "jobs_done", "leading", "lease_clock", "leases", "origin", "outbox", "peer_codec", "proposals", "reads", "renewing",
+    "routes", "snapshots", "stalls", "timers", "writing",
 )  # fmt: skip
 """Of raftlock/server."""
 

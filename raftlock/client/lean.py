@@ -50,14 +50,22 @@ class LeanConnection(asyncio.Protocol):
     def answered(self, messages: list[tuple[Any, ...]]) -> None:
         """Take answers to what the load sent, and events (their first element is 0)."""
 
+    def messages_of(self, payload: bytearray) -> Sequence[tuple[Any, ...]]:
+        """Return what a frame has for `answered`."""
+        frame: tuple[Any, ...] = msgpack.unpackb(payload, use_list=False)
+        return frame[1:]
+
     def lost(self) -> None:
         """Learn that the connection is gone and was not closed from here."""
 
     def send(self, frame: Sequence[tuple[Any, ...]]) -> None:
         """Send requests in one frame. On a connection that is gone they are gone too."""
+        self.send_encoded(self._encode(frame))
+
+    def send_encoded(self, payload: bytes) -> None:
+        """Do as `send` for the encoding of a frame."""
         transport = self._transport
         if transport is not None and not transport.is_closing():
-            payload = self._encode(frame)
             transport.write(len(payload).to_bytes(FRAME_HEADER_SIZE, "big") + payload)
 
     def repeat(self, request: tuple[Any, ...]) -> None:
@@ -112,7 +120,7 @@ class LeanConnection(asyncio.Protocol):
             after = start + 4 + int.from_bytes(buffer[start : start + 4], "big")
             if after > end:
                 break
-            messages += msgpack.unpackb(buffer[start + 4 : after], use_list=False)[1:]
+            messages += self.messages_of(buffer[start + 4 : after])
             start = after
         del buffer[:start]
         # The load's own answers are nearly all there is: those of the connection are looked for only when one is due.

@@ -13,7 +13,7 @@ _WIDTHS = (("h", 1 << 15), ("i", 1 << 31))
 
 
 class Column:
-    """Integers from 0 to below 2**63, as their distances from a base. It is widened, once, when one does not fit."""
+    """Integers that are less than 2**63 apart, as their distances from a base. It is widened, once, when one does not fit."""
 
     __slots__ = ("_base", "_distances")
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from raftlock.server.access import Rights, denied
+from raftlock.server.repeats import is_repeat, with_repeats
 from raftlock_wire import limits
 from raftlock_wire.codec import array_body_offset, array_header, split_array, unpack
 from raftlock_wire.errors import BadField, BadFrame
@@ -72,9 +73,12 @@ class Sorted:
     """The frame less what was refused: what a follower forwards, the client's own bytes."""
 
 
-def decode_frame(payload: bytes) -> tuple[Any, ...]:
-    """Decode a client's frame. Raise BadFrame unless it is an array of 1 to FRAME_MESSAGES_MAX messages."""
-    requests = unpack(payload)
+def decode_frame(payload: bytes, known: Collection[bytes] = ()) -> tuple[Any, ...]:
+    """Decode a client's frame. Raise BadFrame unless it is an array of 1 to FRAME_MESSAGES_MAX messages.
+
+    `known`: encodings of the leases of renew requests that were well formed. They need not be decoded again.
+    """
+    requests = (known and with_repeats(payload, known)) or unpack(payload)
     if type(requests) is not tuple or not 1 <= len(requests) <= limits.FRAME_MESSAGES_MAX:
         raise BadFrame(f"not an array of 1 to {limits.FRAME_MESSAGES_MAX} messages")
     return requests
@@ -196,7 +200,8 @@ def _sort_slowly(
     ids: set[int] = set()
     for part, request in zip(parts, requests, strict=True):
         try:
-            check_request(request)
+            if not is_repeat(request):
+                check_request(request)
             if mixed and request[1] in ids:
                 raise BadField(
                     "request_id", f"{request[1]} is the id of an earlier request of this frame"

@@ -297,7 +297,7 @@ class Front:
     ) -> int:
         """Handle a frame. Return how much work it was."""
         try:
-            requests = door.decode_frame(payload)
+            requests = door.decode_frame(payload, self._leading.leases.locks.requests)
         except BadFrame as error:
             if self._counters is not None:
                 self._counters.refusals["bad_frame"] += 1

@@ -8,11 +8,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from raftlock.locks import Grant, LockTable, PlainGrant, Terms
+from raftlock.locks import Grant, LockTable, OwnLease, PlainGrant
+from raftlock.server.cohorts import Cohort, LockTimers
 from raftlock.server.due_window import DueWindow
 from raftlock.server.far_timers import NEVER_US
 from raftlock.server.first_revs import FirstRevs
-from raftlock.server.known_leases import KnownLeases
 from raftlock.server.timers import Timers
 from raftlock_wire.limits import (
     EXPIRIES_PER_ENTRY_MAX,
@@ -46,10 +46,9 @@ class Leases:
     """All deadlines of one leadership, on the lease clock."""
 
     def __init__(self) -> None:
-        self.locks: Timers[str] = Timers()
+        self.locks = LockTimers()
         self.sessions: Timers[int] = Timers()
         self.waits: Timers[Wait] = Timers()
-        self.own = KnownLeases()
         self._revs = FirstRevs()
         self._in_flight: dict[int, int] = {}
         self._expiring: set[int] = set()
@@ -76,7 +75,7 @@ class Leases:
 
     def parts(self) -> list[Any]:
         """Return the containers of the deadlines: who keeps them beyond `end` can free them in slices."""
-        wholes = self.locks, self.sessions, self.waits, self.own
+        wholes = self.locks, self.sessions, self.waits
         return [part for whole in wholes for part in whole.parts()]
 
     def end(self) -> None:
@@ -84,7 +83,6 @@ class Leases:
         self.locks.clear()
         self.sessions.clear()
         self.waits.clear()
-        self.own = KnownLeases()
         self._revs = FirstRevs()
         self._in_flight.clear()
         self._expiring.clear()
@@ -200,7 +198,7 @@ class Leases:
     def granted(self, table: LockTable, grants: Sequence[Grant], now_us: int) -> None:
         """Arm grants just made out of a queue, taken up, changed or renewed in the log."""
         tokens = [grant.token for grant in grants]
-        self.own.forget(tokens)
+        self.locks.set_apart(tokens)
         self._revs.forget(tokens)
         for grant in grants:
             if grant.state == GrantState.HELD and grant.token not in self.locks:
@@ -229,7 +227,6 @@ class Leases:
     def ended(self, tokens: Sequence[int]) -> None:
         """Forget grants that are over."""
         self.locks.disarm_all(tokens)
-        self.own.forget(tokens)
         renewals = self.renewals
         if renewals:
             for token in tokens:
@@ -249,22 +246,23 @@ class Leases:
                 max(deadline_us, self._elected_us + grant.ttl_ms * 1_000),
             )
 
-    def renew_all(self, tokens: Sequence[int], terms: Sequence[Terms], receipt_us: int) -> set[int]:
-        """Do as `renew` for those that are armed and have no logged command in flight (L3). Return the others."""
-        waiting = self._in_flight.keys() & tokens if self._in_flight else set()
-        if waiting:
-            terms = [one for token, one in zip(tokens, terms, strict=True) if token not in waiting]
-            tokens = [token for token in tokens if token not in waiting]
-        # One number for many: a million of them take 32 MB.
-        ends = {one: receipt_us + one.ttl_ms * 1_000 for one in set(terms)}
-        return self.locks.extend_all(tokens, map(ends.__getitem__, terms)) | waiting
+    def renew_all(self, own: dict[int, OwnLease], ttl_ms: int, receipt_us: int) -> Cohort | None:
+        """Do as `renew` for leases of one ttl, and make them a cohort. None: nothing was done, since one is due later (L3)."""
+        deadline_us = max(receipt_us, self._elected_us) + ttl_ms * 1_000
+        if self.locks.latest_us(own) > deadline_us:
+            return None
+        return self.locks.gather(own, deadline_us)
 
-    def renewed(self, tokens: Iterable[int]) -> None:
+    def counted_among(self, tokens: Sequence[int]) -> Sequence[int]:
+        """Return those of these tokens that `renewed` would count now."""
+        if len(self.renewals) < RENEWALS_COUNTED_MAX:
+            return tokens
+        return list(filter(self.renewals.__contains__, tokens))
+
+    def renewed(self, tokens: Sequence[int]) -> None:
         """Count renewals without the log that are about to be answered OK."""
         renewals = self.renewals
-        if len(renewals) >= RENEWALS_COUNTED_MAX:
-            tokens = filter(renewals.__contains__, tokens)
-        for token in tokens:
+        for token in self.counted_among(tokens):
             if token in renewals:
                 renewals[token] += 1
             elif len(renewals) < RENEWALS_COUNTED_MAX:
@@ -308,6 +306,10 @@ class Leases:
     def in_flight(self, key: int) -> bool:
         """Return whether an unlogged renewal of this lease, or keep-alive of this session, must wait (L3)."""
         return key in self._in_flight
+
+    def in_flight_among(self, tokens: Iterable[int]) -> set[int]:
+        """Return those of these tokens that are `in_flight`."""
+        return self._in_flight.keys() & tokens if self._in_flight else set()
 
     # expiry
 
@@ -445,7 +447,6 @@ class Leases:
         self.locks.tidy()
         self.sessions.tidy()
         self.waits.tidy()
-        self.own.tidy()
 
 
 def _keys_of(expires: Iterable[Command]) -> list[int]:

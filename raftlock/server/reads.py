@@ -10,6 +10,7 @@ from itertools import compress
 from typing import Any, NamedTuple
 
 from raftlock.locks import SETTINGS_SINCE, LockTable, Terms, setting_problem
+from raftlock.server.cohorts import Cohort
 from raftlock.server.door import overloaded
 from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
@@ -58,7 +59,7 @@ class Renewal:
         return (self.request[1], int(Status.OK), final, self.items)
 
     def encoded(self, items: Iterable[bytes]) -> bytes:
-        """Return the encoding of an array that holds the whole answer, from that of each lease's, all of them final."""
+        """Return the encoding of an array that holds the whole answer, from those of the leases', all of them final."""
         fields = pack((self.request[1], int(Status.OK), True))[1:]
         head = array_header(1) + array_header(4) + fields + array_header(len(self.items))
         return head + b"".join(items)
@@ -86,8 +87,8 @@ class Together(NamedTuple):
     tokens: Sequence[int]
     terms: Sequence[Terms]
     """As they were at the receipt."""
-    changes: int
-    """`KnownLeases.changes` at the receipt."""
+    cohort: Cohort
+    """What they were re-armed in."""
 
     def only(self, wanted: Sequence[object]) -> "Together":
         """Return those for which `wanted` has something true."""

@@ -3,21 +3,24 @@
 It owns the leases of renew requests that are not answered yet: those that wait for their turn, for a logged command on
 them, or for room in a turn after their round. It must not know how answers get to clients.
 
-A lease goes its way alone (`_renew`, `_renewed`). The ordinary ones of a large request, which are held, armed and renewed
-without the log, go the same way together, which is much faster (bench/PROFILE.md). A property test holds the two together.
+A lease goes its way alone (`_renew`, `_renewed`). The ordinary ones of a large request, which are held and renewed
+without the log, go the same way together, as a cohort, which is much faster (bench/PROFILE.md). A property test holds the two together.
 """
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
-from operator import is_
+from itertools import groupby
+from operator import itemgetter
 from typing import Any, NamedTuple
 
-from raftlock.locks import LockTable, RenewalClass
+from raftlock.locks import LockTable, OwnLease, RenewalClass, Terms, own_leases
 from raftlock.server.batcher import Batcher
+from raftlock.server.cohorts import KnownRequest
 from raftlock.server.fair_queue import FairQueue
 from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
 from raftlock.server.reads import Reads, Renewal, RenewItem, Together
+from raftlock.server.repeats import Repeat
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.messages import Op
@@ -35,6 +38,8 @@ ENCODED_MIN = 64
 _EXTENDING = (RenewalClass.OWN, RenewalClass.OFFER, RenewalClass.LOGGED)
 """Renewals that let a lease last for longer. A tuple: an enum's hash is slower than three looks."""
 _OK = int(Status.OK)
+_token = _terms = itemgetter(1)
+"""Of a lease as it is asked for, and as it is known."""
 
 
 class _Later(NamedTuple):
@@ -122,26 +127,57 @@ class Renewing:
 
     def _renew_together(self, table: LockTable, renewal: Renewal, receipt_us: int) -> list[int]:
         """Re-arm the ordinary leases of a request. Return the positions of the others."""
-        asked, principal, own = renewal.request[2], renewal.origin.principal, self.leases.own
-        resources, tokens = zip(*asked, strict=True)
-        known, terms = own.columns(tokens)
-        if not (same := known == resources):
-            own.learn(table, asked)
-            known, terms = own.columns(tokens)
-        together = Together(renewal, receipt_us, range(len(asked)), tokens, terms, own.changes)
-        if not same or any(one.principal != principal for one in set(terms)):
-            rows = zip(known, resources, terms, strict=True)
-            together = together.only(
-                [name == resource and one.principal == principal for name, resource, one in rows]
-            )
-        left_out = self.leases.renew_all(together.tokens, together.terms, receipt_us)
-        if left_out:
-            together = together.only([token not in left_out for token in together.tokens])
-        if together.tokens:
-            self._reads.add(together)
-        if len(together.tokens) == len(asked):
+        asked = renewal.request[2]
+        encoded = asked.encoded if isinstance(asked, Repeat) else pack_own(asked)
+        if self._renew_again(renewal, encoded, receipt_us):
             return []
-        return sorted(set(range(len(asked))).difference(together.positions))
+        alone = set(range(len(asked)))
+        tokens = list(map(_token, asked))
+        for ttl_ms, own in self._ordinary(table, renewal, tokens).items():
+            some = list(map(tokens.__getitem__, own))
+            members = dict(zip(some, own.values(), strict=True))
+            cohort = self.leases.renew_all(members, ttl_ms, receipt_us)
+            if cohort is None:
+                continue
+            terms = list(map(_terms, own.values()))
+            if len(own) == len(asked):
+                counted = self.leases.counted_among(some)
+                request = KnownRequest(encoded, some, terms, _runs(terms), counted)
+                self.leases.locks.remember(cohort, request)
+            self._reads.add(Together(renewal, receipt_us, list(own), some, terms, cohort))
+            alone.difference_update(own)
+        return sorted(alone)
+
+    def _renew_again(self, renewal: Renewal, encoded: bytes, receipt_us: int) -> bool:
+        """Re-arm a cohort, if this is the request that made it. Return whether it was done."""
+        cohort = self.leases.locks.requests.get(encoded)
+        if cohort is None or cohort.request is None:
+            return False
+        tokens, terms = cohort.request.tokens, cohort.request.terms
+        is_theirs = terms[0].principal == renewal.origin.principal
+        if not is_theirs or self.leases.in_flight_among(cohort.members.keys()):
+            return False
+        self.leases.locks.extend_cohort(cohort, receipt_us + terms[0].ttl_ms * 1_000)
+        self._reads.add(Together(renewal, receipt_us, range(len(tokens)), tokens, terms, cohort))
+        return True
+
+    def _ordinary(
+        self, table: LockTable, renewal: Renewal, tokens: list[int]
+    ) -> dict[int, dict[int, OwnLease]]:
+        """Return the leases of a request that may go together, by ttl and position."""
+        asked, principal = renewal.request[2], renewal.origin.principal
+        known, waiting = self.leases.locks.known(tokens), self.leases.in_flight_among(tokens)
+        # A name leads to any place in a large table, and a packed grant has to be decoded: only what is in no cohort is read.
+        new = [pair for pair, one in zip(asked, known, strict=True) if one is None]
+        read = own_leases(table, new) if new else {}
+        by_ttl: defaultdict[int, dict[int, OwnLease]] = defaultdict(dict)
+        for position, (resource, token) in enumerate(asked):
+            lease = known[position] or read.get(token)
+            if lease is not None and token not in waiting:
+                name, terms = lease
+                if name == resource and terms.principal == principal:
+                    by_ttl[terms.ttl_ms][position] = lease
+        return by_ttl
 
     def _renew(self, table: LockTable, item: RenewItem) -> None:
         # Expire, change of ttl, logged renewal or force-release of this lease is in flight: wait for it (L3).
@@ -212,10 +248,10 @@ class Renewing:
                 self._renewed(table, waiting, now_us)
 
     def _renewed_together(self, table: LockTable, together: Together, now_us: int) -> None:
-        if self.leases.own.changes != together.changes:
-            # Those that were ended or changed in the log since the receipt are looked at anew.
-            _, terms = self.leases.own.columns(together.tokens)
-            same = list(map(is_, terms, together.terms))
+        if not together.cohort.is_intact:
+            # Those that were ended or changed in the log since the receipt have left it, and are looked at anew.
+            pairs = zip(self.leases.locks.known(together.tokens), together.terms, strict=True)
+            same = [lease is not None and lease[1] is terms for lease, terms in pairs]
             for item in together.only([not one for one in same]).items():
                 self._renewed(table, item, now_us)
             together = together.only(same)
@@ -223,17 +259,19 @@ class Renewing:
             self._answer_together(together, now_us)
 
     def _answer_together(self, together: Together, now_us: int) -> None:
-        renewal, receipt_us, positions, tokens, terms, _ = together
-        self.leases.renewed(tokens)
+        renewal, receipt_us, positions, tokens, terms, cohort = together
+        known = cohort.request
+        self.leases.renewed(tokens if known is None else known.counted)
+        runs = _runs(terms) if known is None else known.runs
         if self._counters is not None:
             self._counters.operation(int(Op.RENEW), _OK, len(tokens))
         items = {
             one: (_OK, None, one.rev, one.ttl_ms, _left_ms(one.ttl_ms, receipt_us, now_us))
-            for one in set(terms)
+            for one, _ in runs
         }
         if len(tokens) == len(renewal.items) >= ENCODED_MIN:
-            parts = dict(zip(items, map(pack_own, items.values()), strict=True))
-            self._done(renewal, renewal.encoded(map(parts.__getitem__, terms)))
+            parts = [pack_own(items[one]) * count for one, count in runs]
+            self._done(renewal, renewal.encoded(parts))
         elif renewal.answer_all(positions, list(map(items.__getitem__, terms))):
             self._done(renewal, None)
 
@@ -295,6 +333,11 @@ class Renewing:
     def queue_lengths(self) -> tuple[int, int, int]:
         """Return how much waits: for room to be answered, for its turn, for a logged command."""
         return len(self._confirmed), self._later.count, sum(map(len, self._blocked.values()))
+
+
+def _runs(terms: Iterable[Terms]) -> list[tuple[Terms, int]]:
+    """Return the terms, each with how many neighbours share it."""
+    return [(one, len(list(run))) for one, run in groupby(terms)]
 
 
 def _left_ms(ttl_ms: int, receipt_us: int, now_us: int) -> int:

@@ -116,18 +116,6 @@ class Timers(Generic[Item]):
         elif deadline_us > known_us:
             near[key] = deadline_us
 
-    def extend_all(self, keys: Sequence[int], deadlines: Iterable[int]) -> set[int]:
-        """Do as `extend` for each key that is armed, with its deadline. Return those that are not."""
-        unarmed = set()
-        for key, deadline_us, near in zip(keys, deadlines, self._near.of_all(keys), strict=True):
-            known_us = near.get(key)
-            if known_us is None:
-                if not self._far.extend(key, deadline_us):
-                    unarmed.add(key)
-            elif deadline_us > known_us:
-                near[key] = deadline_us
-        return unarmed
-
     def shorten(self, key: int, item: Item, deadline_us: int) -> None:
         """Give an armed key a deadline that may be earlier than the one it has."""
         self.disarm(key)

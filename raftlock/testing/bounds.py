@@ -18,6 +18,7 @@ from raftlock.server import (
     applying,
     batcher,
     chores,
+    cohorts,
     due_window,
     far_timers,
     first_revs,
@@ -25,6 +26,7 @@ from raftlock.server import (
     leases,
     remains,
     renewing,
+    repeats,
     snapshots,
     timers,
 )
@@ -87,6 +89,8 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (due_window, "LATELY_US", (5_000, 20_000)),
     (store, "FREE_EVERY_SIZE", (100, 256 << 10)),
     (wal, "SLICE_SIZE", (1_000, 5_000, 1 << 20)),
+    (repeats, "REQUEST_SIZE_MIN", (1,)),
+    (cohorts, "REQUESTS_MAX", (1, 32_768, 32_768)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

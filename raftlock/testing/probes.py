@@ -18,6 +18,7 @@ from raftlock.raft.log import Log
 from raftlock.raft.state import RaftState
 from raftlock.server import disk_guard, door
 from raftlock.server.clients import Clients
+from raftlock.server.cohorts import Cohort, LockTimers
 from raftlock.server.front import Front
 from raftlock.server.leading import Leading
 from raftlock.server.leases import Leases
@@ -25,6 +26,7 @@ from raftlock.server.proposals import Proposals
 from raftlock.server.reads import Renewal, Together
 from raftlock.server.refusals import Refusals
 from raftlock.server.renewing import Renewing
+from raftlock.server.repeats import Repeat
 from raftlock.server.versions import MemberVersions
 from raftlock.server.writing import Writing
 from raftlock.storage.wal import Wal
@@ -152,7 +154,8 @@ def _before(stack: ExitStack, owner: Any, name: str, note: Note) -> None:
 
 def _notes(world: World) -> list[tuple[Any, str, Note]]:
     """Return what is looked at, and what each call tells."""
-    return [*_consensus(world), *_storage(world), *_leaders(world), *_clients(world)]
+    parts = _consensus, _storage, _leaders, _cohorts, _clients
+    return [note for part in parts for note in part(world)]
 
 
 def _consensus(world: World) -> list[tuple[Any, str, Note]]:
@@ -226,6 +229,22 @@ def _storage(world: World) -> list[tuple[Any, str, Note]]:
     grows = while_partial("the log grows while the next segment is partly preallocated")
     needed = while_partial("a segment is needed while it is partly preallocated")
     return [(Wal, "append", grows), (Wal, "_next_segment", needed)]
+
+
+def _cohorts(world: World) -> list[tuple[Any, str, Note]]:
+    def extend(_: LockTimers, cohort: Cohort, __: int) -> None:
+        if len(cohort.members) > 1:
+            world.saw("a cohort of several leases is renewed again")
+
+    def shrink(_: LockTimers, cohort: Cohort) -> None:
+        if cohort.members:
+            world.saw("a lease leaves a cohort that goes on")
+
+    return [
+        (Repeat, "__init__", lambda *_: world.saw("a renew request is known by its bytes")),
+        (LockTimers, "extend_cohort", extend),
+        (LockTimers, "_shrink", shrink),
+    ]
 
 
 def _leaders(world: World) -> list[tuple[Any, str, Note]]:

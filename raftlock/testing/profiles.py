@@ -37,6 +37,8 @@ class Profile:
     """The share of seeds in which nodes of two builds run, and are upgraded one by one."""
     busy: bool = False
     """Clients ask several times as often, and the bounds on what is open are small enough to be met."""
+    hoarders: int = 0
+    """Clients that now and then take several locks at once, and so renew them in one request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +55,7 @@ class Setup:
     compact_keep_size: int
     resources: int
     busy: bool
+    hoarders: int
     bounds_small: bool
     next_build: tuple[bool, ...]
     """For each node whether it starts with the next release's build; empty: all have this one's, for the whole run."""
@@ -111,7 +114,7 @@ PROFILES: dict[str, Profile] = {
     "overload": Profile(weights=OVERLOAD, clients=(16, 32), busy=True),
     "everything": Profile(
         weights=_together(PROCESSES, CLIENTS, NETWORK, DISK, CLOCK, MEMBERSHIP, OVERLOAD), spares=2, extreme_clocks=True,
-        mixed=0.25, clients=(10, 24),
+        mixed=0.25, clients=(10, 24), hoarders=2,
     ),
     "versions": Profile(
         weights=_together(PROCESSES, CLIENTS, {"cut": 2, "cut_leader": 2, "abandon_leader": 2, "add_learner": 2, "lossy": 1}),
@@ -147,6 +150,7 @@ def draw(name: str, rng: random.Random) -> Setup:
         compact_keep_size=rng.choice([0, 0, 1 << 12]),
         resources=rng.choice([2, 4, 4, 8]),
         busy=profile.busy or (name == "everything" and rng.random() < 0.2),
+        hoarders=profile.hoarders,
         bounds_small=rng.random() < 0.5 or profile.busy,
         next_build=(),
         faults=_schedule(profile, rng),

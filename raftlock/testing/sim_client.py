@@ -32,8 +32,13 @@ class SimClient:
         self._rng = self._world.stream(f"client {number}")
         self._rate = rate
         self._base_us = self._rng.randint(0, 10**9)
+        setup = cluster.setup
         self._workload = Workload(
-            self, self._rng, resources=cluster.setup.resources, busy=cluster.setup.busy
+            self,
+            self._rng,
+            resources=setup.resources,
+            busy=setup.busy,
+            hoards=number <= setup.hoarders,
         )
         self.core = self._new_core()
         self._conn_id = 0

@@ -21,11 +21,12 @@ class Workload:
     """One client's wishes."""
 
     def __init__(
-        self, client: "SimClient", rng: random.Random, *, resources: int, busy: bool
+        self, client: "SimClient", rng: random.Random, *, resources: int, busy: bool, hoards: bool
     ) -> None:
         self._client = client
         self._rng = rng
         self._resources = resources
+        self._hoards = hoards
         self.gap_us = (20_000, 300_000) if busy else (60_000, 900_000)
         """Between two operations."""
         self._wanted_max = 8 if busy else WANTED_MAX
@@ -35,7 +36,9 @@ class Workload:
         client, rng = self._client, self._rng
         held = client.core.handles
         choice = rng.random()
-        if choice < 0.12:
+        if self._hoards and choice < 0.5 and not (held or client.wanted):
+            self._hoard(now_us)
+        elif choice < 0.12:
             self._look(held, now_us)
         elif held and choice < 0.47:
             client.release(rng.choice(held), now_us)
@@ -83,6 +86,25 @@ class Workload:
         """End a grant as an administrator: its own client is as good as any to ask for it."""
         now = self._rng.random() < 0.4
         self._client.force(handle.resource, handle.token, now_us, now=now)
+
+    def _hoard(self, now_us: int) -> None:
+        """Ask for several locks of one ttl, which only other hoarders want."""
+        ttl_ms = self._rng.choice([300, 300, 1_000])
+        for number in self._rng.sample(range(8), self._rng.randint(2, 6)):
+            self._want(f"h{number}", now_us, ttl_ms=ttl_ms)
+
+    def _want(self, resource: str, now_us: int, *, ttl_ms: int) -> None:
+        wanted = Acquire(
+            resource=resource,
+            owner=f"c{self._client.number}",
+            ttl_ms=ttl_ms,
+            wait_ms=0,
+            metadata=None,
+            limit_us=now_us + ASK_US,
+            on_done=lambda result: self._client.done(wanted, result),
+            renews=True,
+        )
+        self._client.acquire(wanted, now_us)
 
     def _acquire(self, now_us: int) -> None:
         rng = self._rng

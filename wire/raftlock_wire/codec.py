@@ -79,19 +79,32 @@ def array_body_offset(data: bytes | memoryview) -> int:
     return 3 if first == 0xDC else 5
 
 
+def array_count(data: bytes) -> int:
+    """Return how many elements the array announces with which `data` begins; 0 if it begins with none."""
+    if data[:1] in (b"\xdc", b"\xdd"):
+        return int.from_bytes(data[1 : array_body_offset(data)], "big")
+    return data[0] & 0x0F if data and data[0] & 0xF0 == 0x90 else 0
+
+
 def split_array(data: bytes) -> list[bytes]:
     """Return the encoding of each element of the array in `data`, unchanged and in order.
 
-    For the few frames whose messages do not all go the same way: decision 2 keeps the client's bytes.
+    For the few frames whose messages do not all go the same way: decision 2 keeps the client's bytes. Raise BadFrame unless
+    `data` is one whole array; what its elements hold is not checked.
     """
     unpacker = msgpack.Unpacker(max_buffer_size=0, read_size=len(data) or 1, strict_map_key=False)
     unpacker.feed(data)
-    count = unpacker.read_array_header()
     parts = []
-    start = unpacker.tell()
-    for _ in range(count):
-        unpacker.skip()
-        end = unpacker.tell()
-        parts.append(data[start:end])
-        start = end
+    try:
+        count = unpacker.read_array_header()
+        start = unpacker.tell()
+        for _ in range(count):
+            unpacker.skip()
+            end = unpacker.tell()
+            parts.append(data[start:end])
+            start = end
+    except (ValueError, msgpack.exceptions.UnpackException) as error:
+        raise BadFrame(f"not a whole array: {error or type(error).__name__}") from error
+    if start != len(data):
+        raise BadFrame(f"{len(data) - start} bytes follow the array")
     return parts

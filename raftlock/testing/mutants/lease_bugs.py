@@ -49,21 +49,25 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="leases renewed together while a command on one is in flight",
         breaks="it is answered OK, and the command that is on its way ends or shortens it (L3)",
-        edits=(Edit(f"{_LEASES}.renew_all", "if self._in_flight else", "if not terms else"),),
+        edits=(Edit(f"{_RENEWING}._ordinary", "token not in waiting", "waiting is not None"),),
         directed=_TOGETHER,
     ),
     Mutant(
         name="leases renewed together, answered by the state at their receipt",
         breaks="one that ended before the round was confirmed is answered OK (L4)",
         edits=(
-            Edit(f"{_RENEWING}._renewed_together", "!= together.changes:", "< together.changes:"),
+            Edit(
+                f"{_RENEWING}._renewed_together",
+                "not together.cohort.is_intact:",
+                "not together.tokens:",
+            ),
         ),
         directed=_TOGETHER,
     ),
     Mutant(
         name="a lease renewed by what the leader knew before its change",
         breaks="it is answered OK with a ttl that it has no more, or after an administrator let it run out (L3)",
-        edits=(Edit(f"{_LEASES}.granted", "self.own.forget(tokens)", "pass"),),
+        edits=(Edit(f"{_LEASES}.granted", "self.locks.set_apart(tokens)", "pass"),),
         directed=_TOGETHER,
     ),
     Mutant(
@@ -81,7 +85,37 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="leases renewed together, and none re-armed",
         breaks="they are answered OK, and end at their first deadlines (L4)",
-        edits=(Edit(f"{_LEASES}.renew_all", "receipt_us + one.ttl_ms * 1_000", "0"),),
+        edits=(
+            Edit(
+                f"{_LEASES}.renew_all",
+                "gather(own, deadline_us)",
+                "gather(own, self.locks.latest_us(own))",
+            ),
+        ),
+        directed=_TOGETHER,
+    ),
+    Mutant(
+        name="a cohort with the deadline of a renewal that was overtaken",
+        breaks="its leases end before the later renewal's ttl has passed (L3)",
+        edits=(Edit(f"{_LEASES}.renew_all", "latest_us(own) > deadline_us", "latest_us(own) < 0"),),
+        directed="unit/server/test_renewing.py::test_a_renewal_that_was_overtaken_moves_no_deadline_back",
+    ),
+    Mutant(
+        name="a cohort renewed again, and not re-armed",
+        breaks="its leases are answered OK, and end at the deadline of its first renewal (L4)",
+        edits=(Edit(f"{_RENEWING}._renew_again", "receipt_us + terms[0].ttl_ms * 1_000", "0"),),
+        directed=_TOGETHER,
+    ),
+    Mutant(
+        name="a cohort renewed again while a command on a member is in flight",
+        breaks="it is answered OK, and the command that is on its way ends or shortens it (L3)",
+        edits=(Edit(f"{_RENEWING}._renew_again", "cohort.members.keys()", "()"),),
+        directed=_TOGETHER,
+    ),
+    Mutant(
+        name="a cohort renewed by whoever repeats its request",
+        breaks="another principal keeps the locks alive (R8)",
+        edits=(Edit(f"{_RENEWING}._renew_again", "== renewal.origin.principal", "is not None"),),
         directed=_TOGETHER,
     ),
     Mutant(

@@ -22,6 +22,7 @@ from bench.peers.protobuf import chunk, fields, number, varint
 from bench.stub import Stub
 from raftlock.client.lean import OWN_IDS, LeanConnection, open_all
 from raftlock.client.load import LoadConnection, Tally, run_load
+from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 
@@ -277,18 +278,50 @@ def test_tally_without_answers_has_zeros() -> None:
     assert Tally().percentiles_ms(0.5, 1.0) == [0.0, 0.0]
 
 
-async def test_leases_are_renewed_from_their_acquire_on_until_that_takes_too_long() -> None:
+@pytest.mark.parametrize(("changing", "requests"), [(False, 2), (True, 4)])
+async def test_leases_are_renewed_from_their_acquire_on_until_that_takes_too_long(
+    changing: bool, requests: int
+) -> None:
     """Each whole batch three times a ttl; an answer that is missing for a ttl says that so many cannot be kept."""
     filler = leases.Filler(0, 5, "run")
     filler.grants = [(f"r{i}", i + 1) for i in range(5)]
-    sent: list[int] = []
-    filler.send = lambda frame: sent.extend(len(r[2]) for r in frame)  # type: ignore[method-assign]
+    sent: list[Any] = []
+    filler.send_encoded = lambda payload: sent.extend(unpack(payload))  # type: ignore[method-assign]
 
     with pytest.raises(leases.NotKept, match="5"):
-        await leases.Renewals(batch=2, ttl_s=0.03).go_on([filler], 10)
+        await leases.Renewals(batch=2, ttl_s=0.03, changing=changing).go_on([filler], 10)
 
     # Two whole batches; the fifth lease waits for a sixth, or for the end of the acquires.
-    assert (set(sent), filler.batched, len(sent) >= 4) == ({2}, 4, True)
+    assert ({frozenset(r[2]) for r in sent}, len({r[2] for r in sent}), filler.batched) == (
+        {frozenset(filler.grants[:2]), frozenset(filler.grants[2:4])},
+        requests,
+        4,
+    )
+
+
+@pytest.mark.parametrize("at", [0, 7, 19])
+@pytest.mark.parametrize(
+    ("item", "errors"),
+    [
+        ((int(Status.OK), None, 0x9500C0, 100, 0), {}),
+        ((int(Status.NOT_HELD), 0x9500C0), {"renew item NOT_HELD": 1}),
+        ((int(Status.ENDING), None, 7, 10_000, 9_999), {"renew item ENDING": 1}),
+    ],
+)
+async def test_each_lease_of_an_answer_is_counted_by_its_status(
+    at: int, item: tuple[Any, ...], errors: dict[str, int]
+) -> None:
+    """Whether the answer is decoded or not."""
+    filler = leases.Filler(0, 1, "run")
+    filler.send_encoded = lambda _: None  # type: ignore[method-assign,assignment]
+    filler.renew(1, 0, 20, 0.0)
+    items: list[Any] = [(int(Status.OK), None, 7, 10_000, 9_999)] * 20
+    items[at] = item
+    payload = pack((1, (leases.FILL_SLOTS + 1, int(Status.OK), True, items)))
+
+    filler.data_received(len(payload).to_bytes(4, "big") + payload)
+
+    assert (filler.items_ok, filler.statuses, filler.renewing) == (20 - len(errors), errors, {})
 
 
 async def test_what_goes_wrong_beside_the_renewals_is_an_error_of_the_run(
@@ -299,6 +332,8 @@ async def test_what_goes_wrong_beside_the_renewals_is_an_error_of_the_run(
     monkeypatch.setattr(leases, "find_leader", AsyncMock())
     monkeypatch.setattr(leases, "filled", AsyncMock(return_value=([], 1.0)))
     monkeypatch.setattr(leases, "measure", AsyncMock(return_value=beside))
-    options = Namespace(leases=1, batch=1, ttl=10.0, seconds=1e-9, beside="pipelined")
+    options = Namespace(
+        leases=1, batch=1, ttl=10.0, seconds=1e-9, beside="pipelined", changing=False
+    )
 
     assert (await leases.renew([], options))["errors"] == {"beside: OVERLOADED": 3}

@@ -1,20 +1,23 @@
 """Leases that are renewed together fare as they would alone, whatever else happens to them meanwhile."""
 
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import PropertyMock, patch
 
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raftlock.locks import LockTable, packing
-from raftlock.server import key_ranges, renewing
+from raftlock.locks import LockTable, own_leases, packing
+from raftlock.server import door, key_ranges, renewing, repeats
+from raftlock.server.cohorts import LockTimers
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.server.kit import RELEASE, Nodes, renew
 
-TTLS_MS = (150, 150, 400, 5_000, 0, 60_000)
+TTLS_MS = (150, 150, 400, 5_000, 0, 60_000, 400)
 """Of the locks: own leases, one in its session, one of the logged class."""
 EVERY = tuple(range(len(TTLS_MS)))
+ALIKE = (2, 6)
+"""Of one ttl, and of two entries."""
 NEVER_TOGETHER = 10_000
 
 Step = tuple[str, Any]
@@ -22,7 +25,7 @@ locks = st.sampled_from(EVERY)
 steps = st.one_of(
     st.tuples(
         st.sampled_from(["renew", "renew", "renew as a stranger", "renew by other tokens"]),
-        st.lists(locks, min_size=1, max_size=8),
+        st.lists(locks, min_size=1, max_size=8) | st.just(ALIKE),
     ),
     st.tuples(st.sampled_from(["release", "shorten", "make logged", "let run out"]), locks),
     st.tuples(st.just("wait"), st.sampled_from([1, 2, 3, 60, 130])),
@@ -86,7 +89,8 @@ def told(story: list[Step], *, together_min: int, young_max: int) -> list[tuple[
     end: list[Step] = [("slow disks", False), ("cut off", False), ("wait", 80)]
     with (
         patch.object(renewing, "TOGETHER_MIN", together_min),
-        patch.object(renewing, "ENCODED_MIN", 3),
+        patch.object(renewing, "ENCODED_MIN", 2),
+        patch.object(repeats, "REQUEST_SIZE_MIN", 1),
         patch.object(packing, "NURSERY_MAX", young_max),
         patch.object(packing, "YOUNG_MAX", young_max),
     ):
@@ -106,6 +110,14 @@ def told(story: list[Step], *, together_min: int, young_max: int) -> list[tuple[
 @example([("renew", EVERY), ("wait", 10), ("let run out", 3), ("wait", 10), ("renew", EVERY)], 0)
 @example([("renew", EVERY), ("wait", 10), ("shorten", 3), ("wait", 10), ("renew", EVERY)], 0)
 @example([("renew", EVERY), ("renew as a stranger", EVERY), ("renew by other tokens", EVERY)], 0)
+@example([("renew", ALIKE), ("wait", 130), ("renew", ALIKE), ("wait", 500)], 0)
+@example([("renew", ALIKE), ("wait", 10), ("renew as a stranger", ALIKE)], 0)
+@example([("renew", ALIKE), ("wait", 10), ("renew", ALIKE), ("release", 6), ("renew", ALIKE)], 0)
+@example([("renew", ALIKE), ("wait", 10), ("let run out", 6), ("wait", 10), ("renew", ALIKE)], 0)
+@example(
+    [("renew", ALIKE), ("slow disks", True), ("shorten", 6), ("renew", ALIKE), ("wait", 60)], 0
+)
+@example([("renew", ALIKE), ("wait", 60), ("renew", (6,)), ("wait", 60), ("renew", ALIKE)], 0)
 def test_leases_fare_together_as_they_do_alone(story: list[Step], young_max: int) -> None:
     """The same answers at the same time, the same deadlines, and the same counts for the audit (L3, L4, L6, R8)."""
     together = told(story, together_min=1, young_max=young_max)
@@ -123,7 +135,7 @@ def test_each_lease_of_a_large_request_has_its_own_answer() -> None:
         Status.OK,
         Status.NOT_HELD,
         Status.ENDING,
-        *[Status.OK] * 3,
+        *[Status.OK] * 4,
     ]
 
 
@@ -132,7 +144,7 @@ def test_a_lease_is_read_in_the_table_once_and_forgotten_at_its_end() -> None:
     world = Story()
     world.do(10, "renew", EVERY[:4])
     world.do(11, "wait", 10)
-    known = world.nodes.drivers[world.leader].leading.leases.own
+    known = world.nodes.drivers[world.leader].leading.leases.locks._of
     with patch.object(LockTable, "stored_all", side_effect=AssertionError):
         world.do(12, "renew", EVERY[:4])
         world.do(13, "wait", 10)
@@ -142,14 +154,44 @@ def test_a_lease_is_read_in_the_table_once_and_forgotten_at_its_end() -> None:
     assert (renewed, len(known)) == (([Status.OK] * 4, 4), 1)
 
 
+def test_a_request_that_comes_again_touches_no_single_lease() -> None:
+    """The door checks no lease of it, none is decoded, and its cohort stays as it is."""
+    world, many = Story(), ALIKE * 40
+    world.do(10, "renew", many)
+    world.do(11, "wait", 10)
+    with (
+        patch.object(door, "check_request", side_effect=AssertionError),
+        patch.object(repeats.Repeat, "_leases", PropertyMock(side_effect=AssertionError)),
+        patch.object(LockTimers, "gather", side_effect=AssertionError),
+    ):
+        world.do(12, "renew", many)
+        world.do(13, "wait", 10)
+
+    assert [item[0] for item in world.seen()[0][12][3]] == [Status.OK] * 80
+
+
+def test_a_renewal_that_was_overtaken_moves_no_deadline_back() -> None:
+    """It waited for its turn while a later one of the same lease went first (L3)."""
+    world = Story()
+    leases = world.nodes.drivers[world.leader].leading.leases
+    asked = [world.grants[n][:2] for n in ALIKE]
+    own = own_leases(world.nodes.drivers[world.leader].table, asked)
+    late_us = world.nodes.drivers[world.leader].clock.stamp_us + 1_000
+    leases.renew_all(dict(own), 400, late_us)
+
+    leases.renew_all(dict(own), 400, late_us - 1)
+
+    assert [leases.locks.get(token) for _, token in asked] == [late_us + 400_000] * 2
+
+
 def test_no_dict_of_a_leader_grows_with_its_leases() -> None:
     """Turns split them: one with a million tokens stalled the loop whenever it was made anew."""
     with patch.object(key_ranges, "RANGE_MAX", 2):
         world = Story()
         world.do(10, "renew", EVERY)
-        world.do(11, "wait", 10)
+        world.do(11, "wait", 100)
     leases = world.nodes.drivers[world.leader].leading.leases
 
-    sizes = [len(one) for one in (*leases.own.parts(), *leases.locks._near.dicts)]
+    sizes = [len(one) for one in (*leases.locks._of.dicts, *leases.locks._near.dicts)]
 
-    assert sizes == [1] * (4 + 5)
+    assert (max(sizes), sum(sizes)) == (1, 5 + 4)

@@ -6,7 +6,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.locks.records import Waiter
-from raftlock_wire.codec import array_body_offset, array_header, pack, split_array, unpack
+from raftlock_wire.codec import (
+    array_body_offset,
+    array_count,
+    array_header,
+    pack,
+    split_array,
+    unpack,
+)
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.messages import GrantState, Op
 from raftlock_wire.own import pack_own
@@ -93,6 +100,19 @@ def test_an_array_is_split_into_the_bytes_that_it_was_made_of(items: list[object
         [pack(item) for item in items],
         data,
     )
+
+
+@pytest.mark.parametrize("data", [b"", b"\x01", b"\x92\x01", b"\x91\x01\x01", b"\x91\xc1"])
+def test_what_is_not_one_whole_array_is_not_split(data: bytes) -> None:
+    """Nothing, a number, too little, too much, and a byte that msgpack does not have."""
+    with pytest.raises(BadFrame, match="array"):
+        split_array(data)
+
+
+@given(values | st.lists(st.none(), max_size=40))
+def test_only_an_array_announces_elements(value: object) -> None:
+    """As many as it has."""
+    assert array_count(pack(value)) == (len(value) if isinstance(value, list | tuple) else 0)
 
 
 @pytest.mark.parametrize("count", [0, 15, 16, 65_535, 65_536])
