@@ -101,7 +101,7 @@ class LockTimers(Timers[str]):
         """Return the latest deadline of these tokens; 0 if none is armed."""
         pairs = zip(tokens, self._cohorts_of(tokens), strict=True)
         keys = {token if cohort is None else cohort.key for token, cohort in pairs}
-        return max(filter(None, map(super().get, keys)), default=0)
+        return max(filter(None, map(self.get, keys)), default=0)
 
     def set_apart(self, tokens: Collection[int]) -> None:
         """Take tokens out of their cohorts, and forget their terms. Each keeps its deadline."""

@@ -49,6 +49,7 @@ class Leases:
         self.locks = LockTimers()
         self.sessions: Timers[int] = Timers()
         self.waits: Timers[Wait] = Timers()
+        self._timers: list[Timers[Any]] = [self.locks, self.sessions, self.waits]
         self._revs = FirstRevs()
         self._in_flight: dict[int, int] = {}
         self._expiring: set[int] = set()
@@ -75,14 +76,12 @@ class Leases:
 
     def parts(self) -> list[Any]:
         """Return the containers of the deadlines: who keeps them beyond `end` can free them in slices."""
-        wholes = self.locks, self.sessions, self.waits
-        return [part for whole in wholes for part in whole.parts()]
+        return [part for timers in self._timers for part in timers.parts()]
 
     def end(self) -> None:
         """Drop all deadlines: they belong to one node and term (L1)."""
-        self.locks.clear()
-        self.sessions.clear()
-        self.waits.clear()
+        for timers in self._timers:
+            timers.clear()
         self._revs = FirstRevs()
         self._in_flight.clear()
         self._expiring.clear()
@@ -435,7 +434,7 @@ class Leases:
     def next_us(self) -> int | None:
         """Return the lease clock's time of the next work, or None."""
         earliest_us = None if self._look_us >= NEVER_US - AHEAD_US else self._look_us
-        for timers in (self.locks, self.sessions, self.waits):
+        for timers in self._timers:
             next_us = timers.next_us()
             if next_us is not None and (earliest_us is None or next_us < earliest_us):
                 earliest_us = next_us
@@ -444,9 +443,8 @@ class Leases:
     def tidy(self, now_us: int) -> None:
         """Keep the dead entries below the living, and what is due late small."""
         self.locks.settle(now_us)
-        self.locks.tidy()
-        self.sessions.tidy()
-        self.waits.tidy()
+        for timers in self._timers:
+            timers.tidy()
 
 
 def _keys_of(expires: Iterable[Command]) -> list[int]:

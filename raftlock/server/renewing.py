@@ -30,9 +30,11 @@ from raftlock_wire.status import Status
 Answer = tuple[Any, ...]
 
 TOGETHER_MIN = 4
-"""Leases of one request from which on it pays to look at them together."""
+"""Leases of one request and ttl from which on it pays to look at them together."""
 TOGETHER_SHARE = 4
 """So many leases that go together take as much of a turn as one that goes alone."""
+COHORT_LOOKS = 3
+"""And to make a cohort as much as so many that go alone: each few leases of a request may have another ttl."""
 ENCODED_MIN = 64
 """Leases from which on an answer is joined from encoded parts, and goes in a frame of its own."""
 _EXTENDING = (RenewalClass.OWN, RenewalClass.OFFER, RenewalClass.LOGGED)
@@ -134,6 +136,9 @@ class Renewing:
         alone = set(range(len(asked)))
         tokens = list(map(_token, asked))
         for ttl_ms, own in self._ordinary(table, renewal, tokens).items():
+            if len(own) < TOGETHER_MIN:
+                continue
+            self._looks_left -= COHORT_LOOKS
             some = list(map(tokens.__getitem__, own))
             members = dict(zip(some, own.values(), strict=True))
             cohort = self.leases.renew_all(members, ttl_ms, receipt_us)

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from raftlock.locks import LockTable, own_leases, packing
 from raftlock.server import door, key_ranges, renewing, repeats
 from raftlock.server.cohorts import LockTimers
+from raftlock_wire import limits
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.server.kit import RELEASE, Nodes, renew
@@ -139,6 +140,7 @@ def test_each_lease_of_a_large_request_has_its_own_answer() -> None:
     ]
 
 
+@patch.object(renewing, "TOGETHER_MIN", 1)
 def test_a_lease_is_read_in_the_table_once_and_forgotten_at_its_end() -> None:
     """However often it is renewed: a large table is in no cache."""
     world = Story()
@@ -170,6 +172,22 @@ def test_a_request_that_comes_again_touches_no_single_lease() -> None:
     assert [item[0] for item in world.seen()[0][12][3]] == [Status.OK] * 80
 
 
+def test_cohorts_are_work_of_a_turn_however_small() -> None:
+    """Each few leases of a request may have another ttl. Too few of one go alone."""
+    world = Story()
+    leases = world.nodes.drivers[world.leader].leading.leases
+    with (
+        patch.object(renewing, "TOGETHER_MIN", 2),
+        patch.object(limits, "TURN_RENEWALS_MAX", 2 * renewing.COHORT_LOOKS),
+    ):
+        world.do(10, "renew", (0, 1, 3, *ALIKE))
+        world.do(11, "renew", (3, 3))
+        world.do(12, "wait", 1)
+
+    tokens = [grant[1] for grant in world.grants]
+    assert [n for n, known in enumerate(leases.locks.known(tokens)) if known] == [0, 1, *ALIKE]
+
+
 def test_a_renewal_that_was_overtaken_moves_no_deadline_back() -> None:
     """It waited for its turn while a later one of the same lease went first (L3)."""
     world = Story()
@@ -184,6 +202,7 @@ def test_a_renewal_that_was_overtaken_moves_no_deadline_back() -> None:
     assert [leases.locks.get(token) for _, token in asked] == [late_us + 400_000] * 2
 
 
+@patch.object(renewing, "TOGETHER_MIN", 1)
 def test_no_dict_of_a_leader_grows_with_its_leases() -> None:
     """Turns split them: one with a million tokens stalled the loop whenever it was made anew."""
     with patch.object(key_ranges, "RANGE_MAX", 2):
