@@ -178,10 +178,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="deadlines kept when elected again",
         breaks="they are of an earlier term, and leases were renewed by others since (L1)",
-        edits=(
-            Edit(f"{_LEASES}.end", "self.locks.clear()", "pass"),
-            Edit(f"{_LEASES}.end", "self.sessions.clear()", "pass"),
-        ),
+        edits=(Edit(f"{_LEASES}.end", "timers.clear()", "self.waits.clear()"),),
         directed="unit/server/test_leases.py::test_nothing_of_an_earlier_leadership_is_left",
     ),
     Mutant(
