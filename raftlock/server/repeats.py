@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import Any
 
 from raftlock_wire import limits
-from raftlock_wire.codec import array_count, split_array, unpack
+from raftlock_wire.codec import array_count, array_header, split_array, unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.messages import Op
 
@@ -59,7 +59,9 @@ def with_repeats(payload: bytes, known: Container[bytes]) -> tuple[Any, ...] | N
         repeats = [_repeat(part, known) for part in parts]
         if not any(repeats):
             return None
-        return tuple([one or unpack(part) for one, part in zip(repeats, parts, strict=True)])
+        # Each in an array, as in its frame: the decoder bounds the depth.
+        pairs = zip(repeats, parts, strict=True)
+        return tuple([one or unpack(array_header(1) + part)[0] for one, part in pairs])
     except BadFrame:
         return None
 

@@ -52,6 +52,7 @@ def sorted_out(payload: bytes, known: Collection[bytes]) -> Any:
 @example([(RENEW, 1, FEW), (RENEW, NUMBER_MAX + 1, FEW)], [])
 @example([(RENEW, 1, FEW)], [(3, 1, b"\xcc\x00")])  # the id 0, in two bytes
 @example([(RENEW, 1, FEW), (RENEW, 2, "x")], [(18, 1, b"\xff")])  # no UTF-8 beside it
+@example([(RENEW, 1, FEW), 1], [(16, 0, b"\x91" * 1_024)])  # too deep, by the frame's own array
 def test_a_frame_says_the_same_whatever_is_known(
     frame: list[Any], spliced: list[tuple[int, int, bytes]]
 ) -> None:
