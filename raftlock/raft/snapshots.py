@@ -72,7 +72,9 @@ def on_install_result(
         return
     if message.next_offset >= meta.size:
         _has_all(progress, meta)
-    else:
+    elif message.next_offset != progress.snapshot_offset:
+        # Not for the answer to a second copy: each part after it would go twice as well, and once more with every timeout,
+        # until the log waits behind their reads (the Sorcerer's Apprentice Syndrome, RFC 1123 4.2.3.1).
         progress.snapshot_offset = message.next_offset
         progress.snapshot_asked_us = 0
 

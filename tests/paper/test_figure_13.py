@@ -91,6 +91,21 @@ def test_a_chunk_that_got_lost_is_asked_for_again() -> None:
     assert (len(first), none, settle(raft).snapshot_wanted) == (1, [], first)
 
 
+def test_a_chunk_that_was_sent_twice_is_followed_by_one() -> None:
+    """Both copies are answered. A chunk for each answer would double all that follow (seed 1189 of `everything`)."""
+    raft = lagging_leader()
+    settle(raft)
+    stored = InstallSnapshotResult(
+        term=raft.term, meta_index=Index(4), meta_sha256=b"h" * 32, next_offset=4, round=0
+    )
+    wanted = []
+    for _ in range(2):
+        raft.step(NodeId(2), stored, T)
+        wanted.append([w.offset for w in settle(raft).snapshot_wanted])
+
+    assert wanted == [[4], []]
+
+
 def test_a_snapshot_whose_file_is_gone_begins_anew() -> None:
     """When the driver cannot read it any more, the current one is sent from its beginning."""
     raft = lagging_leader()

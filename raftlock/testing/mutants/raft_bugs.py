@@ -192,6 +192,18 @@ BUGS: tuple[Mutant, ...] = (
         directed="sim/test_directed.py::test_a_follower_takes_over_the_term_of_who_leads_it",
     ),
     Mutant(
+        name="a chunk for the answer to each copy of the one before",
+        breaks="copies multiply with each timeout, and the log waits behind their reads (decision 16)",
+        edits=(
+            Edit(
+                "raftlock.raft.snapshots:on_install_result",
+                "elif message.next_offset != progress.snapshot_offset:",
+                "else:",
+            ),
+        ),
+        directed="paper/test_figure_13.py::test_a_chunk_that_was_sent_twice_is_followed_by_one",
+    ),
+    Mutant(
         name="a commit index beyond what is known to match",
         breaks="a follower commits an entry of its own that the leader does not have (Raft figure 2)",
         edits=(
