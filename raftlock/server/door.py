@@ -10,7 +10,7 @@ from typing import Any
 from raftlock.server.access import Rights, denied
 from raftlock.server.repeats import is_repeat, with_repeats
 from raftlock_wire import limits
-from raftlock_wire.codec import array_body_offset, array_header, split_array, unpack
+from raftlock_wire.codec import array_body_offset, array_count, array_header, split_array, unpack
 from raftlock_wire.errors import BadField, BadFrame
 from raftlock_wire.messages import Op, check_request
 from raftlock_wire.status import Status
@@ -187,9 +187,8 @@ def _sort_slowly(
     ordinary_room: int,
     reason: str,
 ) -> Sorted:
-    parts = split_array(payload)
-    kept: list[bytes] = []
-    passed: list[bytes] = []
+    kept: list[int] = []
+    passed: list[int] = []
     logged: list[Request] = []
     others: list[Request] = []
     refused: list[Answer] = []
@@ -198,7 +197,7 @@ def _sort_slowly(
     # What is answered here is taken out by its id: two of one would go out together, and one of them without an answer.
     mixed = any(not (type(r) is tuple and r and r[0] in (_ACQUIRE, _RELEASE)) for r in requests)
     ids: set[int] = set()
-    for part, request in zip(parts, requests, strict=True):
+    for position, request in enumerate(requests):
         try:
             if not is_repeat(request):
                 check_request(request)
@@ -224,17 +223,27 @@ def _sort_slowly(
                 refused.append(overloaded(request, "queue" if reason == AUDIT_FULL else reason))
                 continue
             ordinary += code in LOGGED
-        passed.append(part)
+        passed.append(position)
         if code in LOGGED:
-            kept.append(part)
+            kept.append(position)
             logged.append(request)
             if code == _ACQUIRE:
                 session = request[2] if session in (0, request[2]) else -1
         else:
             others.append(request)
     plain = not others and all(request[0] in (_ACQUIRE, _RELEASE) for request in logged)
-    frame = payload if not refused else array_header(len(passed)) + b"".join(passed)
-    return Sorted(b"".join(kept), tuple(logged), ordinary, others, refused, plain, session, frame)
+    frame = array_header(len(passed)) + _encodings(payload, passed) if refused else payload
+    body = _encodings(payload, kept)
+    return Sorted(body, tuple(logged), ordinary, others, refused, plain, session, frame)
+
+
+def _encodings(payload: bytes, positions: list[int]) -> bytes:
+    """Return the bytes of these requests of a frame. To split it takes a walk over every lease that it renews."""
+    if not positions:
+        return b""
+    if len(positions) == array_count(payload):
+        return payload[array_body_offset(payload) :]
+    return b"".join(map(split_array(payload).__getitem__, positions))
 
 
 def nothing(refused: list[Answer]) -> Sorted:
