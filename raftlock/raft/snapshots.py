@@ -101,6 +101,9 @@ def on_install(state: RaftState, sender: NodeId, message: InstallSnapshot, now_u
     if meta.index <= state.commit_index:
         _answer(state, sender, meta, meta.size, message.round)
         return
+    if incoming is not None and incoming.storing and incoming.meta != meta:
+        # One part at a time, of whichever snapshot: each new one of the leader would add a part to a slow disk's queue.
+        return
     if incoming is None or incoming.meta != meta:
         incoming = state.incoming = Incoming(meta=meta)
     incoming.heard = (message.term, message.round)

@@ -459,7 +459,7 @@ class Driver:
             self._round_confirmed = max(self._round_confirmed, ready.round_confirmed)
             self._read_index = self.raft.commit_index
         for peer, meta, offset, size in ready.snapshot_wanted:
-            self._effects.jobs.append(ReadChunkJob(peer, meta, offset, size))
+            self._jobs_done.read(ReadChunkJob(peer, meta, offset, size))
         for meta, offset, data, done, number in ready.snapshot_chunks:
             self._effects.jobs.append(StoreChunkJob(number, meta, offset, data, done))
         self.applying.entries += ready.committed

@@ -1,6 +1,7 @@
 """What the disk has done for this node, and what follows from it for consensus, the table and its snapshots.
 
-It owns the jobs that came back and were not looked at yet. It must not know clients, nor who leads.
+It owns the jobs that came back and were not looked at yet, and the reads for peers that are under way. It must not know
+clients, nor who leads.
 """
 
 from typing import Any
@@ -23,6 +24,7 @@ from raftlock.server.jobs import (
 from raftlock.server.snapshots import Snapshots
 from raftlock.server.writing import Writing
 from raftlock_wire.entry import SnapshotMeta
+from raftlock_wire.ids import NodeId
 
 
 class JobsDone:
@@ -45,6 +47,14 @@ class JobsDone:
         self._snapshots = snapshots
         self._effects = effects
         self.came: list[tuple[Job, Any]] = []
+        self._wanted: dict[NodeId, ReadChunkJob] = {}
+        """For each peer that has a read under way, the last one that was asked for."""
+
+    def read(self, job: ReadChunkJob) -> None:
+        """Read a part of a snapshot, one at a time for a peer: consensus asks again after a timeout, however slow the disk."""
+        if job.peer not in self._wanted:
+            self._effects.jobs.append(job)
+        self._wanted[job.peer] = job
 
     def add(self, job: Job, result: Any) -> None:
         """Take a job back, done."""
@@ -74,12 +84,8 @@ class JobsDone:
                         self._effects.jobs.append(InstallJob(meta))
                     else:
                         self._raft.chunk_stored(number)
-                case ReadChunkJob(peer, meta, offset, _):
-                    if result is None:
-                        self._raft.snapshot_unavailable(peer)
-                    else:
-                        done = offset + len(result) >= meta.size
-                        self._raft.send_snapshot_chunk(peer, meta, offset, result, done)
+                case ReadChunkJob():
+                    self._was_read(job, result)
                 case InstallJob(meta):
                     self._installed(meta, result)
                 case CompactJob():
@@ -87,6 +93,17 @@ class JobsDone:
                 case SaveSnapshotJob():
                     self._part_saved(job, result)
         self._writing.let_go()
+
+    def _was_read(self, job: ReadChunkJob, data: bytes | None) -> None:
+        peer, meta, offset, _ = job
+        wanted = self._wanted.pop(peer)
+        if wanted != job:
+            self.read(wanted)
+        elif data is None:
+            self._raft.snapshot_unavailable(peer)
+        else:
+            done = offset + len(data) >= meta.size
+            self._raft.send_snapshot_chunk(peer, meta, offset, data, done)
 
     def _installed(self, meta: SnapshotMeta, loaded: Loaded | None) -> None:
         if loaded is None:

@@ -53,6 +53,7 @@ LIVENESS: dict[str, str] = {
     "no spinning": "a node does not take turn after turn at once without doing anything (decision 17)",
     "audit goes on": "what was applied over more than one segment's span of wall time finishes audit segments",
     "all answered": "after the faults stop, every request of every client is answered",
+    "all caught up": "after the faults stop, every member that runs applies what its leader has applied",
     "all drained": "when nobody wants anything any more, no lock, waiter or session is left (guarantee 7)",
 }
 """Exit code 128."""

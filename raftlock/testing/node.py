@@ -14,7 +14,7 @@ from raftlock.server.audit_jobs import AuditJob, AuditRunner
 from raftlock.server.config import ServerConfig
 from raftlock.server.driver import Driver
 from raftlock.server.effects import Effects
-from raftlock.server.jobs import InstallJob, Job, JobRunner, WriteJob
+from raftlock.server.jobs import InstallJob, Job, JobRunner, ReadChunkJob, WriteJob
 from raftlock.server.lease_clock import STALL_US
 from raftlock.server.membership_store import NodeStore, open_store
 from raftlock.storage import DiskFailed, StorageError
@@ -347,7 +347,9 @@ class SimNode:
         torn = self.tear_next_turn
         if torn:
             self._tear(effects)
-        self._jobs.extend(effects.jobs)
+        if effects.jobs:
+            self._jobs.extend(effects.jobs)
+            self._check_jobs()
         self._run_next_job()
         self._audit_jobs.extend(effects.audit_jobs)
         self._run_next_audit_job()
@@ -391,6 +393,15 @@ class SimNode:
             del effect_list[self._rng.randint(0, len(effect_list)) :]
 
     # disk
+
+    def _check_jobs(self) -> None:
+        """One job of a kind waits for the disk, and one read for each peer: a write of the log waits behind them all."""
+        kinds = [
+            f"reads for node {job.peer}" if isinstance(job, ReadChunkJob) else type(job).__name__
+            for job in self._jobs
+        ]
+        if len(set(kinds)) < len(kinds):
+            raise Violation("bounded queues", f"the disk of node {self.node_id} has to do {kinds}")
 
     def _run_next_job(self) -> None:
         if self._job_running or not self._jobs or self.driver is None:

@@ -25,6 +25,7 @@ UNDO_US = 4_000_000
 LEADER_US = 4_000_000
 REST_US = 2_000_000
 DRAIN_US = 40_000_000
+CATCH_UP_US = 2_000_000
 LATE_US = 300_000
 """Guarantee 4's 250 ms, and the way of the last renewal to the leader."""
 TTL_US_MAX = 5_000_000
@@ -126,6 +127,7 @@ def _phases(cluster: SimCluster, nemesis: Nemesis) -> None:
         raise Violation("all answered", f"clients {_busy(cluster)} still ask")
     if not world.run_until(lambda: not _left(cluster), limit_us=DRAIN_US, step_us=200_000):
         raise Violation("all drained", f"{_left(cluster)} when nobody wants any")
+    _catch_up(cluster)
     _check_end(cluster)
 
 
@@ -185,6 +187,26 @@ def _left(cluster: SimCluster) -> str:
     if any(counts) or table.handing_on or table.ending:
         return f"{counts} locks, waiters and sessions are left"
     return ""
+
+
+def _catch_up(cluster: SimCluster) -> None:
+    """A majority is enough for all that clients see: a member that never gets anywhere would go unnoticed."""
+    leader = cluster.leader()
+    assert leader is not None
+    assert leader.driver is not None
+    index, members = leader.driver.applied_index, leader.driver.raft.membership
+
+    def late() -> dict[int, int]:
+        return {
+            node.node_id: node.driver.applied_index
+            for node in cluster.nodes.values()
+            if node.driver is not None and node.store is not None
+            if members.lists(node.node_id, node.store.incarnation)
+            if node.driver.applied_index < index
+        }
+
+    if not cluster.world.run_until(lambda: not late(), limit_us=CATCH_UP_US, step_us=50_000):
+        raise Violation("all caught up", f"of {index} entries, members have applied {late()}")
 
 
 def _check_end(cluster: SimCluster) -> None:

@@ -146,6 +146,20 @@ def test_chunks_are_stored_in_order_and_never_mixed() -> None:
     ]
 
 
+def test_no_chunk_is_taken_while_one_of_another_snapshot_is_stored() -> None:
+    """A leader that compacts again and again would fill a slow disk's queue with beginnings (seed 1017 of `everything`)."""
+    raft = node(term=1)
+    later = install(0, b"zz", of=meta(5, 1, sha=b"z" * 32), done=False)
+    raft.step(NodeId(2), install(0, b"aaaa", of=meta(4, 1), done=False), 0)
+    raft.step(NodeId(2), later, 0)
+    (first,) = settle(raft).snapshot_chunks
+    raft.chunk_stored(first.number)
+    raft.step(NodeId(2), later, T)
+    (second,) = settle(raft).snapshot_chunks
+
+    assert (first.data, second.data) == (b"aaaa", b"zz")
+
+
 def test_a_chunk_without_room_is_not_answered_and_the_snapshot_begins_anew() -> None:
     """The leader asks again after an election timeout, and learns that it is to begin from the first byte."""
     raft = node(term=1)

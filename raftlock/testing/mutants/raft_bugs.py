@@ -204,6 +204,33 @@ BUGS: tuple[Mutant, ...] = (
         directed="paper/test_figure_13.py::test_a_chunk_that_was_sent_twice_is_followed_by_one",
     ),
     Mutant(
+        name="a chunk of each new snapshot, while one is stored",
+        breaks="a slow disk's queue grows with each snapshot of the leader (decision 16)",
+        edits=(
+            Edit(
+                "raftlock.raft.snapshots:on_install",
+                "incoming.storing and incoming.meta != meta",
+                "False",
+            ),
+        ),
+        profiles=("everything",),
+    ),
+    Mutant(
+        name="a read for each timeout, while one is under way",
+        breaks="a slow disk's queue grows, and makes the next read later still (decision 16)",
+        edits=(
+            Edit("raftlock.server.jobs_done:JobsDone.read", "job.peer not in self._wanted", "True"),
+            Edit("raftlock.server.jobs_done:JobsDone._was_read", "pop(peer)", "pop(peer, job)"),
+        ),
+        directed="unit/server/test_job_order.py::test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for",
+    ),
+    Mutant(
+        name="a snapshot whose file is gone is not begun anew",
+        breaks="a member stays behind for ever, and one more failure stops the cluster (Raft 7)",
+        edits=(Edit("raftlock.raft.snapshots:restart", "progress is not None", "False"),),
+        profiles=("everything",),
+    ),
+    Mutant(
         name="a commit index beyond what is known to match",
         breaks="a follower commits an entry of its own that the leader does not have (Raft figure 2)",
         edits=(

@@ -1,6 +1,10 @@
-"""The order of jobs that one turn leads to."""
+"""The order of jobs that one turn leads to, and how many are under way."""
 
-from raftlock.server.jobs import InstallJob, StoreChunkJob, WriteDone, WriteJob
+from unittest.mock import call, patch
+
+from raftlock.raft.ready import SnapshotWanted
+from raftlock.server.driver import Driver
+from raftlock.server.jobs import InstallJob, ReadChunkJob, StoreChunkJob, WriteDone, WriteJob
 from raftlock_wire.entry import HardState, SnapshotMeta, Write
 from raftlock_wire.ids import Index, NodeId, Term
 from tests.unit.server.kit import make_driver, members_of
@@ -25,3 +29,39 @@ def test_a_term_is_written_before_a_snapshot_of_it_is_installed() -> None:
         WriteJob((waiting,)),
         InstallJob(meta),
     ]
+
+
+def read_of(peer: int, offset: int) -> ReadChunkJob:
+    """Return the read of four bytes of a snapshot of ten."""
+    meta = SnapshotMeta(Index(5), Term(1), 0, 0, members_of(3).encode(), 10, b"h" * 32)
+    return ReadChunkJob(NodeId(peer), meta, offset, 4)
+
+
+def reads_for(driver: Driver, *wanted: ReadChunkJob) -> list[ReadChunkJob]:
+    """Return what a turn gives to the disk when consensus wants these reads."""
+    driver.raft.state.snapshot_wanted += [SnapshotWanted(*job) for job in wanted]
+    driver.link_lost(NodeId(3))
+    return [job for job in driver.turn(1_000, 1).jobs if isinstance(job, ReadChunkJob)]
+
+
+def test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for() -> None:
+    """Else each timeout adds one, which makes the next read later still (seed 1016 of `everything`)."""
+    driver = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
+    given = [reads_for(driver, read_of(2, 0), read_of(3, 0)) for _ in range(2)]
+    driver.job_done(read_of(2, 0), b"0123")
+    with patch.object(driver.raft, "send_snapshot_chunk") as send:
+        given += [reads_for(driver), reads_for(driver, read_of(2, 0))]
+
+    assert given == [[read_of(2, 0), read_of(3, 0)], [], [], [read_of(2, 0)]]
+    assert send.call_args_list == [call(*read_of(2, 0)[:3], b"0123", False)]
+
+
+def test_another_read_that_was_asked_for_meanwhile_comes_next() -> None:
+    """The last one alone, and at once: what was read before it is not wanted any more."""
+    driver = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
+    given = [reads_for(driver, read_of(2, offset)) for offset in (0, 4, 8)]
+    driver.job_done(read_of(2, 0), b"0123")
+    with patch.object(driver.raft, "send_snapshot_chunk") as send:
+        given.append(reads_for(driver))
+
+    assert (given, send.called) == ([[read_of(2, 0)], [], [], [read_of(2, 8)]], False)
