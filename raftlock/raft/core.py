@@ -279,17 +279,17 @@ class Raft:
         """Learn that the snapshot's file is gone."""
         snapshots.restart(self._state, peer)
 
-    def chunk_stored(self, chunk_number: int) -> None:
-        """Learn that a part of a received snapshot is stored."""
-        snapshots.chunk_stored(self._state, chunk_number)
+    def chunk_stored(self) -> None:
+        """Learn that the part of a snapshot that was under way to the disk is stored."""
+        snapshots.chunk_stored(self._state)
 
     def snapshot_installed(self, meta: SnapshotMeta) -> None:
         """Learn that a received snapshot is durable and its state loaded."""
         snapshots.installed(self._state, meta)
 
-    def chunk_not_stored(self, chunk_number: int) -> None:
+    def chunk_not_stored(self) -> None:
         """Learn that there was no room for a part of a snapshot: the leader begins again, an election timeout later."""
-        snapshots.chunk_not_stored(self._state, chunk_number)
+        snapshots.chunk_not_stored(self._state)
 
     def snapshot_rejected(self, meta: SnapshotMeta) -> None:
         """Learn that what was received is not the snapshot that was named."""

@@ -34,7 +34,6 @@ class SnapshotChunk(NamedTuple):
     offset: int
     data: bytes
     done: bool
-    number: int
 
 
 @dataclass(slots=True)

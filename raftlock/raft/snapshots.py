@@ -115,26 +115,21 @@ def on_install(state: RaftState, sender: NodeId, message: InstallSnapshot, now_u
     incoming.storing = True
     incoming.installing = message.done
     incoming.next_offset = message.offset + len(message.data)
-    state.chunk_number += 1
-    state.snapshot_chunks.append(
-        SnapshotChunk(meta, message.offset, message.data, message.done, state.chunk_number)
-    )
+    state.snapshot_chunks.append(SnapshotChunk(meta, message.offset, message.data, message.done))
 
 
-def chunk_stored(state: RaftState, number: int) -> None:
+def chunk_stored(state: RaftState) -> None:
     """Tell the leader that a part is stored, and what comes next."""
     incoming = state.incoming
-    if incoming is None or number != state.chunk_number or not incoming.storing:
-        return
+    assert incoming is not None
     incoming.storing = False
     round_ = incoming.round_in(state.current_term)
     _answer(state, state.leader_id, incoming.meta, incoming.next_offset, round_)
 
 
-def chunk_not_stored(state: RaftState, number: int) -> None:
+def chunk_not_stored(state: RaftState) -> None:
     """Forget the snapshot under way. Nothing is answered, so that the leader waits before it asks where to begin."""
-    if state.incoming is not None and number == state.chunk_number:
-        state.incoming = None
+    state.incoming = None
 
 
 def installed(state: RaftState, meta: SnapshotMeta) -> None:

@@ -179,7 +179,6 @@ class RaftState:
         self.leaving = False
         """Whether this leader hands over because it is no voter any more: it tries once."""
         self.incoming: Incoming | None = None
-        self.chunk_number = 0
         self.elected = False
         self.stepped_down = False
         self.messages: list[Outgoing] = []

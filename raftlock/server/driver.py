@@ -460,8 +460,8 @@ class Driver:
             self._read_index = self.raft.commit_index
         for peer, meta, offset, size in ready.snapshot_wanted:
             self._jobs_done.read(ReadChunkJob(peer, meta, offset, size))
-        for meta, offset, data, done, number in ready.snapshot_chunks:
-            self._effects.jobs.append(StoreChunkJob(number, meta, offset, data, done))
+        for meta, offset, data, done in ready.snapshot_chunks:
+            self._effects.jobs.append(StoreChunkJob(meta, offset, data, done))
         self.applying.entries += ready.committed
 
     # background

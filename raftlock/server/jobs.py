@@ -71,7 +71,6 @@ class ReadChunkJob(NamedTuple):
 class StoreChunkJob(NamedTuple):
     """Store a part of a snapshot that the leader sent. Result: whether there was room for it."""
 
-    number: int
     meta: SnapshotMeta
     offset: int
     data: bytes
@@ -161,7 +160,7 @@ class JobRunner:
                     return store.read_snapshot(meta, offset, size)
                 except SnapshotGone:
                     return None
-            case StoreChunkJob(_, meta, offset, data, _):
+            case StoreChunkJob(meta, offset, data, _):
                 try:
                     store.store_chunk(meta, offset, data)
                 except NoRoom:

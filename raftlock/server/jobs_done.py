@@ -73,9 +73,9 @@ class JobsDone:
                     self._writing.prepared(result, now_us)
                     if self._writing.room != had_room:
                         self._snapshots.room_changed()
-                case StoreChunkJob(number, meta, _, _, done):
+                case StoreChunkJob(meta, _, _, done):
                     if not result:
-                        self._raft.chunk_not_stored(number)
+                        self._raft.chunk_not_stored()
                         if self._snapshots.no_room(meta):
                             self._effects.notice(
                                 "snapshot_no_room", index=meta.index, size=meta.size
@@ -83,7 +83,7 @@ class JobsDone:
                     elif done:
                         self._effects.jobs.append(InstallJob(meta))
                     else:
-                        self._raft.chunk_stored(number)
+                        self._raft.chunk_stored()
                 case ReadChunkJob():
                     self._was_read(job, result)
                 case InstallJob(meta):

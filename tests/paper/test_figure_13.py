@@ -134,8 +134,8 @@ def test_chunks_are_stored_in_order_and_never_mixed() -> None:
         raft.step(NodeId(2), message, 0)
         ready = settle(raft)
         seen.append([(c.meta.index, c.offset, c.data) for c in ready.snapshot_chunks])
-        for chunk in ready.snapshot_chunks:
-            raft.chunk_stored(chunk.number)
+        if ready.snapshot_chunks:
+            raft.chunk_stored()
     answers = [m for m in sent(raft) if isinstance(m, InstallSnapshotResult)]
 
     assert seen == [[(4, 0, b"aaaa")], [], [(5, 0, b"zz")]]
@@ -153,7 +153,7 @@ def test_no_chunk_is_taken_while_one_of_another_snapshot_is_stored() -> None:
     raft.step(NodeId(2), install(0, b"aaaa", of=meta(4, 1), done=False), 0)
     raft.step(NodeId(2), later, 0)
     (first,) = settle(raft).snapshot_chunks
-    raft.chunk_stored(first.number)
+    raft.chunk_stored()
     raft.step(NodeId(2), later, T)
     (second,) = settle(raft).snapshot_chunks
 
@@ -164,13 +164,12 @@ def test_a_chunk_without_room_is_not_answered_and_the_snapshot_begins_anew() -> 
     """The leader asks again after an election timeout, and learns that it is to begin from the first byte."""
     raft = node(term=1)
     raft.step(NodeId(2), install(0, b"aaaa", of=meta(4, 1), done=False), 0)
-    (chunk,) = settle(raft).snapshot_chunks
-    raft.chunk_not_stored(chunk.number)
+    settle(raft)
+    raft.chunk_not_stored()
     silent = sent(raft)
     raft.step(NodeId(2), install(0, b"aaaa", of=meta(4, 1), done=False), T)
     (again,) = settle(raft).snapshot_chunks
-    raft.chunk_not_stored(chunk.number)
-    raft.chunk_stored(again.number)
+    raft.chunk_stored()
     answers = [m.next_offset for m in sent(raft) if isinstance(m, InstallSnapshotResult)]
 
     assert (silent, again.offset, answers) == ([], 0, [4])

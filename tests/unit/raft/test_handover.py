@@ -214,27 +214,6 @@ def test_a_chunk_while_one_is_being_stored_waits_for_the_leader_to_repeat_it() -
     assert seen == [([0], []), ([], [])]
 
 
-def test_a_part_of_a_snapshot_that_was_given_up_is_not_answered() -> None:
-    """Its number is not the latest: the answer would name an offset of the other snapshot."""
-    raft = node(term=1)
-    raft.step(NodeId(2), chunk(0, b"abcd"), 0)
-    old = settle(raft).snapshot_chunks[0]
-    raft.step(NodeId(2), chunk(0, b"zz", of=meta(5, sha=b"z" * 32)), 0)
-    new = settle(raft).snapshot_chunks[0]
-    raft.chunk_stored(old.number)
-    none = sent(raft)
-    raft.chunk_stored(new.number)
-    raft.chunk_stored(new.number)
-
-    assert (
-        none,
-        [(m.meta_index, m.next_offset) for m in sent(raft) if isinstance(m, InstallSnapshotResult)],
-    ) == (
-        [],
-        [(5, 2)],
-    )
-
-
 def test_nothing_is_taken_while_a_snapshot_is_installed() -> None:
     """Neither entries nor chunks nor commits: the log may be dropped whole (decision 12)."""
     raft = node(term=1, log=log_of(1, 1))

@@ -42,11 +42,11 @@ def test_a_new_leader_is_not_told_the_round_of_the_last_one(ends: str) -> None:
     """Each leader counts its own: it would take it for an answer to all that it asks from now on (thesis 6.4)."""
     raft = node(3)
     raft.step(NodeId(2), part(done=ends != "stored"), 0)
-    number = settle(raft).snapshot_chunks[0].number
+    settle(raft)
     raft.step(NodeId(1), append(term=2, round_=3), 0)
     settle(raft)
     if ends == "stored":
-        raft.chunk_stored(number)
+        raft.chunk_stored()
     elif ends == "installed":
         raft.snapshot_installed(meta(100))
     else:

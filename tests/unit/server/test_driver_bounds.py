@@ -323,13 +323,13 @@ def test_a_received_snapshot_without_room_is_begun_again_later() -> None:
     run.append(1)
     jobs = JobRunner(run.store)
     meta = SnapshotMeta(Index(9), Term(3), 0, 0, members_of(3).encode(), 8, b"h" * 32)
-    first = jobs.run(StoreChunkJob(1, meta, 0, b"0123", False))
+    first = jobs.run(StoreChunkJob(meta, 0, b"0123", False))
     disk.fail_once("pwrite", errno.ENOSPC)
-    second = jobs.run(StoreChunkJob(2, meta, 4, b"4567", True))
+    second = jobs.run(StoreChunkJob(meta, 4, b"4567", True))
     left = [name for name in disk.list() if "snapshot" in name]
 
     assert (first, second, left) == (True, False, [])
-    assert jobs.run(StoreChunkJob(3, meta, 0, b"0123", False)) is True
+    assert jobs.run(StoreChunkJob(meta, 0, b"0123", False)) is True
 
 
 def test_a_driver_without_room_for_a_snapshot_installs_nothing_and_says_so_once() -> None:
@@ -337,7 +337,7 @@ def test_a_driver_without_room_for_a_snapshot_installs_nothing_and_says_so_once(
     meta = SnapshotMeta(Index(9), Term(3), 0, 0, members_of(3).encode(), 8, b"h" * 32)
     said = []
     for now_us in (1_000, 2_000):
-        driver.job_done(StoreChunkJob(1, meta, 0, b"01234567", True), False)
+        driver.job_done(StoreChunkJob(meta, 0, b"01234567", True), False)
         effects = driver.turn(now_us, now_us)
         said += [notice.event for notice in effects.notices]
         assert not [job for job in effects.jobs if isinstance(job, InstallJob)]

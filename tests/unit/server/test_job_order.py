@@ -21,7 +21,7 @@ def test_a_term_is_written_before_a_snapshot_of_it_is_installed() -> None:
     driver.writing.write(waiting, 1_000)
     meta = SnapshotMeta(Index(5), Term(7), 0, 0, members_of(3).encode(), 10, b"h" * 32)
     driver.job_done(WriteJob((under_way,)), WriteDone(1, is_prepared=True))
-    driver.job_done(StoreChunkJob(1, meta, 0, b"0123456789", True), True)
+    driver.job_done(StoreChunkJob(meta, 0, b"0123456789", True), True)
 
     jobs = driver.turn(2_000, 2).jobs
 

@@ -42,7 +42,7 @@ def test_a_snapshot_without_room_is_given_up(call: str) -> None:
 def test_a_received_snapshot_without_room_is_given_up(call: str) -> None:
     """Also where its temporary file could not even be made: the leader is told, and may send it again."""
     jobs, _, disk = runner()
-    part = StoreChunkJob(1, FIRST._replace(size=9), 0, b"a part", False)
+    part = StoreChunkJob(FIRST._replace(size=9), 0, b"a part", False)
     disk.fail_once(call, errno.ENOSPC)
 
     refused = jobs.run(part)
