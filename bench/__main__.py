@@ -25,6 +25,7 @@ try:
         mixed,
         one_lock_history,
         outage,
+        overview,
         plot,
         scale,
         soak,
@@ -61,6 +62,7 @@ COMMANDS = {
     "audit-history": one_lock_history,
     "outage": outage,
     "tamper": tamper,
+    "overview": overview,
     "goals": goals,
     "plot": plot,
 }

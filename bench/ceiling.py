@@ -20,24 +20,21 @@ from bench.report import add_common, machine_line, positive, table, write
 from bench.throughput import DEFAULT, WORKLOADS, measure, names_of
 
 HELP = "the generator's own ceiling, against a stub that does nothing"
-START_TIMEOUT_S = 10.0
 
 
 @contextlib.contextmanager
 def stub() -> Iterator[tuple[str, int]]:
     """Run the stub on a free port. Give its address and its pid."""
-    process = subprocess.Popen(
-        [sys.executable, "-m", "bench.stub", "0"], stdout=subprocess.PIPE, text=True
-    )
-    try:
-        assert process.stdout is not None
-        ready, _, port = process.stdout.readline().partition(": ")
-        if ready != "stub ready":
-            raise RuntimeError("the stub did not start")
-        yield f"127.0.0.1:{int(port)}", process.pid
-    finally:
-        process.terminate()
-        process.wait(START_TIMEOUT_S)
+    command = [sys.executable, "-m", "bench.stub", "0"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout is not None
+            ready, _, port = process.stdout.readline().partition(": ")
+            if ready != "stub ready":
+                raise RuntimeError("the stub did not start")
+            yield f"127.0.0.1:{int(port)}", process.pid
+        finally:
+            process.kill()
 
 
 def run(options: argparse.Namespace) -> int:

@@ -87,12 +87,14 @@ def free_base_port() -> int:
 def own_cluster(settings: Mapping[str, str] | None = None) -> Iterator[OwnCluster]:
     """Run a three-node cluster in a temporary folder. `settings` are RAFTLOCK_… variables for its nodes."""
     base = free_base_port()
-    with tempfile.TemporaryDirectory(prefix="raftlock-bench-") as folder:
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftlock-bench-"))
         command = [*DYING, sys.executable, "-m", "raftlock.cli.main", "dev"]
         command += ["--data", folder, "--base-port", str(base)]
         process = subprocess.Popen(
             command, stdout=subprocess.PIPE, text=True, env={**os.environ, **(settings or {})}
         )
+        stack.enter_context(process)
         try:
             assert process.stdout is not None
             for line in process.stdout:

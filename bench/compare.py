@@ -4,6 +4,9 @@ Acquire and release of leases on many names, with the same connections and depth
 killed. Each round measures each system once, so that noise hits all, and only the one that is measured runs: some are
 busy when they have nothing to do. Figures are medians; a ratio above 1 means that raftlock is better. How each system
 differs is printed with the table: the same work does not give the same promise.
+
+All workloads take about an hour, so --json FILE is written after each part. A run that was cut off goes on from there, if its
+options, commit, peers and processor are the same. A part has all its rounds of all systems: no ratio spans the break.
 """
 
 import argparse
@@ -11,11 +14,12 @@ import statistics
 import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, cast
 
 import uvloop
 
-from bench import failover, floor, goals, native, one_lock, singles
+from bench import failover, floor, goals, native, one_lock, overview, singles
 from bench.faults import Kill
 from bench.gaps import pooled
 from bench.peers.base import Peer, Replicated, add_peer_options, alone, at_hand
@@ -25,7 +29,7 @@ from bench.peers.raftlock import Raftlock
 from bench.peers.redis import Redis
 from bench.peers.zookeeper import ZooKeeper
 from bench.ratios import OURS, QUICK_KEYS, figure, keys_of
-from bench.report import add_common, count, document, machine_line, table, write
+from bench.report import add_common, count, document, earlier, machine, machine_line, table, write
 from bench.rounds import interleaved, shares, spread
 from bench.singles import SINGLES
 from bench.throughput import WORKLOADS, summary
@@ -50,6 +54,8 @@ CURVE_DEPTHS = (1, 4, 16, 64, 256)
 NO_FAILOVER = "one node, nothing replicated: with it the service is gone until it is back"
 Rounds = dict[str, dict[str, list[dict[str, Any]]]]
 """Workload to system to its measurements, one a round."""
+Part = Callable[[dict[str, Any]], bool]
+"""Measures some workloads on all systems, prints them, and adds to the results. Returns whether raftlock failed."""
 
 
 def chosen(options: argparse.Namespace) -> list[Peer] | None:
@@ -84,30 +90,72 @@ def run(options: argparse.Namespace) -> int:
     if names is None or peers is None:
         return 2
     systems = [Raftlock(), *peers]
-    results, bad = closed(names, systems, options)
-    bad |= further(
-        names, systems, options, began + QUICK_LIMIT_S if options.quick else None, results
-    )
+    parts = parts_of(names, systems, options, began + QUICK_LIMIT_S if options.quick else None)
+    about = {peer.name: {"version": peer.version, "differs": peer.differs} for peer in systems}
+    results = cut_off(options, about, parts) or {"systems": about, "parts": {}}
+    for name, measure in parts.items():
+        if name in results["parts"]:
+            print(f"{name}: measured already, in {options.json}")
+            continue
+        results["parts"][name] = {"failed": measure(results), "machine": machine()}
+        write(options, results, keys_of(results, ALL))
+    documents = [document("compare", options, results), *(results[n] for n in SINGLES if n in names)]  # fmt: skip
+    print(overview.show(results))
+    print(goals.show(documents, all_of_them=options.workloads == "all"))
+    return 1 if any(part["failed"] for part in results["parts"].values()) else 0
+
+
+def parts_of(
+    names: Sequence[str], systems: Sequence[Peer], options: argparse.Namespace, until: float | None
+) -> dict[str, Part]:
+    """Return what measures the workloads that are named, in the order of a run."""
+    parts: dict[str, Part] = {}
+    if options.curve or any(name in WORKLOADS for name in names):
+        parts["closed"] = partial(closed, names, systems, options)
+    if "contended" in names or "after_release_ms" in names:
+        parts["one_lock"] = partial(one_lock.measure, names, systems, options.rounds)
+    if "native" in names:
+        parts["native"] = partial(native.measure, systems, options.rounds)
+    if "failover_ms" in names:
+        parts["failover"] = partial(kills, systems, options, until)
     for name in SINGLES:
         if name in names:
-            bad |= singles.measure(name, systems, options.rounds, results)
-    results["systems"] = {peer.name: {"version": peer.version, "differs": peer.differs} for peer in systems}  # fmt: skip
-    documents = [document("compare", options, results), *(results[n] for n in SINGLES if n in names)]  # fmt: skip
-    print(goals.show(documents, all_of_them=options.workloads == "all"))
-    write(options, results, keys_of(results, (*WORKLOADS, *MORE, *SINGLES)))
-    return 1 if bad else 0
+            parts[name] = partial(singles.measure, name, systems, options.rounds)
+    return parts
+
+
+def cut_off(
+    options: argparse.Namespace, systems: dict[str, Any], parts: Iterable[str]
+) -> dict[str, Any] | None:
+    """Return the results that this very run wrote before it was cut off; None if it begins anew.
+
+    One that was finished begins anew, and so does a quick one: a check must measure.
+    """
+    before, now = earlier(options), document("compare", options, {"systems": systems})
+    if before is None or options.quick or now["commit"] is None or now["commit"].endswith("-dirty"):
+        return None
+    results: dict[str, Any] = before["results"]
+    same = _setting(before) == _setting(now)
+    return results if same and set(results["parts"]) < set(parts) else None
+
+
+def _setting(of: dict[str, Any]) -> tuple[Any, ...]:
+    return of["options"], of["commit"], of["machine"]["cpu"], of["results"]["systems"]
 
 
 def closed(
-    names: Iterable[str], systems: Sequence[Peer], options: argparse.Namespace
-) -> tuple[dict[str, Any], bool]:
-    """Measure the closed loops round by round. Return the results, and whether raftlock made an error."""
+    names: Iterable[str],
+    systems: Sequence[Peer],
+    options: argparse.Namespace,
+    results: dict[str, Any],
+) -> bool:
+    """Measure the closed loops round by round, and add to the results. Return whether raftlock made an error."""
     shapes = {name: WORKLOADS[name] for name in names if name in WORKLOADS}
     if options.curve:
         shapes |= {f"curve_{depth}": (CURVE_CONNECTIONS, depth) for depth in CURVE_DEPTHS}
     rounds: Rounds = {name: {peer.name: [] for peer in systems} for name in shapes}
     floors = []
-    for order in interleaved(systems, options.rounds if shapes else 0):
+    for order in interleaved(systems, options.rounds):
         if goals.ONE in shapes:
             floors.append(floor.measure())
         for peer in order:
@@ -120,7 +168,7 @@ def closed(
                         seconds=options.seconds,
                     )
                     rounds[name][peer.name].append(uvloop.run(job))
-    results = show(rounds, systems, options) if shapes else {}
+    results |= show(rounds, systems, options)
     if floors:
         results["floor"] = {key: statistics.median(one[key] for one in floors) for key in floors[0]}
         heads = ("fdatasync ms", "round trip ms", "one sync and two trips ms")
@@ -128,8 +176,7 @@ def closed(
     if options.curve:
         results["curve"] = curve(rounds)
     # Errors of a peer are in the table; those of raftlock fail the run.
-    bad = any(one["errors"] or one["token_errors"] for r in rounds.values() for one in r[OURS])
-    return results, bad
+    return any(one["errors"] or one["token_errors"] for r in rounds.values() for one in r[OURS])
 
 
 def curve(rounds: Rounds) -> dict[str, list[dict[str, Any]]]:
@@ -166,24 +213,6 @@ def show(rounds: Rounds, peers: Sequence[Peer], options: argparse.Namespace) -> 
     )
     results["rounds"] = rounds
     return results
-
-
-def further(
-    names: Sequence[str],
-    systems: Sequence[Peer],
-    options: argparse.Namespace,
-    until: float | None,
-    results: dict[str, Any],
-) -> bool:
-    """Measure what else is asked for. Return whether something is wrong."""
-    bad = False
-    if "contended" in names or "after_release_ms" in names:
-        bad |= one_lock.measure(names, systems, options.rounds, results)
-    if "native" in names:
-        bad |= native.measure(systems, options.rounds, results)
-    if "failover_ms" in names:
-        bad |= kills(systems, options, until, results)
-    return bad
 
 
 def kills(

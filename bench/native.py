@@ -41,10 +41,10 @@ def measure(systems: Sequence[Peer], rounds: int, results: dict[str, Any]) -> bo
             if generate := _generator_of(peer):
                 with alone(peer) as running:
                     measured.setdefault(peer.name, []).append(generate(running.addresses))
-    results["native"] = {name: median_round(each, _rate) for name, each in measured.items()}
+    results["native"] = {name: median_round(each, rate) for name, each in measured.items()}
     results["native_rounds"] = measured
     rows = [
-        (name, _rate(one), spread([*map(_rate, measured[name])]), one.get("left_out", one.get("by")))
+        (name, rate(one), spread([*map(rate, measured[name])]), one.get("left_out", one.get("by")))
         for name, one in results["native"].items()
     ]  # fmt: skip
     print(table(("own load generator", "op/s", "spread", "by"), rows), flush=True)
@@ -59,7 +59,8 @@ def _generator_of(peer: Peer) -> Callable[[list[str]], dict[str, Any]] | None:
     return generators.get(type(peer))
 
 
-def _rate(one: dict[str, Any]) -> float | None:
+def rate(one: dict[str, Any]) -> float | None:
+    """Return the operations a second of any generator's round; None if it has none."""
     return one.get("operations_per_second", one.get("writes_per_second"))
 
 

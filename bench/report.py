@@ -104,20 +104,21 @@ def machine_line(what: str = "3 nodes, fsync on, load on the same machine") -> s
 
 def table(heads: Sequence[str], rows: Iterable[Sequence[Any]]) -> str:
     """Return rows under their heads: text to the left, numbers to the right."""
-    cells = [[_cell(value) for value in row] for row in rows]
+    cells = [[cell(value) for value in row] for row in rows]
     widths = [max(len(head), *(len(row[i]) for row in cells), 1) for i, head in enumerate(heads)]
     left = [i for i in range(len(heads)) if not all(_is_number(row[i]) for row in cells)]
     lines = []
     for row in [list(heads), *cells]:
         padded = [
-            cell.ljust(width) if i in left else cell.rjust(width)
-            for i, (cell, width) in enumerate(zip(row, widths, strict=True))
+            text.ljust(width) if i in left else text.rjust(width)
+            for i, (text, width) in enumerate(zip(row, widths, strict=True))
         ]
         lines.append("  ".join(padded).rstrip())
     return "\n".join(lines)
 
 
-def _cell(value: Any) -> str:
+def cell(value: Any) -> str:
+    """Return a value as a table shows it: three digits of a small float, and a dash for None."""
     if isinstance(value, float):
         return f"{value:,.0f}" if abs(value) >= 1_000 else f"{value:,.3g}" if value else "0"
     if isinstance(value, int):
@@ -127,8 +128,8 @@ def _cell(value: Any) -> str:
     return "-" if value is None else str(value)
 
 
-def _is_number(cell: str) -> bool:
-    return cell == "-" or cell.replace(",", "").replace(".", "").replace("-", "").isdigit()
+def _is_number(text: str) -> bool:
+    return text == "-" or text.replace(",", "").replace(".", "").replace("-", "").isdigit()
 
 
 def document(command: str, options: argparse.Namespace, results: Any) -> dict[str, Any]:
@@ -155,6 +156,17 @@ def write(
         whole = document(options.command, options, results) | dict(chief or {})
         text = json.dumps(whole, indent=2)
         Path(options.json).write_text(text + "\n")
+
+
+def earlier(options: argparse.Namespace) -> dict[str, Any] | None:
+    """Return what an earlier run of this command wrote to the file of `--json`; None if that holds anything else, or nothing."""
+    if not options.json:
+        return None
+    try:
+        found = json.loads(Path(options.json).read_text())
+    except (FileNotFoundError, ValueError):
+        return None
+    return found if isinstance(found, dict) and found.get("command") == options.command else None
 
 
 def add_common(

@@ -16,7 +16,6 @@ commit and machine.
 
 import argparse
 import asyncio
-import json
 import operator
 import os
 import signal
@@ -26,7 +25,6 @@ import sys
 import time
 from collections import Counter
 from contextlib import nullcontext
-from pathlib import Path
 from typing import Any
 
 import uvloop
@@ -36,7 +34,7 @@ from bench.hold import HOLD, Held, Pause
 from bench.leases import NotKept
 from bench.peers.base import free_ports, servers
 from bench.process import age_s, available, cpu_s, peak_rss, rss, statuses
-from bench.report import add_common, commit, count, machine, machine_line, table, write
+from bench.report import add_common, commit, count, earlier, machine, machine_line, table, write
 from bench.throughput import measure, under_load
 from raftlock.client import NodeStatus
 from raftlock.client.load import find_leader, run_load
@@ -388,11 +386,8 @@ def failed(one: dict[str, Any], what: str) -> bool:
 
 def known(options: argparse.Namespace) -> dict[str, dict[str, dict[str, Any]]]:
     """Return what an earlier run has written to the file: by kind, by size."""
-    file = Path(options.json) if options.json else None
-    if file is None or not file.exists():
-        return {}
-    found: dict[str, dict[str, dict[str, Any]]] = json.loads(file.read_text())["results"]
-    return found
+    found = earlier(options)
+    return {} if found is None else dict(found["results"])
 
 
 def show(what: str, rows: list[dict[str, Any]]) -> str:

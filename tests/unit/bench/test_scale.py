@@ -124,9 +124,9 @@ def test_what_a_file_has_is_not_measured_again(
 ) -> None:
     """A size that is known costs nothing; what it says decides the exit code all the same."""
     file = tmp_path / "scale.json"
-    file.write_text(json.dumps({"results": {"locks": {"10": size(10, **odd)}}}))
+    file.write_text(json.dumps({"command": "scale", "results": {"locks": {"10": size(10, **odd)}}}))
     monkeypatch.setattr(scale, "show", lambda what, rows: f"{what} {len(rows)}")
-    options = argparse.Namespace(json=str(file), hold=["locks"], sizes=[10], snapshot_log_size=1, full=False, seconds=1.0, memory_left=0)  # fmt: skip
+    options = argparse.Namespace(command="scale", json=str(file), hold=["locks"], sizes=[10], snapshot_log_size=1, full=False, seconds=1.0, memory_left=0)  # fmt: skip
 
     code = scale.run(options)
 
