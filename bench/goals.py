@@ -86,26 +86,15 @@ def over(above: Measure, below: Measure) -> Measure:
     return read
 
 
-def backlog(results: Results) -> float | None:
-    """Return how much of a second's operations an open loop could not send at all."""
-    one = _of_rate(results)
-    return None if one is None else float(one["errors"].get("not sent", 0) / one["rate"])
-
-
-def _of_rate(results: Results) -> dict[str, Any] | None:
-    runs: Sequence[dict[str, Any]] = results.get("latency", ())
-    found = next((one for one in runs if one["rate"] == OPEN_RATE), None)
-    if found is not None and found["overflowed"]:
-        raise Failed("the loop gave up")
-    return found
-
-
 def open_loop(key: str) -> Measure:
-    """Return what reads a percentile of the open loop at the study's rate."""
+    """Return what reads a figure of the open loop at the study's rate."""
 
     def read(results: Results) -> float | None:
-        one = _of_rate(results)
-        return None if one is None else float(one[key])
+        runs: Sequence[Results] = results.get("latency", ())
+        one = next((one for one in runs if one["rate"] == OPEN_RATE), {})
+        if one.get("overflowed"):
+            raise Failed("the loop gave up")
+        return at(key)(one)
 
     return read
 
@@ -172,7 +161,7 @@ GOALS = (
     Goal("closed_64", "op/s", 30_000, at("compare", "closed_64", "raftlock")),
     Goal(ONE, "p50 ms", 0.6, at("compare", "latency", ONE, "raftlock", "p50_ms"), at_most=True),
     Goal(ONE, "x (a sync + 2 round trips)", 2.5, over(at("compare", "latency", ONE, "raftlock", "p50_ms"), at("compare", "floor", "floor_ms")), at_most=True),
-    Goal("open loop 67,000/s", "backlog at the end, s", 0.0, backlog, at_most=True),
+    Goal("open loop 67,000/s", "largest backlog, operations", 0, open_loop("backlog_max"), at_most=True),
     Goal("open loop 67,000/s", "p50 ms", 3, open_loop("p50_ms"), at_most=True),
     Goal("open loop 67,000/s", "p99 ms", 15, open_loop("p99_ms"), at_most=True),
     Goal("failover, kill -9", "median ms", 100, struck("kill", "gap_median_ms"), at_most=True),

@@ -46,6 +46,7 @@ def figures(
         "operations_per_second": round(len(counted) / seconds),
         **latency_summary(counted),
         "sent_late_max_ms": round(tally.late_max * 1e3, 3),
+        "backlog_max": tally.backlog_max,
         "errors": tally.statuses,
         "overflowed": tally.overflowed,
     }
@@ -55,12 +56,13 @@ def show(results: list[dict[str, Any]]) -> str:
     """Return the table of some rates."""
     keys = ("p50_ms", "p90_ms", "p99_ms", "p99_9_ms", "max_ms", "sent_late_max_ms")
     return table(
-        ("rate/s", "answered/s", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms", "max ms", "sent late ms", "errors"),
+        ("rate/s", "answered/s", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms", "max ms", "sent late ms", "backlog", "errors"),
         [
             (
                 round(one["rate"]),
                 one["operations_per_second"],
                 *(float(one[key]) for key in keys),
+                one["backlog_max"],
                 {**one["errors"], **({"backlog overflowed": 1} if one["overflowed"] else {})},
             )
             for one in results

@@ -40,7 +40,13 @@ class OpenTally:
     statuses: dict[str, int] = field(default_factory=dict)
     late_max: float = 0.0
     """The longest time from an operation's time to its sending: a backlog, or the load generator's own fault."""
-    overflowed: bool = False
+    backlog_max: int = 0
+    """The most operations at a time that were due and found no slot."""
+
+    @property
+    def overflowed(self) -> bool:
+        """Return whether the loop gave up."""
+        return self.backlog_max > BACKLOG_MAX
 
     def refused(self, name: str) -> None:
         """Count an answer other than OK."""
@@ -185,7 +191,7 @@ class OpenLoop:
                 connection.send_due([backlog.popleft() for _ in range(number)])
                 tally.sent += number
         self._connections.append(self._connections.pop(0))
-        tally.overflowed = len(backlog) > BACKLOG_MAX
+        tally.backlog_max = max(tally.backlog_max, len(backlog))
 
 
 def slots_each(rate: float, connections: int) -> int:

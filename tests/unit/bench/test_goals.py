@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
-from bench import goals
+from bench import goals, latency
 from bench.__main__ import main
+from bench.open_loop import OpenTally
 from bench.ratios import figure
 
 COMPARE: dict[str, Any] = {
@@ -68,16 +69,17 @@ def test_failover_of_its_own_stands_over_that_of_a_comparison() -> None:
 
 
 @pytest.mark.parametrize(
-    ("one", "share"),
-    [
-        ({"rate": 67_000.0, "errors": {}, "overflowed": False}, 0.0),
-        ({"rate": 67_000.0, "errors": {"not sent": 670, "UNKNOWN": 9}, "overflowed": False}, 0.01),
-        ({"rate": 1_000.0, "errors": {}, "overflowed": False}, None),
-    ],
+    ("rate", "most", "verdict"),
+    [(67_000.0, 0, "met"), (67_000.0, 670, "not met"), (1_000.0, 0, goals.NOT_MEASURED)],
 )
-def test_backlog_is_seen(one: dict[str, Any], share: float | None) -> None:
-    """What was not sent is one; another rate says nothing of this one."""
-    assert goals.backlog({"latency": [one]}) == share
+def test_backlog_is_seen(rate: float, most: int, verdict: str) -> None:
+    """Also one that was worked off by the end; another rate says nothing of this one."""
+    tally = OpenTally(backlog_max=most)
+    loop = latency.figures(tally, rate=rate, connections=1, seconds=1.0)
+
+    judged = goals.judged([{"command": "latency", "results": [loop]}])
+
+    assert [said for goal, _, said in judged if "backlog" in goal.text] == [verdict]
 
 
 def test_a_run_that_failed_misses_its_goal_without_a_figure() -> None:

@@ -141,6 +141,16 @@ def test_an_open_loop_ends_when_it_is_enough_and_leaves_nothing_out() -> None:
     assert (tally.sent, len(tally.latencies) + sum(tally.statuses.values())) == (100, 100)
 
 
+@pytest.mark.parametrize(("call_s", "backlog"), [(0.5, 0), (2.0, calls.SLOTS // 2)])
+def test_a_backlog_counts_although_it_was_worked_off(call_s: float, backlog: int) -> None:
+    """A second fills all slots, and half as many come after it. In the end all were sent, by a slow system too."""
+    tally = OpenTally()
+
+    run(lambda: calls.open_loop_of_calls([Known(call_s)], rate=calls.SLOTS, seconds=1.4999, tally=tally))  # fmt: skip
+
+    assert (tally.backlog_max, tally.sent) == (backlog, calls.SLOTS * 3 // 2)
+
+
 def test_a_peer_without_leases_is_not_even_started() -> None:
     """It is left out, with the reason."""
     found = singles_on_peers.measure("renew", cast("Peer", SimpleNamespace(name="plain")))
