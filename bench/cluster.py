@@ -13,19 +13,17 @@ import urllib.request
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from operator import itemgetter
 from pathlib import Path
-from typing import Any
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from bench.logged import OF_LEADERS, Event, logged
 from bench.process import DYING
 
 NODES = 3
 PORTS = (*range(NODES), *range(10, 10 + NODES), *range(20, 20 + NODES))
 """What a dev cluster listens on, from its base port: clients, peers, HTTP."""
 STOP_TIMEOUT_S = 20.0
-OF_LEADERS = ("elected", "handing_over", "stepped_down", "no_leader", "peer_lost", "peer_unreached")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,22 +49,13 @@ class OwnCluster:
                 sums[sample.name] += sample.value
         return dict(sums)
 
-    def said_of_leaders(self) -> list[dict[str, Any]]:
+    def said_of_leaders(self) -> list[Event]:
         """Return what the nodes have logged of who leads and why, by time: the logs go with the cluster."""
-        return self._logged(*OF_LEADERS)
+        return logged(self.folder, OF_LEADERS)
 
     def largest_snapshot(self) -> int:
         """Return the most bytes that a node has written for one snapshot so far."""
-        return max((one["written"] for one in self._logged("snapshot_saved")), default=0)
-
-    def _logged(self, *names: str) -> list[dict[str, Any]]:
-        lines = [
-            line
-            for log in self.folder.glob("node-*.log")
-            for line in log.read_text().split("\n")[:-1]
-        ]
-        events = [json.loads(line) for line in lines if line.startswith("{")]
-        return sorted((one for one in events if one["event"] in names), key=itemgetter("time"))
+        return max((one["written"] for one in logged(self.folder, ["snapshot_saved"])), default=0)
 
 
 def free_base_port() -> int:

@@ -21,6 +21,7 @@ import uvloop
 from bench import namespaces
 from bench.faults import NAMES, Cut, Fault, Kill, Stop
 from bench.gaps import Probe, Struck, summary
+from bench.logged import OF_FAILOVER, following, logged
 from bench.peers.base import LOOPBACK, Replicated, Running, add_peer_options, at_hand
 from bench.peers.etcd import Etcd
 from bench.peers.pysyncobj import PySyncObj
@@ -114,7 +115,8 @@ async def struck(
     finally:
         load.cancel()
         await asyncio.gather(load, return_exceptions=True)
-    return summary(probe, faults, returns)
+    to_wall = time.time() - time.monotonic()
+    return summary(probe, faults, returns) | {"struck_at": [one.at + to_wall for one in faults]}
 
 
 def measure(
@@ -154,8 +156,11 @@ def measure(
                         clients=options.clients,
                         seed=options.seed,
                     )
-                    results[name][fault] = uvloop.run(measured)
-                    print(line(name, fault, results[name][fault]), flush=True)
+                    one = results[name][fault] = uvloop.run(measured)
+                    if isinstance(system, Raftlock):
+                        events = logged(folder / name, OF_FAILOVER)
+                        one["said"] = [following(events, at, HELD_S) for at in one["struck_at"]]
+                    print(line(name, fault, one), flush=True)
                 if isinstance(system, Raftlock):
                     broken = uvloop.run(system.broken(running))
                     results[name]["promises"] = uvloop.run(system.account(running))
@@ -164,11 +169,15 @@ def measure(
 
 
 def line(system: str, fault: str, one: dict[str, Any]) -> str:
-    """Say what one fault did to a system, while the run goes on."""
-    return (
+    """Say what one fault did to a system, while the run goes on, and what its nodes said in the longest gap."""
+    text = (
         f"{system} {fault}: {one['faults']} times; a client's gap median {one['gap_median_ms']:.0f} ms, "
         f"max {one['gap_max_ms']:.0f} ms"
     )
+    if "said" in one:
+        longest = [max(gaps, default=0.0) for gaps in one["gaps_ms"]].index(one["gap_max_ms"])
+        text += f"; after that fault: {', '.join(one['said'][longest]) or 'nothing was logged'}"
+    return text
 
 
 def show(results: dict[str, Any], names: tuple[str, ...]) -> str:
