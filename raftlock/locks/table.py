@@ -72,6 +72,8 @@ class LockTable:
         self.buckets: list[dict[str, Stored]] = [new_bucket() for _ in range(self.bucket_count)]
         self.nursery: dict[str, PlainGrant] = {}
         """The latest grants that the hot path made and nothing changed since, the oldest first. They are in no bucket."""
+        self._settled_index = 0
+        """The entry after which nothing had to leave the nursery. To look passes over all that left it before."""
         self.released: set[str] = set()
         """Names that were released lately and are in no bucket. To look into a large table is most of an acquire's time."""
         self.young = Young()
@@ -328,8 +330,12 @@ class LockTable:
 
     def settle(self) -> None:
         """Pack grants that have been held for a while, and go on with the index that a list waits for: a slice a call."""
-        for resource, stored in packing.take_oldest(self.nursery, self.stamp_us):
-            self.bucket_to_change(resource)[resource] = stored
+        if self._settled_index != self.applied_index:
+            oldest = list(packing.take_oldest(self.nursery, self.stamp_us))
+            for resource, stored in oldest:
+                self.bucket_to_change(resource)[resource] = stored
+            if not oldest:
+                self._settled_index = self.applied_index
         self.young.settle(self.buckets, _MASK)
         self.index.go_on(self)
 

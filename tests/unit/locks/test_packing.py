@@ -3,7 +3,7 @@
 import gc
 import random
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -109,6 +109,24 @@ def test_what_is_old_leaves_the_nursery_but_for_a_few(
     nursery: Any = {name: tuple(grant(stamp_us=us)) for us, name in enumerate("abcd")}
 
     assert "".join(dict(take_oldest(nursery, NURSERY_US + later_us))) == taken
+
+
+def test_a_settled_nursery_is_not_looked_at_before_the_next_entry() -> None:
+    """To find its oldest grant, a dict passes over all that left before it: 0.1 ms of every idle turn after a fill."""
+    log = Log()
+    session = log.open()
+    look = Mock(wraps=take_oldest)
+    counts = []
+
+    with patch("raftlock.locks.packing.take_oldest", look):
+        for slot, resource in enumerate("ab"):
+            log.acquire(session, resource, ttl_ms=5_000, slot=slot)
+            for _ in range(5):
+                log.table.settle()
+            counts.append(look.call_count)
+
+    # The second time one grant is too many: it is taken, and one more look finds no other.
+    assert counts == [1, 3]
 
 
 def test_a_short_lock_leaves_the_buckets_alone() -> None:
