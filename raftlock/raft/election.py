@@ -7,6 +7,8 @@ from raftlock_wire.ids import NO_NODE, Index, NodeId, Term
 
 LATE_BYTES = 1 << 20
 """Log that takes about as long to apply as an election: 25,000 short commands."""
+LATE_ENTRIES = 512
+"""So do so many entries, however small they are."""
 
 
 def tick(state: RaftState, now_us: int) -> None:
@@ -17,11 +19,19 @@ def tick(state: RaftState, now_us: int) -> None:
     elif now_us >= state.election_deadline_us:
         gives_way = state.leader_id != NO_NODE and would_serve_late(state)
         state.gave_way |= gives_way
+        state.reset_election_timer(now_us)
+        if gives_way and state.leader_heard_us is None:
+            # The others' links have closed too, so they need no timeout to begin. They may all be as late.
+            state.election_deadline_us = now_us + _head_start_us(state)
         state.leader_id = NO_NODE
         state.leader_heard_us = None
-        state.reset_election_timer(now_us)
         if state.is_voter and not gives_way:
             campaign(state, now_us, pre_vote=True)
+
+
+def _head_start_us(state: RaftState) -> int:
+    """Return for how long another node is left to win an election that it is about to begin."""
+    return state.config.election_min_us // 3
 
 
 def leave_out_stall(state: RaftState, missed_us: int) -> None:
@@ -41,6 +51,8 @@ def would_serve_late(state: RaftState) -> bool:
     """Return whether much of the log is still to be applied here: others are better leaders, and go first once."""
     size = 0
     first = max(state.applied_index, state.log.base_index) + 1
+    if state.log.last_index - first >= LATE_ENTRIES:
+        return True
     for entry in state.log.between(first, state.log.last_index):
         size += len(entry.data)
         if size > LATE_BYTES:
@@ -128,7 +140,11 @@ def _meet_rival(state: RaftState, rival: NodeId, now_us: int, *, up_to_date: boo
     if state.role is Role.PRE_CANDIDATE:
         if up_to_date and rival < state.config.node_id:
             state.become_follower(state.current_term, NO_NODE, now_us)
-    elif state.role is Role.FOLLOWER and not up_to_date:
+    elif state.role is Role.FOLLOWER and up_to_date:
+        # The answer may wait for the disk. A request of this node would overtake it, and both would be granted.
+        after_rival_us = now_us + _head_start_us(state)
+        state.election_deadline_us = max(state.election_deadline_us, after_rival_us)
+    elif state.role is Role.FOLLOWER:
         gives_way = state.gave_way or state.leader_id != NO_NODE
         if gives_way and would_serve_late(state):
             # Who was to go first lacks entries. It gets them from here, and then the leadership (`transfer.give_way`).
@@ -216,7 +232,8 @@ def on_link_lost(state: RaftState, peer: NodeId, now_us: int) -> None:
             else:
                 progress.probe_from(progress.match_index + 1)
             progress.snapshot_asked_us = 0
-    elif peer == state.leader_id:
+    elif peer == state.leader_id and state.leader_heard_us is not None:
+        # Only for the first of its two links: the second must not end a rival's head start.
         state.leader_heard_us = None
         state.election_deadline_us = min(
             state.election_deadline_us, now_us + state.rng.randrange(0, LINK_LOST_PAUSE_US)

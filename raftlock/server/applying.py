@@ -24,10 +24,15 @@ from raftlock_wire.invariant import check
 APPLY_COMMANDS_MAX = 500
 """A turn that has applied so many commands begins no further entry: a node must go on answering its leader, and candidates,
 whose elections take four of its turns (decision 17)."""
+APPLY_ENTRIES_MAX = 32
+"""Nor after so many entries: one of ten commands takes as long as fifty commands of a large one."""
 FAR_BEHIND = 64
 CATCH_UP_FACTOR = 4
 """With more than FAR_BEHIND entries to apply, as after a start, a turn applies so many times as much: until the node has caught
 up it could lead only late."""
+AWAITED_AFTER_US = 100_000
+"""Where the leader has committed nothing without this node's disk for so long, the majority waits for it. If it is far behind,
+it then lets a write go first after each turn that applied. For no longer than that turn took: it must still catch up."""
 REST_US = 100_000
 """So long a node that is far behind applies nothing when its leader is gone: the next one needs its vote and its disk, and each
 step of those would wait for a long turn."""
@@ -63,6 +68,9 @@ class Applying:
         self._heard = (Index(0), 0)
         """What the leader had committed, and when this node heard of it."""
         self._fresh_us = 0
+        self._ticked_us = 0
+        self._passed_us = 0
+        """When the leader had last committed what was not durable here."""
         self._proposals = proposals
         self._writing = writing
         self._leading = leading
@@ -87,8 +95,10 @@ class Applying:
     def __len__(self) -> int:
         return len(self.entries)
 
-    def heard(self, commit_index: Index, now_us: int) -> None:
-        """Learn how much the leader had committed."""
+    def heard(self, commit_index: Index, now_us: int, *, durable_index: Index) -> None:
+        """Learn how much the leader had committed, when so much was on this node's disk."""
+        if commit_index > durable_index:
+            self._passed_us = now_us
         index, heard_us = self._heard
         if now_us != heard_us:
             # The next one counts only when this one is applied: under load there would always be a newer one.
@@ -110,14 +120,19 @@ class Applying:
         self.applied_index = index
         self.entries.clear()
 
+    @property
+    def _is_far_behind(self) -> bool:
+        return len(self.entries) > FAR_BEHIND
+
     def leader_lost(self, now_us: int) -> None:
         """Learn that a link with the leader has ended."""
-        if len(self.entries) > FAR_BEHIND and self._rests_until_us is None:
+        if self._is_far_behind and self._rests_until_us is None:
             self._rests_until_us = now_us + REST_US
 
     def tick(self, now_us: int) -> None:
-        """Begin to gather, or end that, yielding or a rest: when its time is over, or this node leads after all."""
-        self.commands_in_turn = 0
+        """Begin to gather or to yield, or end these or a rest: when its time is over, or this node leads after all."""
+        has_applied, self.commands_in_turn = self.commands_in_turn > 0, 0
+        took_us, self._ticked_us = now_us - self._ticked_us, now_us
         if self._leading.serves_from is not None:
             self._rests_until_us = self._gathers_until_us = self._yields_until_us = None
             return
@@ -125,6 +140,8 @@ class Applying:
             self._rests_until_us = None
         if self._yields_until_us is not None and now_us >= self._yields_until_us:
             self._yields_until_us = None
+        if has_applied and self._is_far_behind and now_us - self._passed_us >= AWAITED_AFTER_US:
+            self._yields_until_us = now_us + min(took_us, YIELD_US)
         if self._gathers_until_us is not None:
             size = sum([len(entry.data) for entry in self.entries])
             if now_us >= self._gathers_until_us or size >= GATHER_SIZE:
@@ -158,9 +175,12 @@ class Applying:
         """Apply what is committed, as much of it as one turn may, and let the leader answer it."""
         leading = self._leading
         commands, most = 0, APPLY_COMMANDS_MAX
-        if len(self.entries) > FAR_BEHIND and not leading.serving:
+        if self._is_far_behind and not leading.serving:
             most *= CATCH_UP_FACTOR
-        while self.entries and commands < most and self._may_apply:
+        last_index = self.applied_index + APPLY_ENTRIES_MAX
+        while (
+            self.entries and commands < most and self.applied_index < last_index and self._may_apply
+        ):
             entry = self.entries.popleft()
             check(entry.index == self.applied_index + 1, "entries are applied in order, each once")
             batch = self._proposals.applied(entry.index)

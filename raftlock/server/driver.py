@@ -377,7 +377,8 @@ class Driver:
                 self.front.forwarded(peer, message)
             else:
                 if isinstance(message, AppendEntries) and peer == self.raft.leader_id:
-                    self.applying.heard(message.leader_commit, now_us)
+                    durable_index = self.raft.state.durable_index
+                    self.applying.heard(message.leader_commit, now_us, durable_index=durable_index)
                 self.raft.step(peer, message, now_us)
 
     # consensus

@@ -91,6 +91,8 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (wal, "SLICE_SIZE", (1_000, 5_000, 1 << 20)),
     (repeats, "REQUEST_SIZE_MIN", (1,)),
     (cohorts, "REQUESTS_MAX", (1, 32_768, 32_768)),
+    (election, "LATE_ENTRIES", (3, 512)),
+    (applying, "APPLY_ENTRIES_MAX", (1, 32)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

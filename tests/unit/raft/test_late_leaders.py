@@ -3,7 +3,7 @@
 import pytest
 
 from raftlock.raft import AppendEntriesResult, Raft, RequestVote, TimeoutNow
-from raftlock.raft.election import LATE_BYTES
+from raftlock.raft.election import LATE_BYTES, LATE_ENTRIES
 from raftlock_wire.ids import Index, NodeId
 from tests.unit.raft.kit import ELECTION_US, append, elect, entry, node, sent, settle
 
@@ -30,7 +30,7 @@ def asks(raft: Raft, now_us: int) -> bool:
     ("applied", "at_once"), [(0, False), (2, False), (3, True), (ENTRIES, True)]
 )
 @pytest.mark.parametrize("closed", [True, False])
-def test_who_would_serve_late_lets_one_timeout_pass(
+def test_who_would_serve_late_lets_others_go_first(
     *, applied: int, at_once: bool, closed: bool
 ) -> None:
     """With more than a MiB to apply, after a lost link and after silence; then it campaigns like any other."""
@@ -42,6 +42,27 @@ def test_who_would_serve_late_lets_one_timeout_pass(
     second = asks(raft, first_us + ELECTION_US)
 
     assert (first, second) == (at_once, True)
+
+
+@pytest.mark.parametrize(("count", "at_once"), [(LATE_ENTRIES, True), (LATE_ENTRIES + 1, False)])
+def test_many_small_entries_make_it_late_too(count: int, at_once: bool) -> None:
+    """1,800 of them, less than a MiB, kept a new leader from serving for 220 ms."""
+    raft = node(log=[entry(i, 1) for i in range(1, count + 1)])
+    raft.step(NodeId(2), append(prev=(count, 1), commit=count), 0)
+
+    assert asks(raft, raft.next_deadline_us) == at_once
+
+
+@pytest.mark.parametrize("closed", [True, False])
+def test_after_a_lost_link_the_others_have_only_a_short_head_start(closed: bool) -> None:
+    """They may all be late. After silence each has a timeout of its own to wait for, and needs more."""
+    raft = follower(applied=0)
+    if closed:
+        raft.link_lost(NodeId(2), 0)
+    first_us = raft.next_deadline_us
+    raft.tick(first_us)
+
+    assert asks(raft, first_us + raft.state.config.election_min_us // 2) == closed
 
 
 def test_a_cluster_that_was_started_again_does_not_wait() -> None:

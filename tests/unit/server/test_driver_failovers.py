@@ -42,6 +42,48 @@ def test_a_follower_that_is_far_behind_rests_for_an_election(
     assert nodes.until(lambda: not behind.entries) == 1 + applying.REST_US // MS
 
 
+def far_behind(monkeypatch: pytest.MonkeyPatch) -> tuple[Nodes, int]:
+    """Return nodes, and a connection to the leader. The first follower has a thousand small entries to apply."""
+    nodes, _, conn, _ = with_lock(ttl_ms=60_000)
+    with monkeypatch.context() as stuck:
+        stuck.setattr(nodes.drivers[nodes.follower()].applying, "apply", lambda _: None)
+        for _ in range(1_000):
+            nodes.ask(conn, (RELEASE, 4, "other", 1))
+    return nodes, conn
+
+
+def test_a_turn_applies_few_entries_however_small(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Turns of 200 took 30 ms, and every commit of a bare majority waited for several."""
+    nodes, _ = far_behind(monkeypatch)
+    follower = nodes.drivers[nodes.follower()]
+    before = follower.applied_index
+
+    nodes.step()
+
+    assert follower.applied_index - before == applying.APPLY_ENTRIES_MAX
+
+
+@pytest.mark.parametrize("awaited", [True, False])
+def test_who_catches_up_lets_writes_go_first_if_the_majority_waits_for_them(
+    monkeypatch: pytest.MonkeyPatch, awaited: bool
+) -> None:
+    """Even then a disk that hangs only halves its speed. Where the others commit without it, it loses no turn."""
+    monkeypatch.setattr(applying, "APPLY_ENTRIES_MAX", 1)
+    nodes, conn = far_behind(monkeypatch)
+    follower = nodes.drivers[nodes.follower()]
+    nodes.slow_disks = {nodes.follower()}
+    if awaited:
+        nodes.frozen = set(nodes.drivers) - {nodes.leader(), nodes.follower()}
+    for _ in range(10):
+        nodes.send(conn, (RELEASE, 4, "other", 1))
+        nodes.step()
+    before = follower.applied_index
+
+    nodes.run(20)
+
+    assert follower.applied_index - before == (10 if awaited else 20)
+
+
 def test_after_a_failover_a_lease_has_its_full_ttl_from_the_election() -> None:
     """Its holder may have renewed it just before: the new leader gives it all of it, and no more (L5)."""
     nodes, _, _, _ = with_lock(ttl_ms=1_000)
