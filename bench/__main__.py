@@ -33,6 +33,7 @@ try:
         tamper,
         throughput,
     )
+    from bench.report import NoResult
     from raftlock.client import Unavailable
 except ModuleNotFoundError as missing:
     # `make cluster` installs only what a node needs.
@@ -79,7 +80,7 @@ def main(arguments: list[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     try:
         code: int = COMMANDS[options.command].run(options)
-    except Unavailable as error:
+    except (NoResult, Unavailable) as error:
         print(f"{options.command}: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:

@@ -5,14 +5,11 @@ figures as they are, also on those of a busy machine, whose load average stands 
 """
 
 import argparse
-import json
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
-from bench.report import table
+from bench.report import result_in, table
 
 HELP = "what was measured beside what is wanted"
 Results = Mapping[str, Any]
@@ -227,15 +224,11 @@ def show(documents: Sequence[Mapping[str, Any]], *, all_of_them: bool = True) ->
 
 
 def run(options: argparse.Namespace) -> int:
-    """Print the goals beside what the files hold. Return 1 if a file is no result, or with --strict if one is not met."""
+    """Print the goals beside what the files hold. Return 1 if one is not met, with --strict. Raise NoResult."""
     documents: list[Mapping[str, Any]] = []
     for name in options.results:
-        try:
-            document = json.loads(Path(name).read_text())
-            documents.append({"command": document["command"], "results": document["results"]})
-        except (OSError, ValueError, KeyError, TypeError) as error:
-            print(f"{name}: {error!r}: not a result of this bench", file=sys.stderr)
-            return 1
+        with result_in(name) as document:
+            documents.append(document)
         if isinstance(document["results"], dict):
             documents += _within(document["results"])
         about = document.get("machine", {})

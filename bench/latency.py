@@ -5,6 +5,7 @@ sent late because everything before it was slow.
 """
 
 import argparse
+import operator
 from typing import Any
 
 import uvloop
@@ -40,10 +41,12 @@ def figures(
         for intended, latency in zip(tally.intended, tally.latencies, strict=True)
         if intended >= first
     ]
+    # An open loop that falls behind is answered after its end: over `seconds` alone that would always be its rate.
+    last = max(map(operator.add, tally.intended, tally.latencies), default=first)
     return {
         "rate": rate,
         "connections": connections,
-        "operations_per_second": round(len(counted) / seconds),
+        "operations_per_second": round(len(counted) / max(seconds, last - first)),
         **latency_summary(counted),
         "sent_late_max_ms": round(tally.late_max * 1e3, 3),
         "backlog_max": tally.backlog_max,

@@ -5,14 +5,11 @@ those of a closed loop are medians by themselves.
 """
 
 import argparse
-import json
-import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from pathlib import Path
 from typing import Any
 
 from bench import native, singles_on_peers
-from bench.report import cell, table
+from bench.report import cell, result_in, table
 from bench.rounds import median_round, spread
 from bench.singles import SINGLES
 
@@ -118,12 +115,9 @@ def show(results: Results) -> str:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Print the table of a file. Return 1 if it is no comparison."""
-    try:
-        print(show(json.loads(Path(options.result).read_text())["results"]))
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        print(f"{options.result}: {error!r}: not a result of `compare`", file=sys.stderr)
-        return 1
+    """Print the table of a file. Raise NoResult if it is no comparison."""
+    with result_in(options.result, ["compare"]) as document:
+        print(show(document["results"]))
     return 0
 
 

@@ -7,8 +7,6 @@ The machine stands below each picture.
 """
 
 import argparse
-import json
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -19,6 +17,7 @@ mpl.use("Agg")
 from matplotlib import pyplot
 
 from bench.plot_scale import draw_outage, draw_scale, draw_soak, one_axes
+from bench.report import NoResult, result_in
 
 HELP = "draw results that were written with --json"
 SIZE_INCHES = (8.0, 4.8)
@@ -35,7 +34,7 @@ def draw_compare(figure: Any, results: dict[str, Any], options: dict[str, Any]) 
     """Draw the median latency over the throughput, a point a depth, a curve a system."""
     curve = results.get("curve")
     if not curve:
-        raise ValueError("it has no curve: run compare with --curve")
+        raise NoResult("this comparison has no curve: run compare with --curve")
     axes = one_axes(figure)
     for system, points in curve.items():
         axes.plot(
@@ -114,10 +113,8 @@ DRAW: dict[str, Callable[[Any, Any, dict[str, Any]], str]] = {
 
 
 def draw(document: dict[str, Any], into: Path) -> list[Path]:
-    """Draw one result. Return the files. Raise ValueError if there is nothing to draw."""
+    """Draw the result of one of the commands of DRAW. Return the files."""
     command = document["command"]
-    if command not in DRAW:
-        raise ValueError(f"{command} has no picture; {', '.join(DRAW)} have")
     figure = pyplot.figure(figsize=SIZE_INCHES, layout="constrained")
     try:
         title = DRAW[command](figure, document["results"], document["options"])
@@ -139,17 +136,11 @@ def draw(document: dict[str, Any], into: Path) -> list[Path]:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Draw each result, and say where the pictures are."""
-    code = 0
+    """Draw each result, and say where the pictures are. Raise NoResult at the first file that has none."""
     for name in options.results:
-        try:
-            document = json.loads(Path(name).read_text())
-            for file in draw(document, Path(options.into)):
-                print(file)
-        except (OSError, ValueError, KeyError, TypeError) as error:
-            print(f"{name}: {error!r}: not a result of this bench to draw", file=sys.stderr)
-            code = 1
-    return code
+        with result_in(name, DRAW) as document:
+            print(*draw(document, Path(options.into)), sep="\n")
+    return 0
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

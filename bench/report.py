@@ -9,7 +9,7 @@ import statistics
 import subprocess
 import time
 import timeit
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from importlib.metadata import version
 from pathlib import Path
@@ -158,15 +158,38 @@ def write(
         Path(options.json).write_text(text + "\n")
 
 
+class NoResult(Exception):
+    """A file is not what `--json` writes. The text names it, and says why."""
+
+
+@contextlib.contextmanager
+def result_in(name: str, commands: Collection[str] = ()) -> Iterator[dict[str, Any]]:
+    """Yield what a run of one of `commands`, or of any, wrote. Raise NoResult, also if the caller misses a field."""
+    try:
+        found = json.loads(Path(name).read_text())
+    except OSError as error:
+        raise NoResult(f"{name}: {error.strerror}") from error
+    except ValueError as error:
+        raise NoResult(f"{name} is no JSON: {error}") from error
+    if not (
+        isinstance(found, dict) and "results" in found and isinstance(found.get("command"), str)
+    ):
+        raise NoResult(f"{name} is not a result of this bench: those are written by --json FILE")
+    if commands and found["command"] not in commands:
+        raise NoResult(f"{name} is a result of {found['command']}, not of {', '.join(commands)}")
+    try:
+        yield found
+    except KeyError as error:
+        raise NoResult(f"{name} lacks {error}: it may be of another version") from error
+
+
 def earlier(options: argparse.Namespace) -> dict[str, Any] | None:
     """Return what an earlier run of this command wrote to the file of `--json`; None if that holds anything else, or nothing."""
     if not options.json:
         return None
-    try:
-        found = json.loads(Path(options.json).read_text())
-    except (FileNotFoundError, ValueError):
-        return None
-    return found if isinstance(found, dict) and found.get("command") == options.command else None
+    with contextlib.suppress(NoResult), result_in(options.json, [options.command]) as found:
+        return found
+    return None
 
 
 def add_common(

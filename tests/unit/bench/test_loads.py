@@ -14,7 +14,7 @@ from unittest.mock import AsyncMock
 import msgpack
 import pytest
 
-from bench import expiry, leases, pairs
+from bench import expiry, latency, leases, pairs
 from bench.contended import Contender, Contest
 from bench.open_loop import OpenTally, open_loop
 from bench.peers.etcd_api import acquire_request, outcome, release_request
@@ -337,3 +337,17 @@ async def test_what_goes_wrong_beside_the_renewals_is_an_error_of_the_run(
     )
 
     assert (await leases.renew([], options))["errors"] == {"beside: OVERLOADED": 3}
+
+
+@pytest.mark.parametrize(("slower", "per_second"), [(0.0, 100), (1.0, 51)])
+def test_an_open_loop_that_falls_behind_does_not_show_its_rate(
+    slower: float, per_second: int
+) -> None:
+    """A hundred operations in one second, answered at once, or over two seconds."""
+    tally = OpenTally()
+    tally.intended.extend(n / 100 for n in range(100))
+    tally.latencies.extend(slower * at for at in tally.intended)
+
+    found = latency.figures(tally, rate=100, connections=1, seconds=1.0, warmup=0.0)
+
+    assert found["operations_per_second"] == per_second

@@ -50,12 +50,23 @@ def test_of_two_rounds_of_one_lock_the_worse_is_shown() -> None:
     assert [row[2] for row in rows] == ["100 (100%)", "0.8", "6 (100%)"]
 
 
-def test_a_file_of_another_command_is_named(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        (None, ": No such file or directory"),
+        ("", " is no JSON: Expecting value: line 1 column 1 (char 0)"),
+        ("[]", " is not a result of this bench: those are written by --json FILE"),
+        ('{"command": "scale", "results": {}}', " is a result of scale, not of compare"),
+        ('{"command": "compare", "results": {}}', " lacks 'systems': it may be of another version"),
+    ],
+)
+def test_what_is_wrong_with_a_file_is_said(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str | None, said: str
 ) -> None:
-    """Without a traceback."""
-    file = tmp_path / "scale.json"
-    file.write_text('{"command": "scale", "results": {}}')
+    """In words, without a traceback."""
+    file = tmp_path / "result.json"
+    if text is not None:
+        file.write_text(text)
 
     assert main(["overview", str(file)]) == 1
-    assert re.fullmatch(rf"{file}: .* not a result of `compare`\n", capsys.readouterr().err)
+    assert capsys.readouterr().err == f"overview: {file}{said}\n"
