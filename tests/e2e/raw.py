@@ -15,6 +15,7 @@ class RawClient:
         self._socket = socket.create_connection((host, int(port)), timeout=20)
         self.port = int(self._socket.getsockname()[1])
         """Its own end."""
+        self.node_port = int(port)
         self._file = self._socket.makefile("rb")
         self._next_id = 1
         if hello:

@@ -66,6 +66,12 @@ def vanish(port: int) -> None:
     nft(f"add rule inet t c tcp dport {port} drop")
 
 
+def vanish_from(client: RawClient) -> None:
+    """The same for one connection. The kernel may give its port to another one, a scrape's, which must not hang."""
+    nft(f"add rule inet t c tcp sport {client.port} tcp dport {client.node_port} drop")
+    nft(f"add rule inet t c tcp sport {client.node_port} tcp dport {client.port} drop")
+
+
 @pytest.fixture
 def hidden(network: None, tmp_path: Path) -> Iterator[Cluster]:
     """Three nodes in a network of their own."""
@@ -103,7 +109,7 @@ def test_a_half_open_client_is_given_up(hidden: Cluster) -> None:
         ):
             began = time.monotonic()
             for client in (gone, waiting):
-                vanish(client.port)
+                vanish_from(client)
                 client.close()
         took_s = time.monotonic() - began
         becomes(hidden.http(leader), "raftlock_waiters", 0)
