@@ -44,7 +44,7 @@ COMPILED_SUITES := tests/unit/server tests/unit/wire tests/unit/locks tests/unit
 
 $(COMPILED_STAMP): pyproject.toml requirements.lock deploy/compiled_hook.py $(shell find raftlock wire -name '*.py')
 	@test -x $(COMPILED)/bin/python || { echo "setting up $(COMPILED), once: some minutes"; $(PYTHON) -m venv $(COMPILED); }
-	@$(COMPILED_PIP) hatchling mypy setuptools
+	@$(COMPILED_PIP) hatchling msgspec mypy setuptools
 	@HATCH_BUILD_HOOK_ENABLE_CUSTOM=true $(COMPILED_PIP) --no-build-isolation --force-reinstall --no-deps .
 	@$(COMPILED_PIP) --requirement requirements.lock
 	@pwd > "$$($(COMPILED)/bin/python -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/tests-of-raftlock.pth"

@@ -1,13 +1,15 @@
-"""The messages of consensus (Raft figure 2 and figure 13; thesis 3.10, 4.2.3, 6.4, 9.6). The sender comes beside."""
+"""The messages of consensus (Raft figure 2 and figure 13; thesis 3.10, 4.2.3, 6.4, 9.6). The sender comes beside.
 
-from dataclasses import dataclass
+They are msgspec's structs: a frozen dataclass takes several times as long to make, and each entry needs some.
+"""
+
+from msgspec import Struct
 
 from raftlock_wire.entry import Entry, SnapshotMeta
 from raftlock_wire.ids import NO_INDEX, NO_TERM, Index, NodeId, Term
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RequestVote:
+class RequestVote(Struct, frozen=True, kw_only=True):
     """A candidate asks for a vote (Raft 5.2). `pre_vote` asks without raising the term (thesis 9.6)."""
 
     term: Term
@@ -18,8 +20,7 @@ class RequestVote:
     """The leader asked for this election (thesis 3.10): voters do not refuse because they hear a leader."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RequestVoteResult:
+class RequestVoteResult(Struct, frozen=True, kw_only=True):
     """A voter's answer. A refusal carries the voter's own term, so that nobody is stuck behind (decision 18)."""
 
     term: Term
@@ -29,8 +30,7 @@ class RequestVoteResult:
     """The term of the request that this answers: an answer to an earlier campaign counts in no later one."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AppendEntries:
+class AppendEntries(Struct, frozen=True, kw_only=True):
     """The leader replicates (Raft 5.3); without entries it is a heartbeat. `round` is the newest quorum round."""
 
     term: Term
@@ -42,8 +42,7 @@ class AppendEntries:
     round: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AppendEntriesResult:
+class AppendEntriesResult(Struct, frozen=True, kw_only=True):
     """A follower's answer. On success its log matches the leader's, durably, up to `match_index`."""
 
     term: Term
@@ -56,8 +55,7 @@ class AppendEntriesResult:
     round: int = 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class InstallSnapshot:
+class InstallSnapshot(Struct, frozen=True, kw_only=True):
     """A chunk of a snapshot (Raft figure 13). `meta` names it whole: chunks of two snapshots are never mixed."""
 
     term: Term
@@ -69,8 +67,7 @@ class InstallSnapshot:
     round: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class InstallSnapshotResult:
+class InstallSnapshotResult(Struct, frozen=True, kw_only=True):
     """The follower has stored what lies before `next_offset` of the snapshot that `meta_sha256` names."""
 
     term: Term
@@ -80,8 +77,7 @@ class InstallSnapshotResult:
     round: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TimeoutNow:
+class TimeoutNow(Struct, frozen=True, kw_only=True):
     """The leader asks its chosen successor to campaign at once (thesis 3.10)."""
 
     term: Term

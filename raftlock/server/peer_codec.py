@@ -4,7 +4,11 @@ Each is a msgpack array that begins with a code. Only members send them: a link 
 closed by the first frame that is none of these.
 """
 
-from typing import Any
+from typing import Annotated, Any, get_args
+
+from msgspec import Meta, MsgspecError
+from msgspec.msgpack import Decoder
+from msgspec.structs import astuple
 
 from raftlock.raft import (
     AppendEntries,
@@ -16,10 +20,9 @@ from raftlock.raft import (
     RequestVoteResult,
     TimeoutNow,
 )
-from raftlock_wire.codec import unpack
+from raftlock_wire.codec import array_header, unpack
 from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
 from raftlock_wire.errors import BadFrame
-from raftlock_wire.ids import Index, Term
 from raftlock_wire.limits import NUMBER_MAX, REFUSAL_NAME_MAX, REFUSALS_REPORTED_MAX
 from raftlock_wire.membership import decode_membership
 from raftlock_wire.own import pack_own
@@ -41,32 +44,61 @@ FORWARD_CLOSED = 18
 REFUSALS = 19
 """[19, [[since_us, [[status, reason, principal, address, count], ...]]]]: what a follower refused, for the audit"""
 
-_KINDS = tuple(EntryKind)
-_STATUSES = frozenset(map(int, Status))
-
 Forwarded = tuple[int, tuple[Any, ...]]
 """(code, items): one of the last four. Of a result each item is (conn_id, messages)."""
 Refused = tuple[int, str, str, str, int]
 """(status, reason, principal, address, count)"""
 
+_ITEMS_MAX = 1 << 20
+"""Of any array: a decoder allocates what its header announces."""
+
+# Consensus counts with these: a text where it expects a number would end the node in a turn, and a term beyond what a frame
+# can carry would end it in every turn after it was made durable.
+_N = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
+_MANY = Meta(max_length=_ITEMS_MAX)
+_Entries = Annotated[tuple[tuple[_N, EntryKind, _N, _N, bytes], ...], _MANY]
+_Meta = tuple[_N, _N, _N, _N, bytes, _N, bytes]
+# Refusals go into the log as they are: what readers could not name would be there for good.
+_Status = Annotated[int, Meta(ge=0, lt=len(Status))]
+_Name = Annotated[str, Meta(max_length=REFUSAL_NAME_MAX)]
+_Refusals = Annotated[
+    tuple[tuple[_Status, _Name, _Name, _Name, _N], ...], Meta(max_length=REFUSALS_REPORTED_MAX)
+]
+_SHAPES: dict[int, Any] = {
+    REQUEST_VOTE: tuple[int, _N, _N, _N, bool, bool],
+    REQUEST_VOTE_RESULT: tuple[int, _N, bool, bool, _N],
+    APPEND_ENTRIES: tuple[int, _N, _N, _N, _N, _Entries, _N, _N],
+    APPEND_ENTRIES_RESULT: tuple[int, _N, bool, _N, _N, _N, _N],
+    INSTALL_SNAPSHOT: tuple[int, _N, _N, _Meta, _N, bytes, bool, _N],
+    INSTALL_SNAPSHOT_RESULT: tuple[int, _N, _N, bytes, _N, _N],
+    TIMEOUT_NOW: tuple[int, _N],
+    FORWARD: tuple[int, Annotated[tuple[tuple[_N, str, str, bytes], ...], _MANY]],
+    FORWARD_RESULT: tuple[int, Annotated[tuple[tuple[_N, bytes], ...], _MANY]],
+    FORWARD_CLOSED: tuple[int, Annotated[tuple[_N, ...], _MANY]],
+    REFUSALS: tuple[int, Annotated[tuple[tuple[_N, _Refusals], ...], _MANY]],
+}
+_DECODERS = {
+    array_header(len(get_args(shape))) + pack_own(code): Decoder(shape).decode
+    for code, shape in _SHAPES.items()
+}
+"""By a payload's first two bytes: members write both in the shortest way."""
+_KINDS: dict[int, type[Message]] = {
+    REQUEST_VOTE: RequestVote,
+    REQUEST_VOTE_RESULT: RequestVoteResult,
+    APPEND_ENTRIES_RESULT: AppendEntriesResult,
+    INSTALL_SNAPSHOT: InstallSnapshot,
+    INSTALL_SNAPSHOT_RESULT: InstallSnapshotResult,
+    TIMEOUT_NOW: TimeoutNow,
+}
+"""Those whose fields follow the code as they are."""
+_CODES = {kind: code for code, kind in _KINDS.items()}
+
 
 def encode(message: Message) -> bytes:
     """Return the payload of one of raft's messages."""
-    match message:
-        case AppendEntries():
-            return _encode_append(message)
-        case AppendEntriesResult():
-            return pack_own(_fields(APPEND_ENTRIES_RESULT, message))
-        case RequestVote():
-            return pack_own(_fields(REQUEST_VOTE, message))
-        case RequestVoteResult():
-            return pack_own(_fields(REQUEST_VOTE_RESULT, message))
-        case InstallSnapshot():
-            return pack_own(_fields(INSTALL_SNAPSHOT, message))
-        case InstallSnapshotResult():
-            return pack_own(_fields(INSTALL_SNAPSHOT_RESULT, message))
-        case TimeoutNow():
-            return pack_own(_fields(TIMEOUT_NOW, message))
+    if isinstance(message, AppendEntries):
+        return _encode_append(message)
+    return pack_own((_CODES[type(message)], *astuple(message)))
 
 
 def encode_forward(frames: list[tuple[int, str, str, bytes]]) -> bytes:
@@ -91,45 +123,30 @@ def encode_refusals(since_us: int, items: list[Refused]) -> bytes:
 
 def decode(payload: bytes) -> Message | Forwarded:
     """Decode a member's frame. Raise BadFrame unless it is one of raft's messages or of what is forwarded."""
-    message = unpack(payload, array_count_max=1 << 20)
-    if type(message) is not tuple or not message or type(message[0]) is not int:
-        raise BadFrame("not a message between members")
-    code, *fields = message
-    if code in _FORWARDED:
-        return _decode_forwarded(code, fields)
-    kind = _KINDS_OF_MESSAGES.get(code)
-    if kind is None:
-        raise BadFrame(f"{code} is no message between members")
-    _check_types(_NAMES[code], fields, _SHAPES[code])
-    if kind is AppendEntries:
+    decoder = _DECODERS.get(payload[:2])
+    if decoder is None:
+        raise BadFrame(f"no message between members begins with {payload[:2]!r}")
+    try:
+        code, *fields = decoder(payload)
+    except (MsgspecError, UnicodeDecodeError) as error:
+        raise BadFrame(f"the fields of member message {payload[1]} do not fit: {error}") from error
+    if code == APPEND_ENTRIES:
         return _decode_append(fields)
-    named = dict(zip(kind.__slots__, fields, strict=True))
+    if code == FORWARD_RESULT:
+        return (code, tuple([(conn_id, _messages(frame)) for conn_id, frame in fields[0]]))
+    if code not in _KINDS:
+        return (code, fields[0])
+    kind = _KINDS[code]
+    named = dict(zip(kind.__struct_fields__, fields, strict=True))
     if kind is InstallSnapshot:
-        _check_types("a snapshot's name", named["meta"], _META)
         named["meta"] = meta = SnapshotMeta(*named["meta"])
         decode_membership(meta.membership)
-    decoded: Message = kind(**named)
-    return decoded
-
-
-def _decode_forwarded(code: int, fields: list[Any]) -> Forwarded:
-    if len(fields) != 1 or type(fields[0]) is not tuple:
-        raise BadFrame("a forwarded message is a code and a list")
-    shape = _FORWARDED[code]
-    for item in fields[0]:
-        _check_types(
-            f"an item of member message {code}", item if len(shape) > 1 else (item,), shape
-        )
-        if code == REFUSALS:
-            _check_refusals(item[1])
-    if code == FORWARD_RESULT:
-        return (code, tuple([(conn_id, _messages(payload)) for conn_id, payload in fields[0]]))
-    return (code, fields[0])
+    return kind(**named)
 
 
 def _messages(payload: bytes) -> tuple[Any, ...]:
     """Return the answers and events for a client, less who leads."""
-    found = unpack(payload, array_count_max=1 << 20)
+    found = unpack(payload, array_count_max=_ITEMS_MAX)
     if type(found) is not tuple or not found:
         raise BadFrame("what goes to a client is no frame")
     for message in found[1:]:
@@ -140,34 +157,9 @@ def _messages(payload: bytes) -> tuple[Any, ...]:
     return found[1:]
 
 
-def _check_refusals(items: tuple[Any, ...]) -> None:
-    # They go into the log as they are: what readers could not name would be there for good.
-    if len(items) > REFUSALS_REPORTED_MAX:
-        raise BadFrame(f"{len(items)} refusals in one report")
-    for item in items:
-        _check_types("a refusal", item, _REFUSED)
-        if item[0] not in _STATUSES or max(map(len, item[1:4])) > REFUSAL_NAME_MAX:
-            raise BadFrame("a refusal of no known status, or with too long a name")
-
-
-def _check_types(what: str, values: Any, types: tuple[type, ...]) -> None:
-    # Consensus counts with these: a text where it expects a number would end the node in a turn, and a term beyond what
-    # a frame can carry would end it in every turn after it was made durable.
-    if type(values) not in (tuple, list) or tuple(map(type, values)) != types:
-        raise BadFrame(f"the fields of {what} do not fit")
-    for value in values:
-        # Below zero or beyond what the log can hold, it would end the node where it is written.
-        if type(value) is int and not 0 <= value <= NUMBER_MAX:
-            raise BadFrame(f"a number in {what} is {value}, not 0 to {NUMBER_MAX}")
-
-
-def _fields(code: int, message: Any) -> list[Any]:
-    return [code, *[getattr(message, name) for name in message.__slots__]]
-
-
 def _encode_append(message: AppendEntries) -> bytes:
     # An entry's index follows from prev_log_index: it is not sent.
-    entries = [(e.term, e.kind, e.stamp_us, e.wall_us, e.data) for e in message.entries]
+    entries = [entry[1:] for entry in message.entries]
     return pack_own(
         (
             APPEND_ENTRIES,
@@ -183,54 +175,19 @@ def _encode_append(message: AppendEntries) -> bytes:
 
 
 def _decode_append(fields: list[Any]) -> AppendEntries:
-    term, leader_id, prev_log_index, prev_log_term, entries, leader_commit, round_ = fields
-    for entry in entries:
-        _check_types("an entry", entry, _ENTRY)
-        if not 0 <= entry[1] < len(_KINDS):
-            raise BadFrame(f"{entry[1]} is no kind of entry")
-        if _KINDS[entry[1]] is EntryKind.MEMBERSHIP:
-            decode_membership(entry[4])
+    term, leader_id, prev_log_index, prev_log_term, sent, leader_commit, round_ = fields
+    entries: list[Entry] = []
+    for rest in sent:
+        entry = Entry(prev_log_index + len(entries) + 1, *rest)
+        if entry.kind is EntryKind.MEMBERSHIP:
+            decode_membership(entry.data)
+        entries.append(entry)
     return AppendEntries(
         term=term,
         leader_id=leader_id,
         prev_log_index=prev_log_index,
         prev_log_term=prev_log_term,
-        entries=tuple(
-            [
-                Entry(Index(index), Term(e[0]), _KINDS[e[1]], e[2], e[3], e[4])
-                for index, e in enumerate(entries, prev_log_index + 1)
-            ]
-        ),
+        entries=tuple(entries),
         leader_commit=leader_commit,
         round=round_,
     )
-
-
-_KINDS_OF_MESSAGES: dict[int, type[Any]] = {
-    REQUEST_VOTE: RequestVote,
-    REQUEST_VOTE_RESULT: RequestVoteResult,
-    APPEND_ENTRIES: AppendEntries,
-    APPEND_ENTRIES_RESULT: AppendEntriesResult,
-    INSTALL_SNAPSHOT: InstallSnapshot,
-    INSTALL_SNAPSHOT_RESULT: InstallSnapshotResult,
-    TIMEOUT_NOW: TimeoutNow,
-}
-_SHAPES: dict[int, tuple[type, ...]] = {
-    REQUEST_VOTE: (int, int, int, bool, bool),
-    REQUEST_VOTE_RESULT: (int, bool, bool, int),
-    APPEND_ENTRIES: (int, int, int, int, tuple, int, int),
-    APPEND_ENTRIES_RESULT: (int, bool, int, int, int, int),
-    INSTALL_SNAPSHOT: (int, int, tuple, int, bytes, bool, int),
-    INSTALL_SNAPSHOT_RESULT: (int, int, bytes, int, int),
-    TIMEOUT_NOW: (int,),
-}
-_NAMES = {code: f"member message {code}" for code in _SHAPES}
-_ENTRY = (int, int, int, int, bytes)
-_META = (int, int, int, int, bytes, int, bytes)
-_FORWARDED: dict[int, tuple[type, ...]] = {
-    FORWARD: (int, str, str, bytes),
-    FORWARD_RESULT: (int, bytes),
-    FORWARD_CLOSED: (int,),
-    REFUSALS: (int, tuple),
-}
-_REFUSED = (int, str, str, str, int)

@@ -1,8 +1,7 @@
 """Each rule of Raft's figure 2, and figure 8."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from raftlock.raft import (
     AppendEntries,

@@ -1,7 +1,7 @@
 """The encoder of a node: the bytes of `codec.pack` in a third of the time.
 
 It is msgspec's, which comes with the extra `server`. Clients stay with `codec.pack`: msgspec makes text of a date or a UUID,
-where a caller should get an error. Decoding stays with msgpack, which is as fast and can be made strict (bench/PROFILE.md).
+where a caller should get an error. What has no fixed shape is decoded by msgpack, which can be made strict.
 """
 
 from typing import Any

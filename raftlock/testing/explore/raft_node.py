@@ -222,7 +222,7 @@ def _entries(entries: "list[Entry] | tuple[Entry, ...]", name: Rename) -> Hashab
 def picture_of_message(message: Message, name: Rename) -> Hashable:
     """Return what a message says, with the members renamed."""
     fields: list[Any] = [type(message).__name__]
-    for field in type(message).__dataclass_fields__:
+    for field in type(message).__struct_fields__:
         value = getattr(message, field)
         if field == "leader_id":
             value = name(value)

@@ -38,7 +38,7 @@ def answers_in(frame: bytes) -> str:
 
 def message_in_words(message: Message) -> str:
     """Say what a member sends."""
-    fields = {name: getattr(message, name) for name in type(message).__dataclass_fields__}
+    fields = {name: getattr(message, name) for name in type(message).__struct_fields__}
     if "entries" in fields:
         fields["entries"] = "+".join(f"{e.index}:{e.term}" for e in fields["entries"]) or "none"
     said = ", ".join(f"{name} {value}" for name, value in fields.items() if value is not False)

@@ -17,7 +17,7 @@ from raftlock.raft import (
     TimeoutNow,
 )
 from raftlock.server import peer_codec
-from raftlock_wire.codec import pack, unpack
+from raftlock_wire.codec import array_header, pack, unpack
 from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import Index, NodeId, Term
@@ -140,8 +140,15 @@ def test_what_is_forwarded_comes_out_as_it_went_in(payload: bytes, code: int, co
 @pytest.mark.parametrize("number", [-1, 1 << 53, (1 << 64) - 1])
 def test_a_number_that_no_member_has_is_refused(number: int) -> None:
     """A term made durable that no frame can carry would be the end of its node, at each start again."""
-    with pytest.raises(BadFrame, match=f"is {number}, not 0 to {(1 << 53) - 1}"):
+    with pytest.raises(BadFrame, match=rf"message 1 .* (>= 0|<= {(1 << 53) - 1}) - at `\$\[1\]`"):
         peer_codec.decode(pack([peer_codec.REQUEST_VOTE, number, 0, 0, False, False]))
+
+
+@pytest.mark.parametrize("head", ["980301020000", "9210", "9211", "9212", "9213", "9213919200"])
+def test_an_array_is_refused_by_its_header(head: str) -> None:
+    """Five bytes announce two million items: no room is made for them."""
+    with pytest.raises(BadFrame, match="length <= "):
+        peer_codec.decode(bytes.fromhex(head) + array_header(1 << 21) + bytes(1 << 21))
 
 
 odd = st.recursive(
