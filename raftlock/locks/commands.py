@@ -220,7 +220,7 @@ def _queue(
         address,
         table.wall_us,
     )
-    queue[session_id, slot] = waiter
+    queue.append(waiter)
     table.waiter_count += 1
     session.waiting[slot] = resource
     session.slots[slot] = Outcome(n, Status.QUEUED, waiter)

@@ -55,7 +55,7 @@ def hand_on(table: "LockTable", resource: str, applied: "Applied", steps: int) -
     table.bucket_to_change(resource)
     while queue and steps > 0:
         steps -= 1
-        waiter = queue.pop_first()
+        waiter = queue.pop()
         table.waiter_count -= 1
         session = table.session_to_change(waiter.session)
         if session is not None:
@@ -149,7 +149,8 @@ def drop_waiter(
         return False
     table.bucket_to_change(resource)
     queue = table.queues[resource]
-    waiter = queue.pop((session.session_id, slot))
+    waiter = session.waiter(slot)
+    queue.remove(waiter)
     table.waiter_count -= 1
     if not queue:
         del table.queues[resource]

@@ -80,8 +80,7 @@ class SnapshotLoader:
             self._take_changed(names, stored)
         elif kind == QUEUE:
             name, waiters = fields
-            queue = self._table.queues[name] = WaitQueue()
-            queue.update(((v[0], v[1]), Waiter(*v)) for v in waiters)
+            queue = self._table.queues[name] = WaitQueue(map(Waiter._make, waiters))
             self._table.waiter_count += len(queue)
         elif kind == SESSION:
             self._take_session(fields)

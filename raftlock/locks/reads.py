@@ -204,8 +204,7 @@ def _session_page(
         after = -1
     for slot in sorted(session.waiting):
         if slot > after:
-            queue = table.queues[session.waiting[slot]]
-            found.append(_waiting_info(queue[session.session_id, slot]))
+            found.append(_waiting_info(session.waiter(slot)))
             if len(found) >= limit:
                 return found, f"s{slot}"
     return found, ""

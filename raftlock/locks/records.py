@@ -149,6 +149,12 @@ class Session:
             return Outcome(grant.n, Status.OK, grant)
         return known  # type: ignore[return-value]  # mypy does not narrow by `type(...) is`, the faster test
 
+    def waiter(self, slot: int) -> Waiter:
+        """Return the acquire of a slot that is `waiting`."""
+        waiter = self.slots[slot][2]
+        assert isinstance(waiter, Waiter)
+        return waiter
+
     def copy(self) -> "Session":
         """Return one that later commands do not change: what it refers to is immutable."""
         copied = Session(

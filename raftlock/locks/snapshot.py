@@ -5,7 +5,7 @@ slices as the stream goes. A chunk is one msgpack array that begins with its kin
 what has changed since the snapshot before it. storage/FORMAT.md lists the chunks.
 """
 
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from io import BytesIO
 from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -15,6 +15,7 @@ from raftlock.locks.changes import Changes, Whole, item_count, new_changes
 from raftlock.locks.packing import Stored, encode_whole, packed_all
 from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Waiter
 from raftlock.locks.versions import PACKED_SINCE
+from raftlock.locks.wait_queue import WaitQueue
 from raftlock_wire.codec import array_header
 from raftlock_wire.invariant import check
 from raftlock_wire.own import pack_own
@@ -34,7 +35,7 @@ _OK = int(Status.OK)
 STEP_WORK = 500
 """Waiters, sessions and their slots that are encoded before a turn has done enough: a few milliseconds."""
 MUCH_COPIED = 100_000
-"""Waiters and slots whose copies Python's collector takes ten milliseconds to look through."""
+"""Slots of sessions whose copies Python's collector takes ten milliseconds to look through."""
 _LOCKS_TO_A_SLOT = 8
 """Locks of a session that take as long as one of its slots."""
 _NAMES_TO_A_SLOT, _FREED_TO_A_SLOT = 4, 32
@@ -47,7 +48,7 @@ class Bucket(NamedTuple):
     """The content of one bucket at one moment."""
 
     grants: dict[str, Stored]
-    queues: dict[str, list[Waiter]]
+    queues: dict[str, WaitQueue]
 
 
 class SnapshotStream:
@@ -64,7 +65,7 @@ class SnapshotStream:
         self._all_queues = table.queues
         self._before: list[dict[str, Stored | None]] = [{} for _ in table.buckets]
         """By bucket: what the resources that have changed since had at the index, None for nothing."""
-        self._queues_before: dict[int, dict[str, list[Waiter]]] = {}
+        self._queues_before: dict[int, dict[str, WaitQueue]] = {}
         """By bucket: the queues of those among them that had one."""
         self._done_buckets = 0
         """Buckets before this one are in the stream: what changes there needs no note."""
@@ -120,8 +121,7 @@ class SnapshotStream:
             noted[resource] = self._buckets[number].get(resource)
             queue = self._all_queues.get(resource)
             if queue:
-                self._queues_before.setdefault(number, {})[resource] = list(queue.values())
-                self._copied_count += len(queue)
+                self._queues_before.setdefault(number, {})[resource] = queue.copy()
 
     def before_session(self, session: Session) -> None:
         """Copy a session that is about to change, unless it has been streamed or copied."""
@@ -143,7 +143,7 @@ class SnapshotStream:
         # Who waits, waits for a grant or until the resource is handed on: no look at every queue there is.
         waited_for = {*(self._all_queues.keys() & held.keys()), *self._handing_on.get(number, ())}
         queues = {
-            name: list(self._all_queues[name].values())
+            name: self._all_queues[name].copy()
             for name in waited_for - noted.keys()
             if name in self._all_queues
         }
@@ -195,7 +195,7 @@ class SnapshotStream:
                 yield _encode_grants(bucket.grants, self._version)
             yield from self._stream_queues(bucket.queues)
 
-    def _stream_queues(self, queues: Mapping[str, list[Waiter]]) -> Iterator[bytes]:
+    def _stream_queues(self, queues: Mapping[str, WaitQueue]) -> Iterator[bytes]:
         for name, waiters in sorted(queues.items()):
             self._work += 1 + len(waiters) % STEP_WORK
             yield from _encode_queue(name, waiters)
@@ -256,9 +256,9 @@ class IncrementStream(SnapshotStream):
         noted = self._before[number]
         return (noted if resource in noted else self._buckets[number]).get(resource) or b""
 
-    def _queue_then(self, number: int, resource: str) -> list[Waiter] | None:
+    def _queue_then(self, number: int, resource: str) -> WaitQueue | None:
         if resource in self._all_queues and resource not in self._before[number]:
-            return list(self._all_queues[resource].values())
+            return self._all_queues[resource].copy()
         return self._queues_before.get(number, {}).get(resource)
 
     def _free_notes(self) -> Iterator[bytes]:
@@ -289,7 +289,7 @@ def encode_state(table: "LockTable") -> Iterator[bytes]:
         if bucket:
             yield _encode_grants(dict(sorted(bucket.items())), table.version)
     for name in sorted(table.queues):
-        yield pack_own((QUEUE, name, [tuple(waiter) for waiter in table.queues[name].values()]))
+        yield pack_own((QUEUE, name, [tuple(waiter) for waiter in table.queues[name]]))
     for sessions in filter(None, table.sessions):
         for session_id in sorted(sessions):
             yield b"".join(_encode_session(sessions[session_id], in_order=True))
@@ -329,7 +329,7 @@ def _encode_grants(held: Mapping[str, Stored], version: int) -> bytes:
     return _PACKED_HEAD + pack_own(names) + pack_own(stored)
 
 
-def _encode_queue(name: str, waiters: Sequence[Waiter]) -> Iterator[bytes]:
+def _encode_queue(name: str, waiters: WaitQueue) -> Iterator[bytes]:
     """Yield a queue's one chunk, after b"" for each step but the last."""
     chunk = BytesIO()
     chunk.write(_QUEUE_HEAD + pack_own(name))

@@ -5,7 +5,7 @@ It owns locks, queues and sessions. Everything else is in `commands`, `expiry`, 
 
 import copy
 import hashlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 from zlib import crc32
@@ -124,11 +124,10 @@ class LockTable:
         # release instead of 1.9 and 1.2 through methods (python -m bench micro).
         buckets, nursery, released = self.buckets, self.nursery, self.released
         index, stamp_us, wall_us = self.applied_index, self.stamp_us, self.wall_us
-        made, ended = applied.made.append, applied.ended.append
-        owners: Callable[[Any], None] = applied.owners.append
+        made, ended, owners = applied.made, applied.ended, applied.owners
         logged_ttl_ms = self.settings.logged_renewal_ttl_ms
         names, indexed = self.index.delta, self.index.exists
-        queues = self.queues
+        queues, handing_on = self.queues, self.handing_on
         session: Session | None = None
         session_id = 0
         plain, slots_max = self._is_plain(), self.settings.slots_max
@@ -136,62 +135,18 @@ class LockTable:
         no_buckets = self.lock_count == len(nursery)
         for group in groups:
             answers: list[Answer] = []
-            answer = answers.append
-            principal, address = group[0], group[1]
+            requests = iter(group)
+            principal, address = next(requests), next(requests)
             token_before, count = self.token, _NO_GRANT
-            requests = iter(group[2:])
             for request in requests:
                 code = request[0]
-                if code == _ACQUIRE and plain:
-                    _, request_id, sid, slot, n, resource, owner, ttl_ms, wait_ms, metadata = (
-                        request
-                    )
-                    if sid != session_id:
-                        session, session_id = self.session_to_change(sid), sid
-                    if session is not None and not session.ended:
-                        known = session.slots.get(slot)
-                        if (
-                            (
-                                known is None
-                                or (
-                                    n > known[7]
-                                    if type(known) is tuple
-                                    else n > known[0] and known[1] != _QUEUED
-                                )
-                            )
-                            and slot < slots_max
-                            and resource not in nursery
-                            and (
-                                no_buckets
-                                or resource in released
-                                or resource not in buckets[crc32(resource.encode()) & _MASK]
-                            )
-                            and resource not in self.handing_on
-                        ):
-                            self.token = token = self.token + 1
-                            grant = (
-                                resource, token, index, _HELD, owner, sid, slot, n, ttl_ms, wait_ms, metadata,
-                                principal, address, wall_us, stamp_us, False, False,
-                            )  # fmt: skip
-                            nursery[resource] = session.slots[slot] = grant
-                            self.lock_count += 1
-                            if not ttl_ms:
-                                session.locks[token] = resource
-                            elif ttl_ms >= logged_ttl_ms:
-                                self.logged_count += 1
-                            if indexed:
-                                names[resource] = None
-                            made(grant)
-                            told = session.count
-                            if told != count:
-                                count = told if count == _NO_GRANT else _NOT_BRIEF
-                            answer((request_id, _OK, True, told, token, index))
-                            continue
-                elif code == _RELEASE and plain:
+                if code == _RELEASE and plain:
                     _, request_id, resource, token = request
-                    home = nursery if resource in nursery else self.bucket_to_change(resource)
-                    stored = home.get(resource)
-                    held = fields_of(stored) if type(stored) is bytes else stored
+                    home: dict[str, Any] = nursery
+                    held = nursery.get(resource)
+                    if held is None:
+                        home = self.bucket_to_change(resource)
+                        held = fields_of(home[resource]) if resource in home else None
                     if (
                         held is not None
                         and held[1] == token
@@ -208,10 +163,52 @@ class LockTable:
                             self.logged_count -= 1
                         if indexed:
                             names[resource] = None
-                        ended(token)
-                        owners(held[4])
-                        answer((request_id, _OK, True))
+                        ended.append(token)
+                        owners.append(held[4])
+                        answers.append((request_id, _OK, True))
                         continue
+                elif code == _ACQUIRE and plain:
+                    _, request_id, sid, slot, n, resource, owner, ttl_ms, wait_ms, metadata = (
+                        request
+                    )
+                    if sid != session_id:
+                        session, session_id = self.session_to_change(sid), sid
+                    if session is not None and not session.ended:
+                        known = session.slots.get(slot)
+                        if (
+                            (
+                                n > known[7]
+                                if type(known) is tuple
+                                else known is None or (n > known[0] and known[1] != _QUEUED)
+                            )
+                            and slot < slots_max
+                            and resource not in nursery
+                            and (
+                                no_buckets
+                                or resource in released
+                                or resource not in buckets[crc32(resource.encode()) & _MASK]
+                            )
+                            and resource not in handing_on
+                        ):
+                            self.token = token = self.token + 1
+                            grant = (
+                                resource, token, index, _HELD, owner, sid, slot, n, ttl_ms, wait_ms, metadata,
+                                principal, address, wall_us, stamp_us, False, False,
+                            )  # fmt: skip
+                            nursery[resource] = session.slots[slot] = grant
+                            self.lock_count += 1
+                            if not ttl_ms:
+                                session.locks[token] = resource
+                            elif ttl_ms >= logged_ttl_ms:
+                                self.logged_count += 1
+                            if indexed:
+                                names[resource] = None
+                            made.append(grant)
+                            told = session.count
+                            if told != count:
+                                count = told if count == _NO_GRANT else _NOT_BRIEF
+                            answers.append((request_id, _OK, True, told, token, index))
+                            continue
                 elif code == _EXPIRE_LOCK and plain:
                     run = [request]
                     run += islice(requests, _expires_from(group, 3 + len(answers)))
@@ -223,12 +220,13 @@ class LockTable:
                 self.command_at = (len(applied.answers), len(answers))
                 token = self.token
                 given = self.command(request, principal, address, applied)
-                answer(given)
+                answers.append(given)
                 count = _count_after(count, code, given, self.token - token)
                 plain, slots_max = self._is_plain(), self.settings.slots_max
                 logged_ttl_ms = self.settings.logged_renewal_ttl_ms
             applied.answers.append(answers)
-            applied.brief.append(None if count == _NOT_BRIEF else (token_before, max(count, 0)))
+            count = 0 if count == _NO_GRANT else count
+            applied.brief.append(None if count == _NOT_BRIEF else (token_before, count))
         self.index.bound()
         if len(released) > RELEASED_MAX:
             released.clear()
@@ -432,7 +430,7 @@ class LockTable:
         for resource in list(self.queues):
             queue = self.queues.get(resource)
             if queue is not None:
-                for waiter in list(queue.values()):
+                for waiter in queue.copy():
                     yield waiter.session, waiter.slot, waiter.n, waiter.wait_ms
 
     # snapshots and copies

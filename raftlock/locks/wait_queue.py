@@ -1,36 +1,98 @@
 """The waiters of one resource, in the order of the log (guarantee 5).
 
 It owns that order. It must not know sessions or grants.
+
+They lie in small blocks, which a copy shares until they change. One dict would grow, and be copied for a snapshot, in one
+step; and one entry may do that to many long queues (decision 17).
 """
 
-from itertools import islice
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from operator import attrgetter
 
 from raftlock.locks.records import Waiter
 
-LOOK_AHEAD = 64
-"""Waiters that are found at a time: to find its first item, a dict passes over every place that was emptied before it."""
+BLOCK_MAX = 128
+"""Waiters in a block. Two neighbours hold more than half of that together: an emptied dict keeps its room."""
+_since_us = attrgetter("since_us")
 
 
-class WaitQueue(dict[tuple[int, int], Waiter]):
-    """Waiters by (session, slot), the oldest first.
+class _Block(dict[tuple[int, int], Waiter]):
+    """Waiters by (session, slot), the oldest first."""
 
-    No OrderedDict: that looks each key up again when it grows and when a snapshot copies it, for 40 and 75 ms in a full
-    queue. One entry may do so to many queues.
-    """
+    __slots__ = ("is_shared", "since_us")
 
-    __slots__ = ("_front",)
+    def __init__(self, since_us: int) -> None:
+        self.since_us = since_us
+        """None of them came before this wall time, and none of an earlier block after it."""
+        self.is_shared = False
 
-    def __init__(self) -> None:
-        self._front: list[Waiter] = []
-        """The oldest at the last look, the first one last. Some may have left since."""
 
-    def pop_first(self) -> Waiter:
+class WaitQueue:
+    """Waiters, the oldest first. One is found by its wall time, which never goes back in the log (decision 10)."""
+
+    __slots__ = ("_blocks", "_count")
+
+    def __init__(self, waiters: Iterable[Waiter] = ()) -> None:
+        self._blocks: list[_Block] = []
+        self._count = 0
+        for waiter in waiters:
+            self.append(waiter)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[Waiter]:
+        return chain.from_iterable(map(_Block.values, self._blocks))
+
+    def append(self, waiter: Waiter) -> None:
+        """Add the newest waiter."""
+        if not self._blocks or len(self._blocks[-1]) >= BLOCK_MAX:
+            self._blocks.append(_Block(waiter.wall_us))
+        self._to_change(-1)[waiter.session, waiter.slot] = waiter
+        self._count += 1
+
+    def pop(self) -> Waiter:
         """Take out the oldest waiter. Raise IndexError if there is none."""
-        while True:
-            if not self._front:
-                self._front = list(islice(self.values(), LOOK_AHEAD))[::-1]
-            waiter = self._front.pop()
-            key = waiter.session, waiter.slot
-            # If it has left, its slot may wait again, at the end.
-            if self.get(key) is waiter:
-                return self.pop(key)
+        return self._take(0, next(iter(self._blocks[0])))
+
+    def remove(self, waiter: Waiter) -> None:
+        """Take out a waiter from anywhere. Raise KeyError if its slot does not wait here."""
+        key = waiter.session, waiter.slot
+        # Many blocks may have one time: a leader whose clock is behind the log's repeats the last one.
+        for at in reversed(range(bisect_right(self._blocks, waiter.wall_us, key=_since_us))):
+            if key in self._blocks[at]:
+                self._take(at, key)
+                return
+        raise KeyError(key)
+
+    def copy(self) -> "WaitQueue":
+        """Return a queue that later changes of this one leave as it is. It takes a step a block, and none a waiter."""
+        for block in self._blocks:
+            block.is_shared = True
+        copied = WaitQueue()
+        copied._blocks, copied._count = self._blocks.copy(), self._count
+        return copied
+
+    def _to_change(self, at: int) -> _Block:
+        block = self._blocks[at]
+        if block.is_shared:
+            self._blocks[at] = _Block(block.since_us)
+            self._blocks[at].update(block)
+        return self._blocks[at]
+
+    def _take(self, at: int, key: tuple[int, int]) -> Waiter:
+        waiter = self._to_change(at).pop(key)
+        self._count -= 1
+        if self._blocks[at]:
+            self._merge_if_sparse(at)
+        else:
+            del self._blocks[at]
+        self._merge_if_sparse(at - 1)
+        return waiter
+
+    def _merge_if_sparse(self, at: int) -> None:
+        blocks = self._blocks
+        if 0 <= at < len(blocks) - 1 and len(blocks[at]) + len(blocks[at + 1]) <= BLOCK_MAX // 2:
+            self._to_change(at).update(blocks.pop(at + 1))

@@ -30,7 +30,7 @@ def begin(loop: asyncio.AbstractEventLoop) -> None:
 def after_turn(table: LockTable) -> None:
     """Look at what is young, if that is much; pass it over for good, if it holds a snapshot's large copies."""
     if table.stream is not None and table.stream.has_copied_much():
-        # A long queue's copy counts as one object, and a look visits each waiter. What is frozen is still freed when
+        # A session's copy counts as a few objects, and a look visits each slot. What is frozen is still freed when
         # nothing refers to it.
         gc.freeze()
     elif gc.get_count()[0] > YOUNG_MAX:

@@ -20,8 +20,8 @@ class Remains:
         return len(self.parts)
 
     def add(self, parts: Iterable[Any]) -> None:
-        """Take containers whose items nobody needs: dicts, lists, sorted sets."""
-        self.parts += filter(None, parts)
+        """Take containers whose items nobody needs: dicts, lists, sorted sets, queues."""
+        self.parts += parts
 
     def free(self) -> None:
         """Free a slice of the items."""

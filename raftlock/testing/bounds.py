@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 from types import ModuleType
 from unittest.mock import patch
 
-from raftlock.locks import changes, expiry, handover, packing
+from raftlock.locks import changes, expiry, handover, packing, wait_queue
 from raftlock.locks import snapshot as table_snapshots
 from raftlock.raft import election
 from raftlock.raft import log as raft_log
@@ -75,7 +75,7 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (key_ranges, "RANGE_MAX", (2, 4, 32_768)),
     (renewing, "ENCODED_MIN", (1, 64)),
     (snapshots, "PAUSE_US", (0, 2_000, 25_000)),
-    (applying, "GATHER_FROM", (1, 3, 128)),
+    (applying, "GATHER_FROM", (1, 3, 16)),
     (applying, "GATHER_SIZE", (300, 256 << 10)),
     (expiry, "MANY", (1, 64)),
     (changes, "PAGE_NAMES", (1, 3, 2_048)),
@@ -93,6 +93,7 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (cohorts, "REQUESTS_MAX", (1, 32_768, 32_768)),
     (election, "LATE_ENTRIES", (3, 512)),
     (applying, "APPLY_ENTRIES_MAX", (1, 32)),
+    (wait_queue, "BLOCK_MAX", (1, 2, 4, 128)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

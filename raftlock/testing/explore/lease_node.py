@@ -275,7 +275,7 @@ class LeaseNode:
             waiting=tuple(
                 (waiter.session, name)
                 for name, queue in table.queues.items()
-                for waiter in queue.values()
+                for waiter in queue
             ),
             forgotten=self._forgotten(),
         )

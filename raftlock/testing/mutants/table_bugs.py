@@ -184,7 +184,13 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="the newest waiter served first",
         breaks="a queue that is not in the order of the log (guarantee 5)",
-        edits=(Edit(f"{_HANDOVER}:hand_on", "queue.pop_first()", "queue.popitem()[1]"),),
+        edits=(
+            Edit(
+                f"{_HANDOVER}:hand_on",
+                "waiter = queue.pop()",
+                "queue.remove(waiter := list(queue)[-1])",
+            ),
+        ),
     ),
     Mutant(
         name="waiters queued by where they came in",
@@ -192,10 +198,12 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_COMMANDS}:_queue",
-                "    queue[session_id, slot] = waiter",
-                "    queue[session_id, slot] = waiter\n"
-                "    for key in [key for key, other in queue.items() if other.address > address]:\n"
-                "        queue[key] = queue.pop(key)",
+                "    queue.append(waiter)",
+                "    behind = [other for other in queue if other.address > address]\n"
+                "    queue.append(waiter)\n"
+                "    for other in behind:\n"
+                "        queue.remove(other)\n"
+                "        queue.append(other)",
             ),
         ),
     ),

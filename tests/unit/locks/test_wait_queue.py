@@ -1,48 +1,82 @@
-"""A resource's queue, against the standard library's."""
+"""A resource's queue and its copies, against lists."""
 
-from collections import OrderedDict
+import tracemalloc
+from itertools import pairwise
 from unittest.mock import patch
 
 import pytest
-from hypothesis import example, given
+from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.locks import wait_queue
 from raftlock.locks.records import Waiter
-from raftlock.locks.wait_queue import LOOK_AHEAD, WaitQueue
+from raftlock.locks.wait_queue import WaitQueue
+from tests.unit.instructions import counted
+
+LONG = 50_000
 
 
-def waiter(slot: int, n: int) -> Waiter:
+def waiter(slot: int, wall_us: int) -> Waiter:
     """Return an acquire of session 1."""
-    return Waiter(1, slot, n, "r", "owner", 1_000, 1_000, None, "", "", 0)
+    return Waiter(1, slot, 1, "r", "owner", 1_000, 1_000, None, "", "", wall_us)
 
 
-@given(st.lists(st.none() | st.integers(0, 5), min_size=20), st.integers(1, 4))
-@example([0, 1, 2, None, 1, 1, None], 3)  # slot 1 was seen at the front, left, and waits again
-def test_waiters_come_out_as_of_an_ordered_dict(steps: list[int | None], ahead: int) -> None:
-    """None serves the first; a slot joins, or leaves if it waits."""
-    queue, twin = WaitQueue(), OrderedDict[tuple[int, int], Waiter]()
-    with patch.object(wait_queue, "LOOK_AHEAD", ahead):
-        for n, slot in enumerate(steps):
-            if slot is None and twin:
-                assert queue.pop_first() == twin.popitem(last=False)[1]
-            elif slot is None:
-                with pytest.raises(IndexError):
-                    queue.pop_first()
-            elif (1, slot) in twin:
-                del queue[1, slot], twin[1, slot]
+@given(
+    steps=st.lists(st.sampled_from(["pop", "copy", "later", *range(16)]), min_size=40),
+    block_max=st.sampled_from([1, 4, 6]),
+)
+def test_a_queue_and_its_copies_are_as_lists(steps: list[str | int], block_max: int) -> None:
+    """A slot joins, or leaves if it waits. No two blocks side by side are sparse."""
+    with patch.object(wait_queue, "BLOCK_MAX", block_max):
+        twin, wall_us = [waiter(slot, slot // 6) for slot in range(16)], 2
+        queue = WaitQueue(twin)
+        pairs = [(queue, twin)]
+        for step in steps:
+            if known := next((one for one in twin if one.slot == step), None):
+                queue.remove(known)
+                twin.remove(known)
+            elif isinstance(step, int):
+                twin.append(waiter(step, wall_us))
+                queue.append(twin[-1])
+            elif step == "copy":
+                pairs.append((queue.copy(), twin.copy()))
+            elif step == "pop" and twin:
+                assert queue.pop() == twin.pop(0)
             else:
-                queue[1, slot] = twin[1, slot] = waiter(slot, n)
-            assert list(queue.items()) == list(twin.items())
+                wall_us += 1
+            assert all((list(one), len(one)) == (other, len(other)) for one, other in pairs)
+            assert all(len(a) + len(b) > block_max // 2 for a, b in pairwise(queue._blocks))
 
 
-def test_one_look_for_the_front_serves_many() -> None:
-    """A look passes over the places of all who were served."""
-    queue = WaitQueue()
-    queue.update(((1, slot), waiter(slot, 1)) for slot in range(3 * LOOK_AHEAD))
+def test_who_is_not_there_cannot_be_taken_out() -> None:
+    """The table would count a waiter less than it has."""
+    with pytest.raises(IndexError):
+        WaitQueue().pop()
+    with pytest.raises(KeyError):
+        WaitQueue([waiter(0, 0)]).remove(waiter(1, 0))
 
-    with patch.object(WaitQueue, "values", wraps=queue.values) as look:
-        while queue:
-            queue.pop_first()
 
-    assert look.call_count == 3
+def test_a_long_queue_is_copied_and_changed_without_room_for_each_waiter() -> None:
+    """A list of them would take eight bytes each."""
+    queue = WaitQueue(waiter(slot, slot) for slot in range(LONG))
+
+    tracemalloc.start()
+    try:
+        copied = queue.copy()
+        queue.pop()
+        queue.append(waiter(LONG, LONG))
+        _, peak_size = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert peak_size < len(copied)
+
+
+def test_a_waiter_is_found_without_a_look_into_each_block() -> None:
+    """An entry may take hundreds out."""
+    queue = WaitQueue(waiter(slot, slot) for slot in range(LONG))
+
+    with counted() as instructions:
+        queue.remove(waiter(LONG // 2, LONG // 2))
+
+    assert instructions.count < LONG // wait_queue.BLOCK_MAX

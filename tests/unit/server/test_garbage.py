@@ -51,18 +51,18 @@ async def test_the_collector_does_not_run_by_itself() -> None:
     assert not gc.isenabled()
 
 
-@pytest.mark.parametrize(("much", "passed_over"), [(10, True), (11, False)])
+@pytest.mark.parametrize(("much", "passed_over"), [(5, True), (6, False)])
 async def test_a_snapshots_large_copies_are_passed_over(
     monkeypatch: pytest.MonkeyPatch, much: int, passed_over: bool
 ) -> None:
-    """Five waiters and five slots are copied. What comes after them is looked at again."""
+    """Five slots are copied. What comes after them is looked at again."""
     monkeypatch.setattr(snapshot, "MUCH_COPIED", much)
     log = Log()
     holder, waiting = log.open(), log.open()
     log.acquire(holder, "r")
     for slot in range(5):
         log.queue(waiting, "r", slot=slot)
-    waiters = list(log.table.queues["r"].values())
+    slots = dict(log.table.sessions[waiting][waiting].slots)
     log.table.begin_snapshot()
     garbage.begin(asyncio.get_running_loop())
 
@@ -71,8 +71,8 @@ async def test_a_snapshots_large_copies_are_passed_over(
     later = [log]
     garbage.after_turn(log.table)
 
-    young = [one for one in gc.get_objects(0) if type(one) is list]
-    assert (waiters not in young, later in young) == (passed_over, True)
+    young = [one for one in gc.get_objects(0) if type(one) in (list, dict)]
+    assert (slots not in young, later in young) == (passed_over, True)
 
 
 async def test_a_bucket_is_not_young_again_when_it_gets_a_record() -> None:
