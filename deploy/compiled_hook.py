@@ -15,8 +15,8 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 MODULES = (
     "applying", "auditing", "batcher", "chores", "clients", "cohorts", "door", "driver", "effects", "fair_queue", "front",
-    "jobs_done", "leading", "lease_clock", "leases", "origin", "outbox", "peer_codec", "proposals", "reads", "renewing",
-    "routes", "snapshots", "stalls", "timers", "writing",
+    "jobs_done", "leading", "lease_clock", "leases", "origin", "outbox", "proposals", "reads", "renewing",
+    "routes", "snapshots", "stalls", "ticks", "timers", "writing",
 )  # fmt: skip
 """Of raftlock/server."""
 

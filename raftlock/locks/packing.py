@@ -93,14 +93,19 @@ def encode_whole(names: Sequence[str], stored: Sequence[Packed]) -> bytes:
     return array_header(len(names)) + b"".join(parts)
 
 
-def is_crowded(nursery: dict[str, PlainGrant]) -> bool:
-    """Return whether grants must leave a nursery, however young they are."""
-    return len(nursery) > NURSERY_MAX
+def has_overdue(nursery: dict[str, PlainGrant], stamp_us: int) -> bool:
+    """Return whether `take_oldest` would take any grant."""
+    if len(nursery) > NURSERY_MAX:
+        return True
+    if len(nursery) <= NURSERY_FEW:
+        return False
+    age_us: int = stamp_us - _stamp_us(next(iter(nursery.values())))
+    return age_us > NURSERY_US
 
 
 def take_oldest(nursery: dict[str, PlainGrant], stamp_us: int) -> Iterable[tuple[str, Packed]]:
     """Remove what is too much or too old for a nursery, a slice a call. Return it by resource, packed."""
-    if is_crowded(nursery):
+    if len(nursery) > NURSERY_MAX:
         resources = list(islice(nursery, min(len(nursery) - NURSERY_MAX, SETTLE_SLICE)))
     elif len(nursery) > NURSERY_FEW:
         oldest = islice(nursery, min(len(nursery) - NURSERY_FEW, AGED_SLICE))

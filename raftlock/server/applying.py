@@ -36,7 +36,7 @@ it then lets a write go first after each turn that applied. For no longer than t
 REST_US = 100_000
 """So long a node that is far behind applies nothing when its leader is gone: the next one needs its vote and its disk, and each
 step of those would wait for a long turn."""
-GATHER_FROM = 128
+GATHER_FROM = 16
 GATHER_US = 50_000
 GATHER_SIZE = 256 << 10
 """After an entry of so many commands a follower lets the next ones gather: for so long, or until they have so many bytes.

@@ -2,7 +2,7 @@
 
 It owns in which turn each of them has its slice. It must not know what a slice is.
 
-Nearly always they have little to do, and all go at the end of every turn. While a table fills, each takes as long as the
+Nearly always they have little to do, and all go at the end of every tick. While a table fills, each takes as long as the
 entry did that made the work. Then they get a turn each, and apply waits for them: the entry's answers leave first, and
 members and readers are heard in between (decision 17).
 """
@@ -10,7 +10,7 @@ members and readers are heard in between (decision 17).
 from collections import deque
 from collections.abc import Callable
 
-from raftlock.locks.packing import is_crowded
+from raftlock.locks.packing import has_overdue
 from raftlock.server.applying import Applying
 from raftlock.server.effects import Effects
 from raftlock.server.leading import Leading
@@ -45,12 +45,17 @@ class Chores:
         """Return a time that has passed while a chore waits for its turn, else None."""
         return 0 if self._put_off else None
 
+    @property
+    def follow_long_apply(self) -> bool:
+        """Return whether this turn has applied so much that it may have left them real work."""
+        return self._applying.commands_in_turn >= LONG_TURN_COMMANDS
+
     def turn(self, now_us: int) -> None:
         """Do a slice of each; or of the next one that was put off; or put them off."""
         applying = self._applying
         if self._put_off:
             self._put_off.popleft()(now_us)
-        elif applying.commands_in_turn >= LONG_TURN_COMMANDS and self._are_heavy(now_us):
+        elif self._are_too_much(now_us):
             self._put_off.extend((self._tidy, self._settle, self._save))
         else:
             self._tidy(now_us)
@@ -58,11 +63,11 @@ class Chores:
             self._save(now_us)
         applying.paused = bool(self._put_off)
 
-    def _are_heavy(self, now_us: int) -> bool:
-        part_us = self._snapshots.wake_us
-        return is_crowded(self._applying.table.nursery) or (
-            part_us is not None and part_us <= now_us
-        )
+    def _are_too_much(self, now_us: int) -> bool:
+        """Return whether two of these would share this turn: a long apply, packing, and a part of a snapshot."""
+        part_us, table = self._snapshots.wake_us, self._applying.table
+        count = int(self.follow_long_apply) + int(part_us is not None and part_us <= now_us)
+        return count == 2 or (count == 1 and has_overdue(table.nursery, table.stamp_us))
 
     def _tidy(self, _now_us: int) -> None:
         if self._leading.serving:

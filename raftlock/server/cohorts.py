@@ -168,10 +168,10 @@ class LockTimers(Timers[str]):
         self.set_apart((key,))
         super().arm(key, item, deadline_us)
 
-    def extend(self, key: int, deadline_us: int) -> None:
+    def extend(self, key: int, deadline_us: int) -> bool:
         """See Timers."""
         self.set_apart((key,))
-        super().extend(key, deadline_us)
+        return super().extend(key, deadline_us)
 
     def disarm_all(self, keys: Collection[int]) -> None:
         """See Timers."""

@@ -7,7 +7,7 @@ simulated time.
 The order within a turn is a rule: the clock is read after the last input; then what the disk has done, peers, timers,
 clients; then due leases, the proposal, the effects of consensus, apply, and the answers. The driver keeps that order and
 hands each thing to the part that owns it: `Front` the clients, `Writing` the disk, `Proposals` what a leader asks of
-raft, `Applying` the table, `Leading` the leases and answers.
+raft, `Applying` the table, `Leading` the leases and answers, `Ticks` the time of the next turn.
 """
 
 from collections.abc import Callable
@@ -38,6 +38,7 @@ from raftlock.server.removal import Removal
 from raftlock.server.snapshots import Snapshots
 from raftlock.server.stalls import Stalls
 from raftlock.server.standing import Standing
+from raftlock.server.ticks import Ticks
 from raftlock.server.versions import MemberVersions
 from raftlock.server.writing import Writing
 from raftlock.telemetry.counters import Counters
@@ -48,8 +49,6 @@ from raftlock_wire.messages import Op
 
 CLOSED_AT_ONCE = 1_000
 """Connections that a new access file ends in one turn: ten thousand take a third of a second, and a leader could be lost."""
-TURN_EVERY_US = 30_000
-"""A leader's turns are never further apart by choice, so that a longer gap on the lease clock is a stall (L7)."""
 
 
 class Driver:
@@ -172,7 +171,18 @@ class Driver:
             effects=self._effects,
         )
         beside = self.writing, self.auditing, self.snapshots, self._chores
-        self._timed = (*beside, self.front.leaderless, self.refusals, self.applying, self._stalls)
+        self._ticks = Ticks(
+            interval_us=config.tick_us,
+            raft=raft,
+            front=self.front,
+            leading=self.leading,
+            proposals=self.proposals,
+            applying=self.applying,
+            clock=self.clock,
+            timed=(*beside, self.front.leaderless, self.refusals, self.applying, self._stalls),
+        )
+        self._may_be_due = False
+        """Whether a tick has left deadlines to a turn that can propose."""
         self.removal = Removal(raft=raft, effects=self._effects, incarnation=config.incarnation)
         self.reaches: Callable[[NodeId], bool] = lambda _: True
         """Whether a member can be asked, and answer: a leader may be heard and out of reach."""
@@ -224,7 +234,10 @@ class Driver:
     def job_done(self, job: Job, result: Any) -> bool:
         """Take a job back, done. Jobs come back in the order in which they were given. Return whether it wants a turn."""
         self._jobs_done.add(job, result)
-        return not isinstance(job, WriteJob) or result.is_behind or self._waits_for_disk()
+        if isinstance(job, WriteJob):
+            return result.is_behind or self._waits_for_disk()
+        self._ticks.hasten()
+        return True
 
     def _waits_for_disk(self) -> bool:
         """Return whether anything could go on now that the log is written; else the next turn is soon enough.
@@ -236,13 +249,12 @@ class Driver:
         if self.table.ending or self.table.handing_on:
             # The next entry takes the Sweeps with it: somebody may wait for what they hand on.
             return True
-        leases = self.leading.leases
-        due_us = leases.next_us()
-        return leases.behind or (due_us is not None and due_us <= self.clock.stamp_us)
+        return self._may_be_due and self.leading.leases.has_due(self.clock.stamp_us)
 
     def audit_job_done(self, job: AuditJob, result: Any) -> None:
         """Take a job of the audit back, done. They come back in the order in which they were given."""
         self._audit_jobs_done.append((job, result))
+        self._ticks.hasten()
 
     # what others ask
 
@@ -312,48 +324,38 @@ class Driver:
             self.leading.go_on(applying.table, stamp_us)
         self.front.turn(applying.table, stamp_us, now_us)
         self.refusals.turn(now_us, wall_us)
+        is_tick = now_us >= self._ticks.due_us
         if leads:
+            self._may_be_due |= is_tick
             self._propose(applying.table, stamp_us, wall_us)
         if leads and raft.has_ready:
             # What is left to apply was too much for this turn.
             self._consensus(now_us, wall_us, applies=not applying.entries)
             leader_id = self.leader_id
-        self._background(applying.table, now_us)
-        self._effects.audit_jobs += self.auditing.take_jobs(now_us)
+        self.disk_guard.turn(now_us)
+        # Chores keep up with apply, however fast the machine is.
+        if self._chores.follow_long_apply:
+            is_tick = self._may_be_due = True
+        if is_tick:
+            self._background(applying.table, now_us)
         self._outbox.flush(leader_id, self._effects)
         if self.clients.paused:
             self._effects.client_resumes += self.clients.resume()
-        return self._effects.take(self._wake_us(applying.table, now_us))
+        wake_us = self._ticks.after_tick(now_us) if is_tick else self._ticks.after_turn(now_us)
+        return self._effects.take(wake_us)
 
     def _propose(self, table: LockTable, stamp_us: int, wall_us: int) -> None:
         """Add the leader's own commands to what clients asked for, and propose it."""
-        if self.leading.serving and self.proposals.allowed:
+        has_own = self._may_be_due or bool(table.ending or table.handing_on)
+        if has_own and self.leading.serving and self.proposals.allowed:
             # Only what the next entry takes with it: what is due while the log is written stays due, and can be renewed.
             self.leading.propose_due(table, stamp_us, self.front.handled_until_us(stamp_us))
+            self._may_be_due = self.leading.leases.has_due(stamp_us)
             if self.versions.version_max > table.version:
                 self._raise_version()
         if self.leading.of_members:
             self.members.turn(stamp_us=stamp_us, wall_us=wall_us)
         self.proposals.propose(table, stamp_us=stamp_us, wall_us=wall_us)
-
-    def _wake_us(self, table: LockTable, now_us: int) -> int:
-        """Return when the next turn is due if nothing comes before it."""
-        if self.front.wants_turn or self.applying.wants_turn or table.index.wants_turn(table):
-            return now_us
-        wake = self.raft.next_deadline_us
-        if self.leading.serves_from is not None:
-            if self.proposals.wants_turn or self.leading.wants_turn:
-                return now_us
-            wake = min(wake, now_us + TURN_EVERY_US)
-            due_us = self.leading.leases.next_us()
-            # What is due already and was not proposed waits for the log, whose answer is what wakes the node.
-            if due_us is not None and due_us > self.clock.stamp_us:
-                wake = min(wake, now_us + due_us - self.clock.stamp_us)
-        for part in self._timed:
-            part_us = part.wake_us
-            if part_us is not None and part_us < wake:
-                wake = max(part_us, now_us)
-        return wake
 
     def _take_audit_jobs(self) -> None:
         jobs, self._audit_jobs_done = self._audit_jobs_done, []
@@ -473,9 +475,9 @@ class Driver:
         # delete records that the cluster keeps.
         if applied_index >= self._recovered_index or applied_index >= self.raft.last_index:
             self.auditing.at_limit(table.settings.audit_full)
-        self.disk_guard.turn(now_us)
         self.writing.seal(now_us)
         self._chores.turn(now_us)
+        self._effects.audit_jobs += self.auditing.take_jobs(now_us)
 
     # the end
 
@@ -488,3 +490,4 @@ class Driver:
         for origin in list(self.clients.local.values()):
             self.front.close(origin, "stopping", "this node is being stopped")
         self.auditing.show()
+        self._ticks.hasten()

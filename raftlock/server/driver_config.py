@@ -26,3 +26,5 @@ class DriverConfig:
     pid: int = 0
     trace: bool = False
     """Whether every frame of requests is noted, for a log at debug level."""
+    tick_us: int = 5_000
+    """Turns within so long of a tick do no chores, and look at no deadline that it did not find. 0: every turn is a tick."""

@@ -96,6 +96,7 @@ class Front:
         """Whether some of that may go on, and waits for its turn."""
         self._elected_us = 0
         self._sending_on = SendingOn(node_id=node_id, leading=leading, effects=effects)
+        self._takes_singles = False
         self._pages_left = 0
         self._pages_of: Counter[Origin] = Counter()
         """Pages of lists that this turn answers, by connection."""
@@ -197,6 +198,8 @@ class Front:
             self._refuse_whole(origin, payload)
         if self.leaderless and not (self.leaderless.hopes or self._holds_back):
             self._release(table, receipt_us)
+        is_open = self._leading.serving and self._writing.room and not self._auditing.full
+        self._takes_singles = is_open and not (self._trace or self.leaderless)
         came, self._came = self._came, []
         if not self._waiting.count and self._is_few(came):
             # Nearly always: together they are less than a turn's work, so it does not matter whose turn it is.
@@ -296,6 +299,8 @@ class Front:
         self, table: LockTable, origin: Origin, payload: bytes, receipt_us: int, now_us: int
     ) -> int:
         """Handle a frame. Return how much work it was."""
+        if self._takes_singles and self._leading.admit_single(table, origin, payload, receipt_us):
+            return door.FRAME_WORK + door.REQUEST_WORK
         try:
             requests = door.decode_frame(payload, self._leading.leases.locks.requests)
         except BadFrame as error:

@@ -26,6 +26,7 @@ from raftlock.server.reads import (
 )
 from raftlock.server.renewing import Renewing
 from raftlock.server.routes import Routes
+from raftlock.server.singles import single
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
@@ -36,6 +37,7 @@ from raftlock_wire.status import Status
 
 Request = tuple[Any, ...]
 
+_ACQUIRE = int(Op.ACQUIRE)
 OPENING = frozenset({int(Op.OPEN_SESSION), int(Op.ATTACH)})
 _ON_LEASE = frozenset({int(Op.CHANGE_TTL), int(Op.FORCE_RELEASE)})
 OF_MEMBERS = frozenset(
@@ -135,6 +137,25 @@ class Leading:
                         self.leases.command_begins(request[3])
         for request in sorted_.others:
             self._other(table, origin, request, receipt_us)
+
+    def admit_single(
+        self, table: LockTable, origin: Origin, payload: bytes, receipt_us: int
+    ) -> bool:
+        """Take in a frame of one acquire or release. Return whether it is one, and both budgets are far from used up."""
+        far = limits.ORDINARY_REQUESTS_MAX // 2
+        request = single(origin, payload) if self.requests + self.ordinary < far else None
+        if request is None:
+            return False
+        origin.in_flight += 1
+        self.requests += 1
+        if self._counters is not None:
+            self._counters.request_came()
+        ordinary = 1 if request[0] == _ACQUIRE else 0
+        self.batcher.add(origin, (request,), payload[1:], ordinary=ordinary, plain=True)
+        if ordinary:
+            self.ordinary += 1
+            self._touch(table, origin, request[2], receipt_us)
+        return True
 
     def _touch(self, table: LockTable, origin: Origin, session: int, receipt_us: int) -> None:
         """Let a logged request of a session keep it alive, from its receipt (L4)."""
@@ -258,24 +279,36 @@ class Leading:
         for session in applied.sessions_ended:
             leases.sessions.disarm(session)
         if batch is not None:
-            for group, answers in zip(batch.groups, applied.answers, strict=True):
-                if group.origin is None:
-                    self._own_applied(table, group, answers, applied.ended, now_us)
-                else:
-                    self._group_applied(table, group.origin, group, answers)
+            self._batch_applied(table, batch, applied, now_us)
         for event in applied.events:
             self._push(event)
         for session in applied.sessions_ended:
             self._push((0, int(Event.SESSION_ENDED), session, 0))
             self.routes.end(session)
 
+    def _batch_applied(self, table: LockTable, batch: Batch, applied: Applied, now_us: int) -> None:
+        acquires = requests = 0
+        for group, answers, brief in zip(batch.groups, applied.answers, applied.brief, strict=True):
+            if group.origin is None:
+                self._own_applied(table, group, answers, applied.ended, now_us)
+            elif brief is None:
+                self._group_applied(table, group.origin, group, answers)
+            else:
+                # Acquires and releases that are all OK: they are counted without a look at any.
+                acquires += group.ordinary
+                requests += len(answers)
+                self._outbox.answers(group.origin, answers)
+        self.ordinary -= acquires
+        self.requests -= requests
+        if self._counters is not None:
+            self._counters.answered_ok(acquires=acquires, releases=requests - acquires)
+
     def _group_applied(
         self, table: LockTable, origin: Origin, group: Group, answers: list[Any]
     ) -> None:
         self.ordinary -= group.ordinary
         if self._counters is not None:
-            count = self._counters.plain_group if group.plain else self._counters.group
-            count(group.requests, answers)
+            self._counters.group(group.requests, answers)
         if not group.plain:
             for request, answer in zip(group.requests[2:], answers, strict=True):
                 if request[0] in _ON_LEASE:

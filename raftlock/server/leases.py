@@ -270,9 +270,7 @@ class Leases:
     def keep_alive(self, session: int, ttl_ms: int, receipt_us: int) -> None:
         """Re-arm a session from the receipt of a request of it (L4)."""
         deadline_us = receipt_us + ttl_ms * 1_000
-        if session in self.sessions:
-            self.sessions.extend(session, deadline_us)
-        else:
+        if not self.sessions.extend(session, deadline_us):
             self.sessions.arm(session, session, max(deadline_us, self._elected_us + ttl_ms * 1_000))
 
     def expires_in_ms(self, token: int, now_us: int) -> int | None:
@@ -425,6 +423,11 @@ class Leases:
         leases = self.locks.behind or self.sessions.behind
         waits = self.waits.behind and self._waits_window.has_room(self.timeouts_in_flight)
         return waits or (leases and self._window.has_room(len(self._expiring)))
+
+    def has_due(self, now_us: int) -> bool:
+        """Return whether `due` or `waits_due` have something to look at."""
+        due_us = self.next_us()
+        return self.behind or (due_us is not None and due_us <= now_us)
 
     @property
     def commands_in_flight(self) -> int:

@@ -107,14 +107,15 @@ class Timers(Generic[Item]):
         bucket.update(items)
         self._entries += len(bucket) - before
 
-    def extend(self, key: int, deadline_us: int) -> None:
-        """Move the deadline of an armed key, but never back (rule L3: nothing moves a receipt back)."""
+    def extend(self, key: int, deadline_us: int) -> bool:
+        """Move the deadline of a key, but never back (rule L3: nothing moves a receipt back). Return whether it is armed."""
         near = self._near.of(key)
         known_us = near.get(key)
         if known_us is None:
-            self._far.extend(key, deadline_us)
-        elif deadline_us > known_us:
+            return self._far.extend(key, deadline_us)
+        if deadline_us > known_us:
             near[key] = deadline_us
+        return True
 
     def shorten(self, key: int, item: Item, deadline_us: int) -> None:
         """Give an armed key a deadline that may be earlier than the one it has."""

@@ -1,8 +1,7 @@
 """What the core counts while it works: plain integers that the wiring reads when somebody asks.
 
 It owns numbers only. Pure: the driver runs with it in the simulator as it does in production, and reads no clock for
-it. The hot path counts by group of requests, a large group in two passes at the speed of C; everything else is one
-addition.
+it. The hot path counts once an entry; everything else is one addition.
 """
 
 from collections.abc import Sequence
@@ -26,13 +25,11 @@ REFUSALS = (
     "bad_frame",
 )
 """Why this node did not take an attempt: it was not appended (rule R4)."""
-LARGE_GROUP = 16
 SAMPLES_MAX = 1_024
 """Batches whose end the wiring has not timed yet; what is beyond that is not timed."""
 
 _WIDTH = len(STATUSES)
 _ACQUIRE, _RELEASE = int(Op.ACQUIRE), int(Op.RELEASE)
-_ACQUIRE_LENGTH, _RELEASE_LENGTH = 10, 4
 
 
 class Counters:
@@ -64,18 +61,10 @@ class Counters:
         """Count answers; of a renew each lease's is one."""
         self.operations[code * _WIDTH + status] += count
 
-    def plain_group(self, group: Sequence[Any], answers: Sequence[tuple[Any, ...]]) -> None:
-        """Count the answers of a group (principal, address, *requests) of nothing but acquires and releases."""
-        count = len(answers)
-        # Nearly always all are OK: two passes in C take half of the loop's time from about 100 requests on, and are
-        # what loses below 16.
-        if count >= LARGE_GROUP and [answer[1] for answer in answers].count(0) == count:
-            elements = sum(map(len, group)) - len(group[0]) - len(group[1])
-            acquires = (elements - _RELEASE_LENGTH * count) // (_ACQUIRE_LENGTH - _RELEASE_LENGTH)
-            self.operations[_ACQUIRE * _WIDTH] += acquires
-            self.operations[_RELEASE * _WIDTH] += count - acquires
-        else:
-            self.group(group, answers)
+    def answered_ok(self, *, acquires: int, releases: int) -> None:
+        """Count so many of each that were answered OK."""
+        self.operations[_ACQUIRE * _WIDTH] += acquires
+        self.operations[_RELEASE * _WIDTH] += releases
 
     def group(self, group: Sequence[Any], answers: Sequence[tuple[Any, ...]]) -> None:
         """Count the answers of a group (principal, address, *requests)."""

@@ -14,10 +14,11 @@ from collections.abc import Callable
 from typing import Protocol, cast
 
 from raftlock.transport.dialer import Dialer
-from raftlock.transport.frames import FramedProtocol, frame, read_view
+from raftlock.transport.frames import FramedProtocol, frame, read_view, size_at
 from raftlock.transport.tls import shown_name
 from raftlock_wire import limits
 from raftlock_wire.errors import FrameTooLarge
+from raftlock_wire.limits import FRAME_HEADER_SIZE
 
 RECONNECT_MIN_S = 0.01
 RECONNECT_MAX_S = 0.2
@@ -207,7 +208,15 @@ class Connection(FramedProtocol):
         The loop would go on reading from it, up to 32 buffers, and a turn of the node would have all of it: a few
         connections with millions of small requests were enough to keep a leader from its peers.
         """
-        kept = len(self._partial)
+        view, kept = self.read_view, len(self._partial)
+        if (
+            size_at(view)[0] == nbytes - FRAME_HEADER_SIZE <= self.frame_size_max
+            and not (kept or self.discarding or nbytes == self._read_size_max)
+            and self._transport is not None
+        ):
+            # Most reads are one whole frame, and need no parser (bench: closed_1000).
+            self._handler.received(self, view[FRAME_HEADER_SIZE:nbytes].tobytes())
+            return
         super().buffer_updated(nbytes)
         if self.holds or (nbytes == self._read_size_max and not self._reads_on(kept + nbytes)):
             self._rest()

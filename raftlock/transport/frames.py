@@ -16,7 +16,7 @@ from raftlock_wire.limits import FRAME_HEADER_SIZE
 _SCRATCH: Final = bytearray(256 << 10)
 _SCRATCH_VIEW: Final = memoryview(_SCRATCH)
 _TLS_HANDSHAKE: Final = 0x1603
-_size_at: Final = struct.Struct(">I").unpack_from
+size_at: Final = struct.Struct(">I").unpack_from
 
 
 def read_view(size: int) -> memoryview:
@@ -102,7 +102,7 @@ class FramedProtocol(asyncio.BufferedProtocol):
         left = self.frames_at_once
         self.holds = False
         while end - start >= FRAME_HEADER_SIZE and not self.discarding:
-            (size,) = _size_at(view, start)
+            (size,) = size_at(view, start)
             if size > self.frame_size_max:
                 self.frame_refused(FrameTooLarge(size=size, size_max=self.frame_size_max))
                 return end

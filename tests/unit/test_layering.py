@@ -50,7 +50,7 @@ PURE = [
         for name in (
             "applying", "audit_jobs", "auditing", "batcher", "chores", "clients", "column", "door", "due_window", "driver", "effects", "fair_queue", "far_timers", "first_revs", "front",
             "handshake", "jobs", "leaderless", "leading", "lease_clock", "leases", "members", "origin", "outbox", "peer_codec", "proposals", "reads",
-            "records", "refusals", "remains", "removal", "sending_on", "snapshots", "standing", "timers", "versions", "writing",
+            "records", "refusals", "remains", "removal", "sending_on", "singles", "snapshots", "standing", "ticks", "timers", "versions", "writing",
         )
     ),
 ]  # fmt: skip

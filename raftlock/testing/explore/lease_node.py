@@ -20,6 +20,7 @@ from raftlock.server.leading import Leading
 from raftlock.server.lease_clock import STALL_US, LeaseClock
 from raftlock.server.peer_codec import encode_forward
 from raftlock.server.renewing import Renewing
+from raftlock.server.ticks import Ticks
 from raftlock.testing.explore.parts import Input
 from raftlock.testing.explore.picture import Painter, Way, draw, without
 from raftlock_wire.codec import pack
@@ -194,6 +195,7 @@ class LeaseNode:
                 cluster_id="small",
                 logged_renewal_ttl_ms=60_000,
                 election_min_us=1 << 62,
+                tick_us=0,
             ),
             raft=self._raft,  # type: ignore[arg-type]  # the abstract log stands for the core
             table=SmallTable(),
@@ -273,9 +275,7 @@ class LeaseNode:
                 if table.lookup(g.resource) is not None
             ),
             waiting=tuple(
-                (waiter.session, name)
-                for name, queue in table.queues.items()
-                for waiter in queue
+                (waiter.session, name) for name, queue in table.queues.items() for waiter in queue
             ),
             forgotten=self._forgotten(),
         )
@@ -314,12 +314,15 @@ def _leave_out(painter: Painter, thing: Any) -> Any:
 WAYS: dict[type, Way] = {
     SmallTable: _draw_table,
     LeaseClock: without("longest_gap_us"),
+    Driver: without("_may_be_due"),
     Leading: without("_answers_left"),
     Renewing: without("_looks_left", "_answers_left", "_handled_us"),
     DriverConfig: _leave_out,
     NameIndex: _leave_out,
+    Ticks: _leave_out,
 }
-"""The index of names changes nothing where there are few; settings do not change; no turn here has too many renewals."""
+"""The index of names changes nothing where there are few; settings do not change; no turn here has too many renewals,
+and each is a tick."""
 
 
 def hello_frame(hello: tuple[Any, ...]) -> bytes:

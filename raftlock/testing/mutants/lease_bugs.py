@@ -444,4 +444,24 @@ BUGS: tuple[Mutant, ...] = (
         ),
         profiles=("network", "everything"),
     ),
+    Mutant(
+        name="deadlines looked at by ticks alone",
+        breaks="no lease ends while every tick finds a write under way (guarantee 4)",
+        edits=(
+            Edit(f"{_DRIVER}.turn", "self._may_be_due |= is_tick", "self._may_be_due = is_tick"),
+        ),
+        directed="unit/server/test_ticks.py::test_what_came_due_during_a_write_goes_with_the_next_entry",
+    ),
+    Mutant(
+        name="no tick after the last turn",
+        breaks="a timer that it added waits for whatever comes next",
+        edits=(
+            Edit(
+                "raftlock.server.ticks:Ticks.after_tick",
+                "min(wake_us, now_us + 2 * self._interval_us)",
+                "wake_us",
+            ),
+        ),
+        directed="unit/server/test_ticks.py::test_a_tick_follows_a_turn_that_was_none_and_then_the_node_sleeps",
+    ),
 )

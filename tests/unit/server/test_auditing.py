@@ -51,9 +51,10 @@ def test_what_the_cluster_wants_at_the_limit_reaches_the_audit() -> None:
     driver = make_driver(1, 3, logged_renewal_ttl_ms=60_000, audit_ships=True)
     driver.turn(1, 1)
     jobs = []
-    for audit_full in ("drop_oldest", "refuse_acquires", "refuse_acquires", "drop_oldest"):
+    wanted = ("drop_oldest", "refuse_acquires", "refuse_acquires", "drop_oldest")
+    for tick, audit_full in enumerate(wanted, 1):
         driver.table.settings = driver.table.settings._replace(audit_full=audit_full)
-        jobs += driver.turn(2, 2).audit_jobs
+        jobs += driver.turn(1 + tick * driver.config.tick_us, 2).audit_jobs
 
     assert jobs == [AtLimitJob(refuse=True), AtLimitJob(refuse=False)]
 

@@ -42,11 +42,13 @@ def turns_of(nodes: Nodes) -> str:
     return "".join(".apb"[one] for one in did).strip(".")
 
 
+@pytest.mark.parametrize("bounds", [{"NURSERY_MAX": 0}, {"NURSERY_FEW": 0, "NURSERY_US": -1}])
 def test_a_long_turn_packs_nothing_and_packing_keeps_up(
-    filling: Nodes, monkeypatch: pytest.MonkeyPatch
+    filling: Nodes, monkeypatch: pytest.MonkeyPatch, bounds: dict[str, int]
 ) -> None:
-    """The next entry waits for it: else the nursery would have no bound."""
-    monkeypatch.setattr(packing, "NURSERY_MAX", 0)
+    """The next entry waits for it: else the nursery would have no bound. In a slow fill grants leave it by their age."""
+    for name, bound in bounds.items():
+        monkeypatch.setattr(packing, name, bound)
 
     assert turns_of(filling).replace(".", "") == "ap" * ENTRIES
 
@@ -85,3 +87,20 @@ def test_a_part_of_a_snapshot_that_is_due_shares_no_long_turn(
         slices.turn(100)
 
     assert (at_once, snapshots.next_part.call_count) == (shares_the_turn, 1)
+
+
+@replaces_a_method
+def test_packing_and_a_part_of_a_snapshot_share_no_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also where nothing was applied."""
+    monkeypatch.setattr(packing, "NURSERY_MAX", 0)
+    applied, snapshots = Mock(commands_in_turn=0, table=Mock(nursery={"r": ()})), Mock(wake_us=0)
+    slices = chores.Chores(
+        applying=applied, leading=Mock(), snapshots=snapshots, clock=Mock(), effects=Mock()
+    )
+
+    counts = set()
+    for _ in range(4):
+        slices.turn(100)
+        counts.add((applied.settle.call_count, snapshots.next_part.call_count))
+
+    assert counts == {(0, 0), (1, 0), (1, 1)}

@@ -241,6 +241,7 @@ def test_ordinary_requests_are_refused_beyond_their_budget(monkeypatch: pytest.M
 
 def test_all_requests_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each item of a renew counts; beyond the bound everything is OVERLOADED, and nothing is lost of the count."""
+    monkeypatch.setattr(limits, "ORDINARY_REQUESTS_MAX", 8)
     monkeypatch.setattr(front, "REQUESTS_MAX", 10)
     nodes, conn = one_node()
     nodes.slow_disks = {1}

@@ -3,8 +3,8 @@
 import pytest
 
 from raftlock.server import applying
-from raftlock.server.driver import TURN_EVERY_US
 from raftlock.server.proposals import KEEP_ALIVE_ROUNDS_US
+from raftlock.server.ticks import TURN_EVERY_US
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.server.kit import MS, RELEASE, Nodes, fail_over, keep_alive, with_lock

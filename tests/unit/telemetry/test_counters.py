@@ -5,36 +5,23 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.telemetry.counters import LARGE_GROUP, SAMPLES_MAX, Counters
+from raftlock.telemetry.counters import SAMPLES_MAX, Counters
 from raftlock.telemetry.histogram import DURATION_US, Histogram
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 ACQUIRE: tuple[Any, ...] = (int(Op.ACQUIRE), 1, 1, 0, 1, "r", "o", 1_000, 0, None)
 RELEASE: tuple[Any, ...] = (int(Op.RELEASE), 1, "r", 5)
-PAIR = st.tuples(
-    st.sampled_from([ACQUIRE, RELEASE]), st.sampled_from([Status.OK] * 8 + list(Status))
-)
 
 
-@given(
-    st.lists(PAIR, min_size=1, max_size=40)
-    | st.lists(
-        st.tuples(st.sampled_from([ACQUIRE, RELEASE]), st.just(Status.OK)), min_size=LARGE_GROUP
-    ),
-    st.text(),
-    st.text(),
-)
-def test_plain_groups_are_counted_like_all_others(
-    pairs: list[tuple[Any, Status]], principal: str, address: str
-) -> None:
+@given(st.integers(0, 9), st.integers(0, 9))
+def test_what_is_all_ok_is_counted_like_all_else(acquires: int, releases: int) -> None:
     """The short way for acquires and releases gives what the loop over single answers gives."""
-    group = (principal, address, *(request for request, _ in pairs))
-    answers = [(1, int(status), True) for _, status in pairs]
+    requests = [ACQUIRE] * acquires + [RELEASE] * releases
     quick, slow = Counters(), Counters()
 
-    quick.plain_group(group, answers)
-    slow.group(group, answers)
+    quick.answered_ok(acquires=acquires, releases=releases)
+    slow.group(("", "", *requests), [(1, int(Status.OK), True)] * len(requests))
 
     assert quick.operations == slow.operations
 

@@ -6,9 +6,12 @@ import struct
 import weakref
 from unittest.mock import MagicMock, Mock
 
+import pytest
+
 from raftlock.server.client_listener import ClientListener
 from raftlock.transport.client_connection import ClientConnection
 from raftlock.transport.connections import Closer, Connection
+from raftlock.transport.frames import frame
 from raftlock_wire import limits
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Event
@@ -169,3 +172,27 @@ def test_who_is_too_slow_is_told_so() -> None:
     assert (event, code, reason) == (Event.GOODBYE, "frame_too_slow", "frame_too_slow")
     assert why == "a frame that began is not whole after 60000 ms"
     assert connection.close.called
+
+
+@pytest.mark.parametrize(
+    ("reads", "payloads"),
+    [
+        ([frame(b"abc"), frame(b"")], [b"abc", b""]),
+        ([frame(frame(b"abc"))[:4], frame(b"abc")], [frame(b"abc")]),
+        ([frame(b"too long"), frame(b"abc")], []),
+    ],
+    ids=["whole", "the rest of another", "over the limit, and after that"],
+)
+def test_a_read_that_looks_like_one_frame_is_taken_for_what_it_is(
+    reads: list[bytes], payloads: list[bytes]
+) -> None:
+    """Such reads have a short way past the parser."""
+
+    async def main() -> list[bytes]:
+        connection, handler = connected()
+        connection.frame_size_max = 7
+        for data in reads:
+            feed(connection, data)
+        return [call.args[1] for call in handler.received.call_args_list]
+
+    assert run(main) == payloads
