@@ -144,7 +144,7 @@ def test_a_member_stands_in_a_membership_once() -> None:
 @pytest.mark.parametrize("term", [-1, 1 << 63])
 def test_a_members_number_fits_the_log(term: int) -> None:
     """What the log could not write closes the link, and does not end the node later."""
-    with pytest.raises(BadFrame, match="not 0 to"):
+    with pytest.raises(BadFrame, match=r">= 0|<= 9007199254740991"):
         peer_codec.decode(msgpack.packb([peer_codec.TIMEOUT_NOW, term]))
 
 
