@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import gc
+import select
 import signal
 import sys
 
@@ -34,6 +35,7 @@ try:
         throughput,
     )
     from bench.report import NoResult
+    from raftlock.cli.main import leave_broken_stdout
     from raftlock.client import Unavailable
 except ModuleNotFoundError as missing:
     # `make cluster` installs only what a node needs.
@@ -80,12 +82,25 @@ def main(arguments: list[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     try:
         code: int = COMMANDS[options.command].run(options)
+        sys.stdout.flush()
     except (NoResult, Unavailable) as error:
         print(f"{options.command}: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
+    except BrokenPipeError:
+        # It may be a server's socket instead, which must not pass in silence.
+        if not _reader_is_gone():
+            raise
+        leave_broken_stdout()
+        return 128 + signal.SIGPIPE
     return code
+
+
+def _reader_is_gone() -> bool:
+    poll = select.poll()
+    poll.register(sys.stdout, select.POLLERR)
+    return bool(poll.poll(0))
 
 
 def leave(number: int, _frame: object) -> None:
