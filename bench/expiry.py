@@ -24,6 +24,8 @@ from raftlock.client.load import find_leader
 
 HELP = "N leases that end at the same moment: how late, in what order, and what others feel"
 POLL_S = 0.01
+FAR_POLL_S, FAR_LEASES = 0.1, 100_000
+"""While so many are overdue the end is not near, and each poll would only take processor time from what is measured."""
 FELT_MIN_S = 0.05
 """What others feel is looked at for so long at least."""
 OTHERS = 4
@@ -114,7 +116,7 @@ async def _watch(
             early = max(early, options.leases - locks)
         if locks <= min(others, options.leases // 2):
             return early, answered - ends_at, seen
-        await asyncio.sleep(POLL_S)
+        await asyncio.sleep(FAR_POLL_S if answered > ends_at and locks > FAR_LEASES else POLL_S)
     return early, None, seen
 
 

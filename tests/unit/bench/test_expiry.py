@@ -84,3 +84,22 @@ def test_leases_that_end_before_their_deadline_are_counted(found: dict[str, Any]
 def test_leases_that_do_not_end_have_no_figure(found: dict[str, Any]) -> None:
     """And the run ends all the same."""
     assert found["last_late_ms"] is None
+
+
+def test_it_asks_seldom_only_while_the_end_is_far(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Often before the moment, to see what ends early, and at the end, which is the figure."""
+    rate = expiry.FAR_LEASES
+    options = Namespace(leases=3 * rate, quiet=2.0, rate=100.0)
+
+    async def watch() -> list[tuple[float, int]]:
+        moment = now() + 1
+
+        async def fetch_status(_: str, timeout: float) -> SimpleNamespace:
+            return SimpleNamespace(locks=options.leases - rate * max(0, now() - moment))
+
+        monkeypatch.setattr(expiry, "fetch_status", fetch_status)
+        return (await expiry._watch("", lambda: 0, moment, options))[2]
+
+    polls = Counter(at // 1 for at, _ in run(watch))
+
+    assert [polls[second] for second in range(-1, 3)] == pytest.approx([100, 10, 10, 100], abs=2)
