@@ -6,6 +6,7 @@ A peer that has no such thing as the workload is about is left out, with the rea
 import contextlib
 from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, cast
 
 import uvloop
@@ -15,7 +16,7 @@ from bench.open_loop import OpenTally
 from bench.peers import calls, many_leases
 from bench.peers.base import Peer, Running, alone
 from bench.peers.calls import Called, Refused
-from bench.peers.many_leases import Leases, Leasing
+from bench.peers.many_leases import OTHERS_CONNECTIONS, OTHERS_RATE, Leases, Leasing
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.redis import Redis
 from bench.peers.redis_open import open_loop_on_redis
@@ -24,7 +25,6 @@ CONNECTIONS = 8
 OPEN_S = 60.0
 FILL_S = 20.0
 RENEW_S = 10.0
-OTHERS_RATE, OTHERS_CONNECTIONS = 1_000.0, 4
 READ_DEPTH, READ_S = 32, 5.0
 Result = dict[str, Any]
 
@@ -44,7 +44,7 @@ async def _open_loop(
 async def _open(peer: Peer, running: Running) -> Result:
     tally, rate = OpenTally(), goals.OPEN_RATE
     if isinstance(peer, PySyncObj):
-        return await peer.open_loop(rate=rate, connections=CONNECTIONS, seconds=OPEN_S)
+        return await peer.inside("open_loop", rate=rate, connections=CONNECTIONS, seconds=OPEN_S)
     await _open_loop(peer, running, rate, CONNECTIONS, latency.WARM_UP_S + OPEN_S, tally)
     return latency.figures(tally, rate=rate, connections=CONNECTIONS, seconds=OPEN_S)
 
@@ -68,14 +68,18 @@ async def _leases(peer: Peer, running: Running) -> AsyncIterator[list[Leases]]:
 
 
 async def _renew(peer: Peer, running: Running) -> Result:
+    if isinstance(peer, PySyncObj):
+        return await peer.with_many_leases(
+            "renew", most=goals.LEASES, fill_s=FILL_S, seconds=RENEW_S
+        )
     async with _leases(peer, running) as opened:
         return await many_leases.renew(opened, most=goals.LEASES, fill_s=FILL_S, seconds=RENEW_S)
 
 
 async def _expiry(peer: Peer, running: Running) -> Result:
-    async def others(seconds: float, tally: OpenTally) -> None:
-        await _open_loop(peer, running, OTHERS_RATE, OTHERS_CONNECTIONS, seconds, tally)
-
+    if isinstance(peer, PySyncObj):
+        return await peer.with_many_leases("expiry", most=goals.LEASES, fill_s=FILL_S)
+    others = partial(_open_loop, peer, running, OTHERS_RATE, OTHERS_CONNECTIONS)
     async with _leases(peer, running) as opened:
         return await many_leases.expiry(opened, others, most=goals.LEASES, fill_s=FILL_S)
 
@@ -101,9 +105,9 @@ class Workload:
 
 NO_LEASES = "its locks have no leases of their own"
 WORKLOADS = {
-    "open_67000": Workload(_open, ("caller", "leases", "open_loop"), "it has no client"),
-    "renew": Workload(_renew, ("leases",), NO_LEASES),
-    "expiry": Workload(_expiry, ("leases",), NO_LEASES),
+    "open_67000": Workload(_open, ("caller", "leases", "inside"), "it has no client"),
+    "renew": Workload(_renew, ("leases", "inside"), NO_LEASES),
+    "expiry": Workload(_expiry, ("leases", "inside"), NO_LEASES),
     "followers": Workload(_followers, ("caller",), "it has no followers that clients could ask"),
 }
 

@@ -21,6 +21,7 @@ QUIET_S = 5.0
 """Between the last acquire that begins and the end of all leases."""
 POLL_S = 0.1
 LATE_TIMEOUT_S = 60.0
+OTHERS_RATE, OTHERS_CONNECTIONS = 1_000.0, 4
 OTHERS_TURN_S = 5.0
 
 

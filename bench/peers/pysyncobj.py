@@ -30,6 +30,8 @@ from bench.peers.pysyncobj_node import Inside
 
 NODES = 3
 POLL_S = 0.05
+FOR_A_LARGE_TABLE = {"logCompactionMinEntries": 10**9, "raftMinTimeout": 3.0, "raftMaxTimeout": 3.5}
+"""By default it pickles the whole table every 5,000 entries on its one thread, and loses its leader during the fill."""
 
 
 class PySyncObj:
@@ -114,13 +116,18 @@ class PySyncObj:
             raise RuntimeError("pysyncobj lost its leader")
         return found
 
-    async def open_loop(self, *, rate: float, connections: int, seconds: float) -> dict[str, Any]:
-        """Return what `bench latency` returns, of an open loop inside the leader. Raise Refused if there is none."""
-        question = {"open_loop": {"rate": rate, "connections": connections, "seconds": seconds}}
-        found = await self._ask_leader(question)
-        if found is None:
-            raise Refused("no leader")
+    async def inside(self, load: str, **terms: float) -> dict[str, Any]:
+        """Return the result of a method of `pysyncobj_node.Loads` inside the leader. Raise Refused if there is none."""
+        found = await self._ask_leader({"load": load, "terms": terms}) or {"refused": "no leader"}
+        if "refused" in found:
+            raise Refused(found["refused"])
         return found
+
+    async def with_many_leases(self, load: str, **terms: float) -> dict[str, Any]:
+        """Do as `inside`, with the settings that so many need."""
+        for number in range(NODES):
+            await self._ask(number, {"settings": FOR_A_LARGE_TABLE})
+        return await self.inside(load, **terms)
 
     async def _ask_leader(self, question: dict[str, Any]) -> dict[str, Any] | None:
         for number in range(NODES):

@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import Any
 
 import uvloop
@@ -18,9 +19,12 @@ import uvloop
 from bench import latency
 from bench.contest import on_one_lock
 from bench.open_loop import OpenTally
+from bench.peers import many_leases
 from bench.peers.base import LEASE_MS, WARM_UP_S, PeerTally, Slot, Waiter, result_of
 from bench.peers.calls import Refused, open_loop_of_calls
+from bench.peers.pysyncobj_leases import ManagerLeases
 
+TTL_S = LEASE_MS / 1_000
 PACE_S = 0.001
 RETRY_AFTER_S = 0.01
 ATTEMPT_TIMEOUT_S = 0.2
@@ -157,22 +161,54 @@ class Inside:
         """See Locker."""
         await _called(self._locks.release, name)
 
+
+class Loads:
+    """The workloads of `bench.singles_on_peers`. The leases have a manager of their own, so that they can be counted."""
+
+    def __init__(self, locks: Any, leases: Any) -> None:
+        self._inside = Inside(locks)
+        self._leases: list[many_leases.Leases] = [
+            ManagerLeases(leases, TTL_S)
+        ] * many_leases.AT_ONCE
+
+    def run(self, name: str, terms: dict[str, Any]) -> dict[str, Any]:
+        """Return the result of the method of that name, or under `refused` why it has none."""
+        try:
+            return dict(uvloop.run(getattr(self, name)(**terms)))
+        except Refused as why:
+            return {"refused": str(why)}
+
+    async def _open_loop(
+        self, rate: float, connections: int, seconds: float, tally: OpenTally
+    ) -> None:
+        await open_loop_of_calls(
+            [self._inside] * connections, rate=rate, seconds=seconds, tally=tally
+        )
+
     async def open_loop(self, *, rate: float, connections: int, seconds: float) -> dict[str, Any]:
         """Return what `bench latency` returns, with as many calls under way as so many connections would have."""
-        tally, lasts = OpenTally(), latency.WARM_UP_S + seconds
-        await open_loop_of_calls([self] * connections, rate=rate, seconds=lasts, tally=tally)
+        tally = OpenTally()
+        await self._open_loop(rate, connections, latency.WARM_UP_S + seconds, tally)
         return latency.figures(tally, rate=rate, connections=connections, seconds=seconds)
+
+    async def renew(self, *, most: int, fill_s: float, seconds: float) -> dict[str, Any]:
+        """See `many_leases.renew`. The generator's cores are the leader's too."""
+        return await many_leases.renew(self._leases, most=most, fill_s=fill_s, seconds=seconds)
+
+    async def expiry(self, *, most: int, fill_s: float) -> dict[str, Any]:
+        """See `many_leases.expiry`."""
+        others = partial(self._open_loop, many_leases.OTHERS_RATE, many_leases.OTHERS_CONNECTIONS)
+        return await many_leases.expiry(self._leases, others, most=most, fill_s=fill_s)
 
 
 def main(own: str, others: list[str]) -> None:
     """Be one node, and do what the lines of standard input ask."""
-    locks = importlib.import_module("pysyncobj.batteries").ReplLockManager(
-        autoUnlockTime=LEASE_MS / 1_000
-    )
+    manager = importlib.import_module("pysyncobj.batteries").ReplLockManager
+    locks, leases = manager(autoUnlockTime=TTL_S), manager(autoUnlockTime=TTL_S)
     library = importlib.import_module("pysyncobj")
     # By default a command waits for the next round of append entries, 100 ms: ten operations a second of one caller.
     conf = library.SyncObjConf(autoTickPeriod=0.001, appendEntriesPeriod=0.002)
-    node = library.SyncObj(own, others, conf, consumers=[locks])
+    node = library.SyncObj(own, others, conf, consumers=[locks, leases])
     clients: list[Client] = []
     for number, line in enumerate(sys.stdin):
         question = json.loads(line)
@@ -190,8 +226,11 @@ def main(own: str, others: list[str]) -> None:
             answer = [client.fetched() for client in clients]
         elif "one_lock" in question:
             answer = uvloop.run(on_one_lock(Inside(locks), [own], question["one_lock"]))
-        elif "open_loop" in question:
-            answer = uvloop.run(Inside(locks).open_loop(**question["open_loop"]))
+        elif "settings" in question:
+            vars(conf).update(question["settings"])
+            answer = True
+        elif "load" in question:
+            answer = Loads(locks, leases).run(question["load"], question["terms"])
         else:
             answer = load(locks, question["slots"], question["seconds"], number)
         print(json.dumps(answer), flush=True)

@@ -35,9 +35,24 @@ from bench.peers.base import (
     until_ready,
 )
 from bench.peers.calls import Refused
+from bench.peers.zookeeper_calls import (
+    ZooKeeperCaller,
+    ZooKeeperLeases,
+    answer,
+    disconnect,
+    started,
+)
 
 JAR = Path("/usr/share/java/zookeeper.jar")
 """Where Debian's package has it."""
+JAVA_OPTIONS = (
+    "-Xmx2g",
+    "-Dzookeeper.extendedTypesEnabled=true",
+    "-Dznode.container.checkIntervalMs=1000",
+    "-Dznode.container.maxPerMinute=60000",
+)
+"""Nodes with a ttl are off by default, and are looked for once a minute. One deletion a millisecond is the fastest pace that
+it has: without any, a mass expiry fills its queue until clients lose their connections."""
 CLIENTS_MAX = 8
 NODES = 3
 SESSION_S = 10.0
@@ -94,35 +109,7 @@ class ZooKeeperWaiter:
     async def close(self) -> None:
         """See Waiter."""
         if self._owns:
-            await asyncio.to_thread(self._client.stop)
-            self._client.close()
-
-
-class ZooKeeperCaller:
-    """A client whose locks are ephemeral nodes."""
-
-    def __init__(self, client: Any) -> None:
-        self._client = client
-
-    async def acquire(self, name: str) -> int:
-        """See Caller."""
-        await _answer(self._client.create_async(f"/{name}", b"bench", ephemeral=True))
-        return 1
-
-    async def release(self, name: str, grant: int) -> None:  # noqa: ARG002 - the node is the grant
-        """See Caller."""
-        await _answer(self._client.delete_async(f"/{name}"))
-
-    async def is_held(self, name: str, *, stale: bool) -> bool:
-        """See Caller. Its reads are stale unless a sync goes before them, which need not be waited for."""
-        if not stale:
-            self._client.sync_async(f"/{name}")
-        return await _answer(self._client.exists_async(f"/{name}")) is not None
-
-    async def close(self) -> None:
-        """See Caller."""
-        await asyncio.to_thread(self._client.stop)
-        self._client.close()
+            await disconnect(self._client)
 
 
 class ZooKeeper:
@@ -172,7 +159,7 @@ class ZooKeeper:
             config = folder / f"n{i}.cfg"
             config.write_text("\n".join(lines) + "\n")
             main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-            java = ["java", "-Xmx512m", "-cp", str(JAR), main, str(config)]
+            java = ["java", *JAVA_OPTIONS, "-cp", str(JAR), main, str(config)]
             commands.append([*places[i].prefix, *java])
 
         async def probe() -> None:
@@ -185,9 +172,9 @@ class ZooKeeper:
                 client.stop()
                 client.close()
 
-        with servers(commands, folder) as started:
+        with servers(commands, folder) as processes:
             asyncio.run(until_ready(probe, self.name))
-            yield Running(addresses, started)
+            yield Running(addresses, processes)
 
     @staticmethod
     def _client(addresses: str, session_s: float = SESSION_S) -> Any:
@@ -214,9 +201,11 @@ class ZooKeeper:
 
     async def caller(self, address: str) -> ZooKeeperCaller:
         """See Called."""
-        client = self._client(address)
-        await asyncio.to_thread(client.start)
-        return ZooKeeperCaller(client)
+        return ZooKeeperCaller(await started(self._client(address)))
+
+    async def leases(self, address: str) -> ZooKeeperLeases:
+        """See Leasing."""
+        return await ZooKeeperLeases.connect(self._client(address))
 
     async def roles(self, running: Running) -> list[bool | None]:
         """See Replicated."""
@@ -251,8 +240,7 @@ class ZooKeeper:
                         group.create_task(_acquire_on(client, prefix, probe, witness))
         finally:
             for client in opened:
-                await asyncio.to_thread(client.stop)
-                client.close()
+                await disconnect(client)
 
     async def measure(
         self, addresses: Sequence[str], *, connections: int, depth: int, seconds: float
@@ -278,8 +266,7 @@ class ZooKeeper:
             for slot in slots:
                 slot.running = False
             for client in clients:
-                await asyncio.to_thread(client.stop)
-                client.close()
+                await disconnect(client)
 
 
 def _server_version() -> str:
@@ -298,22 +285,6 @@ def leads(said: bytes) -> bool | None:
     return None
 
 
-async def _answer(result: Any) -> Any:
-    """Return the value of one of kazoo's results, which comes in a thread of its own. Raise Refused for its exception."""
-    loop = asyncio.get_running_loop()
-    answered = asyncio.Event()
-
-    def tell(_: Any) -> None:
-        if not loop.is_closed():
-            loop.call_soon_threadsafe(answered.set)
-
-    result.rawlink(tell)
-    await answered.wait()
-    if result.exception is not None:
-        raise Refused(type(result.exception).__name__)
-    return result.value
-
-
 async def _acquire_on(client: Any, prefix: str, probe: Probe, witness: Witness) -> None:
     """Create and delete one node after the other, whatever happens, and note the creations."""
     taken = 0
@@ -322,9 +293,9 @@ async def _acquire_on(client: Any, prefix: str, probe: Probe, witness: Witness) 
         # A new name an attempt: one that had no answer may be there.
         path = f"{prefix}{taken}"
         try:
-            await _answer(client.create_async(path, b"bench", ephemeral=True))
+            await answer(client.create_async(path, b"bench", ephemeral=True))
             witness.granted_at.append(time.monotonic())
-            await _answer(client.delete_async(path))
+            await answer(client.delete_async(path))
         except Refused:
             probe.refused += 1
             await asyncio.sleep(RETRY_AFTER_S)

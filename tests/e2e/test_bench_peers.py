@@ -3,6 +3,7 @@
 import asyncio
 import importlib
 import os
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any
@@ -14,6 +15,8 @@ from bench.compare import PEERS
 from bench.contest import connected
 from bench.peers.base import Running, Waiter, alone, free_ports
 from bench.peers.calls import Refused, callers
+from bench.peers.many_leases import KEPT_TTL_S, Leases
+from bench.peers.pysyncobj_leases import CLIENT, ManagerLeases
 from bench.peers.pysyncobj_node import Inside
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bench peers")]
@@ -77,11 +80,8 @@ async def test_a_release_of_an_earlier_grant_frees_nothing(system: System) -> No
         assert (second > first, await caller.is_held(lock, stale=False)) == (True, True)
 
 
-@pytest.mark.parametrize("name", ["etcd", "redis"])
-async def test_leases_end_each_by_itself_and_only_those_left_are_renewed(system: System) -> None:
-    """Three long ones, which nobody else gets, and five short ones."""
-    peer, running = system
-    leases = await peer.leases(running.addresses[0])
+async def renewed_and_left(leases: Leases) -> tuple[int, int]:
+    """Take three long leases, which nobody else gets, and five short ones. Renew all when these have ended."""
     try:
         await leases.take(range(3), 600)
         await leases.take(range(3, 8), 2)
@@ -89,10 +89,17 @@ async def test_leases_end_each_by_itself_and_only_those_left_are_renewed(system:
             await leases.take(range(1), 600)
         while await leases.count() > 3:
             await asyncio.sleep(LOOK_S)
-
-        assert (await leases.renew(range(8)), await leases.count()) == (3, 3)
+        return await leases.renew(range(8)), await leases.count()
     finally:
         await leases.close()
+
+
+@pytest.mark.parametrize("name", ["etcd", "redis", "zookeeper"])
+async def test_leases_end_each_by_itself_and_only_those_left_are_renewed(system: System) -> None:
+    """A renewal brings none back."""
+    peer, running = system
+
+    assert await renewed_and_left(await peer.leases(running.addresses[0])) == (3, 3)
 
 
 async def held_in_turn(waiters: list[Waiter]) -> list[str]:
@@ -119,13 +126,36 @@ async def test_those_who_wait_for_one_lock_have_it_one_at_a_time(system: System)
 
 
 @pytest.fixture
-def manager() -> Iterator[Any]:
+def ttl_s() -> float:
+    """Return the manager's ttl."""
+    return 600
+
+
+@pytest.fixture
+def manager(ttl_s: float) -> Iterator[Any]:
     """Give the lock manager of a PySyncObj node in this process. A node alone is the real library too."""
-    locks = importlib.import_module("pysyncobj.batteries").ReplLockManager(autoUnlockTime=600)
+    locks = importlib.import_module("pysyncobj.batteries").ReplLockManager(autoUnlockTime=ttl_s)
     node = importlib.import_module("pysyncobj").SyncObj(f"127.0.0.1:{free_ports(1)[0]}", [], consumers=[locks])  # fmt: skip
     yield locks
     locks.destroy()
     node.destroy()
+
+
+@pytest.mark.parametrize("ttl_s", [1])
+async def test_pysyncobjs_leases_end_each_by_itself(manager: Any, ttl_s: float) -> None:
+    """Whatever the manager's own ttl is, and although it prolongs its own locks."""
+    assert await renewed_and_left(ManagerLeases(manager, ttl_s)) == (3, 3)
+
+
+async def test_a_renewal_on_pysyncobj_moves_the_deadline(manager: Any, ttl_s: float) -> None:
+    """Of that lease alone."""
+    leases = ManagerLeases(manager, ttl_s)
+    await leases.take(range(2), KEPT_TTL_S / 2)
+    later = time.time() + KEPT_TTL_S * 3 / 4
+
+    await leases.renew(range(1))
+
+    assert [manager._consumer().isAcquired(n, CLIENT, later) for n in range(2)] == [True, False]
 
 
 async def test_those_who_ask_pysyncobj_for_one_lock_have_it_one_at_a_time(manager: Any) -> None:
