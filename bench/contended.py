@@ -7,6 +7,7 @@ import argparse
 import os
 import time
 from collections import Counter
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -136,8 +137,14 @@ class Contender(LeanConnection):
             self.repeat(request)
 
 
-async def measure(endpoints: list[str], *, clients: int, seconds: float) -> dict[str, Any]:
-    """Let the clients contend for one lock on the leader."""
+async def measure(
+    endpoints: list[str],
+    *,
+    clients: int,
+    seconds: float,
+    meter: AbstractContextManager[None] | None = None,
+) -> dict[str, Any]:
+    """Let the clients contend for one lock on the leader. `meter` is entered for that time."""
     contest = Contest()
     resource = f"contended:{os.urandom(4).hex()}"
     contenders = await open_all(
@@ -145,9 +152,10 @@ async def measure(endpoints: list[str], *, clients: int, seconds: float) -> dict
     )
     try:
         began = time.perf_counter()
-        for contender in contenders:
-            contender.acquire()
-        await sleep_and_keep_alive(contenders, seconds)
+        with meter or nullcontext():
+            for contender in contenders:
+                contender.acquire()
+            await sleep_and_keep_alive(contenders, seconds)
         took = time.perf_counter() - began
         contest.running = False
     finally:

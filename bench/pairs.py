@@ -14,8 +14,10 @@ from typing import Any
 
 import uvloop
 
+from bench import contended
 from bench.arithmetic import latency_summary, mean_ratio
 from bench.cluster import own_cluster
+from bench.contest import CLIENTS
 from bench.open_loop import OpenTally, open_loop
 from bench.process import cpu_s, statuses
 from bench.report import add_common, count, machine_line, positive, table
@@ -29,6 +31,8 @@ FIGURES = {
     "nodes_us_per_operation": "nodes us/op",
 }
 WARM_UP_S = 0.1
+CONTENDED = "contended"
+"""One lock that many want: an operation is a handover, and its latency the wait in the queue."""
 Sides = Mapping[str, Mapping[str, str]]
 """The two clusters by name, each with the variables of its nodes. Ratios are the first over the second."""
 Round = dict[str, dict[str, float]]
@@ -84,12 +88,24 @@ async def _open_loop(
     return {**latency, "rate": latency["count"] / took, "cores": meter.used_s / (WARM_UP_S + took)}
 
 
+async def _one_lock(
+    leader: str, meter: _Meter, options: argparse.Namespace, errors: Counter[str]
+) -> dict[str, float]:
+    found = await contended.measure([leader], clients=CLIENTS, seconds=options.seconds, meter=meter)
+    broken = {"overtaken": found["overtaken"], "a token did not grow": found["token_errors"]}
+    errors += Counter(found["errors"] | broken)
+    cores = meter.used_s / options.seconds
+    return {**found["wait"], "rate": found["handovers_per_second"], "cores": cores}
+
+
 async def one_slice(
     endpoints: list[str], options: argparse.Namespace, errors: Counter[str]
 ) -> dict[str, float]:
     """Load a cluster for one slice. Add what went wrong to `errors`."""
     leader = await find_leader(endpoints)
     meter = _Meter([node.pid for node in (await statuses(endpoints)).values()])
+    if options.workload == CONTENDED:
+        return await _one_lock(leader, meter, options, errors)
     return await (_open_loop if options.rate else _closed_loop)(leader, meter, options, errors)
 
 
@@ -123,6 +139,8 @@ def one_round(
 
 def measure(sides: Sides, options: argparse.Namespace, errors: Counter[str]) -> list[Round]:
     """Measure all rounds. Add what went wrong to `errors`."""
+    if options.rate and options.workload == CONTENDED:
+        raise SystemExit(f"--rate is for {', '.join(WORKLOADS)}, not for {CONTENDED}")
     return [one_round(sides, number, options, errors) for number in range(options.rounds)]
 
 
@@ -162,5 +180,10 @@ def add_options(parser: argparse.ArgumentParser, *, rounds: int, slices: int) ->
     add = parser.add_argument
     add("--rounds", type=count, default=rounds, help=f"pairs of clusters (default: {rounds})")
     add("--slices", type=count, default=slices, help=f"for each cluster (default: {slices})")
-    add("--workload", choices=WORKLOADS, default="pipelined", help="default: pipelined")
+    add(
+        "--workload",
+        choices=[*WORKLOADS, CONTENDED],
+        default="pipelined",
+        help="default: pipelined",
+    )
     add("--rate", type=positive, help="op/s of an open loop over the workload's connections")

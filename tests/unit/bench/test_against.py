@@ -73,3 +73,24 @@ def test_an_open_loop_counts_without_its_warm_up(monkeypatch: pytest.MonkeyPatch
     seen = asyncio.run(pairs.one_slice([], options, errors))
 
     assert (seen["rate"], seen["p99_ms"], errors) == (100, 2, {"OVERLOADED": 1})
+
+
+def test_a_waiter_that_was_overtaken_is_an_error_of_the_run(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A change that hands a lock over faster by breaking the order is no gain."""
+    found = {"handovers_per_second": 7, "wait": {}, "errors": {}, "overtaken": 2, "token_errors": 0}
+    monkeypatch.setattr("bench.contended.measure", AsyncMock(return_value=found))
+    monkeypatch.setattr(pairs, "find_leader", AsyncMock())
+    monkeypatch.setattr(pairs, "statuses", AsyncMock(return_value={}))
+    options, errors = argparse.Namespace(workload="contended", seconds=2), Counter[str]()
+
+    seen = asyncio.run(pairs.one_slice([], options, errors))
+
+    assert (seen["rate"], dict(errors)) == (7, {"overtaken": 2})
+
+
+def test_one_lock_has_no_rate() -> None:
+    """It would be printed below the table, and have no effect."""
+    with pytest.raises(SystemExit, match="not for contended"):
+        pairs.measure({}, argparse.Namespace(workload="contended", rate=5, rounds=0), Counter())
