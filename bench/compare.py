@@ -10,6 +10,7 @@ options, commit, peers and processor are the same. A part has all its rounds of 
 """
 
 import argparse
+import math
 import statistics
 import sys
 import time
@@ -24,6 +25,7 @@ from bench.faults import Kill
 from bench.gaps import pooled
 from bench.peers.base import Peer, Replicated, add_peer_options, alone, at_hand
 from bench.peers.etcd import Etcd
+from bench.peers.footing import closed_loop, warmed
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.peers.redis import Redis
@@ -47,6 +49,7 @@ MORE = ("failover_ms", "contended", "after_release_ms", "native")
 """On the systems of the run; what else there is are commands of their own (`bench.singles`)."""
 ALL = (*WORKLOADS, *MORE, *SINGLES)
 KILLS, QUICK_KILLS = 5, 3
+QUICK_WARM_UP_S = 10.0
 QUICK_S, QUICK_LIMIT_S = 1.5, 110.0
 """After that a quick run begins no further kill: it has three minutes with its ending."""
 CURVE_CONNECTIONS = 8
@@ -155,20 +158,19 @@ def closed(
         shapes |= {f"curve_{depth}": (CURVE_CONNECTIONS, depth) for depth in CURVE_DEPTHS}
     rounds: Rounds = {name: {peer.name: [] for peer in systems} for name in shapes}
     floors = []
+    warm_up_s = QUICK_WARM_UP_S if options.quick else math.inf
     for order in interleaved(systems, options.rounds):
         if goals.ONE in shapes:
             floors.append(floor.measure())
         for peer in order:
-            with alone(peer) as running:
-                for name, (connections, depth) in shapes.items():
-                    job = peer.measure(
-                        running.addresses,
-                        connections=connections,
-                        depth=depth,
-                        seconds=options.seconds,
-                    )
+            with warmed(peer, at_most_s=warm_up_s) as running:
+                for name, shape in shapes.items():
+                    job = closed_loop(peer, running, shape, options.seconds)
                     rounds[name][peer.name].append(uvloop.run(job))
     results |= show(rounds, systems, options)
+    results["not_warm"] = [peer.name for peer in systems if peer.warm_up_s > warm_up_s]
+    for name in results["not_warm"]:
+        print(f"{name} is not warm after {warm_up_s:g} s: it does more without --quick")
     if floors:
         results["floor"] = {key: statistics.median(one[key] for one in floors) for key in floors[0]}
         heads = ("fdatasync ms", "round trip ms", "one sync and two trips ms")

@@ -24,6 +24,7 @@ from bench.gaps import Probe, Struck, summary
 from bench.logged import OF_FAILOVER, following, logged
 from bench.peers.base import LOOPBACK, Replicated, Running, add_peer_options, at_hand
 from bench.peers.etcd import Etcd
+from bench.peers.footing import leader_of
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.peers.zookeeper import ZooKeeper
@@ -42,23 +43,11 @@ CLIENTS = 8
 FULL = {"connections": 8, "depth": 256}
 """The load before the first fault."""
 WARM_UP_S = 1.0
-SETTLE_S = 60.0
 SERVED_WITHIN_S = 30.0
 HELD_S = 1.5
 """How long a fault lasts at least; longer until every client is served again."""
 BETWEEN_S = (0.5, 1.5)
 POLL_S = 0.05
-
-
-async def _leader(system: Replicated, running: Running) -> int:
-    """Wait until all nodes answer and one leads. Return its number."""
-    until = time.monotonic() + SETTLE_S
-    while time.monotonic() < until:
-        roles = await system.roles(running)
-        if None not in roles and roles.count(True) == 1:
-            return roles.index(True)
-        await asyncio.sleep(POLL_S)
-    raise TimeoutError(f"the nodes of {system.name} were not all up again within {SETTLE_S:g} s")
 
 
 async def _served(probe: Probe, struck_at: float) -> None:
@@ -91,7 +80,7 @@ async def struck(
                 break
             await asyncio.sleep(rng.uniform(*BETWEEN_S))
             # Asked last: on a busy machine another may lead a second later.
-            leader = await _leader(system, running)
+            leader = await leader_of(system, running)
             hit = [leader] if victims == "leader" else list(range(len(running.addresses)))
             if load.done():
                 await load
@@ -104,7 +93,7 @@ async def struck(
             healed = time.monotonic()
             for number in hit:
                 fault.heal(running, number)
-            await _leader(system, running)
+            await leader_of(system, running)
             await _served(probe, time.monotonic())
             over = time.monotonic()
             # What a node does to the others as it comes back is no part of the time until they served again.

@@ -12,6 +12,7 @@ import uvloop
 
 from bench.peers.base import Peer, alone
 from bench.peers.etcd import Etcd
+from bench.peers.footing import leader_first
 from bench.peers.raftlock import Raftlock
 from bench.peers.redis import Redis
 from bench.process import program
@@ -40,7 +41,8 @@ def measure(systems: Sequence[Peer], rounds: int, results: dict[str, Any]) -> bo
         for peer in order:
             if generate := _generator_of(peer):
                 with alone(peer) as running:
-                    measured.setdefault(peer.name, []).append(generate(running.addresses))
+                    leader, *_ = uvloop.run(leader_first(peer, running))
+                    measured.setdefault(peer.name, []).append(generate([leader]))
     results["native"] = {name: median_round(each, rate) for name, each in measured.items()}
     results["native_rounds"] = measured
     rows = [

@@ -1,6 +1,6 @@
 """One lock that many want, on every system of a comparison: handovers a second, and the wait of the next after a release.
 
-On raftlock the same is measured by `bench contended` and `bench handover`.
+raftlock's contest is that of `bench contended`, which also checks the order and the tokens.
 """
 
 import operator
@@ -9,15 +9,15 @@ from typing import Any, cast
 
 import uvloop
 
-from bench import contended, handover
-from bench.contest import CLIENTS, CONTEST_S, RELEASES, on_one_lock
-from bench.peers.base import Peer, Queued, Running, alone
+from bench import contended
+from bench.contest import CLIENTS, CONTEST_S, on_one_lock
+from bench.peers.base import Peer, Queued, Running
+from bench.peers.footing import leader_first, warmed
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.ratios import OURS, figure
 from bench.report import table
 from bench.rounds import interleaved, median_round, spread
-from raftlock.client.load import find_leader
 
 Result = dict[str, Any]
 
@@ -29,7 +29,7 @@ def measure(
     measured: dict[str, list[Result]] = {peer.name: [] for peer in systems}
     for order in interleaved(systems, rounds):
         for peer in order:
-            with alone(peer) as running:
+            with warmed(peer) as running:
                 measured[peer.name].append(uvloop.run(_round(peer, running, names)))
     results["one_lock"] = {"clients": CLIENTS, "rounds": measured}
     if "contended" in names:
@@ -37,7 +37,7 @@ def measure(
     if "after_release_ms" in names:
         results["after_release_ms"] = _show_waits(measured)
     for peer in systems:
-        print(f"{peer.name}: {getattr(peer, 'recipe', 'a fair queue at the leader')}", flush=True)
+        print(f"{peer.name}: {cast('Queued', peer).recipe}", flush=True)
     return any(one.get(key) for one in measured[OURS] for key in ("errors", "overtaken", "token_errors"))  # fmt: skip
 
 
@@ -67,19 +67,10 @@ def _show_waits(measured: dict[str, list[Result]]) -> dict[str, Any]:
 
 
 async def _round(peer: Peer, running: Running, names: Collection[str]) -> Result:
-    if isinstance(peer, Raftlock):
-        return await _ours(running, names)
     if isinstance(peer, PySyncObj):
         return await peer.on_one_lock(names)
-    return await on_one_lock(cast("Queued", peer), running.addresses, names)
-
-
-async def _ours(running: Running, names: Collection[str]) -> Result:
-    measured: Result = {"after_release": {}}
-    if "contended" in names:
-        measured |= await contended.measure(running.addresses, clients=CLIENTS, seconds=CONTEST_S)
-    if "after_release_ms" in names:
-        leader = await find_leader(running.addresses)
-        waits = await handover.measure([leader], rounds=RELEASES)
-        measured["after_release"] = waits["after_release"]
-    return measured
+    leader, *_ = await leader_first(peer, running)
+    if isinstance(peer, Raftlock) and "contended" in names:
+        contest = await contended.measure([leader], clients=CLIENTS, seconds=CONTEST_S)
+        return contest | await on_one_lock(peer, [leader], set(names) - {"contended"})
+    return await on_one_lock(cast("Queued", peer), [leader], names)

@@ -16,6 +16,7 @@ from bench.open_loop import OpenTally
 from bench.peers import calls, many_leases
 from bench.peers.base import Peer, Running, alone
 from bench.peers.calls import Called, Refused
+from bench.peers.footing import leader_first, warmed
 from bench.peers.many_leases import OTHERS_CONNECTIONS, OTHERS_RATE, Leases, Leasing
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.redis import Redis
@@ -32,12 +33,13 @@ Result = dict[str, Any]
 async def _open_loop(
     peer: Peer, running: Running, rate: float, connections: int, seconds: float, tally: OpenTally
 ) -> None:
+    leader, *_ = await leader_first(peer, running)
     if isinstance(peer, Redis):
         await open_loop_on_redis(
-            running.addresses[0], rate=rate, connections=connections, seconds=seconds, tally=tally
+            leader, rate=rate, connections=connections, seconds=seconds, tally=tally
         )
         return
-    async with calls.callers(cast("Called", peer), running.addresses, connections) as opened:
+    async with calls.callers(cast("Called", peer), [leader], connections) as opened:
         await calls.open_loop_of_calls(opened, rate=rate, seconds=seconds, tally=tally)
 
 
@@ -49,16 +51,9 @@ async def _open(peer: Peer, running: Running) -> Result:
     return latency.figures(tally, rate=rate, connections=CONNECTIONS, seconds=OPEN_S)
 
 
-async def _leader_first(peer: Peer, running: Running) -> list[str]:
-    if len(running.addresses) == 1:
-        return running.addresses
-    leads = dict(zip(running.addresses, await cast("Called", peer).roles(running), strict=True))
-    return sorted(leads, key=lambda address: not leads[address])
-
-
 @contextlib.asynccontextmanager
 async def _leases(peer: Peer, running: Running) -> AsyncIterator[list[Leases]]:
-    leader, *_ = await _leader_first(peer, running)
+    leader, *_ = await leader_first(peer, running)
     async with contextlib.AsyncExitStack() as stack:
         opened = []
         for _ in range(many_leases.AT_ONCE):
@@ -85,7 +80,7 @@ async def _expiry(peer: Peer, running: Running) -> Result:
 
 
 async def _followers(peer: Peer, running: Running) -> Result:
-    leader, *others = await _leader_first(peer, running)
+    leader, *others = await leader_first(peer, running)
     async with (
         calls.callers(cast("Called", peer), [leader], 1) as (holder,),
         calls.callers(cast("Called", peer), others, CONNECTIONS) as readers,
@@ -101,6 +96,8 @@ class Workload:
     needs: tuple[str, ...]
     """A peer with none of these methods is left out."""
     lacking: str
+    start: Callable[[Peer], contextlib.AbstractContextManager[Running]] = alone
+    """A load that is long, or has a fill before it, is its own warm-up."""
 
 
 NO_LEASES = "its locks have no leases of their own"
@@ -108,7 +105,9 @@ WORKLOADS = {
     "open_67000": Workload(_open, ("caller", "leases", "inside"), "it has no client"),
     "renew": Workload(_renew, ("leases", "inside"), NO_LEASES),
     "expiry": Workload(_expiry, ("leases", "inside"), NO_LEASES),
-    "followers": Workload(_followers, ("caller",), "it has no followers that clients could ask"),
+    "followers": Workload(
+        _followers, ("caller",), "it has no followers that clients could ask", warmed
+    ),
 }
 
 
@@ -117,7 +116,7 @@ def measure(name: str, peer: Peer) -> Result:
     workload = WORKLOADS[name]
     if not any(hasattr(peer, method) for method in workload.needs):
         return {"left_out": workload.lacking}
-    with alone(peer) as running:
+    with workload.start(peer) as running:
         try:
             return uvloop.run(workload.measure(peer, running))
         except Refused as why:

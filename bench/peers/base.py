@@ -147,6 +147,8 @@ class Peer(Protocol):
     """The server's, then its client library's. Known after `missing`."""
     pinned: str
     """What the server's version must begin with."""
+    warm_up_s: float
+    """For how long after its start it needs full load to come to its speed."""
     differs: str
     """How it differs from raftlock in what the same work means, for the reader of the table."""
 

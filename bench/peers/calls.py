@@ -17,6 +17,8 @@ from bench.peers.base import PeerTally, Replicated, result_of, timed
 SLOTS = 256
 """Calls of an open loop under way on one connection, as in the pipelined workload."""
 NAMES_READ = 1_000
+OPENING_AT_ONCE = 32
+"""Below the backlog of 50 that a JVM listens with."""
 
 
 class Refused(Exception):
@@ -54,13 +56,22 @@ class Called(Replicated, Protocol):
 async def callers(
     peer: Called, addresses: Sequence[str], count: int
 ) -> AsyncIterator[list[Caller]]:
-    """Give so many connections, spread over the nodes."""
-    async with contextlib.AsyncExitStack() as stack:
-        opened = []
-        for number in range(count):
-            opened.append(await peer.caller(addresses[number % len(addresses)]))
-            stack.push_async_callback(opened[-1].close)
+    """Give so many connections, spread over the addresses. If one cannot be opened, close the others and raise why."""
+    room = asyncio.Semaphore(OPENING_AT_ONCE)
+
+    async def connect(number: int) -> Caller:
+        async with room:
+            return await peer.caller(addresses[number % len(addresses)])
+
+    tried = await asyncio.gather(*map(connect, range(count)), return_exceptions=True)
+    opened = [one for one in tried if not isinstance(one, BaseException)]
+    try:
+        for one in tried:
+            if isinstance(one, BaseException):
+                raise one
         yield opened
+    finally:
+        await asyncio.gather(*(caller.close() for caller in opened))
 
 
 class PacedCaller:

@@ -79,6 +79,7 @@ class Etcd:
     differs = "three nodes, fsync; a lease a client, not a lock; driven by grpcio in Python"
     recipe = "its lock service (v3lock), a channel a client"
     pinned = "3.5"
+    warm_up_s = 1.0
 
     def __init__(self) -> None:
         self.version = ""
@@ -134,7 +135,7 @@ class Etcd:
     async def measure(
         self, addresses: Sequence[str], *, connections: int, depth: int, seconds: float
     ) -> dict[str, Any]:
-        """Keep connections x depth transactions in flight, spread over channels and nodes."""
+        """Keep connections x depth transactions in flight, spread over channels and addresses."""
         tally = PeerTally()
         count = min(connections, CHANNELS_MAX)
         clients = [Client(addresses[i % len(addresses)]) for i in range(count)]

@@ -10,16 +10,52 @@ from pathlib import Path
 from typing import Any
 
 from bench.gaps import Probe
-from bench.peers.base import LOOPBACK, Place, Running, free_ports, servers, until_ready
+from bench.peers.base import (
+    LEASE_MS,
+    LOOPBACK,
+    Place,
+    Running,
+    Waiter,
+    free_ports,
+    servers,
+    until_ready,
+)
 from bench.promises import Load, Seen, lost
 from bench.throughput import measure
-from raftlock.client import Unavailable
+from raftlock.client import AsyncClient, Lock, Unavailable
 from raftlock.client.async_client import fetch_status
 from raftlock.client.load import find_leader
 from raftlock.server.bootstrap import BootstrapError, bootstrap
 
 NODES = 3
+WAIT_S = 60.0
 STATUS_TIMEOUT_S = 1.0
+
+
+class RaftlockWaiter:
+    """An `AsyncClient` that wants one lock."""
+
+    _held: Lock
+
+    def __init__(self, address: str, name: str) -> None:
+        self._client = AsyncClient([address])
+        self._client.start()
+        self._name = name
+
+    async def lock(self) -> None:
+        """See Waiter."""
+        held = await self._client.acquire(self._name, ttl=LEASE_MS / 1_000, wait=WAIT_S)
+        if held is None:
+            raise TimeoutError(f"{self._name} was not free within {WAIT_S:g} s")
+        self._held = held
+
+    async def unlock(self) -> None:
+        """See Waiter."""
+        await self._held.release()
+
+    async def close(self) -> None:
+        """See Waiter."""
+        await self._client.close()
 
 
 class Raftlock:
@@ -27,6 +63,8 @@ class Raftlock:
 
     name = "raftlock"
     differs = "three nodes, fsync on a majority before each answer; fencing tokens, fair queues; audit and metrics on"
+    recipe = "a fair queue at the leader"
+    warm_up_s = 1.0
 
     def __init__(self) -> None:
         self.version = self.pinned = version("raftlock")
@@ -69,6 +107,10 @@ class Raftlock:
         """Drive the leader as `bench throughput` does."""
         leader = await find_leader(list(addresses))
         return await measure(leader, connections=connections, depth=depth, seconds=seconds)
+
+    async def waiters(self, addresses: Sequence[str], name: str, count: int) -> list[Waiter]:
+        """See Queued."""
+        return [RaftlockWaiter(addresses[i % len(addresses)], name) for i in range(count)]
 
     async def roles(self, running: Running) -> list[bool | None]:
         """See Replicated."""

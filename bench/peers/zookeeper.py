@@ -1,8 +1,7 @@
-"""ZooKeeper: three servers with fsync, driven by kazoo's asynchronous calls: create an ephemeral node, delete it.
+"""ZooKeeper: three servers with fsync. A lock is an ephemeral node that a pipelining client creates and deletes.
 
 That is less than kazoo's Lock recipe does (sequential nodes, children, watches: several round trips a lock), to
-ZooKeeper's advantage. Each kazoo client has threads of its own: connections beyond CLIENTS_MAX share clients, with as
-many requests in flight in all.
+ZooKeeper's advantage. kazoo is the client where a lock is waited for, around faults, and for batches of leases.
 """
 
 import asyncio
@@ -18,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from bench.gaps import Probe, Witness
 from bench.peers.base import (
@@ -26,7 +25,6 @@ from bench.peers.base import (
     PeerTally,
     Place,
     Running,
-    Slot,
     Waiter,
     free_ports,
     result_of,
@@ -34,14 +32,9 @@ from bench.peers.base import (
     timed,
     until_ready,
 )
-from bench.peers.calls import Refused
-from bench.peers.zookeeper_calls import (
-    ZooKeeperCaller,
-    ZooKeeperLeases,
-    answer,
-    disconnect,
-    started,
-)
+from bench.peers.calls import Refused, callers
+from bench.peers.zookeeper_calls import ZooKeeperLeases, answer, disconnect
+from bench.peers.zookeeper_session import SESSION_S, NodeSlot, Session
 
 JAR = Path("/usr/share/java/zookeeper.jar")
 """Where Debian's package has it."""
@@ -54,39 +47,14 @@ JAVA_OPTIONS = (
 """Nodes with a ttl are off by default, and are looked for once a minute. One deletion a millisecond is the fastest pace that
 it has: without any, a mass expiry fills its queue until clients lose their connections."""
 CLIENTS_MAX = 8
+"""Of kazoo's, each of which has threads of its own: more waiters share them."""
 NODES = 3
-SESSION_S = 10.0
 FAILOVER_SESSION_S = 2.0
 """Of a client around a fault: kazoo leaves a server that says nothing after two thirds of it."""
 RETRY_AFTER_S = 0.01
 WORKERS = 4
 PACE_S = 0.001
 MODE = b"srvr"
-
-
-class NodeSlot(Slot):
-    """An ephemeral node that is created and deleted by turns."""
-
-    def __init__(self, client: Any, path: str, tally: PeerTally) -> None:
-        super().__init__(tally)
-        self._client = client
-        self._path = path
-
-    def send(self) -> None:
-        """See Slot."""
-        if self.held:
-            self._client.delete_async(self._path).rawlink(self._done)
-        else:
-            self._client.create_async(self._path, b"bench", ephemeral=True).rawlink(self._done)
-
-    def _done(self, result: Any) -> None:
-        if result.exception is None:
-            self.answered(None)
-            return
-        # A lost connection fails everything at once: to ask again at once would spin.
-        self.running = self.running and self._client.client_state != "CLOSED"
-        time.sleep(0.01)
-        self.answered(type(result.exception).__name__)
 
 
 class ZooKeeperWaiter:
@@ -116,11 +84,11 @@ class ZooKeeper:
     """Three ZooKeeper servers."""
 
     name = "zookeeper"
-    differs = (
-        "three nodes, fsync; an ephemeral node a lock, without a queue; driven by kazoo in Python"
-    )
+    differs = "three nodes, fsync; an ephemeral node a lock, without a queue; driven by a pipelining client"
     recipe = f"kazoo's Lock, {CLIENTS_MAX} clients, a thread a waiter"
     pinned = "3.8"
+    warm_up_s = 60.0
+    """Three JVMs compile on the cores that they serve with."""
 
     def __init__(self) -> None:
         self.version = ""
@@ -163,14 +131,11 @@ class ZooKeeper:
             commands.append([*places[i].prefix, *java])
 
         async def probe() -> None:
-            client = self._client(addresses[0])
             try:
-                await asyncio.to_thread(client.start, 3.0)
-            except client.handler.timeout_exception as error:
-                raise ConnectionError(str(error)) from error
-            finally:
-                client.stop()
-                client.close()
+                async with callers(self, addresses, NODES):
+                    pass
+            except Refused as why:
+                raise ConnectionError(str(why)) from why
 
         with servers(commands, folder) as processes:
             asyncio.run(until_ready(probe, self.name))
@@ -199,9 +164,9 @@ class ZooKeeper:
             for i in range(count)
         ]
 
-    async def caller(self, address: str) -> ZooKeeperCaller:
+    async def caller(self, address: str) -> Session:
         """See Called."""
-        return ZooKeeperCaller(await started(self._client(address)))
+        return await Session.connect(address)
 
     async def leases(self, address: str) -> ZooKeeperLeases:
         """See Leasing."""
@@ -245,28 +210,20 @@ class ZooKeeper:
     async def measure(
         self, addresses: Sequence[str], *, connections: int, depth: int, seconds: float
     ) -> dict[str, Any]:
-        """Keep connections x depth requests in flight, spread over clients and nodes."""
-        tally = PeerTally()
-        count = min(connections, CLIENTS_MAX)
-        clients = [self._client(addresses[i % len(addresses)]) for i in range(count)]
-        slots: list[Slot] = []
-        try:
-            await asyncio.gather(*(asyncio.to_thread(client.start) for client in clients))
-            root = f"/bench-{os.urandom(3).hex()}"
-            clients[0].create(root)
+        """Keep so many requests in flight on each connection; these are spread over the addresses."""
+        tally, run = PeerTally(), os.urandom(3).hex()
+        async with callers(self, addresses, connections) as opened:
             slots = [
-                NodeSlot(clients[i % count], f"{root}/{i}", tally)
-                for i in range(connections * depth)
+                NodeSlot(session, f"bench-{run}-{number}", tally)
+                for number, session in enumerate(cast("list[Session]", opened) * depth)
             ]
             for slot in slots:
                 slot.next()
-            took = await timed(tally, seconds)
-            return result_of(tally, took)
-        finally:
-            for slot in slots:
-                slot.running = False
-            for client in clients:
-                await disconnect(client)
+            try:
+                return result_of(tally, await timed(tally, seconds))
+            finally:
+                for slot in slots:
+                    slot.running = False
 
 
 def _server_version() -> str:

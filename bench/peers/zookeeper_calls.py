@@ -1,4 +1,4 @@
-"""ZooKeeper's side of the loads in `calls` and `many_leases`: a lock is an ephemeral node, or a node with a ttl."""
+"""kazoo's calls as coroutines, and ZooKeeper's side of `many_leases`: a lease is a node with a ttl."""
 
 import asyncio
 import importlib
@@ -46,32 +46,6 @@ async def disconnect(client: Any) -> None:
     """End a client's session and its threads."""
     await asyncio.to_thread(client.stop)
     client.close()
-
-
-class ZooKeeperCaller:
-    """A client whose locks are ephemeral nodes."""
-
-    def __init__(self, client: Any) -> None:
-        self._client = client
-
-    async def acquire(self, name: str) -> int:
-        """See Caller."""
-        await answer(self._client.create_async(f"/{name}", b"bench", ephemeral=True))
-        return 1
-
-    async def release(self, name: str, grant: int) -> None:  # noqa: ARG002 - the node is the grant
-        """See Caller."""
-        await answer(self._client.delete_async(f"/{name}"))
-
-    async def is_held(self, name: str, *, stale: bool) -> bool:
-        """See Caller. Its reads are stale unless a sync goes before them, which need not be waited for."""
-        if not stale:
-            self._client.sync_async(f"/{name}")
-        return await answer(self._client.exists_async(f"/{name}")) is not None
-
-    async def close(self) -> None:
-        """See Caller."""
-        await disconnect(self._client)
 
 
 @dataclass(frozen=True, slots=True)

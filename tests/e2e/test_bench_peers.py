@@ -15,9 +15,11 @@ from bench.compare import PEERS
 from bench.contest import connected
 from bench.peers.base import Running, Waiter, alone, free_ports
 from bench.peers.calls import Refused, callers
+from bench.peers.footing import leader_first
 from bench.peers.many_leases import KEPT_TTL_S, Leases
 from bench.peers.pysyncobj_leases import CLIENT, ManagerLeases
 from bench.peers.pysyncobj_node import Inside
+from bench.peers.raftlock import Raftlock
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bench peers")]
 System = tuple[Any, Running]
@@ -36,7 +38,7 @@ def system(name: str, systems: tuple[ExitStack, dict[str, System]]) -> System:
     """Return a peer, and its servers."""
     stack, started = systems
     if name not in started:
-        peer = PEERS[name]()
+        peer = {**PEERS, "raftlock": Raftlock}[name]()
         if why := peer.missing():
             pytest.skip(why)
         started[name] = peer, stack.enter_context(alone(peer))
@@ -45,10 +47,8 @@ def system(name: str, systems: tuple[ExitStack, dict[str, System]]) -> System:
 
 async def follower_and_leader(system: System) -> list[str]:
     """Return these two addresses, once all nodes know one leader."""
-    peer, running = system
-    while sorted(map(str, roles := await peer.roles(running))) != ["False", "False", "True"]:
-        await asyncio.sleep(LOOK_S)
-    return [running.addresses[roles.index(leads)] for leads in (False, True)]
+    leader, follower, _ = await leader_first(*system)
+    return [follower, leader]
 
 
 @pytest.mark.parametrize("name", ["etcd", "zookeeper"])
@@ -78,6 +78,17 @@ async def test_a_release_of_an_earlier_grant_frees_nothing(system: System) -> No
             await caller.release(lock, first)
 
         assert (second > first, await caller.is_held(lock, stale=False)) == (True, True)
+
+
+@pytest.mark.parametrize("name", ["zookeeper"])
+async def test_a_closed_session_leaves_no_node(system: System) -> None:
+    """Else the nodes of one measurement would end during the next."""
+    lock, addresses = os.urandom(4).hex(), await follower_and_leader(system)
+    async with callers(system[0], addresses, 1) as (other,):
+        async with callers(system[0], addresses, 1) as (holder,):
+            await holder.acquire(lock)
+
+        assert not await other.is_held(lock, stale=False)
 
 
 async def renewed_and_left(leases: Leases) -> tuple[int, int]:
@@ -117,7 +128,7 @@ async def held_in_turn(waiters: list[Waiter]) -> list[str]:
     return steps
 
 
-@pytest.mark.parametrize("name", ["etcd", "zookeeper", "redis"])
+@pytest.mark.parametrize("name", ["raftlock", "etcd", "zookeeper", "redis"])
 async def test_those_who_wait_for_one_lock_have_it_one_at_a_time(system: System) -> None:
     """Else handovers a second would count something that is no lock."""
     peer, running = system

@@ -20,7 +20,7 @@ from bench.peers.redis import Redis
 from bench.peers.zookeeper import ZooKeeper
 from bench.rounds import interleaved, median_round, shares, spread
 
-SYSTEMS: list[Any] = [SimpleNamespace(name=name) for name in ("raftlock", "etcd")]
+SYSTEMS: list[Any] = [SimpleNamespace(name=name, recipe="") for name in ("raftlock", "etcd")]
 IN_TURNS = ["raftlock", "etcd", "etcd", "raftlock", "raftlock", "etcd"]
 
 
@@ -130,7 +130,7 @@ def test_one_lock_has_the_median_of_each_figure(
     order: list[str] = []
     ours = [one(900, 2, overtaken=overtaken), one(100, 1), one(200, 7)]
     turn = scripted(order, raftlock=ours, etcd=[one(100, 9), one(50, 8), one(40, 3)])
-    monkeypatch.setattr(one_lock, "alone", contextlib.nullcontext)
+    monkeypatch.setattr(one_lock, "warmed", contextlib.nullcontext)
     monkeypatch.setattr(one_lock, "_round", measured)
     names = ["contended", "after_release_ms"]
     results: dict[str, Any] = {}
@@ -154,7 +154,7 @@ def test_native_generators_take_turns(
     ours[0] |= erred
     sets = [{"operations_per_second": rate} for rate in (20, 30, 10)]
     turn = scripted(order, raftlock=ours, redis=sets)
-    running = SimpleNamespace(addresses=[])
+    running = SimpleNamespace(addresses=["one"])
     monkeypatch.setattr(native, "alone", lambda _: contextlib.nullcontext(running))
     monkeypatch.setattr(native, "pipelined", lambda _: turn("raftlock"))
     monkeypatch.setattr(native, "redis_benchmark", lambda _: turn("redis"))
