@@ -5,7 +5,7 @@ killed. Each round measures each system once, so that noise hits all, and only t
 busy when they have nothing to do. Figures are medians; a ratio above 1 means that raftlock is better. How each system
 differs is printed with the table: the same work does not give the same promise.
 
-All workloads take about an hour, so --json FILE is written after each part. A run that was cut off goes on from there, if its
+All workloads take over an hour, so --json FILE is written after each part. A run that was cut off goes on from there, if its
 options, commit, peers and processor are the same. A part has all its rounds of all systems: no ratio spans the break.
 """
 

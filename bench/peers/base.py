@@ -148,7 +148,7 @@ class Peer(Protocol):
     pinned: str
     """What the server's version must begin with."""
     warm_up_s: float
-    """For how long after its start it needs full load to come to its speed."""
+    """For how long after its start it has full load before it is measured."""
     differs: str
     """How it differs from raftlock in what the same work means, for the reader of the table."""
 

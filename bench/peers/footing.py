@@ -1,4 +1,4 @@
-"""The same footing for every system: it is measured when it is warm, and its clients talk to its leader.
+"""The same footing for every system: it is measured after a warm-up, and its clients talk to its leader.
 
 On two cores ZooKeeper does a tenth of its rate in its first seconds, and a follower that forwards takes time from the leader.
 """
@@ -48,7 +48,7 @@ async def closed_loop(
 
 @contextlib.contextmanager
 def warmed(peer: Peer, *, at_most_s: float = math.inf) -> Iterator[Running]:
-    """Run a system `alone`, and give it after the pipelined load that it needs to be warm."""
+    """Run a system `alone`, and give it after its `warm_up_s` of pipelined load."""
     with alone(peer) as running:
         uvloop.run(
             closed_loop(peer, running, WORKLOADS["pipelined"], min(peer.warm_up_s, at_most_s))

@@ -88,7 +88,7 @@ class ZooKeeper:
     recipe = f"kazoo's Lock, {CLIENTS_MAX} clients, a thread a waiter"
     pinned = "3.8"
     warm_up_s = 60.0
-    """Three JVMs compile on the cores that they serve with."""
+    """Three JVMs compile on the cores that they serve with. They still gain after this: see the last load of a round."""
 
     def __init__(self) -> None:
         self.version = ""
