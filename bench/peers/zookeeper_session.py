@@ -78,7 +78,9 @@ class Session(asyncio.Protocol):
         """Open a session on a server. Raise OSError if none listens, and Refused if it does not serve."""
         host, _, port = address.rpartition(":")
         _, session = await asyncio.get_running_loop().create_connection(cls, host, int(port))
-        if not await session._opened:
+        answered, _ = await asyncio.wait([session._opened], timeout=SESSION_S)
+        if not (answered and session._opened.result()):
+            session._transport.abort()
             raise Refused("no session")
         session._ping()
         return session

@@ -1,6 +1,7 @@
 """The pipelining client of ZooKeeper, on bytes. `tests/e2e/test_bench_peers.py` has it on real servers."""
 
 import asyncio
+import socket
 import struct
 from unittest.mock import Mock
 
@@ -65,3 +66,12 @@ async def test_a_slot_counts_what_succeeded_and_ends_with_its_connection() -> No
 
     assert (kinds, tally.operations) == ([CREATE, DELETE, CREATE], 2)
     assert tally.errors == {"NoNodeError": 1, "ConnectionLoss": 1}
+
+
+async def test_a_server_that_listens_and_says_nothing_gives_no_session(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Else a comparison would wait for its start for ever."""
+    monkeypatch.setattr("bench.peers.zookeeper_session.SESSION_S", 0)
+    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(Refused):
+        await Session.connect(f"127.0.0.1:{silent.getsockname()[1]}")
