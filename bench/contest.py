@@ -23,27 +23,23 @@ END_TIMEOUT_S = 15.0
 
 
 @contextlib.asynccontextmanager
-async def connected(
-    system: Queued, addresses: Sequence[str], count: int
-) -> AsyncIterator[list[Waiter]]:
+async def connected(system: Queued, leader: str, count: int) -> AsyncIterator[list[Waiter]]:
     """Give clients that want one lock."""
-    waiters = await system.waiters(addresses, f"lock-{os.urandom(4).hex()}", count)
+    waiters = await system.waiters(leader, f"lock-{os.urandom(4).hex()}", count)
     try:
         yield waiters
     finally:
         await asyncio.gather(*(waiter.close() for waiter in waiters), return_exceptions=True)
 
 
-async def on_one_lock(
-    system: Queued, addresses: Sequence[str], names: Collection[str]
-) -> dict[str, Any]:
+async def on_one_lock(system: Queued, leader: str, names: Collection[str]) -> dict[str, Any]:
     """Return the `contest` if `contended` is among the names, and `after_release` under that key if `after_release_ms` is."""
     measured: dict[str, Any] = {"after_release": {}}
     if "contended" in names:
-        async with connected(system, addresses, CLIENTS) as waiters:
+        async with connected(system, leader, CLIENTS) as waiters:
             measured |= await contest(waiters, CONTEST_S)
     if "after_release_ms" in names:
-        async with connected(system, addresses, 2) as (first, second):
+        async with connected(system, leader, 2) as (first, second):
             measured["after_release"] = await after_release(first, second, rounds=RELEASES)
     return measured
 

@@ -24,11 +24,12 @@ from bench.gaps import Probe, Struck, summary
 from bench.logged import OF_FAILOVER, following, logged
 from bench.peers.base import LOOPBACK, Replicated, Running, add_peer_options, at_hand
 from bench.peers.etcd import Etcd
-from bench.peers.footing import leader_of
+from bench.peers.footing import closed_loop, leader_of
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.peers.zookeeper import ZooKeeper
 from bench.report import add_common, count, machine_line, positive, table, write
+from bench.throughput import WORKLOADS
 
 HELP = "strike the leader under load (kill -9, SIGSTOP, a cut network): gaps, and every promise checked"
 OURS = "raftlock"
@@ -40,8 +41,6 @@ SYSTEMS: dict[str, Callable[[], Replicated]] = {
 }
 INSIDE = "its clients live in the nodes: those of the leader stand still with it"
 CLIENTS = 8
-FULL = {"connections": 8, "depth": 256}
-"""The load before the first fault."""
 WARM_UP_S = 1.0
 SERVED_WITHIN_S = 30.0
 HELD_S = 1.5
@@ -131,7 +130,7 @@ def measure(
             (folder / name).mkdir()
             with system.running(folder / name, places) as running:
                 # Without it a node that is started again has no log to apply, and may lead at once.
-                uvloop.run(system.measure(running.addresses, **FULL, seconds=options.full))
+                uvloop.run(closed_loop(system, running, WORKLOADS["pipelined"], options.full))
                 for fault in names:
                     if isinstance(system, PySyncObj) and fault != "kill":
                         print(f"{name} {fault}: left out, {INSIDE}")

@@ -42,7 +42,7 @@ def measure(systems: Sequence[Peer], rounds: int, results: dict[str, Any]) -> bo
             if generate := _generator_of(peer):
                 with alone(peer) as running:
                     leader, *_ = uvloop.run(leader_first(peer, running))
-                    measured.setdefault(peer.name, []).append(generate([leader]))
+                    measured.setdefault(peer.name, []).append(generate(leader))
     results["native"] = {name: median_round(each, rate) for name, each in measured.items()}
     results["native_rounds"] = measured
     rows = [
@@ -56,7 +56,7 @@ def measure(systems: Sequence[Peer], rounds: int, results: dict[str, Any]) -> bo
     return bool(erred)
 
 
-def _generator_of(peer: Peer) -> Callable[[list[str]], dict[str, Any]] | None:
+def _generator_of(peer: Peer) -> Callable[[str], dict[str, Any]] | None:
     generators = {Raftlock: pipelined, Etcd: etcd_check_perf, Redis: redis_benchmark}
     return generators.get(type(peer))
 
@@ -66,14 +66,14 @@ def rate(one: dict[str, Any]) -> float | None:
     return one.get("operations_per_second", one.get("writes_per_second"))
 
 
-def pipelined(addresses: list[str]) -> dict[str, Any]:
+def pipelined(leader: str) -> dict[str, Any]:
     """Return what `bench throughput` says of raftlock's pipelined workload."""
     connections, depth = WORKLOADS["pipelined"]
-    job = Raftlock().measure(addresses, connections=connections, depth=depth, seconds=OURS_S)
+    job = Raftlock().measure(leader, connections=connections, depth=depth, seconds=OURS_S)
     return {"by": f"bench throughput, {connections} x {depth}", **uvloop.run(job)}
 
 
-def redis_benchmark(addresses: list[str]) -> dict[str, Any]:
+def redis_benchmark(leader: str) -> dict[str, Any]:
     """Return what `redis-benchmark -P 32` says of SET NX PX, and of the script that releases.
 
     Names are drawn at random, so each SET finds its name free, and hardly a release finds something: it then writes
@@ -81,7 +81,7 @@ def redis_benchmark(addresses: list[str]) -> dict[str, Any]:
     """
     if shutil.which("redis-benchmark") is None:
         return {"left_out": "redis-benchmark is not on PATH (Debian: redis-tools)"}
-    host, _, port = addresses[0].rpartition(":")
+    host, _, port = leader.rpartition(":")
     common = ["redis-benchmark", "-h", host, "-p", port, "-P", str(REDIS_PIPELINE), "-c", str(REDIS_CLIENTS)]  # fmt: skip
     common += ["-n", str(REDIS_REQUESTS), "-r", str(NAMES), "--csv"]
     name = "bench:__rand_int__"
@@ -96,12 +96,12 @@ def redis_benchmark(addresses: list[str]) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def etcd_check_perf(addresses: list[str]) -> dict[str, Any]:
+def etcd_check_perf(leader: str) -> dict[str, Any]:
     """Return what `etcdctl check perf` says: writes a second, and whether that is what it calls a pass."""
     etcdctl = program("etcdctl")
     if etcdctl is None:
         return {"left_out": "etcdctl is not there (make etcd)"}
-    said = _run([etcdctl, "--endpoints", ",".join(addresses), *ETCD_CHECK.split()])
+    said = _run([etcdctl, "--endpoints", leader, *ETCD_CHECK.split()])
     lines = [line.strip() for line in re.split(r"[\r\n]+", said) if re.match(r"\s*(PASS|FAIL|Slow|Std)", line)]  # fmt: skip
     return {
         "by": f"etcdctl {ETCD_CHECK}",

@@ -72,5 +72,5 @@ async def _round(peer: Peer, running: Running, names: Collection[str]) -> Result
     leader, *_ = await leader_first(peer, running)
     if isinstance(peer, Raftlock) and "contended" in names:
         contest = await contended.measure([leader], clients=CLIENTS, seconds=CONTEST_S)
-        return contest | await on_one_lock(peer, [leader], set(names) - {"contended"})
-    return await on_one_lock(cast("Queued", peer), [leader], names)
+        return contest | await on_one_lock(peer, leader, set(names) - {"contended"})
+    return await on_one_lock(cast("Queued", peer), leader, names)

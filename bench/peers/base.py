@@ -161,9 +161,9 @@ class Peer(Protocol):
         """Run its servers with their data in a folder. Raise RuntimeError if they do not start."""
 
     async def measure(
-        self, addresses: Sequence[str], *, connections: int, depth: int, seconds: float
+        self, leader: str, *, connections: int, depth: int, seconds: float
     ) -> dict[str, Any]:
-        """Drive it, and return `result_of` the tally."""
+        """Drive the node at that address, and return `result_of` the tally."""
 
 
 _Peer = TypeVar("_Peer", bound=Peer)
@@ -237,7 +237,7 @@ class Queued(Protocol):
     recipe: str
     """What is used, for the reader."""
 
-    async def waiters(self, addresses: Sequence[str], name: str, count: int) -> list[Waiter]:
+    async def waiters(self, leader: str, name: str, count: int) -> list[Waiter]:
         """Connect clients that will want the lock of that name."""
 
 

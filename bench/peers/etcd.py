@@ -133,12 +133,12 @@ class Etcd:
             yield Running(clients, started)
 
     async def measure(
-        self, addresses: Sequence[str], *, connections: int, depth: int, seconds: float
+        self, leader: str, *, connections: int, depth: int, seconds: float
     ) -> dict[str, Any]:
-        """Keep connections x depth transactions in flight, spread over channels and addresses."""
+        """Keep connections x depth transactions in flight, spread over the channels."""
         tally = PeerTally()
         count = min(connections, CHANNELS_MAX)
-        clients = [Client(addresses[i % len(addresses)]) for i in range(count)]
+        clients = [Client(leader) for _ in range(count)]
         workers: list[asyncio.Task[None]] = []
         over = asyncio.Event()
         try:
@@ -159,9 +159,9 @@ class Etcd:
             for client in clients:
                 await client.channel.close()
 
-    async def waiters(self, addresses: Sequence[str], name: str, count: int) -> list[Waiter]:
+    async def waiters(self, leader: str, name: str, count: int) -> list[Waiter]:
         """See Queued."""
-        return [EtcdWaiter(addresses[i % len(addresses)], name) for i in range(count)]
+        return [EtcdWaiter(leader, name) for _ in range(count)]
 
     async def caller(self, address: str) -> EtcdCaller:
         """See Called."""

@@ -43,7 +43,7 @@ async def closed_loop(
     """Measure the node that leads now. `shape` is the connections, and the requests in flight on each."""
     leader, *_ = await leader_first(peer, running)
     connections, depth = shape
-    return await peer.measure([leader], connections=connections, depth=depth, seconds=seconds)
+    return await peer.measure(leader, connections=connections, depth=depth, seconds=seconds)
 
 
 @contextlib.contextmanager

@@ -100,7 +100,7 @@ class PySyncObj:
 
     async def measure(
         self,
-        addresses: Sequence[str],  # noqa: ARG002 - the load is inside a node
+        leader: str,  # noqa: ARG002 - the load is inside a node
         *,
         connections: int,
         depth: int,

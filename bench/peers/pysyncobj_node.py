@@ -9,7 +9,7 @@ import json
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 from typing import Any
@@ -147,7 +147,7 @@ class Inside:
     def __init__(self, locks: Any) -> None:
         self._locks = locks
 
-    async def waiters(self, addresses: Sequence[str], name: str, count: int) -> list[Waiter]:  # noqa: ARG002
+    async def waiters(self, leader: str, name: str, count: int) -> list[Waiter]:  # noqa: ARG002
         """See Queued."""
         return [Asker(self._locks._consumer(), name, f"asker-{n}") for n in range(count)]
 
@@ -225,7 +225,7 @@ def main(own: str, others: list[str]) -> None:
         elif "granted" in question:
             answer = [client.fetched() for client in clients]
         elif "one_lock" in question:
-            answer = uvloop.run(on_one_lock(Inside(locks), [own], question["one_lock"]))
+            answer = uvloop.run(on_one_lock(Inside(locks), own, question["one_lock"]))
         elif "settings" in question:
             vars(conf).update(question["settings"])
             answer = True

@@ -102,15 +102,14 @@ class Raftlock:
             yield Running(client, started)
 
     async def measure(
-        self, addresses: Sequence[str], *, connections: int, depth: int, seconds: float
+        self, leader: str, *, connections: int, depth: int, seconds: float
     ) -> dict[str, Any]:
         """Drive the leader as `bench throughput` does."""
-        leader = await find_leader(list(addresses))
         return await measure(leader, connections=connections, depth=depth, seconds=seconds)
 
-    async def waiters(self, addresses: Sequence[str], name: str, count: int) -> list[Waiter]:
+    async def waiters(self, leader: str, name: str, count: int) -> list[Waiter]:
         """See Queued."""
-        return [RaftlockWaiter(addresses[i % len(addresses)], name) for i in range(count)]
+        return [RaftlockWaiter(leader, name) for _ in range(count)]
 
     async def roles(self, running: Running) -> list[bool | None]:
         """See Replicated."""

@@ -226,21 +226,21 @@ class Redis:
             asyncio.run(until_ready(probe, self.name))
             yield Running([f"127.0.0.1:{port}"], started)
 
-    async def waiters(self, addresses: Sequence[str], name: str, count: int) -> list[Waiter]:
+    async def waiters(self, leader: str, name: str, count: int) -> list[Waiter]:
         """See Queued."""
-        return [RedisWaiter(addresses[0], name) for _ in range(count)]
+        return [RedisWaiter(leader, name) for _ in range(count)]
 
     async def leases(self, address: str) -> RedisLeases:
         """See Leasing."""
         return await RedisLeases.connect(address)
 
     async def measure(
-        self, addresses: Sequence[str], *, connections: int, depth: int, seconds: float
+        self, leader: str, *, connections: int, depth: int, seconds: float
     ) -> dict[str, Any]:
         """Keep `depth` commands in flight on each connection."""
         tally = PeerTally()
         async with open_connections(
-            addresses[0], connections, lambda number: RedisConnection(number, depth, tally)
+            leader, connections, lambda number: RedisConnection(number, depth, tally)
         ) as opened:
             for connection in opened:
                 connection.start()

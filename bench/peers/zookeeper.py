@@ -150,11 +150,9 @@ class ZooKeeper:
         library = importlib.import_module("kazoo.client")
         return library.KazooClient(addresses, timeout=session_s, connection_retry=again)
 
-    async def waiters(self, addresses: Sequence[str], name: str, count: int) -> list[Waiter]:
+    async def waiters(self, leader: str, name: str, count: int) -> list[Waiter]:
         """See Queued."""
-        clients = [
-            self._client(addresses[i % len(addresses)]) for i in range(min(count, CLIENTS_MAX))
-        ]
+        clients = [self._client(leader) for _ in range(min(count, CLIENTS_MAX))]
         await asyncio.gather(*(asyncio.to_thread(client.start) for client in clients))
         pool = ThreadPoolExecutor(count, "waiter")
         return [
@@ -208,11 +206,11 @@ class ZooKeeper:
                 await disconnect(client)
 
     async def measure(
-        self, addresses: Sequence[str], *, connections: int, depth: int, seconds: float
+        self, leader: str, *, connections: int, depth: int, seconds: float
     ) -> dict[str, Any]:
-        """Keep so many requests in flight on each connection; these are spread over the addresses."""
+        """Keep so many requests in flight on each connection."""
         tally, run = PeerTally(), os.urandom(3).hex()
-        async with callers(self, addresses, connections) as opened:
+        async with callers(self, [leader], connections) as opened:
             slots = [
                 NodeSlot(session, f"bench-{run}-{number}", tally)
                 for number, session in enumerate(cast("list[Session]", opened) * depth)

@@ -131,8 +131,8 @@ async def held_in_turn(waiters: list[Waiter]) -> list[str]:
 @pytest.mark.parametrize("name", ["raftlock", "etcd", "zookeeper", "redis"])
 async def test_those_who_wait_for_one_lock_have_it_one_at_a_time(system: System) -> None:
     """Else handovers a second would count something that is no lock."""
-    peer, running = system
-    async with connected(peer, running.addresses, 3) as waiters:
+    leader, *_ = await leader_first(*system)
+    async with connected(system[0], leader, 3) as waiters:
         assert await held_in_turn(waiters) == ["in", "out"] * 3
 
 
@@ -171,7 +171,7 @@ async def test_a_renewal_on_pysyncobj_moves_the_deadline(manager: Any, ttl_s: fl
 
 async def test_those_who_ask_pysyncobj_for_one_lock_have_it_one_at_a_time(manager: Any) -> None:
     """They share a manager, whose own calls would let all of them in."""
-    async with connected(Inside(manager), [], 3) as waiters:
+    async with connected(Inside(manager), "", 3) as waiters:
         assert await held_in_turn(waiters) == ["in", "out"] * 3
 
 
@@ -185,7 +185,7 @@ async def test_an_acquire_of_pysyncobjs_open_loop_is_in_its_table_when_it_counts
     await inside.release("one", grant)
     assert (held, manager.isAcquired("one")) == (True, False)
 
-    (other,) = await inside.waiters([], "one", 1)
+    (other,) = await inside.waiters("", "one", 1)
     await other.lock()
     with pytest.raises(Refused, match="not acquired"):
         await inside.acquire("one")

@@ -34,7 +34,7 @@ def test_a_closed_loop_follows_its_warm_up_and_the_leader(
     compare.closed(["closed_64"], [peer], options, results)
 
     loads = [(*call.args, call.kwargs["seconds"]) for call in measure.await_args_list]
-    assert loads == [(["b"], warm_up_s), (["c"], 2)]
+    assert loads == [("b", warm_up_s), ("c", 2)]
     assert (results["closed_64"]["raftlock"], results["not_warm"]) == (8_000, not_warm)
 
 
