@@ -59,7 +59,7 @@ def _name_of(error: int) -> str:
 class Session(asyncio.Protocol):
     """A `Caller` whose locks are ephemeral nodes. It sets no watch, so each frame answers the oldest request.
 
-    It does not connect again: after a loss each request gets CONNECTION_LOSS.
+    It does not connect again: after a loss each request gets CONNECTION_LOSS. Silence for SESSION_S is a loss.
     """
 
     _transport: asyncio.Transport
@@ -72,17 +72,15 @@ class Session(asyncio.Protocol):
         self._unsent: list[bytes] = []
         self._in_flight: deque[Callable[[int], None]] = deque()
         self._lost = False
+        self._heard_at = self._loop.time()
 
     @classmethod
     async def connect(cls, address: str) -> "Session":
         """Open a session on a server. Raise OSError if none listens, and Refused if it does not serve."""
         host, _, port = address.rpartition(":")
         _, session = await asyncio.get_running_loop().create_connection(cls, host, int(port))
-        answered, _ = await asyncio.wait([session._opened], timeout=SESSION_S)
-        if not (answered and session._opened.result()):
-            session._transport.abort()
+        if not await session._opened:
             raise Refused("no session")
-        session._ping()
         return session
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -92,6 +90,7 @@ class Session(asyncio.Protocol):
         # This one answer has no error in it: a server that gives no session hangs up.
         self._in_flight.append(lambda _: _settle(self._opened, not self._lost))
         self._transport.write(_LENGTH.pack(len(hello)) + hello)
+        self._loop.call_later(SESSION_S / 3, self._keep_alive)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - all losses count alike
         """Fail what is in flight."""
@@ -101,6 +100,7 @@ class Session(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Hand on the error of each whole answer."""
+        self._heard_at = self._loop.time()
         data, at = self._unread + data, 0
         while at + _REPLY.size <= len(data):
             length, error = _REPLY.unpack_from(data, at)
@@ -127,10 +127,15 @@ class Session(asyncio.Protocol):
             self._transport.write(b"".join(self._unsent))
         self._unsent.clear()
 
-    def _ping(self) -> None:
-        if not self._lost:
+    def _keep_alive(self) -> None:
+        if self._lost:
+            return
+        if self._loop.time() - self._heard_at >= SESSION_S:
+            self._transport.abort()
+            return
+        if self._opened.done():
             self.send(_request("Ping"))
-            self._loop.call_later(SESSION_S / 3, self._ping)
+        self._loop.call_later(SESSION_S / 3, self._keep_alive)
 
     async def _call(self, request: Request, *allowed: int) -> int:
         answer: asyncio.Future[int] = self._loop.create_future()

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 
 from bench.peers.base import PeerTally
 from bench.peers.calls import Refused
-from bench.peers.zookeeper_session import NO_NODE, OK, NodeSlot, Request, Session
+from bench.peers.zookeeper_session import NO_NODE, OK, SESSION_S, NodeSlot, Request, Session
+from tests.unit.server.simulated import run
 
 CREATE, DELETE = 1, 2
 
@@ -24,7 +25,9 @@ def reply(error: int, body: bytes = b"") -> bytes:
 def opened() -> tuple[Session, list[bytes]]:
     """Return a session that a server has accepted, and its writes from then on."""
     session, writes = Session(), list[bytes]()
-    session.connection_made(Mock(write=writes.append, is_closing=lambda: False))
+    transport = Mock(write=writes.append, is_closing=lambda: False)
+    transport.abort = lambda: session.connection_lost(None)
+    session.connection_made(transport)
     session.data_received(reply(16, bytes(21)))
     writes.clear()
     return session, writes
@@ -75,3 +78,23 @@ async def test_a_server_that_listens_and_says_nothing_gives_no_session(
     monkeypatch.setattr("bench.peers.zookeeper_session.SESSION_S", 0)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(Refused):
         await Session.connect(f"127.0.0.1:{silent.getsockname()[1]}")
+
+
+@given(st.lists(st.floats(0, SESSION_S * 0.99), max_size=5))
+def test_a_session_is_lost_when_its_server_falls_silent(pauses_s: list[float]) -> None:
+    """Not while answers come, however long a request waits behind others."""
+
+    async def main() -> float:
+        (session, _), loop = opened(), asyncio.get_running_loop()
+        for _ in pauses_s:
+            session.send(Request(CREATE, b""))
+        last = asyncio.create_task(session.acquire("one"))
+        for pause_s in pauses_s:
+            await asyncio.sleep(pause_s)
+            session.data_received(reply(OK))
+        silent_since = loop.time()
+        with pytest.raises(Refused, match="ConnectionLoss"):
+            await asyncio.wait_for(last, 2 * SESSION_S)
+        return loop.time() - silent_since
+
+    assert run(main) >= SESSION_S
