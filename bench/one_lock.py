@@ -5,6 +5,7 @@ raftlock's contest is that of `bench contended`, which also checks the order and
 
 import operator
 from collections.abc import Collection, Sequence
+from functools import partial
 from typing import Any, cast
 
 import uvloop
@@ -12,7 +13,7 @@ import uvloop
 from bench import contended
 from bench.contest import CLIENTS, CONTEST_S, on_one_lock
 from bench.peers.base import Peer, Queued, Running
-from bench.peers.footing import leader_first, warmed
+from bench.peers.footing import leader_first, rehearsed, warmed
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.ratios import OURS, figure
@@ -30,7 +31,8 @@ def measure(
     for order in interleaved(systems, rounds):
         for peer in order:
             with warmed(peer) as running:
-                measured[peer.name].append(uvloop.run(_round(peer, running, names)))
+                job = rehearsed(peer, partial(_round, peer, running, names))
+                measured[peer.name].append(uvloop.run(job))
     results["one_lock"] = {"clients": CLIENTS, "rounds": measured}
     if "contended" in names:
         results["contended"] = _show_contests(measured)

@@ -16,7 +16,7 @@ from bench.open_loop import OpenTally
 from bench.peers import calls, many_leases
 from bench.peers.base import Peer, Running, alone
 from bench.peers.calls import Called, Refused
-from bench.peers.footing import leader_first, warmed
+from bench.peers.footing import leader_first, rehearsed, warmed
 from bench.peers.many_leases import OTHERS_CONNECTIONS, OTHERS_RATE, Leases, Leasing
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.redis import Redis
@@ -80,6 +80,10 @@ async def _expiry(peer: Peer, running: Running) -> Result:
 
 
 async def _followers(peer: Peer, running: Running) -> Result:
+    return await rehearsed(peer, partial(_reads, peer, running))
+
+
+async def _reads(peer: Peer, running: Running) -> Result:
     leader, *others = await leader_first(peer, running)
     async with (
         calls.callers(cast("Called", peer), [leader], 1) as (holder,),
@@ -97,13 +101,13 @@ class Workload:
     """A peer with none of these methods is left out."""
     lacking: str
     start: Callable[[Peer], contextlib.AbstractContextManager[Running]] = alone
-    """A load that is long, or has a fill before it, is its own warm-up."""
+    """The open loop has a warm-up of its own. A mass expiry counts all locks, so none may be there before."""
 
 
 NO_LEASES = "its locks have no leases of their own"
 WORKLOADS = {
     "open_67000": Workload(_open, ("caller", "leases", "inside"), "it has no client"),
-    "renew": Workload(_renew, ("leases", "inside"), NO_LEASES),
+    "renew": Workload(_renew, ("leases", "inside"), NO_LEASES, warmed),
     "expiry": Workload(_expiry, ("leases", "inside"), NO_LEASES),
     "followers": Workload(
         _followers, ("caller",), "it has no followers that clients could ask", warmed

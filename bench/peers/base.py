@@ -148,7 +148,9 @@ class Peer(Protocol):
     pinned: str
     """What the server's version must begin with."""
     warm_up_s: float
-    """For how long after its start it has full load before it is measured."""
+    """For how long after its start it has load before it is measured."""
+    rehearsals: int
+    """How often it does work of another kind than that load, before such work is measured."""
     differs: str
     """How it differs from raftlock in what the same work means, for the reader of the table."""
 

@@ -80,6 +80,7 @@ class Etcd:
     recipe = "its lock service (v3lock), a channel a client"
     pinned = "3.5"
     warm_up_s = 1.0
+    rehearsals = 0
 
     def __init__(self) -> None:
         self.version = ""

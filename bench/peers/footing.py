@@ -7,16 +7,18 @@ import asyncio
 import contextlib
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from itertools import cycle, islice
 from typing import Any, cast
 
 import uvloop
 
-from bench.peers.base import Peer, Replicated, Running, alone
+from bench.peers.base import WARM_UP_S, Peer, Replicated, Running, alone
 from bench.throughput import WORKLOADS
 
 SETTLE_S = 60.0
 POLL_S = 0.05
+SHORT_LOAD_S = 1.0
 
 
 async def leader_of(system: Replicated, running: Running) -> int:
@@ -48,9 +50,24 @@ async def closed_loop(
 
 @contextlib.contextmanager
 def warmed(peer: Peer, *, at_most_s: float = math.inf) -> Iterator[Running]:
-    """Run a system `alone`, and give it after its `warm_up_s` of pipelined load."""
+    """Run a system `alone`, and give it after its `warm_up_s` of short loads, of each shape in turn.
+
+    One long load would not do: when its clients leave and others come, a JVM compiles again for 20 s.
+    Refusals are printed. Raise RuntimeError for a token out of order.
+    """
+    loads = math.ceil(min(peer.warm_up_s, at_most_s) / (WARM_UP_S + SHORT_LOAD_S))
     with alone(peer) as running:
-        uvloop.run(
-            closed_loop(peer, running, WORKLOADS["pipelined"], min(peer.warm_up_s, at_most_s))
-        )
+        for shape in islice(cycle(WORKLOADS.values()), loads):
+            seen = uvloop.run(closed_loop(peer, running, shape, SHORT_LOAD_S))
+            if seen["errors"]:
+                print(f"{peer.name}, warming up: errors {seen['errors']}")
+            if wrong := seen["token_errors"]:
+                raise RuntimeError(f"{peer.name}, warming up: {wrong} tokens out of order")
         yield running
+
+
+async def rehearsed(peer: Peer, work: Callable[[], Awaitable[dict[str, Any]]]) -> dict[str, Any]:
+    """Return the result of some work, after the system's `rehearsals` of it."""
+    for _ in range(peer.rehearsals):
+        await work()
+    return await work()

@@ -40,6 +40,7 @@ class PySyncObj:
     name = "pysyncobj"
     pinned = "0.3.17"
     warm_up_s = 1.0
+    rehearsals = 0
     differs = (
         "three nodes, nothing on disk; no fencing token, no queue; the load is inside the leader, "
         "append entries each 2 ms instead of 100"

@@ -65,6 +65,7 @@ class Raftlock:
     differs = "three nodes, fsync on a majority before each answer; fencing tokens, fair queues; audit and metrics on"
     recipe = "a fair queue at the leader"
     warm_up_s = 1.0
+    rehearsals = 0
 
     def __init__(self) -> None:
         self.version = self.pinned = version("raftlock")

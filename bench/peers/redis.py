@@ -185,6 +185,7 @@ class Redis:
     recipe = "redis-py's Lock, which looks every 100 ms; no queue"
     pinned = "7"
     warm_up_s = 1.0
+    rehearsals = 0
 
     def __init__(self, *, aof: bool) -> None:
         self._aof = aof

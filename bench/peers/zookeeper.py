@@ -88,7 +88,9 @@ class ZooKeeper:
     recipe = f"kazoo's Lock, {CLIENTS_MAX} clients, a thread a waiter"
     pinned = "3.8"
     warm_up_s = 60.0
-    """Three JVMs compile on the cores that they serve with. They still gain after this: see the last load of a round."""
+    """Three JVMs compile on the cores that they serve with. On two cores their rate rises for about 45 s."""
+    rehearsals = 3
+    """Writes do not warm its reads: those were twice as fast in their third run as in their first."""
 
     def __init__(self) -> None:
         self.version = ""

@@ -4,7 +4,7 @@ import argparse
 import contextlib
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, call
 
 import pytest
 
@@ -12,30 +12,60 @@ from bench import compare
 from bench.peers import footing
 from bench.peers.base import PeerTally, result_of
 from bench.peers.calls import Refused, callers
+from bench.throughput import WORKLOADS
 
 RUNNING: Any = SimpleNamespace(addresses=["a", "b", "c"])
 B_LEADS, C_LEADS = [False, True, False], [False, False, True]
 
 
-@pytest.mark.parametrize(
-    ("quick", "warm_up_s", "not_warm"), [(False, 60, []), (True, 10, ["raftlock"])]
-)
-def test_a_closed_loop_follows_its_warm_up_and_the_leader(
-    quick: bool, warm_up_s: int, not_warm: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The warm-up is in no figure, and one that is cut short is named."""
-    measure = AsyncMock(side_effect=[result_of(PeerTally(rate), 1) for rate in (400, 8_000)])
-    peer: Any = SimpleNamespace(name="raftlock", version="", differs="", warm_up_s=60)
-    peer.measure, peer.roles = measure, AsyncMock(side_effect=[B_LEADS, C_LEADS])
+@pytest.fixture
+def peer(monkeypatch: pytest.MonkeyPatch) -> Any:
+    """Return a system that wants a minute of warm-up, and has no servers."""
     monkeypatch.setattr(footing, "alone", lambda _: contextlib.nullcontext(RUNNING))
+    roles = AsyncMock(return_value=B_LEADS)
+    return SimpleNamespace(name="raftlock", version="", differs="", warm_up_s=60, roles=roles)
+
+
+@pytest.mark.parametrize(("quick", "loads", "not_warm"), [(False, 40, []), (True, 7, ["raftlock"])])
+def test_a_closed_loop_follows_its_warm_up_and_the_leader(
+    quick: bool, loads: int, not_warm: list[str], peer: Any
+) -> None:
+    """The warm-up has every shape of load and is in no figure. One that is cut short is named."""
+    rates = [400] * loads + [8_000]
+    peer.measure = AsyncMock(side_effect=[result_of(PeerTally(rate), 1) for rate in rates])
+    peer.roles.side_effect = [B_LEADS] * loads + [C_LEADS]
     options = argparse.Namespace(curve=False, rounds=1, seconds=2, quick=quick)
     results: dict[str, Any] = {}
 
     compare.closed(["closed_64"], [peer], options, results)
 
-    loads = [(*call.args, call.kwargs["seconds"]) for call in measure.await_args_list]
-    assert loads == [("b", warm_up_s), ("c", 2)]
+    *warm_up, measured = peer.measure.await_args_list
+    shapes = {(load.kwargs["connections"], load.kwargs["depth"]) for load in warm_up}
+    assert shapes == set(WORKLOADS.values())
+    assert measured == call("c", connections=64, depth=1, seconds=2)
     assert (results["closed_64"]["raftlock"], results["not_warm"]) == (8_000, not_warm)
+
+
+def test_what_goes_wrong_in_a_warm_up_is_not_hidden(
+    peer: Any, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A refusal is printed. A broken promise ends the run."""
+    refused = result_of(PeerTally(errors={"BUSY": 3}), 1)
+    peer.measure = AsyncMock(side_effect=[refused, result_of(PeerTally(), 1) | {"token_errors": 2}])
+
+    with pytest.raises(RuntimeError, match="2 tokens out of order"), footing.warmed(peer):
+        pass
+
+    assert "'BUSY': 3" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("rehearsals", [0, 3])
+async def test_the_run_after_the_rehearsals_counts(rehearsals: int, peer: Any) -> None:
+    """Not the best one, nor the first."""
+    peer.rehearsals = rehearsals
+    runs = [{"rate": rate} for rate in (4, 9, 7, 8, 6)]
+
+    assert await footing.rehearsed(peer, AsyncMock(side_effect=runs)) == runs[rehearsals]
 
 
 async def test_nobody_is_taken_for_the_leader_until_all_agree() -> None:

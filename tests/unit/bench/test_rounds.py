@@ -20,7 +20,9 @@ from bench.peers.redis import Redis
 from bench.peers.zookeeper import ZooKeeper
 from bench.rounds import interleaved, median_round, shares, spread
 
-SYSTEMS: list[Any] = [SimpleNamespace(name=name, recipe="") for name in ("raftlock", "etcd")]
+SYSTEMS: list[Any] = [
+    SimpleNamespace(name=name, recipe="", rehearsals=0) for name in ("raftlock", "etcd")
+]
 IN_TURNS = ["raftlock", "etcd", "etcd", "raftlock", "raftlock", "etcd"]
 
 
