@@ -2,7 +2,9 @@
 
 import os
 import signal
+from collections import Counter
 
+import pytest
 from hypothesis import HealthCheck, settings
 
 # No deadline: a test must not depend on how fast the machine is.
@@ -25,3 +27,11 @@ os.environ.pop("PYTHONUNBUFFERED", None)
 for name in [name for name in os.environ if name.startswith("RAFTLOCK_")]:
     if not name.startswith("RAFTLOCK_TEST_"):
         del os.environ[name]
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Refuse tests that share an id: xdist runs one of them, and says nothing of the others."""
+    counts = Counter(item.nodeid for item in items)
+    shared = [f"{count} tests have the id {name}" for name, count in counts.items() if count > 1]
+    if shared:
+        raise pytest.UsageError(*shared)
