@@ -24,7 +24,7 @@ from bench.gaps import Probe, Struck, summary
 from bench.logged import OF_FAILOVER, following, logged
 from bench.peers.base import LOOPBACK, Replicated, Running, add_peer_options, at_hand
 from bench.peers.etcd import Etcd
-from bench.peers.footing import closed_loop, leader_of
+from bench.peers.footing import closed_loop, leader_of, unmeasured
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.peers.zookeeper import ZooKeeper
@@ -130,7 +130,8 @@ def measure(
             (folder / name).mkdir()
             with system.running(folder / name, places) as running:
                 # Without it a node that is started again has no log to apply, and may lead at once.
-                uvloop.run(closed_loop(system, running, WORKLOADS["pipelined"], options.full))
+                load = closed_loop(system, running, WORKLOADS["pipelined"], options.full)
+                unmeasured(system, uvloop.run(load))
                 for fault in names:
                     if isinstance(system, PySyncObj) and fault != "kill":
                         print(f"{name} {fault}: left out, {INSIDE}")

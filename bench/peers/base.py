@@ -262,10 +262,9 @@ def result_of(tally: PeerTally, took: float) -> dict[str, Any]:
 
 
 async def timed(tally: PeerTally, seconds: float) -> float:
-    """Let a running load warm up, then count for `seconds`. Return the time that it really took."""
+    """Let a running load warm up, then count for `seconds`. Return the time that it really took. Errors count from its start."""
     await asyncio.sleep(WARM_UP_S)
     tally.operations, tally.latencies = 0, array("d")
-    tally.errors.clear()
     began = time.perf_counter()
     await asyncio.sleep(seconds)
     return time.perf_counter() - began

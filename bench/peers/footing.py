@@ -48,26 +48,29 @@ async def closed_loop(
     return await peer.measure(leader, connections=connections, depth=depth, seconds=seconds)
 
 
+def unmeasured(peer: Peer, seen: dict[str, Any]) -> None:
+    """Take the result of work that is in no figure. Print its refusals; raise RuntimeError for a token out of order."""
+    if errors := seen.get("errors"):
+        print(f"{peer.name}, warming up: errors {errors}")
+    if wrong := seen.get("token_errors"):
+        raise RuntimeError(f"{peer.name}, warming up: {wrong} tokens out of order")
+
+
 @contextlib.contextmanager
 def warmed(peer: Peer, *, at_most_s: float = math.inf) -> Iterator[Running]:
     """Run a system `alone`, and give it after its `warm_up_s` of short loads, of each shape in turn.
 
     One long load would not do: when its clients leave and others come, a JVM compiles again for 20 s.
-    Refusals are printed. Raise RuntimeError for a token out of order.
     """
     loads = math.ceil(min(peer.warm_up_s, at_most_s) / (WARM_UP_S + SHORT_LOAD_S))
     with alone(peer) as running:
         for shape in islice(cycle(WORKLOADS.values()), loads):
-            seen = uvloop.run(closed_loop(peer, running, shape, SHORT_LOAD_S))
-            if seen["errors"]:
-                print(f"{peer.name}, warming up: errors {seen['errors']}")
-            if wrong := seen["token_errors"]:
-                raise RuntimeError(f"{peer.name}, warming up: {wrong} tokens out of order")
+            unmeasured(peer, uvloop.run(closed_loop(peer, running, shape, SHORT_LOAD_S)))
         yield running
 
 
 async def rehearsed(peer: Peer, work: Callable[[], Awaitable[dict[str, Any]]]) -> dict[str, Any]:
     """Return the result of some work, after the system's `rehearsals` of it."""
     for _ in range(peer.rehearsals):
-        await work()
+        unmeasured(peer, await work())
     return await work()

@@ -62,7 +62,6 @@ def load(locks: Any, slots: int, seconds: float, run: int) -> dict[str, Any]:
     time.sleep(WARM_UP_S)
     tally.operations = 0
     del tally.latencies[:]
-    tally.errors.clear()
     began = time.perf_counter()
     time.sleep(seconds)
     result = result_of(tally, time.perf_counter() - began)

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, call
 import pytest
 
 from bench import compare
-from bench.peers import footing
+from bench.peers import base, footing
 from bench.peers.base import PeerTally, result_of
 from bench.peers.calls import Refused, callers
 from bench.throughput import WORKLOADS
@@ -66,6 +66,27 @@ async def test_the_run_after_the_rehearsals_counts(rehearsals: int, peer: Any) -
     runs = [{"rate": rate} for rate in (4, 9, 7, 8, 6)]
 
     assert await footing.rehearsed(peer, AsyncMock(side_effect=runs)) == runs[rehearsals]
+
+
+async def test_what_goes_wrong_in_a_rehearsal_is_not_hidden(
+    peer: Any, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Though the run that counts has no error."""
+    peer.rehearsals = 1
+
+    await footing.rehearsed(peer, AsyncMock(side_effect=[{"errors": ["lost"]}, {"errors": []}]))
+
+    assert "errors ['lost']" in capsys.readouterr().out
+
+
+async def test_a_load_counts_its_errors_from_its_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As raftlock's own does. Its operations count only from the end of its first moments."""
+    monkeypatch.setattr(base, "WARM_UP_S", 0)
+    tally = PeerTally(operations=5, errors={"BUSY": 3})
+
+    await base.timed(tally, 0)
+
+    assert tally == PeerTally(errors={"BUSY": 3})
 
 
 async def test_nobody_is_taken_for_the_leader_until_all_agree() -> None:
