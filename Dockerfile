@@ -3,6 +3,7 @@
 #   docker build -t raftlock .
 #   docker run --rm raftlock --version
 #   docker build --build-arg EXTRAS=server,audit -t raftlock .     # nodes that ship their audit to S3
+#   docker build --build-arg BUILD=compiled -t raftlock .          # quicker nodes: docs/compiled.md
 #
 # docs/containers.md says how a cluster is run with it.
 ARG BASE=python:3.11-slim-bookworm
@@ -22,10 +23,24 @@ print(*p['dependencies'], *(need for need in extras if not need.startswith('raft
  && python -m venv /opt/build \
  && /opt/build/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \
       --constraint requirements.lock hatchling
+# plain or compiled. The compiler stays in this stage.
+ARG BUILD=plain
+RUN case "$BUILD" in \
+      plain) ;; \
+      compiled) \
+        # Python's own images have its headers; a BASE with Debian's Python has not.
+        headers=$(test -f "$(python -c 'import sysconfig; print(sysconfig.get_path("include"))')/Python.h" || echo python3-dev); \
+        apt-get update -qq && apt-get install -y -qq --no-install-recommends gcc libc6-dev $headers >/dev/null \
+        && /opt/build/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \
+             --constraint requirements.lock msgspec mypy setuptools ;; \
+      *) echo "BUILD is '$BUILD'; it may be plain or compiled" >&2; exit 1 ;; \
+    esac
 COPY README.md LICENSE ./
+COPY deploy/compiled_hook.py deploy/
 COPY wire wire
 COPY raftlock raftlock
-RUN /opt/build/bin/pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir /dist . \
+RUN if [ "$BUILD" = compiled ]; then export HATCH_BUILD_HOOK_ENABLE_CUSTOM=true; fi \
+ && /opt/build/bin/pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir /dist . \
  && pip --python /opt/raftlock/bin/python install --quiet --no-cache-dir --disable-pip-version-check --no-deps \
       /dist/*.whl
 

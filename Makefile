@@ -8,7 +8,7 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled compiled-test compiled-proof cluster test test-oldest sim chaos abuse lint bench etcd docs image docker-cluster docker-test compose-test clean
+.PHONY: help setup compiled compiled-test compiled-proof compiled-bench cluster test test-oldest sim chaos abuse lint bench etcd docs image docker-cluster docker-test compose-test clean
 
 help: ## List the verbs
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -40,7 +40,7 @@ COMPILED_PIP = $(COMPILED)/bin/python -m pip install --quiet --disable-pip-versi
 # Tests and benches come from here, raftlock from the venv: the folder must not be searched first.
 COMPILED_RUN = PYTHONPATH= PYTHONSAFEPATH=1 $(COMPILED)/bin/python
 COMPILED_SUITES := tests/unit/server tests/unit/wire tests/unit/locks tests/unit/raft tests/paper \
-	tests/model tests/contract tests/unit/deploy/test_compiled_hook.py
+	tests/model tests/contract tests/unit/telemetry tests/unit/deploy/test_compiled_hook.py tests/e2e
 
 $(COMPILED_STAMP): pyproject.toml requirements.lock deploy/compiled_hook.py $(shell find raftlock wire -name '*.py')
 	@test -x $(COMPILED)/bin/python || { echo "setting up $(COMPILED), once: some minutes"; $(PYTHON) -m venv $(COMPILED); }
@@ -50,16 +50,19 @@ $(COMPILED_STAMP): pyproject.toml requirements.lock deploy/compiled_hook.py $(sh
 	@pwd > "$$($(COMPILED)/bin/python -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/tests-of-raftlock.pth"
 	@touch $@
 
-compiled: $(COMPILED_STAMP) ## Make .venv-compiled, with some of the server compiled by mypyc (needs a C compiler)
+compiled: $(COMPILED_STAMP) ## Make .venv-compiled, with consensus and the driver compiled by mypyc (needs a C compiler)
 	@$(COMPILED_RUN) -c 'from raftlock.server import driver; print("compiled:", driver.__file__)'
 
 compiled-test: $(COMPILED_STAMP) ## Run the tests of what is compiled against the compiled build
-	@$(COMPILED_RUN) -m pytest --import-mode=append --quiet $(COMPILED_SUITES)
+	@$(COMPILED_RUN) -m pytest --import-mode=append --quiet --numprocesses 3 --dist loadgroup $(COMPILED_SUITES)
 
 compiled-proof: $(COMPILED_STAMP) ## Run seeds (SEEDS=0-199), planted bugs and chaos against the compiled build
 	@$(COMPILED_RUN) -m raftlock.testing.sim --seeds $(or $(SEEDS),0-199) --profile everything --jobs 2
 	@$(COMPILED_RUN) -m raftlock.testing.mutants --jobs 2
 	@$(COMPILED)/bin/python jepsen-style
+
+compiled-bench: $(STAMP) $(COMPILED_STAMP) ## Measure the compiled build beside the plain one (WORKLOAD=closed_1)
+	@$(BIN)/python -m bench compiled --workload $(or $(WORKLOAD),closed_1)
 
 cluster: $(if $(AUDIT_S3),$(SHIP_STAMP),$(RUN_STAMP)) ## Run three nodes on loopback until Ctrl-C; data in .raftlock/ (AUDIT_S3=s3://BUCKET/PREFIX ships the audit)
 	@exec $(BIN)/raftlock dev --nodes 3 --data .raftlock --base-port 7401 $(if $(AUDIT_S3),--audit-s3 '$(AUDIT_S3)')
@@ -103,7 +106,7 @@ docs: $(STAMP) ## Build the documentation as a site, into .site/
 FALLBACK_ENGINE := $(wildcard ../shared/container)
 DEPLOY = $(PYTHON) -m deploy.$(1) $(if $(FALLBACK_ENGINE),--fallback $(FALLBACK_ENGINE))
 
-image: ## Build the container image (CONTAINER_ENGINE=docker|podman|..., IMAGE_EXTRAS=server,audit)
+image: ## Build the container image (CONTAINER_ENGINE=docker|podman|..., IMAGE_EXTRAS=server,audit, IMAGE_BUILD=compiled)
 	@exec $(call DEPLOY,image)
 
 docker-cluster: ## Run three nodes in containers until Ctrl-C

@@ -9,12 +9,10 @@ import contextlib
 import os
 import subprocess
 import tempfile
-from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 from bench import pairs
-from bench.report import write
 
 HELP = "what a change gives: this tree beside the server of another commit"
 ROOT = Path(__file__).parents[1]
@@ -45,15 +43,8 @@ def running(source: Path) -> dict[str, str]:
 
 def run(options: argparse.Namespace) -> int:
     """Measure, print the table, and write JSON. Return 1 if an answer was refused or wrong."""
-    errors: Counter[str] = Counter()
     with source_of(options.commit) as source:
-        sides = {"here": running(ROOT), options.commit: running(source)}
-        rounds = pairs.measure(sides, options, errors)
-    results = {options.workload: pairs.compare(rounds)}
-    print(pairs.show(results, *sides))
-    print(pairs.foot(options, errors))
-    write(options, {"figures": results, "rounds": rounds, "errors": errors})
-    return 1 if errors else 0
+        return pairs.report({"here": running(ROOT), options.commit: running(source)}, options)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

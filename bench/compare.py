@@ -143,7 +143,8 @@ def cut_off(
 
 
 def _setting(of: dict[str, Any]) -> tuple[Any, ...]:
-    return of["options"], of["commit"], of["machine"]["cpu"], of["results"]["systems"]
+    machine_of = of["machine"]["cpu"], of["machine"].get("build")
+    return of["options"], of["commit"], machine_of, of["results"]["systems"]
 
 
 def closed(

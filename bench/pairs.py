@@ -20,7 +20,7 @@ from bench.cluster import own_cluster
 from bench.contest import CLIENTS
 from bench.open_loop import OpenTally, open_loop
 from bench.process import cpu_s, statuses
-from bench.report import add_common, count, machine_line, positive, table
+from bench.report import add_common, count, machine_line, positive, table, write
 from bench.throughput import WORKLOADS
 from raftlock.client.load import find_leader, run_load
 
@@ -172,6 +172,17 @@ def foot(options: argparse.Namespace, errors: Counter[str]) -> str:
         f"{options.workload}{paced}; {options.rounds} pairs of clusters, {options.slices} slices of {options.seconds:g} s each; "
         f"errors {dict(errors) or 'none'}; {machine_line()}"
     )
+
+
+def report(sides: Sides, options: argparse.Namespace) -> int:
+    """Measure one comparison, print its table, and write JSON. Return 1 if an answer was refused or wrong."""
+    errors: Counter[str] = Counter()
+    rounds = measure(sides, options, errors)
+    results = {options.workload: compare(rounds)}
+    print(show(results, *sides))
+    print(foot(options, errors))
+    write(options, {"figures": results, "rounds": rounds, "errors": errors})
+    return 1 if errors else 0
 
 
 def add_options(parser: argparse.ArgumentParser, *, rounds: int, slices: int) -> None:

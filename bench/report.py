@@ -18,6 +18,7 @@ from typing import Any
 import msgpack
 
 from raftlock.client import arguments
+from raftlock.server.build import build_name
 
 
 def yardstick_ms() -> float:
@@ -72,6 +73,7 @@ def machine() -> dict[str, Any]:
         "cores": os.cpu_count(),
         "kernel": platform.release(),
         "python": platform.python_version(),
+        "build": build_name(),
         "uvloop": version("uvloop"),
         "msgpack": ".".join(map(str, msgpack.version)),
         "load_average": round(os.getloadavg()[0], 2),
@@ -98,7 +100,7 @@ def machine_line(what: str = "3 nodes, fsync on, load on the same machine") -> s
     return (
         f"{what}; {about['cores']} cores "
         f"({about['cpu']}, load average {about['load_average']}, yardstick {about['yardstick_ms']} ms, steal {about['steal']:.0%}); "
-        f"Python {about['python']}, uvloop {about['uvloop']}, msgpack {about['msgpack']}"
+        f"{about['build']} build, Python {about['python']}, uvloop {about['uvloop']}, msgpack {about['msgpack']}"
     )
 
 

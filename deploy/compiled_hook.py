@@ -1,4 +1,4 @@
-"""The build hook of `make compiled`: some pure modules of the server become extension modules, by mypyc.
+"""The build hook of `make compiled`: the pure modules on a request's way become extension modules, by mypyc.
 
 It is off unless HATCH_BUILD_HOOK_ENABLE_CUSTOM is set. docs/compiled.md says which modules, why these, and what differs.
 """
@@ -13,12 +13,22 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-MODULES = (
-    "applying", "auditing", "batcher", "chores", "clients", "cohorts", "door", "driver", "effects", "fair_queue", "front",
-    "jobs_done", "leading", "lease_clock", "leases", "origin", "outbox", "proposals", "reads", "renewing",
-    "routes", "snapshots", "stalls", "ticks", "timers", "writing",
-)  # fmt: skip
-"""Of raftlock/server."""
+_BY_PACKAGE = {
+    "raft": (
+        "block", "core", "election", "log", "quorum", "ready", "replication", "snapshots", "state", "transfer",
+    ),
+    "server": (
+        "applying", "auditing", "batcher", "chores", "clients", "cohorts", "column", "disk_guard", "door", "driver",
+        "due_window", "effects", "fair_queue", "far_timers", "first_revs", "front", "jobs_done", "key_ranges", "leaderless",
+        "leading", "lease_clock", "leases", "origin", "outbox", "peer_codec", "proposals", "reads", "records", "remains",
+        "removal", "renewing", "routes", "sending_on", "singles", "snapshots", "stalls", "ticks", "timers", "writing",
+    ),
+    "telemetry": ("counters", "histogram"),
+}  # fmt: skip
+MODULES = tuple(
+    f"raftlock.{package}.{name}" for package, names in _BY_PACKAGE.items() for name in names
+)
+"""Nearly all that is pure and runs in each turn: a call is quick only where both of its ends are compiled."""
 
 SETUP = """
 import sys
@@ -26,7 +36,13 @@ from mypyc.build import mypycify
 from setuptools import setup
 
 folder, sources = sys.argv.pop(), sys.argv.pop().split(",")
-modules = mypycify(["--ignore-missing-imports", *sources], opt_level="3", debug_level="0", target_dir=folder)
+modules = mypycify(["--ignore-missing-imports", *sources], opt_level="2", debug_level="0", target_dir=folder)
+# Without the first, a call between two of our functions goes through the linker's table and is never inlined.
+# The second lets all cores work on what is one large C file.
+flags = ["-fno-semantic-interposition", "-flto=auto"]
+for module in modules:
+    module.extra_compile_args = [*module.extra_compile_args, *flags]
+    module.extra_link_args = flags
 setup(name="compiled", packages=[], ext_modules=modules)
 """
 
@@ -42,7 +58,7 @@ class CompiledHook(BuildHookInterface[Any]):
             return
         self._folder = tempfile.TemporaryDirectory(prefix="raftlock-compiled-")
         built = Path(self._folder.name)
-        sources = ",".join(f"raftlock/server/{name}.py" for name in MODULES)
+        sources = ",".join(name.replace(".", "/") + ".py" for name in MODULES)
         setup = built / "setup.py"
         setup.write_text(SETUP)
         # A process of its own, in a copy: module names follow from the paths there, and the source stays as it is.

@@ -11,6 +11,7 @@ import uvloop
 
 from raftlock.audit import AUDIT_DIRECTORY, AuditDamaged
 from raftlock.locks import UnknownVersion
+from raftlock.server.build import build_name
 from raftlock.server.config import ServerConfig
 from raftlock.server.files import raise_file_limit
 from raftlock.server.membership_store import NodeStore, open_store
@@ -29,7 +30,7 @@ SWITCH_INTERVAL_S = 0.0005
 def serve(config: ServerConfig) -> None:
     """Run a node until SIGTERM, SIGINT or SIGHUP. Raise StorageError or OSError when it cannot start or the disk fails."""
     logs.configure(level=config.log_level, log_format=config.log_format, node_id=config.node_id)
-    logs.event(log, "starting", data_dir=config.data_dir, pid=os.getpid())
+    logs.event(log, "starting", data_dir=config.data_dir, pid=os.getpid(), build=build_name())
     for name, near in unread(os.environ):
         logs.event(
             log, "variable_unread", level=logging.WARNING, variable=name, nearest=near or "none"

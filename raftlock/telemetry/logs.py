@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import TextIO
 
 EVENTS = {
-    "starting": "The process has read its configuration and opens its data directory.",
+    "starting": "The process has read its configuration and opens its data directory. `build` is plain or compiled.",
     "variable_unread": "Nothing reads this RAFTLOCK_ variable; `nearest` is the field's that was meant, perhaps.",
     "listening": "The node takes connections.",
     "tls_read_again": "The TLS files have changed: new connections use what they hold now.",

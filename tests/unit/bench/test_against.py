@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from bench import against, pairs
+from bench import against, compiled, pairs
 from bench.__main__ import main
 from bench.open_loop import OpenTally
 
@@ -53,6 +53,18 @@ def test_what_names_no_commit_is_refused_before_anything_starts(
         main(["against", "no-such-branch"])
 
     assert "no-such-branch names no commit" in capsys.readouterr().err
+
+
+def test_the_source_is_not_measured_as_the_compiled_build(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The nodes would start all the same, and the build would seem to give nothing."""
+    monkeypatch.setattr(compiled, "VENV", tmp_path)
+    monkeypatch.setattr(pairs, "report", lambda *_: 0)
+
+    code = main(["compiled"])
+
+    assert (code, "`make compiled` makes it" in capsys.readouterr().err) == (2, True)
 
 
 def test_an_open_loop_counts_without_its_warm_up(monkeypatch: pytest.MonkeyPatch) -> None:

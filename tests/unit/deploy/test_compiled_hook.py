@@ -2,20 +2,24 @@
 
 import sys
 import tomllib
-from importlib.machinery import EXTENSION_SUFFIXES
-from importlib.util import find_spec
 from pathlib import Path
 
 from deploy.compiled_hook import MODULES
+from raftlock.server.build import build_name
+from raftlock.testing.sources import is_compiled, sources_of
+from tests.unit.test_layering import impure_imports
 
 ROOT = Path(__file__).parents[3]
+IS_COMPILED_VENV = Path(sys.prefix).name == ".venv-compiled"
 
 
-def test_what_is_compiled_is_there() -> None:
-    """Each module of the list is a file of the server."""
-    missing = [name for name in MODULES if not (ROOT / f"raftlock/server/{name}.py").is_file()]
+def test_what_is_compiled_is_pure_and_run_by_the_simulator() -> None:
+    """Else equal traces of the two builds would say nothing of it."""
+    simulated = sources_of("raftlock.testing.run")
 
-    assert missing == []
+    others = [n for n in MODULES if n not in simulated or impure_imports(simulated[n].read_text())]
+
+    assert others == []
 
 
 def test_the_build_is_plain_python_unless_asked() -> None:
@@ -29,10 +33,6 @@ def test_the_build_is_plain_python_unless_asked() -> None:
 
 def test_a_venv_holds_all_of_the_compiled_modules_or_none() -> None:
     """The venv of the compiled build has every module of the list compiled, another one none: what is tested is known."""
-    compiled = []
-    for name in MODULES:
-        spec = find_spec(f"raftlock.server.{name}")
-        if spec is not None and str(spec.origin).endswith(tuple(EXTENSION_SUFFIXES)):
-            compiled.append(name)
+    wanted = (list(MODULES), "compiled") if IS_COMPILED_VENV else ([], "plain")
 
-    assert compiled == (list(MODULES) if Path(sys.prefix).name == ".venv-compiled" else [])
+    assert (list(filter(is_compiled, MODULES)), build_name()) == wanted

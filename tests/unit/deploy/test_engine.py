@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from deploy.engine import EXIT_NO_ENGINE, arguments, engine_or_exit
+from deploy.engine import EXIT_NO_ENGINE, Engine, arguments, engine_or_exit
 
 
 def exit_code(folder: Path, monkeypatch: pytest.MonkeyPatch, *, failing: str) -> object:
@@ -27,3 +27,17 @@ def test_an_image_that_cannot_be_built_is_no_missing_engine(
     }
 
     assert codes == {"info": EXIT_NO_ENGINE, "run": EXIT_NO_ENGINE, "build": 1}
+
+
+def test_what_is_chosen_for_the_image_reaches_its_build(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What is not chosen is left to the Dockerfile."""
+    said = tmp_path / "said"
+    monkeypatch.setenv("IMAGE_BUILD", "compiled")
+    monkeypatch.setenv("IMAGE_EXTRAS", "")
+
+    Engine(["sh", "-c", f'echo "$@" > {said}', "engine"]).build("raftlock")
+
+    chosen = [word for word in said.read_text().split() if word.startswith("--build-arg")]
+    assert chosen == ["--build-arg=BUILD=compiled"]

@@ -5,12 +5,13 @@ import tracemalloc
 from itertools import accumulate
 from unittest.mock import patch
 
+import lz4.block
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.raft import log as raft_log
-from raftlock.raft.block import compress, decompress, entry_size
+from raftlock.raft.block import entry_size
 from raftlock.raft.log import BLOCK_SIZE, COMPRESS_SLICE, Log
 from raftlock_wire.entry import ENTRY_OVERHEAD_SIZE, Entry, EntryKind, SnapshotMeta
 from raftlock_wire.ids import Index, NodeId, Term
@@ -125,7 +126,7 @@ def test_applied_entries_take_little_memory() -> None:
 def test_a_long_log_is_compressed_in_slices() -> None:
     """An installed snapshot may make all of it applied at once (decision 17)."""
     log = Log(None, [entry(index, 1, DATA) for index in range(1, 1_000)])
-    with patch.object(raft_log, "compress", wraps=compress) as made:
+    with patch("lz4.block.compress", wraps=lz4.block.compress) as made:
         log.compress_before(999)
 
     assert made.call_count == COMPRESS_SLICE
@@ -134,7 +135,7 @@ def test_a_long_log_is_compressed_in_slices() -> None:
 def test_only_the_blocks_at_the_ends_of_a_tail_are_read() -> None:
     """However many lie between them."""
     log = compressed(1_000)
-    with patch.object(raft_log, "decompress", wraps=decompress) as read:
+    with patch("lz4.block.decompress", wraps=lz4.block.decompress) as read:
         first = log.tail_from(955, 900 * (len(DATA) + ENTRY_OVERHEAD_SIZE))
 
     assert (first, read.call_count) == (56, 2)
@@ -143,7 +144,7 @@ def test_only_the_blocks_at_the_ends_of_a_tail_are_read() -> None:
 def test_a_message_to_a_late_member_reads_only_the_blocks_that_it_sends() -> None:
     """And a heartbeat none."""
     log = compressed(1_000)
-    with patch.object(raft_log, "decompress", wraps=decompress) as read:
+    with patch("lz4.block.decompress", wraps=lz4.block.decompress) as read:
         term, entries = log.term_at(500), log.slice(501, 400, 15 * len(DATA))
 
     assert (term, len(entries), read.call_count) == (1, 15, 2)

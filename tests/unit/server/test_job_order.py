@@ -7,7 +7,7 @@ from raftlock.server.driver import Driver
 from raftlock.server.jobs import InstallJob, ReadChunkJob, StoreChunkJob, WriteDone, WriteJob
 from raftlock_wire.entry import HardState, SnapshotMeta, Write
 from raftlock_wire.ids import Index, NodeId, Term
-from tests.unit.server.kit import make_driver, members_of
+from tests.unit.server.kit import make_driver, members_of, replaces_a_method
 
 
 def test_a_term_is_written_before_a_snapshot_of_it_is_installed() -> None:
@@ -44,6 +44,7 @@ def reads_for(driver: Driver, *wanted: ReadChunkJob) -> list[ReadChunkJob]:
     return [job for job in driver.turn(1_000, 1).jobs if isinstance(job, ReadChunkJob)]
 
 
+@replaces_a_method
 def test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for() -> None:
     """Else each timeout adds one, which makes the next read later still (seed 1016 of `everything`)."""
     driver = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
@@ -56,6 +57,7 @@ def test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for() 
     assert send.call_args_list == [call(*read_of(2, 0)[:3], b"0123", False)]
 
 
+@replaces_a_method
 def test_another_read_that_was_asked_for_meanwhile_comes_next() -> None:
     """The last one alone, and at once: what was read before it is not wanted any more."""
     driver = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
