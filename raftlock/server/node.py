@@ -32,7 +32,6 @@ from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.peers import Peers
 from raftlock.server.shipped_file import ShippedFile
 from raftlock.server.shipping import Shipping, shipper_command
-from raftlock.storage import StorageError
 from raftlock.telemetry import logs
 from raftlock.transport.connections import Connection
 from raftlock_wire import limits
@@ -463,10 +462,10 @@ class Node:
         try:
             self._store.set_cluster(message)
             self.start_driver()
-        except (StorageError, OSError) as error:
+        except Exception as error:  # noqa: BLE001 - raised on, it would only close the caller's connection
             # Half of a bootstrap would look like a whole one: the node ends, and begins anew with what the disk has.
             self.fail(error)
-            return f"its disk failed: {error}"
+            return f"it failed, and ends: {error}"
         return ""
 
     # for HTTP and metrics

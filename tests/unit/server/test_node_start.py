@@ -92,22 +92,23 @@ async def test_a_node_that_fails_while_it_stops_ends_all_the_same(
 
 
 @pytest.mark.usefixtures("_collector")
-async def test_a_bootstrap_that_the_disk_refuses_ends_the_node(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("error", [DiskFailed("no space left"), RuntimeError("no new thread")])
+async def test_a_bootstrap_that_fails_halfway_ends_the_node(
+    error: Exception, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Half of it would look like a whole one to the command, which asks again, and the node would never take part."""
     node, command = a_node(tmp_path)
-    monkeypatch.setattr(node, "start_driver", Mock(side_effect=DiskFailed("no space left")))
+    monkeypatch.setattr(node, "start_driver", Mock(side_effect=error))
     said = []
 
     async def bootstrapped(_: HttpServer) -> None:
         said.extend(node.bootstrap(command) for _ in range(2))
 
     monkeypatch.setattr(HttpServer, "start", bootstrapped)
-    with pytest.raises(DiskFailed):
+    with pytest.raises(type(error)):
         await node.run()
 
-    assert said == ["its disk failed: no space left", "the node is ending"]
+    assert said == [f"it failed, and ends: {error}", "the node is ending"]
 
 
 @pytest.mark.usefixtures("_collector")
