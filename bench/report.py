@@ -61,7 +61,7 @@ _AT_START = Ticks.now()
 
 
 def machine() -> dict[str, Any]:
-    """Return what the figures depend on."""
+    """Return what the figures depend on. Versions and build are those of this process."""
     cpu = "unknown"
     with contextlib.suppress(OSError):
         for line in Path("/proc/cpuinfo").read_text().splitlines():
@@ -100,7 +100,7 @@ def machine_line(what: str = "3 nodes, fsync on, load on the same machine") -> s
     return (
         f"{what}; {about['cores']} cores "
         f"({about['cpu']}, load average {about['load_average']}, yardstick {about['yardstick_ms']} ms, steal {about['steal']:.0%}); "
-        f"{about['build']} build, Python {about['python']}, uvloop {about['uvloop']}, msgpack {about['msgpack']}"
+        f"{'the compiled build, ' if about['build'] == 'compiled' else ''}Python {about['python']}, uvloop {about['uvloop']}, msgpack {about['msgpack']}"
     )
 
 
