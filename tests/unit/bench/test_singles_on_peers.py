@@ -123,7 +123,8 @@ def test_a_wrong_read_is_no_operation() -> None:
 
     assert [(one["operations_per_second"], one["errors"]) for one in found.values()] == [
         (128, {}),
-        (64, {"wrong": 64}),
+        # Errors count from the start: 64 a second for a second and a half, less one that is answered as it ends.
+        (64, {"wrong": 95}),
     ]
 
 
