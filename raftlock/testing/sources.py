@@ -62,8 +62,11 @@ def is_compiled(module: str) -> bool:
 
 
 def source_id(module: str) -> str:
-    """Return a hash of the source that runs when `module` does: right also when something is not committed."""
+    """Return a hash of the source that runs when `module` does: right also when something is not committed.
+
+    It is another one where modules are compiled: the ledger of one build is no evidence for the other.
+    """
     digest = hashlib.sha256()
     for name, path in sorted(sources_of(module).items()):
-        digest.update(name.encode() + b"\0" + path.read_bytes())
+        digest.update(name.encode() + bytes([is_compiled(name)]) + path.read_bytes())
     return digest.hexdigest()[:12]
