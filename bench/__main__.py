@@ -34,6 +34,7 @@ try:
         standstill,
         tamper,
         throughput,
+        turnover,
     )
     from bench.report import NoResult
     from raftlock.cli.main import leave_broken_stdout
@@ -45,6 +46,7 @@ except ModuleNotFoundError as missing:
 COMMANDS = {
     "throughput": throughput,
     "latency": latency,
+    "turnover": turnover,
     "contended": contended,
     "mix": mixed,
     "skew": mixed,

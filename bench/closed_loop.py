@@ -8,6 +8,7 @@ import time
 from array import array
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
@@ -138,8 +139,12 @@ async def run_closed(
     connections: int,
     seconds: float,
     tally: KindTally,
+    meter: AbstractContextManager[None] | None = None,
 ) -> tuple[dict[str, Any], list[_Closed]]:
-    """Drive connections spread over `endpoints`. Return the summary, and the connections, which are closed by then."""
+    """Drive connections spread over `endpoints`. Return the summary, and the connections, which are closed by then.
+
+    `meter` is entered for the time that counts.
+    """
     opened: list[_Closed] = []
     try:
         for position, endpoint in enumerate(endpoints):
@@ -150,7 +155,8 @@ async def run_closed(
         await asyncio.sleep(WARM_UP_S)
         tally.clear()
         began = time.perf_counter()
-        await sleep_and_keep_alive(opened, seconds)
+        with meter or nullcontext():
+            await sleep_and_keep_alive(opened, seconds)
         summary = tally.summary(time.perf_counter() - began)
         for connection in opened:
             connection.stop()

@@ -24,6 +24,7 @@ NODES = 3
 PORTS = (*range(NODES), *range(10, 10 + NODES), *range(20, 20 + NODES))
 """What a dev cluster listens on, from its base port: clients, peers, HTTP."""
 STOP_TIMEOUT_S = 20.0
+STALL = "raftlock_loop_longest_stall_seconds"
 
 
 @dataclass(frozen=True, slots=True)

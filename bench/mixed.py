@@ -8,6 +8,7 @@ import argparse
 import os
 import random
 from collections import Counter
+from collections.abc import Callable
 from typing import Any
 
 import uvloop
@@ -15,11 +16,15 @@ import uvloop
 from bench.arithmetic import Zipf
 from bench.closed_loop import ClosedConnection, KindTally, run_closed
 from bench.cluster import own_or
+from bench.process import CpuMeter
 from bench.report import add_common, count, machine_line, positive, table, write
 from raftlock.client.lean import LeanConnection, open_all
 from raftlock.client.load import LEASE_TTL_MS, find_leader
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
+
+READS, NAMES, EXPONENT = 0.05, 10_000, 1.1
+"""Defaults of the options."""
 
 
 class MixConnection(ClosedConnection):
@@ -111,7 +116,9 @@ class ReadConnection(ClosedConnection):
             self.age_ms_max = max(self.age_ms_max, message[3])
 
 
-async def mix(endpoints: list[str], options: argparse.Namespace) -> dict[str, Any]:
+async def mix(
+    endpoints: list[str], options: argparse.Namespace, meter: CpuMeter | None = None
+) -> dict[str, Any]:
     """Measure the mix on the leader."""
     tally = KindTally()
 
@@ -120,13 +127,20 @@ async def mix(endpoints: list[str], options: argparse.Namespace) -> dict[str, An
 
     leader = await find_leader(endpoints)
     result, opened = await run_closed(
-        [leader], make, connections=options.connections, seconds=options.seconds, tally=tally
+        [leader],
+        make,
+        connections=options.connections,
+        seconds=options.seconds,
+        tally=tally,
+        meter=meter,
     )
     wrong: Counter[str] = sum((connection.wrong for connection in opened), Counter())
     return {"mix": result | {"wrong_reads": dict(wrong)}}
 
 
-async def skew(endpoints: list[str], options: argparse.Namespace) -> dict[str, Any]:
+async def skew(
+    endpoints: list[str], options: argparse.Namespace, meter: CpuMeter | None = None
+) -> dict[str, Any]:
     """Measure names by Zipf's law on the leader."""
     tally = KindTally()
     run = os.urandom(4).hex()
@@ -138,7 +152,12 @@ async def skew(endpoints: list[str], options: argparse.Namespace) -> dict[str, A
 
     leader = await find_leader(endpoints)
     result, _ = await run_closed(
-        [leader], make, connections=options.connections, seconds=options.seconds, tally=tally
+        [leader],
+        make,
+        connections=options.connections,
+        seconds=options.seconds,
+        tally=tally,
+        meter=meter,
     )
     held = result["statuses"].pop("acquire HELD", 0)
     granted = result["by_kind"].get("acquire", {}).get("count", 0)
@@ -201,9 +220,9 @@ def show(results: dict[str, Any]) -> str:
 
 def run(options: argparse.Namespace) -> int:
     """Measure one shape, print its table, write JSON. Return 1 if something was refused or a read was wrong."""
-    measure = {"mix": mix, "skew": skew, "follower": follower}[options.command]
+    measures: dict[str, Callable[..., Any]] = {"mix": mix, "skew": skew, "follower": follower}
     with own_or(options.endpoints) as endpoints:
-        results = uvloop.run(measure(endpoints, options))
+        results = uvloop.run(measures[options.command](endpoints, options))
     print(show(results))
     print(
         f"{options.connections} connections x {options.depth} in flight, {options.seconds:g} s; {machine_line()}"
@@ -227,11 +246,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--depth", type=count, default=32, help="in flight on each (default: 32)")
     if command == "mix":
         parser.add_argument(
-            "--reads", type=float, default=0.05, help="their share, 0 to 1 (default: 0.05)"
+            "--reads", type=float, default=READS, help=f"their share, 0 to 1 (default: {READS})"
         )
     if command == "skew":
-        parser.add_argument("--names", type=count, default=10_000, help="default: 10000")
+        parser.add_argument("--names", type=count, default=NAMES, help=f"default: {NAMES}")
         parser.add_argument(
-            "--exponent", type=positive, default=1.1, help="of Zipf's law (default: 1.1)"
+            "--exponent",
+            type=positive,
+            default=EXPONENT,
+            help=f"of Zipf's law (default: {EXPONENT})",
         )
     add_common(parser, seconds=5.0)

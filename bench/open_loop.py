@@ -56,8 +56,11 @@ class OpenTally:
 class OpenConnection(LeanConnection):
     """A connection whose slots do their next operation when the pacer says so."""
 
-    def __init__(self, number: int, slots: int, tally: OpenTally) -> None:
+    def __init__(
+        self, number: int, slots: int, tally: OpenTally, *, ttl_ms: int = LEASE_TTL_MS
+    ) -> None:
         super().__init__()
+        self._ttl_ms = ttl_ms
         self._tally = tally
         run = os.urandom(3).hex()
         self._names = [f"open:{run}:{number}:{slot}" for slot in range(slots)]
@@ -98,7 +101,7 @@ class OpenConnection(LeanConnection):
         if token:
             return (_RELEASE, slot + 1, name, token)
         key = (self.session, slot, self._ns[slot])
-        return (_ACQUIRE, slot + 1, *key, name, "bench", LEASE_TTL_MS, 0, None)
+        return (_ACQUIRE, slot + 1, *key, name, "bench", self._ttl_ms, 0, None)
 
     def answered(self, messages: list[tuple[Any, ...]]) -> None:
         """Note the latencies and free the slots."""

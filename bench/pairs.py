@@ -14,15 +14,15 @@ from typing import Any
 
 import uvloop
 
-from bench import contended
+from bench import contended, mixed, turnover
 from bench.arithmetic import latency_summary, mean_ratio
 from bench.cluster import own_cluster
 from bench.contest import CLIENTS
 from bench.open_loop import OpenTally, open_loop
-from bench.process import cpu_s, statuses
+from bench.process import CpuMeter, statuses
 from bench.report import add_common, count, machine_line, positive, table, write
 from bench.throughput import WORKLOADS
-from raftlock.client.load import find_leader, run_load
+from raftlock.client.load import OWN_LEASE, Terms, find_leader, run_load
 
 FIGURES = {
     "operations_per_second": "op/s",
@@ -33,36 +33,30 @@ FIGURES = {
 WARM_UP_S = 0.1
 CONTENDED = "contended"
 """One lock that many want: an operation is a handover, and its latency the wait in the queue."""
+TURNOVER = "turnover"
+TERMS = {"in-session": Terms(ttl_ms=0), "metadata": Terms(metadata={"region": "us-east-1"})}
+"""The pipelined load with other acquires."""
+MIXED = {"mix": mixed.mix, "skew": mixed.skew}
+"""As many in flight as pipelined. HELD counts as an operation, and the latency is that of granted acquires."""
+PACED = (*WORKLOADS, TURNOVER)
+"""What may be an open loop."""
 Sides = Mapping[str, Mapping[str, str]]
 """The two clusters by name, each with the variables of its nodes. Ratios are the first over the second."""
 Round = dict[str, dict[str, float]]
 """The figures of one pair of clusters, under those names and in their order."""
 
 
-class _Meter:
-    """The processor time that some processes use within a `with`."""
-
-    def __init__(self, pids: list[int]) -> None:
-        self._pids = pids
-        self.used_s = 0.0
-
-    def __enter__(self) -> None:
-        self.used_s -= sum(map(cpu_s, self._pids))
-
-    def __exit__(self, *_: object) -> None:
-        self.used_s += sum(map(cpu_s, self._pids))
-
-
 async def _closed_loop(
-    leader: str, meter: _Meter, options: argparse.Namespace, errors: Counter[str]
+    leader: str, meter: CpuMeter, options: argparse.Namespace, errors: Counter[str]
 ) -> dict[str, float]:
-    connections, depth = WORKLOADS[options.workload]
+    connections, depth = WORKLOADS.get(options.workload, WORKLOADS["pipelined"])
     tally, took = await run_load(
         leader,
         connections=connections,
         depth=depth,
         seconds=options.seconds,
         warmup=WARM_UP_S,
+        terms=TERMS.get(options.workload, OWN_LEASE),
         meter=meter,
     )
     errors += Counter({**tally.statuses, "a token did not grow": tally.token_errors})
@@ -72,7 +66,7 @@ async def _closed_loop(
 
 
 async def _open_loop(
-    leader: str, meter: _Meter, options: argparse.Namespace, errors: Counter[str]
+    leader: str, meter: CpuMeter, options: argparse.Namespace, errors: Counter[str]
 ) -> dict[str, float]:
     (connections, _), tally, took = WORKLOADS[options.workload], OpenTally(), options.seconds
     await open_loop(
@@ -89,7 +83,7 @@ async def _open_loop(
 
 
 async def _one_lock(
-    leader: str, meter: _Meter, options: argparse.Namespace, errors: Counter[str]
+    leader: str, meter: CpuMeter, options: argparse.Namespace, errors: Counter[str]
 ) -> dict[str, float]:
     found = await contended.measure([leader], clients=CLIENTS, seconds=options.seconds, meter=meter)
     broken = {"overtaken": found["overtaken"], "a token did not grow": found["token_errors"]}
@@ -98,12 +92,47 @@ async def _one_lock(
     return {**found["wait"], "rate": found["handovers_per_second"], "cores": cores}
 
 
-async def one_slice(
-    endpoints: list[str], options: argparse.Namespace, errors: Counter[str]
+async def _mixed(
+    leader: str, meter: CpuMeter, options: argparse.Namespace, errors: Counter[str]
 ) -> dict[str, float]:
-    """Load a cluster for one slice. Add what went wrong to `errors`."""
+    load = argparse.Namespace(reads=mixed.READS, names=mixed.NAMES, exponent=mixed.EXPONENT)
+    (load.connections, load.depth), load.seconds = WORKLOADS["pipelined"], options.seconds
+    (found,) = (await MIXED[options.workload]([leader], load, meter)).values()
+    errors += Counter(found["statuses"] | found.get("wrong_reads", {}))
+    rate = found["operations_per_second"] + found.get("held", 0) / options.seconds
+    return {**found["by_kind"]["acquire"], "rate": rate, "cores": meter.used_s / options.seconds}
+
+
+async def _turnover(
+    leader: str,
+    meter: CpuMeter,
+    options: argparse.Namespace,
+    errors: Counter[str],
+    held: turnover.Held,
+) -> dict[str, float]:
+    if not held:
+        await turnover.fill(leader, held, errors)
+    tally, took = await turnover.turn_over(
+        leader, held, rate=options.rate, seconds=options.seconds, meter=meter
+    )
+    errors.update(tally.statuses)
+    latency = latency_summary(tally.latencies)
+    return {**latency, "rate": latency["count"] / took, "cores": meter.used_s / took}
+
+
+async def one_slice(
+    endpoints: list[str],
+    options: argparse.Namespace,
+    errors: Counter[str],
+    held: turnover.Held | None = None,
+) -> dict[str, float]:
+    """Load a cluster for one slice. Add what went wrong to `errors`. `held`: what a turnover has on this cluster."""
     leader = await find_leader(endpoints)
-    meter = _Meter([node.pid for node in (await statuses(endpoints)).values()])
+    meter = CpuMeter([node.pid for node in (await statuses(endpoints)).values()])
+    if held is not None:
+        return await _turnover(leader, meter, options, errors, held)
+    if options.workload in MIXED:
+        return await _mixed(leader, meter, options, errors)
     if options.workload == CONTENDED:
         return await _one_lock(leader, meter, options, errors)
     return await (_open_loop if options.rate else _closed_loop)(leader, meter, options, errors)
@@ -126,11 +155,16 @@ def one_round(
     """Measure a new pair of clusters in the order a, b, b, a, …: a steady drift then hits both alike."""
     order = list(sides)[:: -1 if number % 2 else 1]
     slices: dict[str, list[dict[str, float]]] = {side: [] for side in sides}
+    held = {
+        side: turnover.Held(options.locks, ttl_s=options.ttl)
+        for side in sides
+        if options.workload == TURNOVER
+    }
     with contextlib.ExitStack() as stack:
         clusters = {side: stack.enter_context(own_cluster(sides[side])) for side in order}
         for _ in range(1 + options.slices):
             for side in order:
-                job = one_slice(clusters[side].endpoints, options, errors)
+                job = one_slice(clusters[side].endpoints, options, errors, held.get(side))
                 slices[side].append(uvloop.run(job))
             order.reverse()
     # In its first slice a new cluster still preallocates its log.
@@ -139,8 +173,8 @@ def one_round(
 
 def measure(sides: Sides, options: argparse.Namespace, errors: Counter[str]) -> list[Round]:
     """Measure all rounds. Add what went wrong to `errors`."""
-    if options.rate and options.workload == CONTENDED:
-        raise SystemExit(f"--rate is for {', '.join(WORKLOADS)}, not for {CONTENDED}")
+    if options.rate and options.workload not in PACED:
+        raise SystemExit(f"--rate is for {', '.join(PACED)}, not for {options.workload}")
     return [one_round(sides, number, options, errors) for number in range(options.rounds)]
 
 
@@ -193,8 +227,9 @@ def add_options(parser: argparse.ArgumentParser, *, rounds: int, slices: int) ->
     add("--slices", type=count, default=slices, help=f"for each cluster (default: {slices})")
     add(
         "--workload",
-        choices=[*WORKLOADS, CONTENDED],
+        choices=[*PACED, *TERMS, *MIXED, CONTENDED],
         default="pipelined",
         help="default: pipelined",
     )
     add("--rate", type=positive, help="op/s of an open loop over the workload's connections")
+    turnover.add_table_options(parser)

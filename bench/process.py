@@ -58,6 +58,20 @@ def cpu_s(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | CPUCLOCK_SCHED)
 
 
+class CpuMeter:
+    """The processor time that some processes use within a `with`."""
+
+    def __init__(self, pids: list[int]) -> None:
+        self._pids = pids
+        self.used_s = 0.0
+
+    def __enter__(self) -> None:
+        self.used_s -= sum(map(cpu_s, self._pids))
+
+    def __exit__(self, *_: object) -> None:
+        self.used_s += sum(map(cpu_s, self._pids))
+
+
 async def statuses(endpoints: list[str]) -> dict[str, NodeStatus]:
     """Return the status of each node that answers."""
     found: dict[str, NodeStatus] = {}

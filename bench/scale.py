@@ -29,7 +29,7 @@ from typing import Any
 
 import uvloop
 
-from bench.cluster import OwnCluster, own_cluster
+from bench.cluster import STALL, OwnCluster, own_cluster
 from bench.hold import HOLD, Held, Pause
 from bench.leases import NotKept
 from bench.peers.base import free_ports, servers
@@ -79,7 +79,6 @@ CYCLE_TURN_S = 1.0
 CYCLE_TIMEOUT_S = 600.0
 CYCLES = {"cycle": "the same names", "cycle_new_names": "new names"}
 """Their keys in a result, and what the load acquires in each."""
-STALL = "raftlock_loop_longest_stall_seconds"
 DEAD = "raftlock_timer_entries_dead"
 SNAPSHOT = "raftlock_snapshot_duration_seconds"
 

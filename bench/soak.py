@@ -23,7 +23,7 @@ from typing import Any
 import uvloop
 
 from bench.arithmetic import latency_summary, mean_ratio, slope
-from bench.cluster import OwnCluster, own_cluster
+from bench.cluster import STALL, OwnCluster, own_cluster
 from bench.open_loop import OpenTally, open_loop
 from bench.process import cpu_s, descriptors, rss, statuses
 from bench.report import (
@@ -54,7 +54,6 @@ TWIN_WARM_UP_ROUNDS = 4
 TWIN_ROUNDS = 6
 TURNS_A_MINUTE = 40
 OF_TWIN = ("p50_ms", "nodes_us_per_operation")
-STALL = "raftlock_loop_longest_stall_seconds"
 
 
 def settings(options: argparse.Namespace) -> dict[str, str]:

@@ -11,7 +11,7 @@ from array import array
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftlock.client.connection import fetch_status
 from raftlock.client.errors import Unavailable
@@ -27,6 +27,17 @@ from raftlock_wire.status import Status
 _ACQUIRE, _RELEASE = int(Op.ACQUIRE), int(Op.RELEASE)
 _OK = int(Status.OK)
 LEASE_TTL_MS = 10_000
+
+
+class Terms(NamedTuple):
+    """The last fields of a load's acquires. `ttl_ms` 0: the locks live with the session."""
+
+    ttl_ms: int = LEASE_TTL_MS
+    wait_ms: int = 0
+    metadata: dict[str, str] | None = None
+
+
+OWN_LEASE = Terms()
 
 
 @dataclass(slots=True)
@@ -56,8 +67,17 @@ class LoadConnection(LeanConnection):
     A slot keeps its resource. With `new_names` each acquire is of one that never came before, as orders or jobs are.
     """
 
-    def __init__(self, number: int, depth: int, tally: Tally, *, new_names: bool = False) -> None:
+    def __init__(
+        self,
+        number: int,
+        depth: int,
+        tally: Tally,
+        *,
+        new_names: bool = False,
+        terms: Terms = OWN_LEASE,
+    ) -> None:
         super().__init__()
+        self._terms = terms
         self._new_names = new_names
         self._depth = depth
         self._tally = tally
@@ -102,6 +122,7 @@ class LoadConnection(LeanConnection):
         now = time.perf_counter()
         tally, tokens, sent_at = self._tally, self._tokens, self._sent_at
         names, session, ns = self._names, self.session, self._ns
+        ttl_ms, wait_ms, metadata = self._terms
         self._n = n = self._n + 1
         frame: list[Any] = []
         send, running = frame.append, self._running
@@ -133,7 +154,7 @@ class LoadConnection(LeanConnection):
                 # In line, as `_acquire` has it: a call more is a tenth of what an operation costs here.
                 send(
                     (
-                        _ACQUIRE, slot + 1, session, slot, n, names[slot], "bench", LEASE_TTL_MS, 0, None,
+                        _ACQUIRE, slot + 1, session, slot, n, names[slot], "bench", ttl_ms, wait_ms, metadata,
                     )
                 )  # fmt: skip
             else:
@@ -146,7 +167,7 @@ class LoadConnection(LeanConnection):
     def _acquire(self, slot: int) -> tuple[Any, ...]:
         self._ns[slot] = self._ns[slot] or self._n
         key = (self.session, slot, self._ns[slot])
-        return (_ACQUIRE, slot + 1, *key, self._names[slot], "bench", LEASE_TTL_MS, 0, None)
+        return (_ACQUIRE, slot + 1, *key, self._names[slot], "bench", *self._terms)
 
     def _odd(self, slot: int, message: tuple[Any, ...]) -> bool:
         """Count an event, or an answer other than OK. Return whether the slot's operation is over."""
@@ -191,6 +212,7 @@ async def run_load(
     seconds: float,
     warmup: float,
     new_names: bool = False,
+    terms: Terms = OWN_LEASE,
     tls: ssl.SSLContext | None = None,
     access_key: str | None = None,
     meter: AbstractContextManager[None] | None = None,
@@ -200,7 +222,7 @@ async def run_load(
     `meter` is entered for just that time: not while connections open, warm up or close.
     """
     tally = Tally()
-    make = partial(LoadConnection, depth=depth, tally=tally, new_names=new_names)
+    make = partial(LoadConnection, depth=depth, tally=tally, new_names=new_names, terms=terms)
     opened = await open_all(endpoint, make, connections, tls, access_key)
     try:
         for protocol in opened:

@@ -21,7 +21,7 @@ from bench.peers.etcd_api import acquire_request, outcome, release_request
 from bench.peers.protobuf import chunk, fields, number, varint
 from bench.stub import Stub
 from raftlock.client.lean import OWN_IDS, LeanConnection, open_all
-from raftlock.client.load import LoadConnection, Tally, run_load
+from raftlock.client.load import LoadConnection, Tally, Terms, run_load
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
@@ -159,7 +159,9 @@ async def test_what_it_costs_to_connect_is_no_cost_of_an_operation(
             super().__init__()
             connected.append(self)
 
-    monkeypatch.setattr(pairs, "cpu_s", lambda _: 3_600 * len(connected) + next(looks) / 1_000)
+    monkeypatch.setattr(
+        "bench.process.cpu_s", lambda _: 3_600 * len(connected) + next(looks) / 1_000
+    )
     monkeypatch.setattr(pairs, "statuses", AsyncMock(return_value={"": SimpleNamespace(pid=1)}))
     options = Namespace(workload="closed_1", rate=rate, seconds=0.05)
     async with serving(Counted) as endpoint:
@@ -351,3 +353,16 @@ def test_an_open_loop_that_falls_behind_does_not_show_its_rate(
     found = latency.figures(tally, rate=100, connections=1, seconds=1.0, warmup=0.0)
 
     assert found["operations_per_second"] == per_second
+
+
+async def test_every_acquire_of_a_load_has_its_terms(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first one of a slot, and those after a release."""
+    frames: list[list[Any]] = []
+    connection = LoadConnection(0, 1, Tally(), terms=Terms(0, 7, {"k": "v"}))
+    monkeypatch.setattr(connection, "send", frames.append)
+
+    connection.start()
+    for token in (1, 2):
+        connection.answered([(1, Status.OK, True, 0, token)])
+
+    assert [request[7:] for (request,) in frames[::2]] == [(0, 7, {"k": "v"})] * 2
