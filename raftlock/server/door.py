@@ -50,6 +50,11 @@ _PAGE_WORK = 500
 """A page of a list, which may have LIST_PAGE_MAX rows."""
 _ACQUIRE = int(Op.ACQUIRE)
 _RELEASE = int(Op.RELEASE)
+_PLAIN = (_ACQUIRE, _RELEASE)
+CHARACTER_SIZE_MAX = 4
+"""Limits are in bytes of UTF-8, and it is quicker to count characters."""
+_HEADER_SIZE_MAX = 3
+"""Of a text or a map of metadata, in msgpack."""
 
 
 @dataclass(slots=True)
@@ -96,20 +101,20 @@ def sort_out(
     Beyond `ordinary_room` requests of the ordinary budget are refused for `reason`, before they are appended; for
     `AUDIT_FULL` every acquire is.
     """
-    plain = _plain(requests, attached)
-    if plain is None or plain[1] > (0 if reason == AUDIT_FULL else ordinary_room):
-        return _sort_slowly(payload, requests, attached, ordinary_room, reason)
-    session, acquires = plain
-    return Sorted(
-        payload[array_body_offset(payload) :],
-        requests,
-        acquires,
-        [],
-        [],
-        True,
-        session,
-        payload,
-    )
+    skimmed = _skim(requests, attached)
+    if skimmed is not None:
+        session, acquires, others = skimmed
+        # Reads need room too, though they take none.
+        fits = acquires + bool(others) <= (0 if reason == AUDIT_FULL else ordinary_room)
+        if fits and not others:
+            body = payload[array_body_offset(payload) :]
+            return Sorted(body, requests, acquires, [], [], True, session, payload)
+        if fits and _may_pass(others, requests, attached):
+            kept = [at for at, request in enumerate(requests) if request[0] in _PLAIN]
+            logged = tuple(map(requests.__getitem__, kept))
+            body = _encodings(payload, kept)
+            return Sorted(body, logged, acquires, others, [], False, session, payload)
+    return _sort_slowly(payload, requests, attached, ordinary_room, reason)
 
 
 def sort_again(sorted_: Sorted, attached: set[int], ordinary_room: int, reason: str) -> Sorted:
@@ -118,13 +123,16 @@ def sort_again(sorted_: Sorted, attached: set[int], ordinary_room: int, reason: 
     return sort_out(sorted_.passed, requests, attached, ordinary_room, reason)
 
 
-def _plain(requests: tuple[Any, ...], attached: set[int] | None) -> tuple[int, int] | None:
-    """Return (session, acquires) of a frame of only well-formed short acquires and releases; None for other frames.
+def _skim(
+    requests: tuple[Any, ...], attached: set[int] | None
+) -> tuple[int, int, list[Request]] | None:
+    """Return (session, acquires, the unlogged requests) if all that is logged are well-formed short acquires and releases.
 
-    Nearly all load is such frames, so their checks stand here in line: 0.45 us a request instead of 1.3 us through
+    Nearly all load is these two, so their checks stand here in line: 0.45 us a request instead of 1.3 us through
     `check_request` (bench: throughput, pipelined). What is not accepted here is looked at again with every care.
     """
     last = acquires = 0
+    others: list[Request] = []
     try:
         for request in requests:
             code = request[0]
@@ -154,7 +162,7 @@ def _plain(requests: tuple[Any, ...], attached: set[int] | None) -> tuple[int, i
                     and type(owner) is str
                     and type(ttl_ms) is int
                     and type(wait_ms) is int
-                    and metadata is None
+                    and (metadata is None or _is_small(metadata))
                     and 0 < request_id <= 9007199254740991
                     and 0 <= slot < 4096
                     and 0 < n <= 9007199254740991
@@ -172,12 +180,46 @@ def _plain(requests: tuple[Any, ...], attached: set[int] | None) -> tuple[int, i
                         return None
                     last = session
                 acquires += 1
-            else:
+            elif code in LOGGED:
                 return None
+            else:
+                others.append(request)
     except (TypeError, ValueError, LookupError):
         # Not an array, or not as long as it should be: LookupError is also the KeyError of a map.
         return None
-    return last, acquires
+    return last, acquires, others
+
+
+def _is_small(metadata: Any) -> bool:
+    """Return whether it is a map of text to text that is within its limit whatever its characters are."""
+    if type(metadata) is not dict:
+        return False
+    size = _HEADER_SIZE_MAX
+    for key, text in metadata.items():
+        if type(key) is not str or type(text) is not str:
+            return False
+        size += 2 * _HEADER_SIZE_MAX + CHARACTER_SIZE_MAX * (len(key) + len(text))
+    return size <= limits.METADATA_SIZE_MAX
+
+
+def _may_pass(others: list[Request], requests: tuple[Any, ...], attached: set[int] | None) -> bool:
+    """Return whether nothing is wrong with the unlogged ones among these requests.
+
+    A client sends its renewals and reads in one frame with its acquires, and these should not be slow for that.
+    """
+    try:
+        for request in others:
+            if not is_repeat(request):
+                check_request(request)
+            _check_attached(request, attached)
+    except BadField:
+        return False
+    return len({request[1] for request in requests}) == len(requests)
+
+
+def _check_attached(request: Request, attached: set[int] | None) -> None:
+    if attached is not None and request[0] in NAMES_SESSION and request[2] not in attached:
+        raise BadField("session", f"{request[2]} is not attached on this connection")
 
 
 def _sort_slowly(
@@ -195,7 +237,7 @@ def _sort_slowly(
     ordinary = 0
     session = 0
     # What is answered here is taken out by its id: two of one would go out together, and one of them without an answer.
-    mixed = any(not (type(r) is tuple and r and r[0] in (_ACQUIRE, _RELEASE)) for r in requests)
+    mixed = any(not (type(r) is tuple and r and r[0] in _PLAIN) for r in requests)
     ids: set[int] = set()
     for position, request in enumerate(requests):
         try:
@@ -207,8 +249,7 @@ def _sort_slowly(
                 )
             ids.add(request[1])
             code = request[0]
-            if attached is not None and code in NAMES_SESSION and request[2] not in attached:
-                raise BadField("session", f"{request[2]} is not attached on this connection")
+            _check_attached(request, attached)
         except BadField as error:
             refused.append(
                 (_request_id(request), int(Status.BAD_REQUEST), False, error.field, error.problem)
@@ -231,7 +272,7 @@ def _sort_slowly(
                 session = request[2] if session in (0, request[2]) else -1
         else:
             others.append(request)
-    plain = not others and all(request[0] in (_ACQUIRE, _RELEASE) for request in logged)
+    plain = not others and all(request[0] in _PLAIN for request in logged)
     frame = array_header(len(passed)) + _encodings(payload, passed) if refused else payload
     body = _encodings(payload, kept)
     return Sorted(body, tuple(logged), ordinary, others, refused, plain, session, frame)

@@ -10,19 +10,18 @@ from typing import Annotated, Any
 from msgspec import Meta, MsgspecError
 from msgspec.msgpack import Decoder
 
+from raftlock.server.door import CHARACTER_SIZE_MAX
 from raftlock.server.origin import Origin
 from raftlock_wire import limits
 from raftlock_wire.codec import array_header, pack
 from raftlock_wire.messages import Op
 
-_CHARACTER_SIZE_MAX = 4
-"""Limits are in bytes of UTF-8, and msgspec counts characters."""
 _Number = Annotated[int, Meta(gt=0, le=limits.NUMBER_MAX)]
 _Slot = Annotated[int, Meta(ge=0, lt=limits.SLOTS_MAX)]
 _Resource = Annotated[
-    str, Meta(min_length=1, max_length=limits.RESOURCE_SIZE_MAX // _CHARACTER_SIZE_MAX)
+    str, Meta(min_length=1, max_length=limits.RESOURCE_SIZE_MAX // CHARACTER_SIZE_MAX)
 ]
-_Owner = Annotated[str, Meta(min_length=1, max_length=limits.OWNER_SIZE_MAX // _CHARACTER_SIZE_MAX)]
+_Owner = Annotated[str, Meta(min_length=1, max_length=limits.OWNER_SIZE_MAX // CHARACTER_SIZE_MAX)]
 _Ttl = Annotated[int, Meta(ge=0, le=limits.TTL_MS_MAX)]
 _Wait = Annotated[int, Meta(ge=0, le=limits.WAIT_MS_MAX)]
 _Acquire = tuple[int, _Number, _Number, _Slot, _Number, _Resource, _Owner, _Ttl, _Wait, None]

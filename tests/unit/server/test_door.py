@@ -1,5 +1,6 @@
 """The door: the short way and the careful one agree on every frame, and nothing ill-formed gets past either."""
 
+from itertools import product
 from typing import Any
 
 import pytest
@@ -124,6 +125,59 @@ def test_a_plain_frame_takes_the_short_way(monkeypatch: pytest.MonkeyPatch) -> N
     sorted_ = door.sort_out(payload, requests, {5}, 100, "queue")
 
     assert sorted_ == door.Sorted(payload[1:], requests, 2, [], [], True, 5, payload)
+
+
+def acquire_with(metadata: Any) -> tuple[Any, ...]:
+    """Return an acquire of session 5 with the id 1."""
+    return (ACQUIRE, 1, 5, 0, 1, "r", "ann", 1_000, 0, metadata)
+
+
+BESIDE = (
+    acquire_with({"k": "v"}),
+    (int(Op.RENEW), 2, (("q", 9),)),
+    (RELEASE, 3, "q", 9),
+    (int(Op.KEEP_ALIVE), 4, 5),
+    (int(Op.GET), 5, "q", False),
+)
+
+
+def test_metadata_renewals_and_reads_keep_a_frame_on_the_short_way(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """That is what a client's frames are like."""
+    careful = door._sort_slowly(pack(BESIDE), BESIDE, {5}, 100, "queue")
+    monkeypatch.setattr(door, "_sort_slowly", None)
+
+    assert door.sort_out(pack(BESIDE), BESIDE, {5}, 100, "queue") == careful
+
+
+@pytest.mark.parametrize("reason", ["queue", "disk", door.AUDIT_FULL])
+def test_both_ways_agree_on_every_small_mixed_frame(reason: str) -> None:
+    """Random frames are seldom so nearly right: one id twice, a stranger's session, the last place of the room."""
+    more = (
+        (int(Op.KEEP_ALIVE), 6, 7),
+        (int(Op.GET), 1, "q", True),
+        (int(Op.CANCEL), 8, 5, 0, 1),
+        (99, 9),
+    )
+    for requests, room in product(product((*BESIDE, *more), repeat=3), range(-1, 3)):
+        asked = (pack(requests), requests, {5}, room, reason)
+
+        assert door.sort_out(*asked) == door._sort_slowly(*asked)
+
+
+def test_both_ways_agree_on_metadata_up_to_its_limit_and_beyond() -> None:
+    """With the widest characters, in one pair and in many; and on what is no map of text to text."""
+    maps = [
+        {chr(ord("🔒") + key): "🔒" * length for key in range(pairs)}
+        for pairs in (1, 2, 25, limits.METADATA_KEYS_MAX)
+        for length in range(320 // pairs)
+    ]
+    for metadata in (*maps, {"k": b"v"}, {b"k": "v"}, {"k": ()}, (), "", 0, False):
+        requests = (acquire_with(metadata),)
+        asked = (pack(requests), requests, {5}, 1, "queue")
+
+        assert door.sort_out(*asked) == door._sort_slowly(*asked)
 
 
 @pytest.mark.parametrize("count", [1, 15, 16, 300])
