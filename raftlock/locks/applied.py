@@ -3,8 +3,13 @@
 from typing import Any
 
 from raftlock.locks.records import Grant, PlainGrant
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
 
 Answer = tuple[Any, ...]
+
+NO_GRANT, NOT_BRIEF = -1, -2
+_ACQUIRE, _RELEASE, _OK = int(Op.ACQUIRE), int(Op.RELEASE), int(Status.OK)
 
 
 class Applied:
@@ -50,3 +55,16 @@ class Applied:
         self.owners: list[str] = []
         """For the audit: whose lease it was, for each command that names one by its token and was answered OK. None
         before version 2."""
+
+
+def count_after(count: int, code: int, answer: Answer, grants: int) -> int:
+    """Return the sessions' count of a group's answers so far, after a command of it that made so many grants.
+
+    NO_GRANT: none of them has one. NOT_BRIEF: they are not those of `Applied.brief`. It must not matter whether a command
+    took the hot path: on a node of another build it may not.
+    """
+    if answer[1] == _OK and code == _RELEASE and not grants:
+        return count
+    if answer[1] == _OK and code == _ACQUIRE and grants == 1 and count in (NO_GRANT, answer[3]):
+        return int(answer[3])
+    return NOT_BRIEF

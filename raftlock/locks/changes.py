@@ -23,6 +23,8 @@ INCREMENTS_PERCENT = 50
 """An increment may name so much of the table. A file may be so much larger than a whole snapshot: a start loads all of it."""
 PAGE_NAMES = 2_048
 """Names that are encoded together, and later make one chunk."""
+MANY = 64
+"""Names that are worth a page."""
 GROWTH_MAX = 4
 """What a whole snapshot would take is estimated from the last one, up to so many times its size."""
 
@@ -62,11 +64,19 @@ class Changes:
         """Note a resource. One that comes into the nursery needs no note: the next snapshot finds it there."""
         self._page[resource] = None
         if len(self._page) >= PAGE_NAMES:
-            self.note_page(list(self._page))
+            self._add_page(list(self._page))
             self._page.clear()
 
-    def note_page(self, resources: list[str]) -> None:
-        """Note resources together, as many as an entry may name at most."""
+    def note_all(self, resources: list[str]) -> None:
+        """Note resources. Where they are many they get pages of their own."""
+        if len(resources) < MANY:
+            for resource in resources:
+                self.note(resource)
+            return
+        for start in range(0, len(resources), PAGE_NAMES):
+            self._add_page(resources[start : start + PAGE_NAMES])
+
+    def _add_page(self, resources: list[str]) -> None:
         self._pages.append(lz4.block.compress(pack_own(resources)))
         self._paged_count += len(resources)
 

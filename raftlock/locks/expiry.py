@@ -7,22 +7,29 @@ not matter which way a lease took.
 from collections.abc import Sequence
 from itertools import count, repeat
 from typing import TYPE_CHECKING, Any
-from zlib import crc32
 
 from raftlock.locks.applied import Applied
-from raftlock.locks.packing import Stored, fields_of_all
+from raftlock.locks.packing import fields_of_all
 from raftlock.locks.records import Grant, PlainGrant
 from raftlock_wire.effects import Effect
+from raftlock_wire.messages import Op
 
 if TYPE_CHECKING:
     from raftlock.locks.table import LockTable
 
-MANY = 64
-"""Leases whose buckets are looked for together."""
+_EXPIRE_LOCK = int(Op.EXPIRE_LOCK)
 _ENDED = int(Effect.ENDED)
 _TOKEN, _REV, _OWNER, _SESSION, _TTL_MS, _OFFER, _CUT = map(
     Grant._fields.index, ("token", "rev", "owner", "session", "ttl_ms", "offer", "cut")
 )
+
+
+def expires_from(group: tuple[Any, ...], start: int) -> int:
+    """Return how many Expire commands of leases follow one another in a group from this element on."""
+    end = start
+    while end < len(group) and group[end][0] == _EXPIRE_LOCK:
+        end += 1
+    return end - start
 
 
 def expire_all(
@@ -46,24 +53,13 @@ def expire_all(
         effect((_ENDED, group, position, resource, token, held[_OWNER], held[_SESSION]))
 
 
-def _buckets_to_take_from(table: "LockTable", resources: list[str]) -> list[dict[str, Stored]]:
-    """Do as `bucket_to_change` for resources that get no new grant: at once, if it has nothing to move or to copy."""
-    many = len(resources) >= MANY
-    if not (many and table.stream is None and table.nursery.keys().isdisjoint(resources)):
-        return list(map(table.bucket_to_change, resources))
-    if table.changes is not None:
-        table.changes.note_page(resources)
-    buckets, mask = table.buckets, table.bucket_count - 1
-    return [buckets[crc & mask] for crc in map(crc32, map(str.encode, resources))]
-
-
 def _take(table: "LockTable", requests: Sequence[tuple[Any, ...]]) -> list[PlainGrant | None]:
     """Take the grants out of their buckets that end the short way. Return one for each command, or None.
 
     An Expire touches no other resource than its own, so none of them sees that those behind it were early.
     """
     resources = [request[2] for request in requests]
-    buckets = _buckets_to_take_from(table, resources)
+    buckets = table.buckets_to_change(resources)
     # All are taken and a few put back: most of what an expiry costs is a look into a table that no cache holds.
     stored: list[Any] = list(map(dict.pop, buckets, resources, repeat(None)))
     taken = list(fields_of_all(stored))

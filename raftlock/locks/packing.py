@@ -6,10 +6,12 @@ is packed is what a snapshot holds of the grant beside its resource, so that nei
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import chain, islice, repeat, takewhile
+from itertools import chain, islice, repeat
 from operator import itemgetter
 from typing import Any
 from zlib import crc32
+
+from msgspec.msgpack import Decoder
 
 from raftlock.locks.applied import Applied
 from raftlock.locks.records import STATES, Grant, PlainGrant, as_grant
@@ -24,19 +26,12 @@ _HEAD = array_header(_FIELDS)
 _REST_HEAD = array_header(_FIELDS - 1)
 _NAMELESS_HEAD = _HEAD + pack_own(None)
 _REST_AT = len(_REST_HEAD)
-NURSERY_MAX = 32_768
-"""Grants that stay out of the buckets: most locks are released before as many others are held, and never packed."""
-NURSERY_FEW = 4_096
-NURSERY_US = 1_000_000
-"""Beyond NURSERY_FEW, grants stay no longer than that: a nursery that is full of idle ones is in no cache either."""
 YOUNG_MAX = 16_384
 """Grants that stay records in their buckets."""
 SETTLE_SLICE = 5_000
 """Grants packed in one call of `settle`, some milliseconds: as many as a turn applies, so that it keeps up."""
-AGED_SLICE = 1_000
-"""And of those that are only old, with which nothing has to keep up."""
 _token = itemgetter(1)
-_stamp_us = itemgetter(Grant._fields.index("stamp_us"))
+_decode_fields = Decoder(tuple).decode
 
 
 def new_bucket() -> dict[str, Stored]:
@@ -59,8 +54,7 @@ def packed(grant: Sequence[Any]) -> Packed:
 
 def fields_of(stored: Stored) -> PlainGrant:
     """Return a grant's fields without their names. Of a packed one the resource is None."""
-    fields: PlainGrant = unpack_own(_NAMELESS_HEAD + stored) if type(stored) is bytes else stored  # type: ignore[assignment]  # mypy does not narrow by `type(...) is`, the faster test
-    return fields
+    return _decode_fields(_NAMELESS_HEAD + stored) if isinstance(stored, bytes) else stored
 
 
 def fields_of_all(stored: Sequence[Any]) -> Sequence[PlainGrant | None]:
@@ -91,30 +85,6 @@ def encode_whole(names: Sequence[str], stored: Sequence[Packed]) -> bytes:
     names_encoded = map(pack_own, names)
     parts = chain.from_iterable((_HEAD, n, s) for n, s in zip(names_encoded, stored, strict=True))
     return array_header(len(names)) + b"".join(parts)
-
-
-def has_overdue(nursery: dict[str, PlainGrant], stamp_us: int) -> bool:
-    """Return whether `take_oldest` would take any grant."""
-    if len(nursery) > NURSERY_MAX:
-        return True
-    if len(nursery) <= NURSERY_FEW:
-        return False
-    age_us: int = stamp_us - _stamp_us(next(iter(nursery.values())))
-    return age_us > NURSERY_US
-
-
-def take_oldest(nursery: dict[str, PlainGrant], stamp_us: int) -> Iterable[tuple[str, Packed]]:
-    """Remove what is too much or too old for a nursery, a slice a call. Return it by resource, packed."""
-    if len(nursery) > NURSERY_MAX:
-        resources = list(islice(nursery, min(len(nursery) - NURSERY_MAX, SETTLE_SLICE)))
-    elif len(nursery) > NURSERY_FEW:
-        oldest = islice(nursery, min(len(nursery) - NURSERY_FEW, AGED_SLICE))
-        resources = list(
-            takewhile(lambda name: stamp_us - _stamp_us(nursery[name]) > NURSERY_US, oldest)
-        )
-    else:
-        return ()
-    return zip(resources, packed_all(map(nursery.pop, resources)), strict=True)
 
 
 class Young:

@@ -242,19 +242,24 @@ class IncrementStream(SnapshotStream):
             names = [name for name in page if name not in queued]
             if not names:
                 continue
-            numbers = list(map(_number, names))
+            numbers = [crc & 4_095 for crc in map(crc32, map(str.encode, names))]
             self._work += len(names) // _NAMES_TO_A_SLOT
-            yield pack_own((CHANGED, names, packed_all(map(self._grant_then, numbers, names))))
+            yield pack_own((CHANGED, names, packed_all(self._grants_then(numbers, names))))
+            if not (self._all_queues or self._queues_before):
+                continue
             for number, name in zip(numbers, names, strict=True):
                 if waiters := self._queue_then(number, name):
                     queued.add(name)
                     yield from self._stream_queues({name: waiters})
         yield from self._free_notes()
 
-    def _grant_then(self, number: int, resource: str) -> Stored:
-        """Return the grant that a resource of this bucket had at the index, b"" for none."""
-        noted = self._before[number]
-        return (noted if resource in noted else self._buckets[number]).get(resource) or b""
+    def _grants_then(self, numbers: list[int], resources: list[str]) -> list[Stored]:
+        """Return the grant that each resource had at the index, b"" for none. `numbers` are of their buckets."""
+        before, buckets = self._before, self._buckets
+        return [
+            before[number].get(resource, buckets[number].get(resource)) or b""
+            for number, resource in zip(numbers, resources, strict=True)
+        ]
 
     def _queue_then(self, number: int, resource: str) -> WaitQueue | None:
         if resource in self._all_queues and resource not in self._before[number]:

@@ -1,20 +1,23 @@
 """The table's state, and apply: the loop over an entry's commands, with the two that are nearly all of the load.
 
-It owns locks, queues and sessions. Everything else is in `commands`, `expiry`, `handover` and `snapshot`, which work on it.
+It owns locks, queues and sessions. Everything else is in `short_ways`, `commands`, `expiry`, `handover` and `snapshot`, which work on it.
 """
 
 import copy
 import hashlib
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
+from operator import setitem
 from typing import Any
 from zlib import crc32
 
 from raftlock.locks import handover, packing, reads
-from raftlock.locks.applied import Answer, Applied
+from raftlock.locks.applied import NO_GRANT, NOT_BRIEF, Answer, Applied, count_after
 from raftlock.locks.changes import Changes
-from raftlock.locks.expiry import expire_all
+from raftlock.locks.expiry import expire_all, expires_from
 from raftlock.locks.loader import SnapshotLoader
+from raftlock.locks.nursery import Tenuring
 from raftlock.locks.packing import (
     Stored,
     Young,
@@ -26,6 +29,7 @@ from raftlock.locks.packing import (
 )
 from raftlock.locks.reads import NameIndex, RenewalClass
 from raftlock.locks.records import Grant, PlainGrant, Session, Settings
+from raftlock.locks.short_ways import leave_session, refuse
 from raftlock.locks.snapshot import IncrementStream, SnapshotStream, encode_state
 from raftlock.locks.versions import OWNERS_SINCE, VERSIONS, UnknownCommand, Versions, known
 from raftlock.locks.wait_queue import WaitQueue
@@ -46,8 +50,6 @@ _OK = int(Status.OK)
 _QUEUED = int(Status.QUEUED)
 
 _EXPIRED = (0, _OK, True)
-
-_NO_GRANT, _NOT_BRIEF = -1, -2
 
 
 class LockTable:
@@ -72,10 +74,9 @@ class LockTable:
         self.buckets: list[dict[str, Stored]] = [new_bucket() for _ in range(self.bucket_count)]
         self.nursery: dict[str, PlainGrant] = {}
         """The latest grants that the hot path made and nothing changed since, the oldest first. They are in no bucket."""
-        self._settled_index = 0
-        """The entry after which nothing had to leave the nursery. To look passes over all that left it before."""
+        self.tenuring = Tenuring(self.nursery)
         self.released: set[str] = set()
-        """Names that were released lately and are in no bucket. To look into a large table is most of an acquire's time."""
+        """Names that were released from the nursery lately, and are in no bucket: to look there is most of an acquire's time."""
         self.young = Young()
         self.queues: dict[str, WaitQueue] = {}
         self.handing_on: dict[str, None] = {}
@@ -106,6 +107,7 @@ class LockTable:
         self.applied_index, self.stamp_us, self.wall_us = index, stamp_us, wall_us
         applied = Applied()
         self._apply_groups(groups, applied)
+        self.tenuring.applied(applied, token=self.token, held=self.lock_count)
         self.young.applied(applied, held=self.lock_count)
         if self.version < OWNERS_SINCE:
             # All nodes record the same bytes, also one whose build knows no owners.
@@ -137,7 +139,7 @@ class LockTable:
             answers: list[Answer] = []
             requests = iter(group)
             principal, address = next(requests), next(requests)
-            token_before, count = self.token, _NO_GRANT
+            token_before, count = self.token, NO_GRANT
             for request in requests:
                 code = request[0]
                 if code == _RELEASE and plain:
@@ -146,20 +148,20 @@ class LockTable:
                     held = nursery.get(resource)
                     if held is None:
                         home = self.bucket_to_change(resource)
-                        held = fields_of(home[resource]) if resource in home else None
+                        held = fields_of(stored) if (stored := home.get(resource)) else None
                     if (
                         held is not None
                         and held[1] == token
-                        and held[8]
                         and not held[16]
                         and held[11] == principal
                         and resource not in queues
+                        and (held[8] or leave_session(self, held, address))
                     ):
                         del home[resource]
-                        if not no_buckets:
+                        if not no_buckets and home is nursery:
                             released.add(resource)
                         self.lock_count -= 1
-                        if held[8] >= logged_ttl_ms:
+                        if held[8] >= logged_ttl_ms and held[8]:
                             self.logged_count -= 1
                         if indexed:
                             names[resource] = None
@@ -175,13 +177,13 @@ class LockTable:
                         session, session_id = self.session_to_change(sid), sid
                     if session is not None and not session.ended:
                         known = session.slots.get(slot)
+                        is_new = slot < slots_max and (
+                            n > known[7]
+                            if type(known) is tuple
+                            else known is None or (n > known[0] and known[1] != _QUEUED)
+                        )
                         if (
-                            (
-                                n > known[7]
-                                if type(known) is tuple
-                                else known is None or (n > known[0] and known[1] != _QUEUED)
-                            )
-                            and slot < slots_max
+                            is_new
                             and resource not in nursery
                             and (
                                 no_buckets
@@ -206,27 +208,31 @@ class LockTable:
                             made.append(grant)
                             told = session.count
                             if told != count:
-                                count = told if count == _NO_GRANT else _NOT_BRIEF
+                                count = told if count == NO_GRANT else NOT_BRIEF
                             answers.append((request_id, _OK, True, told, token, index))
+                            continue
+                        if is_new and (refusal := refuse(self, session, request)):
+                            answers.append(refusal)
+                            count = NOT_BRIEF
                             continue
                 elif code == _EXPIRE_LOCK and plain:
                     run = [request]
-                    run += islice(requests, _expires_from(group, 3 + len(answers)))
+                    run += islice(requests, expires_from(group, 3 + len(answers)))
                     expire_all(self, run, len(answers), applied)
                     answers += [_EXPIRED] * len(run)
-                    count, no_buckets = _NOT_BRIEF, False
+                    count, no_buckets = NOT_BRIEF, False
                     continue
                 session_id, no_buckets = 0, False
                 self.command_at = (len(applied.answers), len(answers))
                 token = self.token
                 given = self.command(request, principal, address, applied)
                 answers.append(given)
-                count = _count_after(count, code, given, self.token - token)
+                count = count_after(count, code, given, self.token - token)
                 plain, slots_max = self._is_plain(), self.settings.slots_max
                 logged_ttl_ms = self.settings.logged_renewal_ttl_ms
             applied.answers.append(answers)
-            count = 0 if count == _NO_GRANT else count
-            applied.brief.append(None if count == _NOT_BRIEF else (token_before, count))
+            count = 0 if count == NO_GRANT else count
+            applied.brief.append(None if count == NOT_BRIEF else (token_before, count))
         self.index.bound()
         if len(released) > RELEASED_MAX:
             released.clear()
@@ -272,6 +278,17 @@ class LockTable:
             bucket[resource] = grant = self.nursery.pop(resource)
             self.young.add(grant)
         return bucket
+
+    def buckets_to_change(self, resources: list[str]) -> list[dict[str, Stored]]:
+        """Return `bucket_to_change` of each resource: at once, if that has nothing to move or to copy."""
+        if self.stream is not None or not self.nursery.keys().isdisjoint(resources):
+            return list(map(self.bucket_to_change, resources))
+        if self.changes is not None:
+            self.changes.note_all(resources)
+        if self.released:
+            self.released.difference_update(resources)
+        buckets = self.buckets
+        return [buckets[crc & _MASK] for crc in map(crc32, map(str.encode, resources))]
 
     def empty_nursery(self) -> None:
         """Put every grant into its bucket, before the buckets are gone through."""
@@ -328,12 +345,9 @@ class LockTable:
 
     def settle(self) -> None:
         """Pack grants that have been held for a while, and go on with the index that a list waits for: a slice a call."""
-        if self._settled_index != self.applied_index:
-            oldest = list(packing.take_oldest(self.nursery, self.stamp_us))
-            for resource, stored in oldest:
-                self.bucket_to_change(resource)[resource] = stored
-            if not oldest:
-                self._settled_index = self.applied_index
+        if resources := self.tenuring.due(self.stamp_us):
+            stored = packing.packed_all(map(self.nursery.pop, resources))
+            deque(map(setitem, self.buckets_to_change(resources), resources, stored), maxlen=0)
         self.young.settle(self.buckets, _MASK)
         self.index.go_on(self)
 
@@ -471,24 +485,3 @@ class LockTable:
         for chunk in encode_state(self):
             digest.update(chunk)
         return digest.digest()
-
-
-def _expires_from(group: tuple[Any, ...], start: int) -> int:
-    """Return how many Expire commands of leases follow one another in a group from this element on."""
-    end = start
-    while end < len(group) and group[end][0] == _EXPIRE_LOCK:
-        end += 1
-    return end - start
-
-
-def _count_after(count: int, code: int, answer: Answer, grants: int) -> int:
-    """Return the sessions' count of a group's answers so far, after a command of it that made so many grants.
-
-    _NO_GRANT: none of them has one. _NOT_BRIEF: they are not those of `Applied.brief`. It must not matter whether a command
-    took the hot path: on a node of another build it may not.
-    """
-    if answer[1] == _OK and code == _RELEASE and not grants:
-        return count
-    if answer[1] == _OK and code == _ACQUIRE and grants == 1 and count in (_NO_GRANT, answer[3]):
-        return int(answer[3])
-    return _NOT_BRIEF

@@ -10,7 +10,6 @@ members and readers are heard in between (decision 17).
 from collections import deque
 from collections.abc import Callable
 
-from raftlock.locks.packing import has_overdue
 from raftlock.server.applying import Applying
 from raftlock.server.effects import Effects
 from raftlock.server.leading import Leading
@@ -67,7 +66,7 @@ class Chores:
         """Return whether two of these would share this turn: a long apply, packing, and a part of a snapshot."""
         part_us, table = self._snapshots.wake_us, self._applying.table
         count = int(self.follow_long_apply) + int(part_us is not None and part_us <= now_us)
-        return count == 2 or (count == 1 and has_overdue(table.nursery, table.stamp_us))
+        return count == 2 or (count == 1 and table.tenuring.has_due(table.stamp_us))
 
     def _tidy(self, _now_us: int) -> None:
         if self._leading.serving:

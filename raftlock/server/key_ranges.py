@@ -1,6 +1,6 @@
 """A map of integers in dicts of bounded size, each for a range of keys: the leaves of a B+ tree (decision 17).
 
-It owns which dict a key belongs in. Its users read and write those dicts themselves, and let it `balance` once a turn.
+It owns which dict a key belongs in. Its users read and write those dicts themselves, and let it `balance` once a tick.
 
 One dict is made anew when it has grown, and also when as many keys have come and gone: with a million leases that was a stall of
 190 ms. Ranges and not a hash, since tokens that are used together were nearly always granted together: one dict has all of them.

@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 from types import ModuleType
 from unittest.mock import patch
 
-from raftlock.locks import changes, expiry, handover, packing, wait_queue
+from raftlock.locks import changes, handover, nursery, packing, wait_queue
 from raftlock.locks import snapshot as table_snapshots
 from raftlock.raft import election
 from raftlock.raft import log as raft_log
@@ -37,8 +37,8 @@ from raftlock_wire import limits
 SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (handover, "STEPS_PER_COMMAND_MAX", (2, 2, 4, 500)),
     (handover, "SWEEP_STEPS_AT_ONCE", (1, 6, 2_000)),
-    (packing, "NURSERY_MAX", (0, 2, 32_768)),
-    (packing, "NURSERY_FEW", (0, 4_096)),
+    (nursery, "NURSERY_MAX", (0, 2, 32_768)),
+    (nursery, "NURSERY_FEW", (0, 4_096)),
     (packing, "YOUNG_MAX", (0, 3, 16_384)),
     (leases, "ARM_SLICE", (1, 40, 2_000)),
     (leases, "EXPIRIES_PER_ENTRY_MAX", (2, 5, 500)),
@@ -77,7 +77,7 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (snapshots, "PAUSE_US", (0, 2_000, 25_000)),
     (applying, "GATHER_FROM", (1, 3, 16)),
     (applying, "GATHER_SIZE", (300, 256 << 10)),
-    (expiry, "MANY", (1, 64)),
+    (changes, "MANY", (1, 64)),
     (changes, "PAGE_NAMES", (1, 3, 2_048)),
     (changes, "LARGE_FROM", (0, 0, 0, 8)),
     (changes, "INCREMENTS_PERCENT", (500, 2_000, 100_000)),
@@ -94,6 +94,7 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (election, "LATE_ENTRIES", (3, 512)),
     (applying, "APPLY_ENTRIES_MAX", (1, 32)),
     (wait_queue, "BLOCK_MAX", (1, 2, 4, 128)),
+    (nursery, "CENSUS_GRANTS", (1, 4, 4_096)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from raftlock.locks import LockTable
+from raftlock.locks import VERSIONS, LockTable
 from raftlock_wire.messages import Op
-from tests.model.logs import NAMES, LongWay, apply, fresh, random_log
+from tests.model.logs import NAMES, LongWay, apply, fresh, genesis, random_log
 
 DIGEST = """
 from tests.model.logs import fresh, random_log
@@ -91,17 +91,20 @@ def test_a_snapshot_at_every_index_is_the_state_there(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_the_hot_path_and_the_long_way_are_one(seed: int) -> None:
+@pytest.mark.parametrize(("version", "logged_ttl_ms"), [(1, 5_000), (max(VERSIONS), 0)])
+def test_the_hot_path_and_the_long_way_are_one(seed: int, version: int, logged_ttl_ms: int) -> None:
     """The in-line acquire and release give the answers, effects and state of the functions that they stand for."""
-    log = random_log(seed, 400)
+    log = [genesis(logged_renewal_ttl_ms=logged_ttl_ms), *random_log(seed, 400)[1:]]
     fast, slow = LockTable(), LongWay()
+    fast.set_version(version)
+    slow.set_version(version)
     seen = []
     for entry in log:
         one, other = apply(fast, entry), apply(slow, entry)
-        seen.append(
-            [getattr(one, name) == getattr(other, name) for name in type(one).__slots__]
-            + [fast.digest() == slow.digest()]
-        )
+        seen.append([getattr(one, name) == getattr(other, name) for name in type(one).__slots__])
+        # A digest empties the nursery: in half of the logs a grant may stay there for some entries.
+        if seed % 2 or entry[0] % 8 == 0:
+            seen.append([fast.digest() == slow.digest()])
 
     assert [row for row in seen if not all(row)] == []
 

@@ -4,6 +4,7 @@ from raftlock.testing.mutants.planting import Edit, Mutant
 
 _COMMANDS = "raftlock.locks.commands"
 _HANDOVER = "raftlock.locks.handover"
+_SHORT_WAYS = "raftlock.locks.short_ways"
 _TABLE = "raftlock.locks.table:LockTable"
 
 BUGS: tuple[Mutant, ...] = (
@@ -367,12 +368,26 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="an increment without a mass expiry",
         breaks="the leases are held again after a restart (decision 14)",
-        edits=(
-            Edit(
-                "raftlock.locks.expiry:_buckets_to_take_from", "table.changes is not None", "False"
-            ),
-        ),
+        edits=(Edit(f"{_TABLE}.buckets_to_change", "self.changes is not None", "False"),),
         directed="unit/locks/test_increments.py::test_many_leases_that_end_together_end_in_the_increment",
+    ),
+    Mutant(
+        name="a name that counts as released after it was packed",
+        breaks="it is granted a second time (guarantee 2)",
+        edits=(Edit(f"{_TABLE}.buckets_to_change", "if self.released:", "if False:"),),
+        directed="unit/locks/test_packing.py::test_a_name_that_was_released_and_taken_again_is_held",
+    ),
+    Mutant(
+        name="a short release that does not tell the session",
+        breaks="its holder believes in a lock that another connection has released (L9)",
+        edits=(Edit(f"{_SHORT_WAYS}:leave_session", "held[_ADDRESS] != address", "False"),),
+        directed="model/test_determinism.py::test_the_hot_path_and_the_long_way_are_one",
+    ),
+    Mutant(
+        name="a short refusal for a dead session's lock",
+        breaks="that lock is nobody's (decision 9)",
+        edits=(Edit(f"{_SHORT_WAYS}:refuse", "held[_SESSION] in table.ending", "False"),),
+        directed="model/test_determinism.py::test_the_hot_path_and_the_long_way_are_one",
     ),
     Mutant(
         name="buckets by hash()",
@@ -380,6 +395,11 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(f"{_TABLE}.bucket", "crc32(resource.encode())", "hash(resource)"),
             Edit(f"{_TABLE}.bucket_to_change", "crc32(resource.encode())", "hash(resource)"),
+            Edit(
+                f"{_TABLE}.buckets_to_change",
+                "crc32, map(str.encode, resources)",
+                "hash, resources",
+            ),
             Edit(f"{_TABLE}._apply_groups", "crc32(resource.encode())", "hash(resource)"),
         ),
         directed="sim/test_directed.py::test_a_bucket_is_that_of_the_bytes",

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from raftlock.locks import LockTable, changes, expiry, handover, packing, snapshot
+from raftlock.locks import LockTable, changes, handover, nursery, snapshot
 from raftlock.locks.changes import PAGE_NAMES, increment_pays
 from raftlock.locks.snapshot import CHANGED, NO_SESSION, QUEUE, SESSION
 from raftlock.locks.versions import INCREMENTS_SINCE
@@ -56,9 +56,9 @@ def test_a_snapshot_and_its_increments_are_the_state(seed: int) -> None:
     rng = random.Random(seed)
     with (
         patch.object(logs, "NAMES", (*NEIGHBOURS, *"abcdefg")[: rng.choice((3, 10))]),
-        patch.object(packing, "NURSERY_MAX", rng.choice((0, 2, 100))),
+        patch.object(nursery, "NURSERY_MAX", rng.choice((0, 2, 100))),
         patch.object(changes, "PAGE_NAMES", rng.choice((1, 3, 100))),
-        patch.object(expiry, "MANY", rng.choice((1, 64))),
+        patch.object(changes, "MANY", rng.choice((1, 64))),
         patch.object(snapshot, "STEP_WORK", rng.choice((2, 500))),
         patch.object(handover, "STEPS_PER_COMMAND_MAX", rng.choice((2, 500))),
     ):
@@ -122,9 +122,9 @@ def test_a_lock_that_was_saved_in_the_nursery_and_released_there_is_gone() -> No
 @pytest.mark.parametrize("when", ["after the snapshot", "within it", "with one in the nursery"])
 def test_many_leases_that_end_together_end_in_the_increment(when: str) -> None:
     """And not in the snapshot before it."""
-    log = holding(expiry.MANY)
+    log = holding(changes.MANY)
     log.acquire(1, "young", slot=1)
-    names = [*map(str, range(expiry.MANY)), *["young"] * (when == "with one in the nursery")]
+    names = [*map(str, range(changes.MANY)), *["young"] * (when == "with one in the nursery")]
     grants = filter(None, map(log.table.grant, names))
     ends = [(int(Op.EXPIRE_LOCK), 0, g.resource, g.token, g.rev) for g in grants]
     rest = iter(log.table.begin_snapshot().next_chunk, None)
@@ -134,7 +134,7 @@ def test_many_leases_that_end_together_end_in_the_increment(when: str) -> None:
 
     counts = load(whole).lock_count, load(whole + increment_of(log.table)).lock_count
 
-    assert counts == (expiry.MANY + 1, int("young" not in names))
+    assert counts == (changes.MANY + 1, int("young" not in names))
 
 
 def test_a_nonce_names_its_latest_session_whichever_is_loaded_first() -> None:

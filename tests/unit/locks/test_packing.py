@@ -2,13 +2,14 @@
 
 import gc
 import random
+from collections.abc import Callable
 from typing import Any
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 import pytest
 
 from raftlock.locks import LockTable
-from raftlock.locks.packing import NURSERY_US, Young, grant_of, packed, take_oldest
+from raftlock.locks.packing import Young, grant_of, packed
 from raftlock.locks.records import Grant
 from raftlock_wire.messages import GrantState, Op
 from raftlock_wire.status import Status
@@ -19,7 +20,7 @@ from tests.unit.locks.kit import Log
 @pytest.fixture(autouse=True)
 def small_nursery(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a table that settles keep one grant out of its buckets."""
-    monkeypatch.setattr("raftlock.locks.packing.NURSERY_MAX", 1)
+    monkeypatch.setattr("raftlock.locks.nursery.NURSERY_MAX", 1)
 
 
 def grant(**changes: Any) -> Grant:
@@ -97,36 +98,6 @@ def test_only_what_stays_is_packed() -> None:
 
     stored = {name: type(log.table.stored(name)) for name in ("kept", "young")}
     assert (before, stored) == (tuple, {"kept": bytes, "young": tuple})
-
-
-@pytest.mark.parametrize(("later_us", "taken"), [(0, ""), (2, "ab"), (9, "abc")])
-def test_what_is_old_leaves_the_nursery_but_for_a_few(
-    monkeypatch: pytest.MonkeyPatch, later_us: int, taken: str
-) -> None:
-    """And nothing younger with it: to pack locks of half a second made an open loop ten times slower."""
-    monkeypatch.setattr("raftlock.locks.packing.NURSERY_MAX", 4)
-    monkeypatch.setattr("raftlock.locks.packing.NURSERY_FEW", 1)
-    nursery: Any = {name: tuple(grant(stamp_us=us)) for us, name in enumerate("abcd")}
-
-    assert "".join(dict(take_oldest(nursery, NURSERY_US + later_us))) == taken
-
-
-def test_a_settled_nursery_is_not_looked_at_before_the_next_entry() -> None:
-    """To find its oldest grant, a dict passes over all that left before it: 0.1 ms of every idle turn after a fill."""
-    log = Log()
-    session = log.open()
-    look = Mock(wraps=take_oldest)
-    counts = []
-
-    with patch("raftlock.locks.packing.take_oldest", look):
-        for slot, resource in enumerate("ab"):
-            log.acquire(session, resource, ttl_ms=5_000, slot=slot)
-            for _ in range(5):
-                log.table.settle()
-            counts.append(look.call_count)
-
-    # The second time one grant is too many: it is taken, and one more look finds no other.
-    assert counts == [1, 3]
 
 
 def test_a_short_lock_leaves_the_buckets_alone() -> None:
@@ -230,7 +201,10 @@ def test_a_copy_of_a_table_shares_no_young_grants() -> None:
     assert (copied.young is log.table.young, copied.digest()) == (False, log.table.digest())
 
 
-def test_a_name_that_was_released_and_taken_again_is_held() -> None:
+@pytest.mark.parametrize("leave", [LockTable.empty_nursery, LockTable.settle])
+def test_a_name_that_was_released_and_taken_again_is_held(
+    leave: Callable[[LockTable], None],
+) -> None:
     """Also when it has left the nursery: then it is in its bucket, whatever the hot path knew of it."""
     log = Log()
     session = log.open()
@@ -239,7 +213,8 @@ def test_a_name_that_was_released_and_taken_again_is_held() -> None:
     log.acquire(session, "r", n=2)
     log.release("r", log.token("r"))
     log.acquire(session, "r", n=3)
-    log.table.empty_nursery()
+    log.acquire(session, "younger", slot=1)
+    leave(log.table)
 
     assert log.acquire(session, "r", n=4)[1] == Status.HELD
 

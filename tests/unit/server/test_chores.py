@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftlock.locks import packing
+from raftlock.locks import nursery
 from raftlock.server import applying, batcher, chores
 from tests.unit.server.kit import ACQUIRE, Nodes, replaces_a_method
 
@@ -48,7 +48,7 @@ def test_a_long_turn_packs_nothing_and_packing_keeps_up(
 ) -> None:
     """The next entry waits for it: else the nursery would have no bound. In a slow fill grants leave it by their age."""
     for name, bound in bounds.items():
-        monkeypatch.setattr(packing, name, bound)
+        monkeypatch.setattr(nursery, name, bound)
 
     assert turns_of(filling).replace(".", "") == "ap" * ENTRIES
 
@@ -57,7 +57,7 @@ def test_what_is_put_off_has_the_next_turn_at_once(
     filling: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing else would wake the node before its next heartbeat."""
-    monkeypatch.setattr(packing, "NURSERY_MAX", 0)
+    monkeypatch.setattr(nursery, "NURSERY_MAX", 0)
 
     filling.until(lambda: filling.table().lock_count == ENTRY * ENTRIES)
 
@@ -75,7 +75,9 @@ def test_a_part_of_a_snapshot_that_is_due_shares_no_long_turn(
     part_us: int, shares_the_turn: bool
 ) -> None:
     """Apply goes on when it has been made. It does not wait for one that is still in its pause."""
-    applied = Mock(commands_in_turn=chores.LONG_TURN_COMMANDS, table=Mock(nursery={}))
+    applied = Mock(
+        commands_in_turn=chores.LONG_TURN_COMMANDS, table=Mock(tenuring=nursery.Tenuring({}))
+    )
     snapshots = Mock(wake_us=part_us)
     slices = chores.Chores(
         applying=applied, leading=Mock(), snapshots=snapshots, clock=Mock(), effects=Mock()
@@ -92,8 +94,11 @@ def test_a_part_of_a_snapshot_that_is_due_shares_no_long_turn(
 @replaces_a_method
 def test_packing_and_a_part_of_a_snapshot_share_no_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """Also where nothing was applied."""
-    monkeypatch.setattr(packing, "NURSERY_MAX", 0)
-    applied, snapshots = Mock(commands_in_turn=0, table=Mock(nursery={"r": ()})), Mock(wake_us=0)
+    monkeypatch.setattr(nursery, "NURSERY_MAX", 0)
+    applied, snapshots = (
+        Mock(commands_in_turn=0, table=Mock(tenuring=nursery.Tenuring({"r": ()}))),
+        Mock(wake_us=0),
+    )
     slices = chores.Chores(
         applying=applied, leading=Mock(), snapshots=snapshots, clock=Mock(), effects=Mock()
     )

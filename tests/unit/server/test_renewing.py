@@ -6,7 +6,7 @@ from unittest.mock import PropertyMock, patch
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raftlock.locks import LockTable, own_leases, packing
+from raftlock.locks import LockTable, nursery, own_leases, packing
 from raftlock.server import door, key_ranges, renewing, repeats
 from raftlock.server.cohorts import LockTimers
 from raftlock_wire import limits
@@ -92,7 +92,7 @@ def told(story: list[Step], *, together_min: int, young_max: int) -> list[tuple[
         patch.object(renewing, "TOGETHER_MIN", together_min),
         patch.object(renewing, "ENCODED_MIN", 2),
         patch.object(repeats, "REQUEST_SIZE_MIN", 1),
-        patch.object(packing, "NURSERY_MAX", young_max),
+        patch.object(nursery, "NURSERY_MAX", young_max),
         patch.object(packing, "YOUNG_MAX", young_max),
     ):
         world, seen = Story(), []

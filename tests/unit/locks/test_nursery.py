@@ -1,0 +1,75 @@
+"""How long grants stay in the nursery: by their number, their age, and how many others were released young."""
+
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from raftlock.locks import Applied, Grant, nursery
+from raftlock.locks.nursery import NURSERY_US, Tenuring
+from tests.unit.locks.kit import Log
+
+
+@pytest.fixture(autouse=True)
+def small_nursery(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let it have room for four grants, and look after each eight whether that pays."""
+    monkeypatch.setattr(nursery, "NURSERY_MAX", 4)
+    monkeypatch.setattr(nursery, "NURSERY_FEW", 1)
+    monkeypatch.setattr(nursery, "CENSUS_GRANTS", 8)
+
+
+def full() -> dict[str, Any]:
+    """Return a nursery whose grants were made a microsecond apart, from 0 on."""
+    return {name: (us,) * len(Grant._fields) for us, name in enumerate("abcd")}
+
+
+@pytest.mark.parametrize(("later_us", "due"), [(0, ""), (2, "ab"), (9, "abc")])
+def test_what_is_old_leaves_but_for_a_few(later_us: int, due: str) -> None:
+    """And nothing younger with it: to pack locks of half a second made an open loop ten times slower."""
+    assert "".join(Tenuring(full()).due(NURSERY_US + later_us)) == due
+
+
+def test_a_settled_nursery_is_not_looked_at_before_the_next_entry(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """To find its oldest grant, a dict passes over all that left before it: 0.1 ms of every idle turn after a fill."""
+    tenuring, look = Tenuring(full()), Mock(return_value=0)
+    monkeypatch.setattr(nursery, "_stamp_us", look)
+
+    for _ in range(2):
+        tenuring.applied(Applied(), token=4, held=4)
+        for _ in range(5):
+            tenuring.due(0)
+
+    assert look.call_count == 2
+
+
+@pytest.mark.parametrize(
+    ("history", "stays"),
+    [
+        pytest.param("a" * 20, False, id="a fill"),
+        pytest.param("a" * 20 + "ao" * 20, False, id="old locks go"),
+        pytest.param("a" * 20 + "ay" * 20, True, id="short locks beside idle ones"),
+        pytest.param("a" * 20 + "aaaay" * 6, True, id="a quarter of them short"),
+        pytest.param("a" * 20 + "aaaaaaaay" * 3, False, id="an eighth of them short"),
+        pytest.param("a" * 20 + "ay" * 20 + "a" * 16, False, id="a second fill"),
+        pytest.param("a" * 20 + "o" * 20, True, id="an emptied table"),
+    ],
+)
+def test_a_grant_stays_only_where_enough_others_were_released_young(
+    history: str, stays: bool
+) -> None:
+    """Each letter is an entry: an acquire, or a release of the oldest lock or the youngest."""
+    log, held = Log(), []
+    session = log.open()
+
+    for n, step in enumerate(history + "a", 1):
+        if step == "a":
+            held.append(f"{n}")
+            log.acquire(session, held[-1], n=n)
+        else:
+            name = held.pop(0 if step == "o" else -1)
+            log.release(name, log.token(name))
+        log.table.settle()
+
+    assert type(log.table.stored(held[-1])) is (tuple if stays else bytes)
