@@ -125,14 +125,14 @@ def sort_again(sorted_: Sorted, attached: set[int], ordinary_room: int, reason: 
 
 def _skim(
     requests: tuple[Any, ...], attached: set[int] | None
-) -> tuple[int, int, list[Request]] | None:
+) -> tuple[int, int, list[Any]] | None:
     """Return (session, acquires, the unlogged requests) if all that is logged are well-formed short acquires and releases.
 
     Nearly all load is these two, so their checks stand here in line: 0.45 us a request instead of 1.3 us through
     `check_request` (bench: throughput, pipelined). What is not accepted here is looked at again with every care.
     """
     last = acquires = 0
-    others: list[Request] = []
+    others: list[Any] = []
     try:
         for request in requests:
             code = request[0]
@@ -202,10 +202,11 @@ def _is_small(metadata: Any) -> bool:
     return size <= limits.METADATA_SIZE_MAX
 
 
-def _may_pass(others: list[Request], requests: tuple[Any, ...], attached: set[int] | None) -> bool:
+def _may_pass(others: list[Any], requests: tuple[Any, ...], attached: set[int] | None) -> bool:
     """Return whether nothing is wrong with the unlogged ones among these requests.
 
     A client sends its renewals and reads in one frame with its acquires, and these should not be slow for that.
+    `others` may hold anything yet: as a list of Request, the compiled build would raise TypeError for a text in it.
     """
     try:
         for request in others:

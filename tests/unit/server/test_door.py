@@ -159,6 +159,7 @@ def test_both_ways_agree_on_every_small_mixed_frame(reason: str) -> None:
         (int(Op.GET), 1, "q", True),
         (int(Op.CANCEL), 8, 5, 0, 1),
         (99, 9),
+        "no array",
     )
     for requests, room in product(product((*BESIDE, *more), repeat=3), range(-1, 3)):
         asked = (pack(requests), requests, {5}, room, reason)
