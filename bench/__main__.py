@@ -87,8 +87,10 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         code: int = COMMANDS[options.command].run(options)
         sys.stdout.flush()
-    except (NoResult, Unavailable) as error:
-        print(f"{options.command}: {error}", file=sys.stderr)
+    except (NoResult, Unavailable, TimeoutError) as error:
+        print(
+            f"{options.command}: {str(error) or 'a server did not answer in time'}", file=sys.stderr
+        )
         return 1
     except KeyboardInterrupt:
         return 128 + signal.SIGINT

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from bench.arithmetic import latency_summary
+from bench.waiting import within
 from raftlock.client.lean import LeanConnection, open_all, sleep_and_keep_alive
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -160,7 +161,7 @@ async def run_closed(
         summary = tally.summary(time.perf_counter() - began)
         for connection in opened:
             connection.stop()
-        async with asyncio.timeout(IDLE_TIMEOUT_S):
+        async with within(IDLE_TIMEOUT_S, "the last answers"):
             await asyncio.gather(*(connection.idle.wait() for connection in opened))
     finally:
         for connection in opened:

@@ -18,6 +18,7 @@ from bench.leases import LATE_TIMEOUT_S, filled
 from bench.marks import Marks
 from bench.open_loop import OpenTally, open_loop, slots_each
 from bench.report import add_common, count, machine_line, positive, table, write
+from bench.waiting import within
 from raftlock.client.connection import fetch_status
 from raftlock.client.lean import open_all, sleep_and_keep_alive
 from raftlock.client.load import find_leader
@@ -53,7 +54,7 @@ async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str,
                 "Give it a cluster without other load"
             )
         await open_all(leader, lambda _: marks, 1)
-        async with asyncio.timeout(LATE_TIMEOUT_S):
+        async with within(LATE_TIMEOUT_S, "the leases that show the order"):
             await marks.take(ends_at)
         tally = OpenTally()
         began_wall, began = time.perf_counter(), loop.time()

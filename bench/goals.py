@@ -91,6 +91,8 @@ def open_loop(key: str) -> Measure:
         one = next((one for one in runs if one["rate"] == OPEN_RATE), {})
         if one.get("overflowed"):
             raise Failed("the loop gave up")
+        if one.get("errors"):
+            raise Failed("the loop had errors")
         return at(key)(one)
 
     return read

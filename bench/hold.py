@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 from bench.leases import RENEWALS_PER_TTL, Renewals, filled
+from bench.waiting import within
 from raftlock.client.lean import LeanConnection, open_all
 from raftlock_wire.limits import (
     RENEW_ITEMS_MAX,
@@ -138,7 +139,7 @@ class KeepAlives:
 async def _asked(askers: list[Asker], every_s: float = IDLE_EVERY_S) -> Held:
     alive = KeepAlives(askers, every_s)
     keeping = asyncio.create_task(alive.go_on())
-    async with asyncio.timeout(MAKE_TIMEOUT_S):
+    async with within(MAKE_TIMEOUT_S, "all that is to be held"):
         await asyncio.gather(*(asker.done for asker in askers))
     errors = sum((asker.errors for asker in askers), Counter())
     return Held(list(askers), errors, keeping, alive.paused if every_s < IDLE_EVERY_S else None)

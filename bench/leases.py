@@ -22,6 +22,7 @@ from bench.cluster import own_or
 from bench.open_loop import PACE_S
 from bench.report import add_common, count, machine_line, positive, table, write
 from bench.throughput import WORKLOADS, measure
+from bench.waiting import within
 from raftlock.client.lean import LeanConnection, open_all
 from raftlock.client.load import find_leader
 from raftlock_wire.codec import array_header, pack, unpack
@@ -189,7 +190,7 @@ async def filled(
         for filler in fillers:
             filler.fill(ttl_ms=ttl_ms, ends_at=ends_at)
         all_filled = asyncio.gather(*(filler.filled for filler in fillers))
-        async with asyncio.timeout(FILL_TIMEOUT_S):
+        async with within(FILL_TIMEOUT_S, "all leases to be granted"):
             tasks: list[asyncio.Future[Any]] = [all_filled, *([beside] if beside else [])]
             ended, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         for one in ended:

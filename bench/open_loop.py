@@ -48,9 +48,9 @@ class OpenTally:
         """Return whether the loop gave up."""
         return self.backlog_max > BACKLOG_MAX
 
-    def refused(self, name: str) -> None:
-        """Count an answer other than OK."""
-        self.statuses[name] = self.statuses.get(name, 0) + 1
+    def refused(self, name: str, times: int = 1) -> None:
+        """Count an answer other than OK, or the lack of one."""
+        self.statuses[name] = self.statuses.get(name, 0) + times
 
 
 class OpenConnection(LeanConnection):
@@ -80,9 +80,9 @@ class OpenConnection(LeanConnection):
         self.is_lost = True
 
     @property
-    def idle(self) -> bool:
-        """Return whether nothing is in flight."""
-        return self.is_lost or not self._in_flight
+    def unanswered(self) -> int:
+        """Return how many operations are in flight."""
+        return 0 if self.is_lost else self._in_flight
 
     def send_due(self, times: list[float]) -> None:
         """Send the next operation of as many free slots as there are times."""
@@ -133,8 +133,8 @@ class Paced(Protocol):
     free: deque[int]
 
     @property
-    def idle(self) -> bool:
-        """Return whether nothing is in flight."""
+    def unanswered(self) -> int:
+        """Return how many operations are in flight."""
 
     def send_due(self, times: list[float]) -> None:
         """Send the next operation of as many free slots as there are times."""
@@ -173,13 +173,19 @@ class OpenLoop:
         until = time.perf_counter() + DRAIN_S
         while (now := time.perf_counter()) < until and not self._tally.overflowed:
             self._send(now)
-            if not self._backlog and all(connection.idle for connection in self._connections):
+            if not self._backlog and not self._unanswered:
                 break
             await asyncio.sleep(0.01)
+        if self._unanswered and not self._tally.overflowed:
+            self._tally.refused("not answered", self._unanswered)
         # What never had an answer took at least until now: left out, the worst latencies would be.
         for intended in self._backlog:
             self._tally.refused("not sent")
             self._tally.late_max = max(self._tally.late_max, time.perf_counter() - intended)
+
+    @property
+    def _unanswered(self) -> int:
+        return sum(connection.unanswered for connection in self._connections)
 
     def _send(self, now: float) -> None:
         backlog, tally = self._backlog, self._tally

@@ -25,6 +25,7 @@ from bench.open_loop import DRAIN_S, OpenConnection, OpenLoop, OpenTally, slots_
 from bench.process import CpuMeter, peak_rss, statuses
 from bench.report import add_common, count, machine_line, positive, table, write
 from bench.throughput import WORKLOADS
+from bench.waiting import within
 from raftlock.client.lean import open_all
 from raftlock.client.load import find_leader
 
@@ -134,14 +135,17 @@ async def _closed_loop(holders: list[Holder], enough: Callable[[], bool]) -> Non
     await _until(enough)
     for holder in holders:
         holder.eager = False
-    async with asyncio.timeout(DRAIN_S):
-        await _until(lambda: all(holder.idle for holder in holders))
+    async with within(DRAIN_S, "the last answers"):
+        await _until(lambda: not any(holder.unanswered for holder in holders))
 
 
 async def fill(leader: str, held: Held, errors: Counter[str]) -> None:
     """Acquire until all locks are held, or something is refused: that is added to `errors`."""
     tally = OpenTally()
-    async with _holders(leader, held, DEPTH, tally) as holders, asyncio.timeout(held.ttl_ms / 1e3):
+    async with (
+        _holders(leader, held, DEPTH, tally) as holders,
+        within(held.ttl_ms / 1e3, f"{held.size:,} locks: --ttl must outlast the fill"),
+    ):
         # Once it is full, what is in flight is missing from it.
         await _closed_loop(holders, lambda: len(tally.latencies) >= held.size or bool(tally.statuses))  # fmt: skip
     errors.update(tally.statuses)

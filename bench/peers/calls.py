@@ -86,9 +86,9 @@ class PacedCaller:
         self.free = deque(range(SLOTS))
 
     @property
-    def idle(self) -> bool:
-        """Return whether nothing is in flight."""
-        return not self.calls
+    def unanswered(self) -> int:
+        """Return how many operations are in flight."""
+        return len(self.calls)
 
     def keep_alive(self) -> None:
         """Do nothing: the library keeps its connection."""

@@ -18,9 +18,9 @@ class RedisOpenConnection(RedisConnection):
         self.free = deque(range(depth))
 
     @property
-    def idle(self) -> bool:
-        """Return whether nothing is in flight."""
-        return not self._in_flight
+    def unanswered(self) -> int:
+        """Return how many operations are in flight."""
+        return len(self._in_flight)
 
     def keep_alive(self) -> None:
         """Do nothing: a connection of Redis needs none."""

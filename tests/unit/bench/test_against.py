@@ -7,13 +7,19 @@ import subprocess
 import sys
 from collections import Counter
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from bench import against, compiled, pairs
 from bench.__main__ import main
 from bench.open_loop import OpenTally
+
+
+def slice_without_cluster(options: argparse.Namespace, errors: Counter[str]) -> dict[str, float]:
+    """Return the figures of a slice whose load is scripted."""
+    with patch.multiple(pairs, find_leader=AsyncMock(), statuses=AsyncMock(return_value={})):
+        return asyncio.run(pairs.one_slice([], options, errors))
 
 
 def test_nodes_run_the_commit_and_not_what_is_installed_or_changed_since(
@@ -78,11 +84,9 @@ def test_an_open_loop_counts_without_its_warm_up(monkeypatch: pytest.MonkeyPatch
         tally.refused("OVERLOADED")
 
     monkeypatch.setattr(pairs, "open_loop", load)
-    monkeypatch.setattr(pairs, "find_leader", AsyncMock())
-    monkeypatch.setattr(pairs, "statuses", AsyncMock(return_value={}))
     options, errors = argparse.Namespace(workload="pipelined", rate=100, seconds=2), Counter[str]()
 
-    seen = asyncio.run(pairs.one_slice([], options, errors))
+    seen = slice_without_cluster(options, errors)
 
     assert (seen["rate"], seen["p99_ms"], errors) == (100, 2, {"OVERLOADED": 1})
 
@@ -93,11 +97,9 @@ def test_a_waiter_that_was_overtaken_is_an_error_of_the_run(
     """A change that hands a lock over faster by breaking the order is no gain."""
     found = {"handovers_per_second": 7, "wait": {}, "errors": {}, "overtaken": 2, "token_errors": 0}
     monkeypatch.setattr("bench.contended.measure", AsyncMock(return_value=found))
-    monkeypatch.setattr(pairs, "find_leader", AsyncMock())
-    monkeypatch.setattr(pairs, "statuses", AsyncMock(return_value={}))
     options, errors = argparse.Namespace(workload="contended", seconds=2), Counter[str]()
 
-    seen = asyncio.run(pairs.one_slice([], options, errors))
+    seen = slice_without_cluster(options, errors)
 
     assert (seen["rate"], dict(errors)) == (7, {"overtaken": 2})
 
@@ -106,3 +108,17 @@ def test_one_lock_has_no_rate() -> None:
     """It would be printed below the table, and have no effect."""
     with pytest.raises(SystemExit, match="not for contended"):
         pairs.measure({}, argparse.Namespace(workload="contended", rate=5, rounds=0), Counter())
+
+
+def test_held_counts_as_an_operation_and_a_wrong_read_as_an_error(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """HELD comes as a count, and the rest as a rate."""
+    found = {"operations_per_second": 7, "held": 6, "by_kind": {"acquire": {}}}
+    wrong = {"statuses": {"get NO_QUORUM": 1}, "wrong_reads": {"check": 2}}
+    monkeypatch.setitem(pairs.MIXED, "skew", AsyncMock(return_value={"skew": found | wrong}))
+    options, errors = argparse.Namespace(workload="skew", seconds=2), Counter[str]()
+
+    seen = slice_without_cluster(options, errors)
+
+    assert (seen["rate"], dict(errors)) == (10, {"get NO_QUORUM": 1, "check": 2})

@@ -179,3 +179,13 @@ def test_a_later_run_of_one_system_leaves_the_figures_of_the_others() -> None:
     found = verdicts(*({"command": "failover", "results": one} for one in (FAILOVER, again)))
 
     assert found["failover, kill -9", "x etcd's"] == (0.05, "met")
+
+
+def test_an_open_loop_with_errors_meets_no_goal() -> None:
+    """Its percentiles are only of what was granted."""
+    tally = OpenTally(statuses={"not answered": 1})
+    loop = latency.figures(tally, rate=goals.OPEN_RATE, connections=1, seconds=1.0)
+
+    verdicts = [row[2] for row in goals.judged([{"command": "latency", "results": [loop]}])]
+
+    assert verdicts.count("not met: the loop had errors") == 3

@@ -366,3 +366,38 @@ async def test_every_acquire_of_a_load_has_its_terms(monkeypatch: pytest.MonkeyP
         connection.answered([(1, Status.OK, True, 0, token)])
 
     assert [request[7:] for (request,) in frames[::2]] == [(0, 7, {"k": "v"})] * 2
+
+
+async def test_an_open_loop_counts_what_a_node_swallows(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The connection stays open, and there is room for all."""
+    monkeypatch.setattr("bench.open_loop.DRAIN_S", 0.05)
+    monkeypatch.setattr("bench.open_loop.OpenConnection.answered", lambda *_: None)
+    tally = OpenTally()
+    async with serving(Stub) as endpoint:
+        await open_loop(endpoint, rate=100.0, connections=2, seconds=0.05, tally=tally)
+
+    assert tally.statuses["not answered"] == tally.sent > 0
+
+
+@pytest.mark.parametrize(
+    ("workload", "ttl_ms", "metadata"),
+    [("pipelined", 10_000, False), ("in-session", 0, False), ("metadata", 10_000, True)],
+)
+async def test_a_workload_of_a_pair_sends_the_acquires_that_its_name_says(
+    workload: str, ttl_ms: int, metadata: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Else the plain load would be measured under another name."""
+    terms: set[tuple[int, bool]] = set()
+    send = LoadConnection.send
+
+    def noting(connection: LoadConnection, frame: list[Any]) -> None:
+        terms.update((one[7], bool(one[9])) for one in frame if one[0] == Op.ACQUIRE)
+        send(connection, frame)
+
+    monkeypatch.setattr(LoadConnection, "send", noting)
+    monkeypatch.setattr(pairs, "statuses", AsyncMock(return_value={}))
+    async with serving(Stub) as endpoint:
+        monkeypatch.setattr(pairs, "find_leader", AsyncMock(return_value=endpoint))
+        await pairs.one_slice([], Namespace(workload=workload, rate=None, seconds=0.01), Counter())
+
+    assert terms == {(ttl_ms, metadata)}

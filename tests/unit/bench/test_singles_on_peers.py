@@ -157,3 +157,19 @@ def test_a_peer_without_leases_is_not_even_started() -> None:
     found = singles_on_peers.measure("renew", cast("Peer", SimpleNamespace(name="plain")))
 
     assert found == {"left_out": "its locks have no leases of their own"}
+
+
+def test_what_was_sent_and_never_answered_is_an_error() -> None:
+    """It has no latency, and is in no backlog: a server that dropped requests would seem faultless."""
+    tally = OpenTally()
+
+    async def main() -> None:
+        silent = calls.PacedCaller(Known(3_600), tally)
+        await OpenLoop([calls.PacedCaller(Known(0.05), tally), silent], tally, 100).run(0.995)
+        for call in silent.calls:
+            call.cancel()
+
+    run(main)
+
+    assert (len(tally.latencies), tally.backlog_max) == (50, 0)
+    assert tally.statuses == {"not answered": 50}
