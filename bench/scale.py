@@ -253,7 +253,7 @@ async def _over_cycle(
 async def keeping_cost(cluster: OwnCluster, held: Held, seconds: float) -> dict[str, float] | None:
     """Return what it costs to renew what is held, or to keep its sessions alive: the same cluster with and without, in turns.
 
-    As a share of the throughput, which is good to some percent; and of the processors of an idle machine, which is finer.
+    As a share of the throughput, and of the processors of an idle machine. Each is good to some percent.
     """
     if held.paused is None:
         return None
