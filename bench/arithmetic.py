@@ -90,6 +90,19 @@ def mean_ratio(ratios: Sequence[float]) -> tuple[float, float | None, float | No
     return round(mean, 3), round(mean / spread, 3), round(mean * spread, 3)
 
 
+def median_interval(values: Sequence[float]) -> tuple[float, float]:
+    """Return the two of these independent values between which their true median lies, with 95 % or more.
+
+    By the sign test, so whatever their distribution is. Raise ValueError for fewer than six: no two of those will do.
+    """
+    size, ordered = len(values), sorted(values)
+    tails = itertools.accumulate(math.comb(size, below) / 2**size for below in range(size))
+    rank = sum(tail <= 0.025 for tail in tails)
+    if not rank:
+        raise ValueError(f"an interval of a median needs 6 values or more, not {size}")
+    return ordered[rank - 1], ordered[-rank]
+
+
 def jain(shares: Sequence[float]) -> float:
     """Return Jain's index of fairness: 1 if all shares are equal, 1/n if one has everything."""
     squares = sum(share * share for share in shares)

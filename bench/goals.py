@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from bench.report import result_in, table
+from bench.rounds import median_round
 
 HELP = "what was measured beside what is wanted"
 Results = Mapping[str, Any]
@@ -83,6 +84,15 @@ def over(above: Measure, below: Measure) -> Measure:
     return read
 
 
+def _of_all_rounds(results: Results, workload: str, one: Results, figure: Measure) -> float | None:
+    """Return a figure of a run, of which less is better; where that run stands for the rounds of a comparison, their median.
+
+    It was chosen by one figure, and may have the best of another.
+    """
+    rounds = results.get("compare", {}).get(f"{workload}_rounds", {}).get("raftlock", ())
+    return figure(median_round(rounds if one in rounds else [one], figure, higher_is_better=False))
+
+
 def open_loop(key: str) -> Measure:
     """Return what reads a figure of the open loop at the study's rate."""
 
@@ -93,7 +103,7 @@ def open_loop(key: str) -> Measure:
             raise Failed("the loop gave up")
         if one.get("errors"):
             raise Failed("the loop had errors")
-        return at(key)(one)
+        return _of_all_rounds(results, "open_67000", one, at(key))
 
     return read
 
@@ -107,7 +117,11 @@ def expiry(*path: str) -> Measure:
             return None
         if one["last_late_ms"] is None:
             raise Failed("not all ended")
-        return at(*path)(one)
+        if one.get("early"):
+            raise Failed("some ended early")
+        if one.get("errors"):
+            raise Failed("the run had errors")
+        return _of_all_rounds(results, "expiry", one, at(*path))
 
     return read
 

@@ -1,11 +1,12 @@
 """`python -m bench overview RESULT.json`: a whole comparison in one table, a column a system.
 
-Beside a chief figure stands the spread of its rounds. The figures below it, which have none, are of the same median round;
-those of a closed loop are medians by themselves.
+Each rate and time is the median of its own rounds, most with their spread. Fairness and a number of leases are of the round
+that stands above them.
 """
 
 import argparse
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from bench import native, singles_on_peers
@@ -98,13 +99,12 @@ def _singles(results: Results) -> Iterator[Row]:
             continue
         single, lacking = SINGLES[name], singles_on_peers.WORKLOADS[name].lacking
         rounds = {s: each for s, each in results[f"{name}_rounds"].items() if each[0].get("left_out") != lacking}  # fmt: skip
-        medians = {system: single.median(each) for system, each in rounds.items()}
         for head, text in texts.items():
-            if head == single.ranked_by:
-                yield text, _medians(rounds, single.figure, higher_is_better=single.higher_is_better)  # fmt: skip
+            figure = partial(single.figure, head=head)
+            if head == "leases":
+                yield text, {system: figure(single.median(each)) for system, each in rounds.items()}
             else:
-                at = single.heads.index(head)
-                yield text, {s: single.row(one)[at] for s, one in medians.items() if "left_out" not in one}  # fmt: skip
+                yield text, _medians(rounds, figure, higher_is_better=single.higher_is_better)
 
 
 def show(results: Results) -> str:

@@ -16,7 +16,6 @@ commit and machine.
 
 import argparse
 import asyncio
-import operator
 import os
 import signal
 import statistics
@@ -29,6 +28,7 @@ from typing import Any
 
 import uvloop
 
+from bench.arithmetic import median_interval
 from bench.cluster import STALL, OwnCluster, own_cluster
 from bench.hold import HOLD, Held, Pause
 from bench.leases import NotKept
@@ -250,18 +250,18 @@ async def _over_cycle(
     return {"operations": operations[0], "us": round(own, 2), "twin_us": round(its, 2)}
 
 
-async def keeping_cost(cluster: OwnCluster, held: Held, seconds: float) -> dict[str, float] | None:
+async def keeping_cost(cluster: OwnCluster, held: Held, seconds: float) -> dict[str, Any] | None:
     """Return what it costs to renew what is held, or to keep its sessions alive: the same cluster with and without, in turns.
 
-    As a share of the throughput, and of the processors of an idle machine. Each is good to some percent.
+    As a share of the throughput, and of the processors of an idle machine. Each has its 95 % interval under `intervals`.
     """
     if held.paused is None:
         return None
-    nodes, more = await caught_up(cluster), []
-    for _ in range(TURNS):
+    nodes, cores, idle = await caught_up(cluster), len(os.sched_getaffinity(0)), []
+    for _ in range(KEEPING_TURNS):
         busy = await idle_share(nodes, IDLE_TURN_S)
         with held.paused():
-            more.append(busy - await idle_share(nodes, IDLE_TURN_S))
+            idle.append(round((busy - await idle_share(nodes, IDLE_TURN_S)) / cores, 4))
     leader = await find_leader(cluster.endpoints)
     kept, paused = await in_turns(
         (leader, leader),
@@ -270,10 +270,11 @@ async def keeping_cost(cluster: OwnCluster, held: Held, seconds: float) -> dict[
         errors=held.errors,
         beside_second=held.paused,
     )
+    loaded = [round(1 - one / other, 3) for one, other in zip(kept, paused, strict=True)]
+    shares = {"of_throughput": loaded, "of_processors": idle}
     # The median of neighbours: a snapshot halves the rate for some turns, of whichever side they are.
-    ratio = statistics.median(map(operator.truediv, kept, paused))
-    of_processors = statistics.median(more) / len(os.sched_getaffinity(0))
-    return {"of_throughput": round(1 - ratio, 3), "of_processors": round(of_processors, 4)}
+    medians = {key: round(statistics.median(each), 4) for key, each in shares.items()}
+    return {**medians, "intervals": {key: median_interval(each) for key, each in shares.items()}}
 
 
 async def dead_entries(cluster: OwnCluster) -> int:
@@ -389,14 +390,20 @@ def known(options: argparse.Namespace) -> dict[str, dict[str, dict[str, Any]]]:
     return {} if found is None else dict(found["results"])
 
 
+def _share(keeping: dict[str, Any], key: str) -> str:
+    """Return a share with its interval. A file that an earlier bench began has none."""
+    ends = keeping.get("intervals", {}).get(key)
+    return f"{keeping[key]:.1%}" + (f" ({ends[0]:.1%} to {ends[1]:.1%})" if ends else "")
+
+
 def show(what: str, rows: list[dict[str, Any]]) -> str:
     """Return the table of one kind."""
     keys = ("size", "fill_per_second", "empty_operations_per_second", "operations_per_second", "of_twin", "p50_ms", "p99_ms", "idle_cores", "longest_stall_ms", "rss_bytes_per_item", "peak_rss_bytes", "snapshots", "snapshot_s", "restart_s", "catch_up_s", "terms_passed", "errors")  # fmt: skip
     heads = (what, "made/s", "op/s empty", "op/s", "x twin", "p50 ms", "p99 ms", "idle cores", "stall ms", "B/item", "peak B", "snapshots", "each s", "restart s", "empty node s", "elections", "errors")  # fmt: skip
     lines = [table(heads, [[one.get(key) for key in keys] for one in rows])]
     lines += [
-        f"to keep {one['size']:,} costs {one['keeping']['of_throughput']:.1%} of the op/s; "
-        f"without other load the nodes take {one['keeping']['of_processors']:.1%} of the processors for it"
+        f"to keep {one['size']:,} costs {_share(one['keeping'], 'of_throughput')} of the op/s; "
+        f"without other load the nodes take {_share(one['keeping'], 'of_processors')} of the processors for it"
         for one in rows
         if one.get("keeping")
     ]

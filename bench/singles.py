@@ -55,9 +55,10 @@ class Single:
     """The head of the figure by which rounds are compared."""
     higher_is_better: bool = True
 
-    def figure(self, one: Result) -> float | None:
-        """Return that figure of a round; None if it has none."""
-        return None if "left_out" in one else self.row(one)[self.heads.index(self.ranked_by)]
+    def figure(self, one: Result, head: str | None = None) -> float | None:
+        """Return that figure of a round, or the one under another head; None if it has none."""
+        at = self.heads.index(head or self.ranked_by)
+        return None if "left_out" in one else self.row(one)[at]
 
     def median(self, rounds: Sequence[Result]) -> Result:
         """Return the round that stands for all."""

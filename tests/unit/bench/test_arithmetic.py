@@ -6,7 +6,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bench.arithmetic import Schedule, Served, Zipf, jain, latency_summary, overtaken
+from bench.arithmetic import (
+    Schedule,
+    Served,
+    Zipf,
+    jain,
+    latency_summary,
+    median_interval,
+    overtaken,
+)
 
 SECONDS = st.floats(min_value=1e-6, max_value=500.0)
 
@@ -166,3 +174,17 @@ def test_zipf_stays_within_its_numbers(count: int, exponent: float, seed: int) -
 
     assert all(0 <= zipf.draw() < count for _ in range(50))
     assert sum(zipf.share(number) for number in range(count)) == pytest.approx(1.0)
+
+
+@pytest.mark.parametrize(("size", "ranks"), [(6, (1, 6)), (30, (10, 21)), (100, (40, 61))])
+def test_the_interval_of_a_median_has_the_ranks_of_the_sign_test(
+    size: int, ranks: tuple[int, int]
+) -> None:
+    """In whatever order the values came."""
+    assert median_interval(range(size, 0, -1)) == ranks
+
+
+def test_five_values_give_no_interval() -> None:
+    """All of them lie on one side of the median once in 16 times."""
+    with pytest.raises(ValueError, match="6 values or more, not 5"):
+        median_interval(range(5))

@@ -189,3 +189,32 @@ def test_an_open_loop_with_errors_meets_no_goal() -> None:
     verdicts = [row[2] for row in goals.judged([{"command": "latency", "results": [loop]}])]
 
     assert verdicts.count("not met: the loop had errors") == 3
+
+
+@pytest.mark.parametrize(
+    ("odd", "why"),
+    [({"early": 1}, "some ended early"), ({"errors": {"BUSY": 1}}, "the run had errors")],
+)
+def test_an_expiry_that_went_wrong_meets_no_goal(odd: dict[str, Any], why: str) -> None:
+    """Leases that end early are not late, and others who are refused do not wait."""
+    one = {"leases": goals.LEASES, "last_late_ms": 1.0, **odd}
+
+    found = list(verdicts({"command": "expiry", "results": one}).values())
+
+    assert found.count((None, f"not met: {why}")) == 3
+
+
+@pytest.mark.parametrize(("shown", "judged"), [(1, (79.0, "not met")), (3, (9.0, "met"))])
+def test_a_tail_is_the_median_of_all_rounds(shown: int, judged: tuple[float, str]) -> None:
+    """The round with the middle p50 had the best p99. A later run, which is none of the three, stands by itself."""
+    loops = [
+        {"rate": goals.OPEN_RATE, "p50_ms": p50_ms, "p99_ms": p99_ms}
+        for p50_ms, p99_ms in ((1.0, 79.0), (2.0, 12.0), (3.0, 250.0), (2.0, 9.0))
+    ]
+
+    found = verdicts(
+        {"command": "compare", "results": {"open_67000_rounds": {"raftlock": loops[:3]}}},
+        {"command": "latency", "results": [loops[shown]]},
+    )
+
+    assert found["open loop 67,000/s", "p99 ms"] == judged

@@ -24,9 +24,9 @@ def expired(late_ms: float | None, p99_ms: float) -> dict[str, Any]:
 
 
 def test_a_system_that_failed_is_told_from_one_without_the_workload() -> None:
-    """A round that failed is the worst, and the figures below are of the round that is shown."""
+    """A round that failed is the worst, and each time has a median of its own."""
     rounds = {
-        "raftlock": [expired(30.0, 3.0), {"left_out": "its command failed"}, expired(10.0, 1.0)],
+        "raftlock": [expired(30.0, 3.0), {"left_out": "its command failed"}, expired(10.0, 5.0)],
         "etcd": [expired(None, 7.0)] * 3,
         "zookeeper": [{"left_out": NO_LEASES}] * 3,
     }
@@ -34,7 +34,7 @@ def test_a_system_that_failed_is_told_from_one_without_the_workload() -> None:
     assert rows_of(expiry={}, expiry_rounds=rounds) == [
         ["mass expiry, the last is late by ms", "30 (100%, 1 of 3 without a figure)", "failed", "-"],
         ["of so many leases", "9", "9", "-"],
-        ["others' p99 ms meanwhile", "3", "7", "-"],
+        ["others' p99 ms meanwhile", "5 (50%, 1 of 3 without a figure)", "7 (0%)", "-"],
     ]  # fmt: skip
 
 

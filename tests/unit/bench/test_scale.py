@@ -382,3 +382,21 @@ def test_a_node_keeps_up_when_it_has_what_there_was_and_is_near_the_leader(
     monkeypatch.setattr(scale, "leaders_index", AsyncMock(return_value=leader))
 
     assert asyncio.run(scale.keeps_up(Mock(), Mock(applied_index=applied), 1_000)) == kept_up
+
+
+def test_the_cost_of_keeping_is_printed_with_its_intervals(monkeypatch: Any) -> None:
+    """The turns lose 1 to 30 % of the rate, and take a tenth of that of two idle cores."""
+    percents = range(1, 31)
+    idle = [cores for percent in percents for cores in (0.1 + percent / 500, 0.1)]
+    rates = [100 - percent for percent in percents], [100] * 30
+    for name in ("caught_up", "find_leader"):
+        monkeypatch.setattr(scale, name, AsyncMock())
+    monkeypatch.setattr(scale, "idle_share", AsyncMock(side_effect=idle))
+    monkeypatch.setattr(scale, "in_turns", AsyncMock(return_value=rates))
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1})
+
+    keeping = asyncio.run(scale.keeping_cost(Mock(), Held([], paused=nullcontext), 1.0))
+
+    shown = scale.show("renewed", [size(10, keeping=keeping)])
+    assert "15.5% (10.0% to 21.0%) of the op/s" in shown
+    assert "(1.0% to 2.1%) of the processors" in shown
