@@ -46,6 +46,25 @@ class _Head(NamedTuple):
     data: bytes
 
 
+class _ReadAhead:
+    """One pass over a file. Each session and each queue is a chunk of its own: too many to ask the disk for each."""
+
+    def __init__(self, disk: Disk, name: str) -> None:
+        self._disk = disk
+        self.name = name
+        self.size = disk.size(name)
+        self._window = b""
+        self._offset = 0
+
+    def pread(self, offset: int, size: int) -> bytes:
+        """Return what `Disk.pread` does."""
+        at = offset - self._offset
+        if at < 0 or at + size > len(self._window):
+            self._window = self._disk.pread(self.name, offset, max(size, _READ_SIZE))
+            self._offset, at = offset, 0
+        return self._window[at : at + size]
+
+
 class SnapshotWriter:
     """Writes one snapshot to a temporary file, or as an increment to the end of the file of `base`.
 
@@ -158,12 +177,12 @@ class SnapshotFiles:
 
     def chunks(self, meta: SnapshotMeta) -> Iterator[bytes]:
         """Return the chunks of all layers of a snapshot, each verified; the file as a whole is, once all are taken."""
-        name, end = file_name(meta), 0
+        file, end = _ReadAhead(self._disk, file_name(meta)), 0
         while end < meta.size:
-            for offset, size in _spans(self._disk, name, _read_head(self._disk, name, end)):
+            for offset, size in _spans(file, _read_head(file, end)):
                 end = offset
                 if size != _END:
-                    yield self._disk.pread(name, offset, size)
+                    yield file.pread(offset, size)
 
     def store_chunk(self, meta: SnapshotMeta, offset: int, data: bytes) -> int:
         """Store a part of a received snapshot, in order. Return the offset that comes next."""
@@ -225,72 +244,73 @@ def read_meta(disk: Disk, name: str) -> SnapshotMeta:
 
 def _verified(disk: Disk, name: str, *, last: str) -> SnapshotMeta:
     """Verify a file's layers up to the one whose name is `last`, and return what names that."""
-    end, base_sha256 = 0, b""
+    file, end, base_sha256 = _ReadAhead(disk, name), 0, b""
     while True:
-        head = _read_head(disk, name, end)
+        head = _read_head(file, end)
         if head.base_sha256 != base_sha256:
             raise Damaged(file=name, offset=end, problem="an increment to another snapshot")
         sha256 = hashlib.sha256()
-        end, _ = max(_spans(disk, name, head, sha256.update))
+        end, _ = max(_spans(file, head, sha256.update))
         base_sha256 = sha256.digest()
         if file_name(head.meta) == last:
             return head.meta._replace(size=end, sha256=base_sha256)
-        if end == disk.size(name):
+        if end == file.size:
             problem = f"it says it is {file_name(head.meta)}"
             raise Damaged(file=name, offset=head.offset, problem=problem)
 
 
-def _read_head(disk: Disk, name: str, offset: int) -> _Head:
+def _read_head(file: _ReadAhead, offset: int) -> _Head:
     """Return the head of the layer that begins at an offset."""
-    start = disk.pread(name, offset, len(MAGIC) + _SIZES.size)
+    start = file.pread(offset, len(MAGIC) + _SIZES.size)
     if len(start) != len(MAGIC) + _SIZES.size or not start.startswith(MAGIC):
-        raise Damaged(file=name, offset=offset, problem="it does not begin as a snapshot does")
+        raise Damaged(file=file.name, offset=offset, problem="it does not begin as a snapshot does")
     size, crc = _SIZES.unpack(start[len(MAGIC) :])
     at = offset + len(start)
-    head = disk.pread(name, at, min(size, _HEAD_SIZE_MAX))
+    head = file.pread(at, min(size, _HEAD_SIZE_MAX))
     if len(head) != size or crc32c(head) != crc:
-        raise Damaged(file=name, offset=at, problem="the head is damaged")
+        raise Damaged(file=file.name, offset=at, problem="the head is damaged")
     try:
         fields: Any = unpack(head)
         index, term, stamp_us, wall_us, membership, base = fields if offset else (*fields, b"")
     except (BadFrame, TypeError, ValueError) as error:
-        raise Damaged(file=name, offset=at, problem=str(error)) from error
+        raise Damaged(file=file.name, offset=at, problem=str(error)) from error
     numbers = (index, term, stamp_us, wall_us)
     if any(type(n) is not int or n < 0 for n in numbers) or not isinstance(membership, bytes):
-        raise Damaged(file=name, offset=at, problem=f"the head says {fields!r:.120}")
+        raise Damaged(file=file.name, offset=at, problem=f"the head says {fields!r:.120}")
     meta = SnapshotMeta(Index(index), Term(term), stamp_us, wall_us, membership, 0, b"")
     return _Head(meta, base, offset, start + head)
 
 
 def _spans(
-    disk: Disk, name: str, head: _Head, seen: Callable[[bytes], None] = lambda _: None
+    file: _ReadAhead, head: _Head, seen: Callable[[bytes], None] = lambda _: None
 ) -> Iterator[tuple[int, int]]:
     """Yield offset and size of each chunk of a layer, verified; at last the offset behind the layer, and _END.
 
-    `seen` gets all bytes of the layer. No more than _READ_SIZE of them are in memory.
+    `seen` gets all bytes of the layer. It takes them _READ_SIZE at a time, however large a chunk is.
     """
     offset, layer_crc = head.offset + len(head.data), crc32c(head.data)
     seen(head.data)
-    file_size = disk.size(name)
     while True:
-        sizes = disk.pread(name, offset, _SIZES.size)
+        sizes = file.pread(offset, _SIZES.size)
         if len(sizes) != _SIZES.size:
-            raise Damaged(file=name, offset=offset, problem="the file ends before its end")
+            raise Damaged(file=file.name, offset=offset, problem="the file ends before its end")
         seen(sizes)
         size, crc = _SIZES.unpack(sizes)
         begin = offset + _SIZES.size
         if size == _END:
             if crc != layer_crc:
-                raise Damaged(file=name, offset=offset, problem="a layer's checksum does not fit")
+                raise Damaged(
+                    file=file.name, offset=offset, problem="a layer's checksum does not fit"
+                )
             yield begin, _END
             return
         layer_crc = crc32c(sizes, layer_crc)
         chunk_crc = 0
-        for at in range(begin, min(begin + size, file_size), _READ_SIZE):
-            part = disk.pread(name, at, min(_READ_SIZE, begin + size - at))
+        for at in range(begin, min(begin + size, file.size), _READ_SIZE):
+            part = file.pread(at, min(_READ_SIZE, begin + size - at))
             chunk_crc, layer_crc = crc32c(part, chunk_crc), crc32c(part, layer_crc)
             seen(part)
-        if begin + size > file_size or chunk_crc != crc:
-            raise Damaged(file=name, offset=offset, problem="a chunk is damaged")
+        if begin + size > file.size or chunk_crc != crc:
+            raise Damaged(file=file.name, offset=offset, problem="a chunk is damaged")
         yield begin, size
         offset = begin + size

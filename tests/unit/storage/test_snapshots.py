@@ -301,3 +301,25 @@ def test_a_chunk_longer_than_its_file_is_refused() -> None:
     chunk = (9_999).to_bytes(4, "big") + crc32c(b"abc").to_bytes(4, "big") + b"abc"
 
     assert refusal(MemoryDisk({NAME: head + chunk})) == (NAME, HEAD_SIZE, "a chunk is damaged")
+
+
+@given(st.lists(st.binary(max_size=50), max_size=6), st.integers(1, 100))
+def test_chunks_come_back_wherever_a_read_ends(chunks: list[bytes], read_size: int) -> None:
+    """Within a size, within a chunk, or several times within one."""
+    files = SnapshotFiles(saved(*chunks))
+
+    with patch("raftlock.storage.snapshots._READ_SIZE", read_size):
+        meta = files.recover()
+        assert meta is not None
+        assert list(files.chunks(meta)) == chunks
+
+
+def test_many_small_chunks_are_read_together() -> None:
+    """Once to verify them, and once to load them. Five reads for each were most of a start with many sessions."""
+    disk = saved(*[b"session"] * 1_000)
+    files = SnapshotFiles(disk)
+
+    with patch.object(disk, "pread", wraps=disk.pread) as pread:
+        meta = files.recover()
+        assert meta is not None
+        assert (len(list(files.chunks(meta))), pread.call_count) == (1_000, 2)
