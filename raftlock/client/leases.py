@@ -121,7 +121,7 @@ class Leases:
     def renew_soon(self, session_id: int) -> None:
         """Let the leases of their own that a session acquired be renewed at once: a loss is learned by the answer."""
         for handle in self._held:
-            if not handle.in_session and handle.session == session_id:
+            if handle.renews and not handle.in_session and handle.session == session_id:
                 handle.next_renew_us = self._asking.now_us
                 self._look_again(handle)
 

@@ -1,11 +1,13 @@
 """A client's session: counts and gaps (L9), letting go (L11), cancelling (R3, R4), and what hides behind an end (R9)."""
 
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from raftlock.client.errors import OutcomeUnknown
 from raftlock.client.handles import HandleState
+from raftlock.client.timetable import Timetable
 from raftlock_wire.messages import Event, GrantState, ListBy, Op
 from raftlock_wire.status import Status
 from tests.unit.client.scripted import SECOND, SESSION, SESSION_TTL_US, Scripted, info
@@ -58,6 +60,19 @@ def test_a_gap_is_listed_before_anything_is_extended() -> None:
     listed(client, info(token=100))
 
     assert (unextended, client.deadline(handle) > before, client.lost) == (before, True, [])
+
+
+def test_a_gap_sets_no_times_for_leases_that_are_left_to_run_out() -> None:
+    """A failover often makes one, and a program may have left very many."""
+    client = Scripted()
+    client.hold(ttl_ms=60_000, renews=False)
+    client.wait(THIRD)
+    client.keep_alive(count=1)
+
+    with patch.object(Timetable, "keep") as keep:
+        listed(client)
+
+    keep.assert_not_called()
 
 
 def test_a_session_is_listed_over_a_connection_that_carries_it() -> None:
