@@ -8,6 +8,7 @@ meanwhile: nothing acknowledged is lost, never two holders, tokens only grow. Pe
 import argparse
 import asyncio
 import contextlib
+import gc
 import random
 import sys
 import tempfile
@@ -83,6 +84,9 @@ async def struck(
             hit = [leader] if victims == "leader" else list(range(len(running.addresses)))
             if load.done():
                 await load
+            # All clients are in this process. A full collection over the locks that they have kept so far stops them for
+            # up to 250 ms, which would pass for a gap of the servers.
+            gc.freeze()
             at = time.monotonic()
             for number in hit:
                 fault.strike(running, number)

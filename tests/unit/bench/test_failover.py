@@ -1,9 +1,17 @@
 """What `bench failover` says of a long gap."""
 
+import asyncio
+import gc
 import logging
+import time
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
+import pytest
+
+from bench import failover
 from bench.failover import line
+from bench.gaps import Probe
 from bench.logged import OF_FAILOVER, following, logged
 from raftlock.telemetry.logs import JsonFormatter
 
@@ -23,3 +31,32 @@ def test_the_longest_gap_is_told_by_what_the_nodes_logged(tmp_path: Path) -> Non
     text = line("raftlock", "kill", {"faults": 2, "said": said, **gaps})
 
     assert text.endswith("after that fault: 500 ms: node 2 elected, 750 ms: node 1 serving")
+
+
+def test_the_collector_passes_over_what_clients_kept_before_a_fault(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Else its pauses grow with each fault, and become the longest gaps."""
+    kept: list[list[str]] = []
+    looked_at: list[bool] = []
+
+    async def load(_: object, probe: Probe, __: int) -> None:
+        probe.witness().granted_at.append(time.monotonic())
+        kept.append(["a lock"])
+
+    def strike(*_: object) -> None:
+        looked_at.append(any(one is kept[-1] for one in gc.get_objects()))
+        kept.append(["another lock"])
+
+    for name in ("leader_of", "_served"):
+        monkeypatch.setattr(failover, name, AsyncMock())
+    monkeypatch.setattr(failover, "WARM_UP_S", 0)
+    monkeypatch.setattr(failover, "BETWEEN_S", (0, 0))
+    system, fault = Mock(acquire_all_the_time=load), Mock(strike=strike)
+
+    try:
+        asyncio.run(failover.struck(system, Mock(), fault, times=2))
+    finally:
+        gc.unfreeze()
+
+    assert looked_at == [False, False]
