@@ -254,8 +254,8 @@ def _no_except(data: bytes, *, array_count_max: int = 4_096) -> Any:
 
 def _quadratic(self: SnapshotFiles, meta: Any) -> Any:
     """Sum up all sizes for each chunk."""
-    name = snapshots.file_name(meta)
-    spans = list(snapshots._spans(self._disk, name, snapshots._read_head(self._disk, name, 0)))
+    file = snapshots._ReadAhead(self._disk, snapshots.file_name(meta))
+    spans = list(snapshots._spans(file, snapshots._read_head(file, 0)))
     for offset, _ in spans:
         for begin, size in spans:
             offset += begin + size
