@@ -5,14 +5,16 @@ left to expire. A run goes on where the file ends, on a new cluster, so evidence
 judged within a run, since each begins with an empty node. With --full the load is all that the cluster takes: nothing fails,
 so every election is a false one.
 
-A shared machine may itself become slower in half an hour. So every few minutes the same load goes in short turns to the
-cluster and to a new one: a cluster that ages falls behind that one more and more, and a slower machine hits both.
+A shared machine may itself become slower in half an hour. So each minute says how fast its processor and its disk were.
+With --twin the same load goes every few minutes in short turns to the cluster and to a new one: a cluster that ages falls
+behind that one more and more, and a slower machine hits both. Those turns leave locks and sessions behind, and so cost memory.
 
 Much of a small node's memory is its log, whose length goes by the size of the last snapshot (`log_size_due`). So each minute
 names the largest snapshot so far, and a small --snapshot-log-size takes that cause of growth away.
 """
 
 import argparse
+import asyncio
 import json
 import statistics
 import time
@@ -25,7 +27,7 @@ import uvloop
 from bench.arithmetic import latency_summary, mean_ratio, slope
 from bench.cluster import STALL, OwnCluster, own_cluster
 from bench.open_loop import OpenTally, open_loop
-from bench.process import cpu_s, descriptors, rss, statuses
+from bench.process import CpuMeter, descriptors, rss, statuses
 from bench.report import (
     Ticks,
     add_common,
@@ -48,6 +50,8 @@ GROWTH_MAX = 0.02
 LATENCY_GROWTH_MAX = 0.25
 """The same for latency, which a busy machine moves."""
 LATENCIES_MAX = 100_000
+LOOKS_A_MINUTE = 60
+SYNC = "raftlock_wal_sync_duration_seconds"
 TWIN_EVERY_MINUTES = 3
 TWIN_WARM_UP_ROUNDS = 4
 """They last longer than a lease, and do not count: a new cluster has nothing to expire yet, and its start keeps the disk busy."""
@@ -77,15 +81,41 @@ async def load(
     return tally
 
 
+async def footprint(pids: list[int], seconds: float) -> dict[str, int]:
+    """Watch the nodes for so long. Return the median memory of the largest, and the sum of the fewest descriptors of each.
+
+    A single look says whether a snapshot happens to be under way. What has leaked is there at every look.
+    """
+    memory, opened = [], []
+    for _ in range(LOOKS_A_MINUTE):
+        await asyncio.sleep(seconds / (LOOKS_A_MINUTE + 1))
+        memory.append(max(map(rss, pids)))
+        opened.append(list(map(descriptors, pids)))
+    return {
+        "rss_bytes": statistics.median_low(memory),
+        "descriptors": sum(map(min, zip(*opened, strict=True))),
+    }
+
+
+def mean_sync_ms(before: dict[str, float], after: dict[str, float]) -> float | None:
+    """Return how long a write of a node's log took between two readings of its metrics; None: there was none."""
+    took_s, syncs = (after[key] - before[key] for key in (f"{SYNC}_sum", f"{SYNC}_count"))
+    return round(took_s / syncs * 1e3, 3) if syncs else None
+
+
 async def minute(
     cluster: OwnCluster, *, number: int, rate: float | None, connections: int, seconds: float
 ) -> dict[str, Any]:
-    """Run one minute's load on new connections, and look at the nodes after it."""
+    """Run one minute's load on new connections, and look at the nodes during and after it."""
     leader = await find_leader(cluster.endpoints)
-    began, ticks = time.time(), Ticks.now()
-    tally = await load(leader, rate=rate, connections=connections, seconds=seconds)
+    pids = [node.pid for node in (await statuses(cluster.endpoints)).values()]
+    began, ticks, before, meter = time.time(), Ticks.now(), cluster.metrics(leader), CpuMeter(pids)
+    with meter:
+        tally, taken = await asyncio.gather(
+            load(leader, rate=rate, connections=connections, seconds=seconds),
+            footprint(pids, seconds),
+        )
     nodes = await statuses(cluster.endpoints)
-    pids = [node.pid for node in nodes.values()]
     # A sample: the nodes would rest for seconds while millions are looked at.
     latency = latency_summary(tally.latencies[:: 1 + len(tally.latencies) // LATENCIES_MAX])
     return {
@@ -99,9 +129,10 @@ async def minute(
         "max_ms": round(max(tally.latencies, default=0) * 1e3, 3),
         "yardstick_ms": yardstick_ms(),
         "steal": Ticks.now().steal_since(ticks),
-        "rss_bytes": max(rss(pid) for pid in pids),
+        "sync_ms": mean_sync_ms(before, cluster.metrics(leader)),
+        "nodes_us_per_operation": round(meter.used_s * 1e6 / max(1, len(tally.latencies)), 3),
+        **taken,
         "largest_snapshot_bytes": cluster.largest_snapshot(),
-        "descriptors": max(descriptors(pid) for pid in pids),
         "locks": max(node.locks for node in nodes.values()),
         "sessions": max(node.sessions for node in nodes.values()),
         "term": max(node.term for node in nodes.values()),
@@ -118,13 +149,15 @@ async def turn(
     """Load a cluster for a short while, and return the figures OF_TWIN. Add what was refused to `errors`."""
     leader = await find_leader(cluster.endpoints)
     pids = [node.pid for node in (await statuses(cluster.endpoints)).values()]
-    seconds, before_s = options.minute_seconds / TURNS_A_MINUTE, sum(map(cpu_s, pids))
-    tally = await load(leader, rate=options.rate, connections=options.connections, seconds=seconds)
-    used_s = sum(map(cpu_s, pids)) - before_s
+    seconds, meter = options.minute_seconds / TURNS_A_MINUTE, CpuMeter(pids)
+    with meter:
+        tally = await load(
+            leader, rate=options.rate, connections=options.connections, seconds=seconds
+        )
     errors.update(tally.statuses)
     return {
         "p50_ms": latency_summary(tally.latencies)["p50_ms"],
-        "nodes_us_per_operation": used_s * 1e6 / max(1, len(tally.latencies)),
+        "nodes_us_per_operation": meter.used_s * 1e6 / max(1, len(tally.latencies)),
     }
 
 
@@ -224,7 +257,7 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
                 seconds=options.minute_seconds,
             )
         )
-        if (of_run + 1) % TWIN_EVERY_MINUTES == 0:
+        if options.twin and (of_run + 1) % TWIN_EVERY_MINUTES == 0:
             errors = Counter[str](sample["errors"])
             sample |= {"twins": beside_new(cluster, options, errors), "errors": errors}
         sample |= {"run": run_number, "minute_of_run": of_run, "elections": sample["term"] - term}
@@ -234,7 +267,7 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
         with file.open("a") as lines:
             lines.write(json.dumps(sample) + "\n")
         print(
-            f"minute {number}: p50 {sample['p50_ms']:.3g} ms, p99 {sample['p99_ms']:.3g} ms, "
+            f"minute {number}: p50 {sample['p50_ms']:,.1f} ms, p99 {sample['p99_ms']:,.1f} ms, "
             f"{sample['rss_bytes'] >> 20} MiB, {sample['descriptors']} descriptors, errors {dict(sample['errors']) or 'none'}",
             flush=True,
         )
@@ -259,10 +292,7 @@ def run(options: argparse.Namespace) -> int:
         )
         for key, one in judged.items()
     ]
-    errors: dict[str, int] = {}
-    for sample in samples:
-        for name, number in sample["errors"].items():
-            errors[name] = errors.get(name, 0) + number
+    errors = dict(sum((Counter(sample["errors"]) for sample in samples), Counter[str]()))
     elections = sum(sample.get("elections", 0) for sample in samples)
     print(table(("what", "first", "last", "growth an hour", "flat"), rows))
     aged = ageing(samples)
@@ -286,6 +316,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--minute-seconds", type=positive, default=60.0, metavar="S", help="of load in each (default: 60)")  # fmt: skip
     parser.add_argument("--rate", type=positive, default=30_000.0, help="operations a second: half of what the machine does (default: 30000)")  # fmt: skip
     parser.add_argument("--full", dest="rate", action="store_const", const=None, help="as much as the cluster takes, 8 x 256 in flight")  # fmt: skip
+    parser.add_argument("--twin", action="store_true", help=f"every {TWIN_EVERY_MINUTES} minutes, short turns beside a new cluster; they cost memory")  # fmt: skip
     parser.add_argument("--connections", type=count, default=50, help="new ones each minute (default: 50)")  # fmt: skip
     parser.add_argument("--snapshot-log-size", type=count, metavar="BYTES", help="of log between snapshots at most (default: a node's)")  # fmt: skip
     parser.add_argument("--samples", default="soak.jsonl", metavar="FILE", help="a line a minute; a run goes on where it ends (default: soak.jsonl)")  # fmt: skip

@@ -108,6 +108,29 @@ def test_a_new_cluster_counts_when_its_locks_expire_too(monkeypatch: pytest.Monk
     assert twins["new"] == twins["old"]
 
 
+@pytest.mark.parametrize("leaked", [0, 1])
+def test_a_minute_counts_what_stays_and_not_what_comes_and_goes(
+    leaked: int, monkeypatch: Any
+) -> None:
+    """At each look one of two nodes has a snapshot's file open. The one that leaks is not the one with the clients."""
+    opened = {1: itertools.cycle([80, 81]), 2: itertools.cycle([31 + leaked, 30 + leaked])}
+    memory = {1: itertools.cycle([190, 200, 250]), 2: itertools.repeat(150)}
+    monkeypatch.setattr(soak, "descriptors", lambda pid: next(opened[pid]))
+    monkeypatch.setattr(soak, "rss", lambda pid: next(memory[pid]))
+
+    taken = asyncio.run(soak.footprint([1, 2], 0))
+
+    assert taken == {"rss_bytes": 200, "descriptors": 110 + leaked}
+
+
+def test_the_syncs_of_a_minute_leave_out_those_before() -> None:
+    """A disk that becomes slow late in a run would else hardly show."""
+    before = {f"{soak.SYNC}_sum": 1.0, f"{soak.SYNC}_count": 1_000.0}
+    after = {f"{soak.SYNC}_sum": 1.5, f"{soak.SYNC}_count": 1_010.0}
+
+    assert (soak.mean_sync_ms(before, after), soak.mean_sync_ms(after, after)) == (50, None)
+
+
 def test_a_line_that_was_cut_off_is_no_minute(tmp_path: Path) -> None:
     """A soak that was killed while it wrote goes on behind the last whole line."""
     file = tmp_path / "soak.jsonl"
