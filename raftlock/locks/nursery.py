@@ -22,6 +22,9 @@ AGED_SLICE = 1_000
 CENSUS_GRANTS = 4_096
 YOUNG_PERCENT = 25
 """After each so many grants: the nursery pays if at least so many in a hundred ended young meanwhile."""
+SHRINK_EVERY = 4
+"""One that does not pay has room for one grant less with each so many new ones. Emptied at once, it holds all nodes up at the
+same entry (bench/PROFILE.md, "The open loop")."""
 _stamp_us = itemgetter(Grant._fields.index("stamp_us"))
 
 
@@ -32,14 +35,15 @@ class Tenuring:
         self._nursery = nursery
         self._pays = True
         self._made_count = self._young_count = 0
-        self._settled = False
-        """Whether nothing had to leave since the last entry. To look passes over all that left before."""
+        self._in_vain_count = 0
+        """Grants that were made since it paid last."""
+        self._oldest_us = 0
+        """No grant in it is older. To look for the oldest one passes over all that left before it."""
 
     def applied(self, applied: Applied, *, token: int, held: int) -> None:
         """Count what an entry granted and ended. `token` is the last one, and `held` how many grants the table has."""
-        self._settled = False
         if held <= NURSERY_MAX:
-            self._pays = True
+            self._pays, self._in_vain_count = True, 0
             return
         # By their tokens, and not by where they lay: else a nursery that is kept empty could never pay again.
         old = token - NURSERY_MAX
@@ -48,19 +52,20 @@ class Tenuring:
         if self._made_count >= CENSUS_GRANTS:
             self._pays = self._young_count * 100 >= self._made_count * YOUNG_PERCENT
             self._made_count = self._young_count = 0
+        self._in_vain_count = 0 if self._pays else self._in_vain_count + len(applied.made)
 
     @property
     def _excess(self) -> int:
-        return len(self._nursery) - (NURSERY_MAX if self._pays else 0)
+        return len(self._nursery) - max(0, NURSERY_MAX - self._in_vain_count // SHRINK_EVERY)
 
     def has_due(self, stamp_us: int) -> bool:
         """Return whether `due` would name any grant."""
         if self._excess > 0:
             return True
-        if len(self._nursery) <= NURSERY_FEW or self._settled:
+        if len(self._nursery) <= NURSERY_FEW or stamp_us - self._oldest_us <= NURSERY_US:
             return False
-        self._settled = stamp_us - _stamp_us(next(iter(self._nursery.values()))) <= NURSERY_US
-        return not self._settled
+        self._oldest_us = _stamp_us(next(iter(self._nursery.values())))
+        return stamp_us - self._oldest_us > NURSERY_US
 
     def due(self, stamp_us: int) -> list[str]:
         """Return the resources whose grants are too many or too old, the oldest first: a slice a call."""

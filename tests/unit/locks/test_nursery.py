@@ -16,6 +16,7 @@ def small_nursery(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nursery, "NURSERY_MAX", 4)
     monkeypatch.setattr(nursery, "NURSERY_FEW", 1)
     monkeypatch.setattr(nursery, "CENSUS_GRANTS", 8)
+    monkeypatch.setattr(nursery, "SHRINK_EVERY", 1)
 
 
 def full() -> dict[str, Any]:
@@ -29,19 +30,35 @@ def test_what_is_old_leaves_but_for_a_few(later_us: int, due: str) -> None:
     assert "".join(Tenuring(full()).due(NURSERY_US + later_us)) == due
 
 
-def test_a_settled_nursery_is_not_looked_at_before_the_next_entry(
+def test_a_settled_nursery_is_not_looked_at_before_a_grant_may_be_old(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """To find its oldest grant, a dict passes over all that left before it: 0.1 ms of every idle turn after a fill."""
-    tenuring, look = Tenuring(full()), Mock(return_value=0)
+    tenuring, look = Tenuring(full()), Mock(return_value=7)
     monkeypatch.setattr(nursery, "_stamp_us", look)
 
-    for _ in range(2):
+    for later_us in range(8):
         tenuring.applied(Applied(), token=4, held=4)
-        for _ in range(5):
-            tenuring.due(0)
+        assert not tenuring.has_due(NURSERY_US + later_us)
 
-    assert look.call_count == 2
+    assert look.call_count == 1
+    assert tenuring.has_due(NURSERY_US + 8)
+
+
+def test_a_nursery_that_stops_paying_is_emptied_in_step_with_new_grants(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """All at once, each wave of acquires held all nodes up at the same entry: the p99 of an open loop was 90 ms."""
+    monkeypatch.setattr(nursery, "SHRINK_EVERY", 2)
+    log, sizes = Log(), ""
+    session = log.open()
+
+    for n in range(1, 22):
+        log.acquire(session, f"{n}", n=n)
+        log.table.settle()
+        sizes += str(len(log.table.nursery))
+
+    assert sizes == "1234" + "4" * nursery.CENSUS_GRANTS + "332211000"
 
 
 @pytest.mark.parametrize(
