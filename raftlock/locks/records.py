@@ -166,8 +166,9 @@ class Session:
             address=self.address,
         )
         copied.count, copied.ended = self.count, self.ended
-        copied.slots, copied.locks = dict(self.slots), dict(self.locks)
-        copied.cut, copied.waiting = dict(self.cut), dict(self.waiting)
+        # Not `dict(...)`: once a key has gone, that inserts all others anew, and takes three times as long.
+        copied.slots, copied.locks = self.slots.copy(), self.locks.copy()
+        copied.cut, copied.waiting = self.cut.copy(), self.waiting.copy()
         return copied
 
 
