@@ -3,6 +3,7 @@
 It owns how long they stay. That goes by how many are released young, as the tenuring of a generational collector does (Ungar
 and Jackson, "Tenuring Policies for Generation-Based Storage Reclamation", OOPSLA 1988). Where nearly all outlive the nursery
 they leave at once: they and their buckets are in the processor's cache then, and later they are not (bench: turnover).
+Those that are there already stay until they are old. To pack them all at once would hold up every node at the same entry.
 """
 
 from itertools import islice, takewhile
@@ -22,9 +23,6 @@ AGED_SLICE = 1_000
 CENSUS_GRANTS = 4_096
 YOUNG_PERCENT = 25
 """After each so many grants: the nursery pays if at least so many in a hundred ended young meanwhile."""
-SHRINK_EVERY = 4
-"""One that does not pay has room for one grant less with each so many new ones. Emptied at once, it holds all nodes up at the
-same entry (bench/PROFILE.md, "The open loop")."""
 _stamp_us = itemgetter(Grant._fields.index("stamp_us"))
 
 
@@ -35,15 +33,15 @@ class Tenuring:
         self._nursery = nursery
         self._pays = True
         self._made_count = self._young_count = 0
-        self._in_vain_count = 0
-        """Grants that were made since it paid last."""
+        self._room = NURSERY_MAX
+        """How many may stay. Where it does not pay, that is those from before."""
         self._oldest_us = 0
         """No grant in it is older. To look for the oldest one passes over all that left before it."""
 
     def applied(self, applied: Applied, *, token: int, held: int) -> None:
         """Count what an entry granted and ended. `token` is the last one, and `held` how many grants the table has."""
         if held <= NURSERY_MAX:
-            self._pays, self._in_vain_count = True, 0
+            self._pays, self._room = True, NURSERY_MAX
             return
         # By their tokens, and not by where they lay: else a nursery that is kept empty could never pay again.
         old = token - NURSERY_MAX
@@ -52,29 +50,35 @@ class Tenuring:
         if self._made_count >= CENSUS_GRANTS:
             self._pays = self._young_count * 100 >= self._made_count * YOUNG_PERCENT
             self._made_count = self._young_count = 0
-        self._in_vain_count = 0 if self._pays else self._in_vain_count + len(applied.made)
+        before = max(0, len(self._nursery) - len(applied.made))
+        self._room = NURSERY_MAX if self._pays else min(self._room, before)
 
     @property
     def _excess(self) -> int:
-        return len(self._nursery) - max(0, NURSERY_MAX - self._in_vain_count // SHRINK_EVERY)
+        return len(self._nursery) - self._room
+
+    @property
+    def _beyond_few(self) -> int:
+        return len(self._nursery) - (NURSERY_FEW if self._pays else 0)
 
     def has_due(self, stamp_us: int) -> bool:
         """Return whether `due` would name any grant."""
         if self._excess > 0:
             return True
-        if len(self._nursery) <= NURSERY_FEW or stamp_us - self._oldest_us <= NURSERY_US:
+        if self._beyond_few <= 0 or stamp_us - self._oldest_us <= NURSERY_US:
             return False
         self._oldest_us = _stamp_us(next(iter(self._nursery.values())))
         return stamp_us - self._oldest_us > NURSERY_US
 
     def due(self, stamp_us: int) -> list[str]:
-        """Return the resources whose grants are too many or too old, the oldest first: a slice a call."""
+        """Return the resources whose grants are too many or too old: a slice a call."""
         nursery = self._nursery
         if not self.has_due(stamp_us):
             return []
         if self._excess > 0:
-            return list(islice(nursery, min(self._excess, SETTLE_SLICE)))
-        oldest = islice(nursery, min(len(nursery) - NURSERY_FEW, AGED_SLICE))
+            leaving = iter(nursery) if self._pays else reversed(nursery)
+            return list(islice(leaving, min(self._excess, SETTLE_SLICE)))
+        oldest = islice(nursery, min(self._beyond_few, AGED_SLICE))
         return list(
             takewhile(lambda name: stamp_us - _stamp_us(nursery[name]) > NURSERY_US, oldest)
         )

@@ -16,7 +16,6 @@ def small_nursery(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nursery, "NURSERY_MAX", 4)
     monkeypatch.setattr(nursery, "NURSERY_FEW", 1)
     monkeypatch.setattr(nursery, "CENSUS_GRANTS", 8)
-    monkeypatch.setattr(nursery, "SHRINK_EVERY", 1)
 
 
 def full() -> dict[str, Any]:
@@ -45,20 +44,18 @@ def test_a_settled_nursery_is_not_looked_at_before_a_grant_may_be_old(
     assert tenuring.has_due(NURSERY_US + 8)
 
 
-def test_a_nursery_that_stops_paying_is_emptied_in_step_with_new_grants(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """All at once, each wave of acquires held all nodes up at the same entry: the p99 of an open loop was 90 ms."""
-    monkeypatch.setattr(nursery, "SHRINK_EVERY", 2)
-    log, sizes = Log(), ""
-    session = log.open()
+def test_a_nursery_that_stops_paying_keeps_its_grants_until_they_are_old() -> None:
+    """Packed at once, each wave of acquires held all nodes up at the same entry: the p99 of an open loop was 100 ms."""
+    log = Log()
+    session, table = log.open(), log.table
 
     for n in range(1, 22):
         log.acquire(session, f"{n}", n=n)
-        log.table.settle()
-        sizes += str(len(log.table.nursery))
+        table.settle()
 
-    assert sizes == "1234" + "4" * nursery.CENSUS_GRANTS + "332211000"
+    before_the_census = ["8", "9", "10", "11"]
+    assert list(table.nursery) == before_the_census
+    assert table.tenuring.due(table.stamp_us + NURSERY_US + 1) == before_the_census
 
 
 @pytest.mark.parametrize(
