@@ -37,13 +37,12 @@ class Lock:
         self._client = client
         self._handle = handle
         self._pid = os.getpid()
-        self.lost = asyncio.Event()
-        """Set when the lock is over or can no longer be known to be held."""
-        self._callbacks: list[Callable[[Lock], None]] = []
+        self._is_lost = handle.state is HandleState.LOST
+        """It may be, between its grant and this moment, when nobody listened yet."""
+        self._lost: asyncio.Event | None = None
+        """Made when somebody asks for it: it is larger than all the rest of a lock."""
+        self._callbacks: tuple[Callable[[Lock], None], ...] = ()
         handle.on_lost = self._on_lost
-        if handle.state is HandleState.LOST:
-            # Between its grant and this moment, when nobody listened yet.
-            self.lost.set()
         self._body: asyncio.Task[Any] | None = None
         self._cancelling = 0
         self._cancelled = False
@@ -131,16 +130,25 @@ class Lock:
         """Return the seconds until the deadline, as it stands; renewals move it."""
         return max(0.0, (self._client.deadline_us(self._handle) - client_now_us()) / 1e6)
 
+    @property
+    def lost(self) -> asyncio.Event:
+        """Return an event that is set when the lock is over or can no longer be known to be held."""
+        if self._lost is None:
+            self._lost = asyncio.Event()
+            if self._is_lost:
+                self._lost.set()
+        return self._lost
+
     def on_lost(self, callback: "Callable[[Lock], None]") -> None:
         """Call `callback` when the lock is lost; at once if it is."""
-        if self.lost.is_set():
+        if self._is_lost:
             callback(self)
         else:
-            self._callbacks.append(callback)
+            self._callbacks += (callback,)
 
     def raise_if_lost(self) -> None:
         """Raise LockLost if the lock is over."""
-        if self.lost.is_set() or not self.held:
+        if self._is_lost or not self.held:
             raise LockLost(self.resource, self.token, self.why_lost)
 
     @property
@@ -170,8 +178,10 @@ class Lock:
 
     def _on_lost(self, handle: Handle) -> None:
         del handle
-        self.lost.set()
-        callbacks, self._callbacks = self._callbacks, []
+        self._is_lost = True
+        if self._lost is not None:
+            self._lost.set()
+        callbacks, self._callbacks = self._callbacks, ()
         for callback in callbacks:
             try:
                 callback(self)

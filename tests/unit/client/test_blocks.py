@@ -86,6 +86,21 @@ async def test_a_lock_that_was_lost_before_its_caller_had_it_says_so(node: FakeN
     assert (lock.lost.is_set(), called) == (True, [7])
 
 
+async def test_the_event_of_a_loss_is_set_whenever_it_was_asked_for(node: FakeNode) -> None:
+    """Before the loss or after it; and all who ask have the same one."""
+    async with AsyncClient([node.endpoint]) as client:
+        watched, other = [await client.acquire(name, ttl=30) for name in "ab"]
+        assert watched is not None
+        assert other is not None
+        event = watched.lost
+        assert not watched.lost.is_set()
+        for lock in watched, other:
+            assert lock.handle.on_lost is not None
+            lock.handle.on_lost(lock.handle)
+
+    assert (event.is_set(), other.lost.is_set()) == (True, True)
+
+
 async def test_who_lets_go_too_late_is_not_cancelled_behind_the_block(node: FakeNode) -> None:
     """LockLost leaves the block, and that is all: what the task awaits next is not cancelled."""
 
