@@ -46,7 +46,9 @@ HELP = "hours at half load with churn: are memory, descriptors and latency flat?
 WARM_UP_MINUTES = 3
 """A node's first minutes fill its log, its audit and its allocator."""
 GROWTH_MAX = 0.02
-"""Growth over an hour, as a share of the mean, that counts as flat for memory and descriptors."""
+"""Growth over an hour, as a share of the mean, that counts as flat for memory."""
+DESCRIPTORS_GROWTH_MAX = 0.0045
+"""The same for the sum of descriptors, about 134: 0.6 an hour, or 2 % of an idle node's."""
 LATENCY_GROWTH_MAX = 0.25
 """The same for latency, which a busy machine moves."""
 LATENCIES_MAX = 100_000
@@ -206,7 +208,7 @@ def judge(samples: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
     found: dict[str, dict[str, Any]] = {}
     for key, most in (
         ("rss_bytes", GROWTH_MAX),
-        ("descriptors", GROWTH_MAX),
+        ("descriptors", DESCRIPTORS_GROWTH_MAX),
         ("p50_ms", LATENCY_GROWTH_MAX),
         ("p99_ms", LATENCY_GROWTH_MAX),
     ):

@@ -131,6 +131,13 @@ def test_the_syncs_of_a_minute_leave_out_those_before() -> None:
     assert (soak.mean_sync_ms(before, after), soak.mean_sync_ms(after, after)) == (50, None)
 
 
+def test_one_descriptor_an_hour_is_a_leak() -> None:
+    """It must not hide among those of the other nodes and of the load."""
+    samples = [sample(n, descriptors=134 + n // 60) for n in range(240)]
+
+    assert soak.verdict(soak.judge(samples)) == "grows: descriptors"
+
+
 def test_a_line_that_was_cut_off_is_no_minute(tmp_path: Path) -> None:
     """A soak that was killed while it wrote goes on behind the last whole line."""
     file = tmp_path / "soak.jsonl"
