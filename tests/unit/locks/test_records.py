@@ -1,0 +1,19 @@
+"""The records of the lock table."""
+
+import pytest
+
+from raftlock.locks.records import Session
+
+
+@pytest.mark.parametrize("field", Session.__slots__)
+def test_a_copy_of_a_session_keeps_each_field(field: str) -> None:
+    """Also one that is added later. A snapshot streams the copy while commands change the original."""
+    session = Session(session_id=1, nonce=b"n", ttl_ms=2, rev=3, principal="p", address="a")
+    mutable = isinstance(getattr(session, field), dict)
+    setattr(session, field, {7: field} if mutable else field)
+
+    copied = session.copy()
+    if mutable:
+        getattr(session, field).clear()
+
+    assert getattr(copied, field) == ({7: field} if mutable else field)
