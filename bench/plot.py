@@ -15,6 +15,7 @@ import matplotlib as mpl
 
 mpl.use("Agg")
 from matplotlib import pyplot
+from matplotlib.ticker import LogLocator, NullFormatter
 
 from bench.plot_scale import draw_outage, draw_scale, draw_soak, one_axes
 from bench.report import NoResult, result_in
@@ -28,6 +29,15 @@ FAULTS = {
     "stop": "SIGSTOP of the leader",
     "cut": "the leader's network cut",
 }
+LEGEND = {
+    "raftlock": "raftlock: 3 nodes, fsync",
+    "etcd": "etcd: 3 nodes, fsync",
+    "zookeeper": "ZooKeeper: 3 nodes, fsync",
+    "pysyncobj": "PySyncObj: 3 nodes, no disk",
+    "redis": "Redis: 1 node, fsync",
+    "redis_memory": "Redis: 1 node, no disk",
+}
+"""A picture travels without its page, so it says itself what each system pays for."""
 
 
 def draw_compare(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> str:
@@ -41,15 +51,19 @@ def draw_compare(figure: Any, results: dict[str, Any], options: dict[str, Any]) 
             [point["operations_per_second"] for point in points],
             [point["p50_ms"] for point in points],
             marker="o",
-            label=system,
+            label=LEGEND[system],
             linewidth=2.5 if system == "raftlock" else 1.5,
         )
-        for point in points:
-            at = (point["operations_per_second"], point["p50_ms"])
-            axes.annotate(f" {point['depth']}", at, fontsize=7, color="0.4")
+        rate, p50_ms = points[-1]["operations_per_second"], points[-1]["p50_ms"]
+        axes.annotate(f"{rate:,.0f}", (rate, p50_ms), (0, 7), textcoords="offset points", ha="center", fontsize=8)  # fmt: skip
     axes.set(xscale="log", yscale="log", xlabel="operations a second", ylabel="median latency, ms")
-    axes.legend()
-    return f"Acquire and release, 8 connections, by requests in flight on each ({options['seconds']:g} s a point)"
+    axes.margins(0.07)
+    for axis in axes.xaxis, axes.yaxis:
+        axis.set_major_locator(LogLocator(subs=(1, 3)))
+        axis.set(major_formatter="{x:,.10g}", minor_formatter=NullFormatter())
+    axes.legend(fontsize=8)
+    depths = ", ".join(str(point["depth"]) for point in curve["raftlock"])
+    return f"Acquire and release: 8 connections with {depths} requests in flight on each ({options['seconds']:g} s a point)"
 
 
 def draw_latency(figure: Any, results: list[dict[str, Any]], options: dict[str, Any]) -> str:
