@@ -1,7 +1,8 @@
 """`python -m bench goals RESULT.json …`: what was measured beside what is wanted, from results written with --json.
 
-A goal is met, not met, or not measured; a run that failed has no figure, and the verdict says why. It is judged on the
-figures as they are, also on those of a busy machine, whose load average stands in each result.
+A goal is met, not met, or not measured; a run that failed has no figure, and the verdict says why. Speed is a median,
+but one round that failed is not outvoted. A goal is judged on the figures as they are, also on those of a busy machine,
+whose load average stands in each result.
 """
 
 import argparse
@@ -17,6 +18,7 @@ Results = Mapping[str, Any]
 """By command: what its latest result holds under `results`."""
 Measure = Callable[[Results], float | None]
 NOT_MEASURED = "not measured"
+ROUND_FAILED = "a round failed"
 
 
 class Failed(Exception):
@@ -45,24 +47,42 @@ class Goal:
         return measured, "met" if met else "not met"
 
 
-def at(*path: str | int) -> Measure:
-    """Return what reads the value at a path; None where one of its steps is not there."""
+def _find(value: Any, path: Sequence[str]) -> Any:
+    for step in path:
+        value = value.get(step) if isinstance(value, Mapping) else None
+    return value
+
+
+def at(*path: str) -> Measure:
+    """Return what reads the number at a path; None where one of its steps is not there."""
 
     def read(results: Results) -> float | None:
-        value: Any = results
-        for step in path:
-            try:
-                value = value[step]
-            except (KeyError, IndexError, TypeError):
-                return None
+        value = _find(results, path)
         return float(value) if isinstance(value, int | float) else None
 
     return read
 
 
+def unless(faults: Sequence[str], why: str, measure: Measure) -> Measure:
+    """Return what reads a figure, and raises Failed if its run has recorded something at the path `faults`."""
+
+    def read(results: Results) -> float | None:
+        measured = measure(results)
+        if measured is not None and _find(results, faults):
+            raise Failed(why)
+        return measured
+
+    return read
+
+
+def compared(*path: str, part: str = "closed") -> Measure:
+    """Return what reads a figure of a part of `compare`."""
+    return unless(("compare", "parts", part, "failed"), ROUND_FAILED, at("compare", *path))
+
+
 def ratio(workload: str, peer: str) -> Measure:
-    """Return what reads raftlock's ratio to a peer."""
-    return at("compare", workload, "ratio", peer)
+    """Return what reads raftlock's ratio to a peer in a closed loop."""
+    return compared(workload, "ratio", peer)
 
 
 def first_of(*measures: Measure) -> Measure:
@@ -87,10 +107,14 @@ def over(above: Measure, below: Measure) -> Measure:
 def _of_all_rounds(results: Results, workload: str, one: Results, figure: Measure) -> float | None:
     """Return a figure of a run, of which less is better; where that run stands for the rounds of a comparison, their median.
 
-    It was chosen by one figure, and may have the best of another.
+    It was chosen by one figure, and may have the best of another. Raise Failed if one of the rounds did.
     """
-    rounds = results.get("compare", {}).get(f"{workload}_rounds", {}).get("raftlock", ())
-    return figure(median_round(rounds if one in rounds else [one], figure, higher_is_better=False))
+    rounds = _find(results, ("compare", f"{workload}_rounds", "raftlock")) or ()
+    if one not in rounds:
+        return figure(one)
+    if _find(results, ("compare", "parts", workload, "failed")):
+        raise Failed(ROUND_FAILED)
+    return figure(median_round(rounds, figure, higher_is_better=False))
 
 
 def open_loop(key: str) -> Measure:
@@ -128,7 +152,8 @@ def expiry(*path: str) -> Measure:
 
 def at_locks(locks: int, *path: str) -> Measure:
     """Return what reads a figure of `scale` at a number of locks."""
-    return at("scale", "locks", str(locks), *path)
+    row = ("scale", "locks", str(locks))
+    return unless((*row, "errors"), "the run had errors", at(*row, *path))
 
 
 def keeping_cost(what: str, share: str) -> Measure:
@@ -155,7 +180,8 @@ def false_elections(results: Results) -> float | None:
 def struck(fault: str, key: str, system: str = "raftlock") -> Measure:
     """Return what reads a gap: of `failover`, else of the kills in `compare`."""
     path = ("systems", system, fault, key)
-    return first_of(at("failover", *path), at("compare", "failover", *path))
+    own = unless(("failover", "violations"), "a promise was broken", at("failover", *path))
+    return first_of(own, compared("failover", *path, part="failover"))
 
 
 OPEN_RATE = 67_000.0
@@ -163,17 +189,17 @@ LOCKS = 10_000_000
 LEASES = 1_000_000
 PIPELINED, THOUSAND, ONE = "pipelined", "closed_1000", "closed_1"
 GOALS = (
-    Goal(PIPELINED, "op/s, 8 x 256", 200_000, at("compare", PIPELINED, "raftlock")),
-    Goal(PIPELINED, "p50 ms", 10, at("compare", "latency", PIPELINED, "raftlock", "p50_ms"), at_most=True),
-    Goal(PIPELINED, "x Redis AOF-always, redis-benchmark -P 32", 1.0, over(first_of(at("compare", "native", "raftlock", "operations_per_second"), at("compare", PIPELINED, "raftlock")), at("compare", "native", "redis", "operations_per_second"))),
+    Goal(PIPELINED, "op/s, 8 x 256", 200_000, compared(PIPELINED, "raftlock")),
+    Goal(PIPELINED, "p50 ms", 10, compared("latency", PIPELINED, "raftlock", "p50_ms"), at_most=True),
+    Goal(PIPELINED, "x Redis AOF-always, redis-benchmark -P 32", 1.0, over(first_of(compared("native", "raftlock", "operations_per_second", part="native"), compared(PIPELINED, "raftlock")), at("compare", "native", "redis", "operations_per_second"))),
     Goal(PIPELINED, "x Redis AOF-always, 8 x 256", 1.0, ratio(PIPELINED, "redis")),
     Goal(PIPELINED, "x PySyncObj", 13, ratio(PIPELINED, "pysyncobj")),
     Goal(PIPELINED, "x etcd", 40, ratio(PIPELINED, "etcd")),
-    Goal(THOUSAND, "op/s", 40_000, at("compare", THOUSAND, "raftlock")),
+    Goal(THOUSAND, "op/s", 40_000, compared(THOUSAND, "raftlock")),
     Goal(THOUSAND, "x Redis AOF-always", 1.0, ratio(THOUSAND, "redis")),
-    Goal("closed_64", "op/s", 30_000, at("compare", "closed_64", "raftlock")),
-    Goal(ONE, "p50 ms", 0.6, at("compare", "latency", ONE, "raftlock", "p50_ms"), at_most=True),
-    Goal(ONE, "x (a sync + 2 round trips)", 2.5, over(at("compare", "latency", ONE, "raftlock", "p50_ms"), at("compare", "floor", "floor_ms")), at_most=True),
+    Goal("closed_64", "op/s", 30_000, compared("closed_64", "raftlock")),
+    Goal(ONE, "p50 ms", 0.6, compared("latency", ONE, "raftlock", "p50_ms"), at_most=True),
+    Goal(ONE, "x (a sync + 2 round trips)", 2.5, over(compared("latency", ONE, "raftlock", "p50_ms"), at("compare", "floor", "floor_ms")), at_most=True),
     Goal("open loop 67,000/s", "largest backlog, operations", 0, open_loop("backlog_max"), at_most=True),
     Goal("open loop 67,000/s", "p50 ms", 3, open_loop("p50_ms"), at_most=True),
     Goal("open loop 67,000/s", "p99 ms", 15, open_loop("p99_ms"), at_most=True),
@@ -195,7 +221,7 @@ GOALS = (
     Goal("1 M leases of 10 s, renewed", "dead entries of the timers", LEASES, at("scale", "renewed", str(LEASES), "dead_timer_entries"), at_most=True),
     Goal("1 M locks in 1,000 sessions", "share of the processors", 0.01, keeping_cost("in-sessions", "of_processors"), at_most=True),
     Goal("half an hour of full load", "elections", 0, false_elections, at_most=True),
-    Goal("one contended lock", "handovers, x etcd's", 5, ratio("contended", "etcd")),
+    Goal("one contended lock", "handovers, x etcd's", 5, compared("contended", "ratio", "etcd", part="one_lock")),
 )  # fmt: skip
 
 

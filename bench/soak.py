@@ -290,7 +290,7 @@ def run(options: argparse.Namespace) -> int:
             samples[0][key],
             samples[-1][key],
             one["growth_per_hour"],
-            "yes" if one["flat"] else "no",
+            {True: "yes", False: "no"}.get(one["flat"]),
         )
         for key, one in judged.items()
     ]

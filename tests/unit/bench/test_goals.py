@@ -1,6 +1,8 @@
 """The goals: each reads its figure from results as the commands write them, and says honestly how it stands."""
 
 import json
+from functools import reduce
+from operator import getitem
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +12,9 @@ from bench import goals, latency
 from bench.__main__ import main
 from bench.open_loop import OpenTally
 from bench.ratios import figure
+from bench.singles import SINGLES
 
+RESULTS = Path(__file__).parents[3] / "bench/results"
 COMPARE: dict[str, Any] = {
     "pipelined": figure("pipelined", {"raftlock": 210_000.0, "etcd": 5_000.0, "redis": 400_000.0}),
     "contended": figure("contended", {"raftlock": 900.0, "etcd": 100.0}),
@@ -218,3 +222,35 @@ def test_a_tail_is_the_median_of_all_rounds(shown: int, judged: tuple[float, str
     )
 
     assert found["open loop 67,000/s", "p99 ms"] == judged
+
+
+@pytest.mark.parametrize(
+    ("command", "path", "fault", "workloads"),
+    [
+        ("compare", "parts closed failed", True, {"pipelined", "closed_1000", "closed_64", "closed_1"}),
+        ("compare", "parts native failed", True, {"pipelined"}),
+        ("compare", "parts one_lock failed", True, {"one contended lock"}),
+        ("compare", "parts failover failed", True, {"failover, kill -9"}),
+        ("compare", "parts open_67000 failed", True, {"open loop 67,000/s"}),
+        ("compare", "parts expiry failed", True, {"1 M leases expire together"}),
+        ("failover", "violations", ["a lock was lost"], {"failover, kill -9", "failover, SIGSTOP", "failover, cut network"}),
+        ("scale", "locks 10000000 errors", {"BUSY": 1}, {"10 M locks"}),
+    ],
+)  # fmt: skip
+def test_a_fault_in_a_run_takes_its_figures_away(
+    command: str, path: str, fault: object, workloads: set[str]
+) -> None:
+    """And no others. It is planted in a result that is kept, so its place is one that the command writes."""
+    document = json.loads((RESULTS / f"{command}.json").read_text())
+    results = document["results"]
+    documents = [document, *(results[name] for name in SINGLES if name in results)]
+    before = verdicts(*documents)
+    *steps, last = path.split()
+    place = reduce(getitem, steps, results)
+    assert not place[last]
+
+    place[last] = fault
+
+    changed = {key: one for key, one in verdicts(*documents).items() if one != before[key]}
+    assert {workload for workload, _ in changed} == workloads
+    assert all(value is None and said.startswith("not met: ") for value, said in changed.values())

@@ -18,6 +18,7 @@ import pytest
 from matplotlib.figure import Figure
 
 from bench import goals, plot, plot_scale, process, scale, soak
+from bench.__main__ import main
 from bench.arithmetic import slope
 from bench.cluster import OwnCluster
 from bench.hold import Held
@@ -48,6 +49,20 @@ def test_a_soak_in_which_nothing_changes_is_flat() -> None:
     said = [soak.verdict(soak.judge([sample(n) for n in range(count)])) for count in (30, 5)]
 
     assert said == ["flat", "too short to judge: a run needs more than 5 minutes"]
+
+
+def test_a_short_soak_says_neither_yes_nor_no(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Its minutes are in the file already, so no cluster starts."""
+    file = tmp_path / "soak.jsonl"
+    file.write_text(json.dumps(sample(0, errors={})) + "\n")
+
+    code = main(["soak", "--minutes", "1", "--samples", str(file)])
+
+    rows = [line.split() for line in capsys.readouterr().out.splitlines()]
+    assert code == 2
+    assert ["descriptors", "30", "30", "-", "-"] in rows
 
 
 @pytest.mark.parametrize("key", ["rss_bytes", "descriptors", "p50_ms", "p99_ms"])
