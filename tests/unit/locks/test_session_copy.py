@@ -1,4 +1,4 @@
-"""The records of the lock table."""
+"""The copy of a session that a snapshot takes."""
 
 import pytest
 
