@@ -156,8 +156,8 @@ def at_locks(locks: int, *path: str) -> Measure:
     return unless((*row, "errors"), "the run had errors", at(*row, *path))
 
 
-def keeping_cost(what: str, share: str) -> Measure:
-    """Return what reads a share that it costs to keep a million locks. It raises Failed if they were not kept."""
+def while_kept(what: str, *path: str) -> Measure:
+    """Return what reads a figure of `scale` with a million locks to keep alive. It raises Failed if they were not kept."""
 
     def read(results: Results) -> float | None:
         one = results.get("scale", {}).get(what, {}).get(str(LEASES))
@@ -165,7 +165,7 @@ def keeping_cost(what: str, share: str) -> Measure:
             return None
         if one["errors"] or one["counted"]["locks"] < LEASES:
             raise Failed("not all were kept")
-        return at("keeping", share)(one)
+        return at(*path)(one)
 
     return read
 
@@ -217,10 +217,10 @@ GOALS = (
     Goal("1 M leases expire together", "the last late by ms", 5_000, expiry("last_late_ms"), at_most=True),
     Goal("1 M leases expire together", "out of order, of 1,000", 0, expiry("out_of_order"), at_most=True),
     Goal("1 M leases expire together", "others p99 ms", 50, expiry("others_meanwhile", "p99_ms"), at_most=True),
-    Goal("1 M leases of 10 s, renewed", "share of the throughput", 0.2, keeping_cost("renewed", "of_throughput"), at_most=True),
-    Goal("1 M leases of 10 s, renewed", "dead entries of the timers", LEASES, at("scale", "renewed", str(LEASES), "dead_timer_entries"), at_most=True),
-    Goal("1 M locks in 1,000 sessions", "share of the processors", 0.01, keeping_cost("in-sessions", "of_processors"), at_most=True),
-    Goal("half an hour of full load", "elections", 0, false_elections, at_most=True),
+    Goal("1 M leases of 10 s, renewed", "share of the throughput", 0.2, while_kept("renewed", "keeping", "of_throughput"), at_most=True),
+    Goal("1 M leases of 10 s, renewed", "dead entries of the timers", LEASES, while_kept("renewed", "dead_timer_entries"), at_most=True),
+    Goal("1 M locks in 1,000 sessions", "share of the processors", 0.01, while_kept("in-sessions", "keeping", "of_processors"), at_most=True),
+    Goal("half an hour of full load", "elections", 0, unless(("soak", "errors"), "the run had errors", false_elections), at_most=True),
     Goal("one contended lock", "handovers, x etcd's", 5, compared("contended", "ratio", "etcd", part="one_lock")),
 )  # fmt: skip
 

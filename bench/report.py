@@ -161,7 +161,7 @@ def write(
 
 
 class NoResult(Exception):
-    """A file is not what `--json` writes. The text names it, and says why."""
+    """A file does not hold the results that it should. The text names it, and says why."""
 
 
 @contextlib.contextmanager

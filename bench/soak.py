@@ -29,6 +29,7 @@ from bench.cluster import STALL, OwnCluster, own_cluster
 from bench.open_loop import OpenTally, open_loop
 from bench.process import CpuMeter, descriptors, rss, statuses
 from bench.report import (
+    NoResult,
     Ticks,
     add_common,
     count,
@@ -45,12 +46,17 @@ from raftlock.client.load import Tally, find_leader, run_load
 HELP = "hours at half load with churn: are memory, descriptors and latency flat?"
 WARM_UP_MINUTES = 3
 """A node's first minutes fill its log, its audit and its allocator."""
-GROWTH_MAX = 0.02
-"""Growth over an hour, as a share of the mean, that counts as flat for memory."""
-DESCRIPTORS_GROWTH_MAX = 0.0045
-"""The same for the sum of descriptors, about 134: 0.6 an hour, or 2 % of an idle node's."""
-LATENCY_GROWTH_MAX = 0.25
-"""The same for latency, which a busy machine moves."""
+GROWTHS_MAX = {
+    "rss_bytes": 0.02,
+    # The leader is the largest node by far: a leak of the followers would hide below it.
+    "smallest_rss_bytes": 0.02,
+    # Of about 134 in all: 0.6 an hour, or 2 % of an idle node's.
+    "descriptors": 0.0045,
+    # A busy machine moves these.
+    "p50_ms": 0.25,
+    "p99_ms": 0.25,
+}
+"""Growth over an hour, as a share of the mean, that counts as flat."""
 LATENCIES_MAX = 100_000
 LOOKS_A_MINUTE = 60
 SYNC = "raftlock_wal_sync_duration_seconds"
@@ -84,17 +90,18 @@ async def load(
 
 
 async def footprint(pids: list[int], seconds: float) -> dict[str, int]:
-    """Watch the nodes for so long. Return the median memory of the largest, and the sum of the fewest descriptors of each.
+    """Watch the nodes for so long. Return the median memory of the largest and smallest, and the sum of each one's fewest descriptors.
 
     A single look says whether a snapshot happens to be under way. What has leaked is there at every look.
     """
     memory, opened = [], []
     for _ in range(LOOKS_A_MINUTE):
         await asyncio.sleep(seconds / (LOOKS_A_MINUTE + 1))
-        memory.append(max(map(rss, pids)))
+        memory.append(list(map(rss, pids)))
         opened.append(list(map(descriptors, pids)))
     return {
-        "rss_bytes": statistics.median_low(memory),
+        "rss_bytes": statistics.median_low(map(max, memory)),
+        "smallest_rss_bytes": statistics.median_low(map(min, memory)),
         "descriptors": sum(map(min, zip(*opened, strict=True))),
     }
 
@@ -206,12 +213,7 @@ def judge(samples: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
         runs.setdefault(sample["run"], []).append(sample)
     settled = [run[WARM_UP_MINUTES:] for run in runs.values() if len(run) >= WARM_UP_MINUTES + 3]
     found: dict[str, dict[str, Any]] = {}
-    for key, most in (
-        ("rss_bytes", GROWTH_MAX),
-        ("descriptors", DESCRIPTORS_GROWTH_MAX),
-        ("p50_ms", LATENCY_GROWTH_MAX),
-        ("p99_ms", LATENCY_GROWTH_MAX),
-    ):
+    for key, most in GROWTHS_MAX.items():
         growths, weights = [], []
         for run in settled:
             values = [float(one[key]) for one in run]
@@ -235,17 +237,28 @@ def verdict(judged: dict[str, dict[str, Any]]) -> str:
     return f"grows: {', '.join(growing)}" if growing else "flat"
 
 
-def recorded(file: Path) -> list[dict[str, Any]]:
-    """Return the minutes that a file holds; a last line that was cut off is none."""
+def recorded(file: Path, *, rate: float | None) -> list[dict[str, Any]]:
+    """Return the minutes that a file holds; a last line that was cut off is none. Raise NoResult unless all are of that rate."""
     if not file.exists():
         return []
-    lines = file.read_text().split("\n")
-    return [json.loads(line) for line in lines[:-1] if line]
+    samples, advice = [], "name another file with --samples"
+    for number, line in enumerate(file.read_text().split("\n")[:-1], 1):
+        try:
+            sample = json.loads(line)
+        except ValueError:
+            sample = None
+        if not (isinstance(sample, dict) and sample.keys() >= {"rate", *GROWTHS_MAX}):
+            raise NoResult(f"{file}:{number} is no minute of this version's soak: {advice}")
+        if sample["rate"] != rate:
+            then, now = (f"--rate {one:g}" if one else "--full" for one in (sample["rate"], rate))
+            raise NoResult(f"{file}:{number} was measured with {then}, not {now}: {advice}")
+        samples.append(sample)
+    return samples
 
 
 def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
     """Add minutes to the file until it has as many as are asked for."""
-    before = recorded(file)
+    before = recorded(file, rate=options.rate)
     run_number = max((one["run"] for one in before), default=0) + 1
     file.write_text("".join(json.dumps(one) + "\n" for one in before))
     term = max(node.term for node in uvloop.run(statuses(cluster.endpoints)).values())
@@ -278,10 +291,10 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
 def run(options: argparse.Namespace) -> int:
     """Soak, judge, print, write JSON. Return 1 if something grows, was refused or a leader was lost, 2 if it is too short to say."""
     file = Path(options.samples)
-    if len(recorded(file)) < options.minutes:
+    if len(recorded(file, rate=options.rate)) < options.minutes:
         with own_cluster(settings(options)) as cluster:
             add(cluster, file, options)
-    samples = recorded(file)
+    samples = recorded(file, rate=options.rate)
     judged = judge(samples)
     said = verdict(judged)
     rows = [

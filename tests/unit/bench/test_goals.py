@@ -235,6 +235,7 @@ def test_a_tail_is_the_median_of_all_rounds(shown: int, judged: tuple[float, str
         ("compare", "parts expiry failed", True, {"1 M leases expire together"}),
         ("failover", "violations", ["a lock was lost"], {"failover, kill -9", "failover, SIGSTOP", "failover, cut network"}),
         ("scale", "locks 10000000 errors", {"BUSY": 1}, {"10 M locks"}),
+        ("soak-full", "errors", {"BUSY": 1}, {"half an hour of full load"}),
     ],
 )  # fmt: skip
 def test_a_fault_in_a_run_takes_its_figures_away(
@@ -254,3 +255,13 @@ def test_a_fault_in_a_run_takes_its_figures_away(
     changed = {key: one for key, one in verdicts(*documents).items() if one != before[key]}
     assert {workload for workload, _ in changed} == workloads
     assert all(value is None and said.startswith("not met: ") for value, said in changed.values())
+
+
+def test_lost_leases_meet_no_goal_of_renewal() -> None:
+    """They leave no dead entries in the timers either."""
+    document = json.loads((RESULTS / "scale-renewed.json").read_text())
+    document["results"]["renewed"][str(goals.LEASES)]["counted"]["locks"] = 0
+
+    found = [said for _, said in verdicts(document).values() if said != goals.NOT_MEASURED]
+
+    assert found == ["not met: not all were kept"] * 2

@@ -29,7 +29,8 @@ from raftlock.telemetry.logs import JsonFormatter
 
 def sample(number: int, *, run: int = 1, **changes: Any) -> dict[str, Any]:
     """Return a minute of a soak in which nothing changes."""
-    flat = {"rss_bytes": 100 << 20, "descriptors": 30, "p50_ms": 2.0, "p99_ms": 9.0}
+    memory = {"rss_bytes": 100 << 20, "smallest_rss_bytes": 60 << 20}
+    flat = {**memory, "descriptors": 30, "p50_ms": 2.0, "p99_ms": 9.0, "rate": 30_000.0}
     return {"minute": number, "run": run, "minute_of_run": number, "seconds": 60.0, **flat, **changes}  # fmt: skip
 
 
@@ -65,7 +66,32 @@ def test_a_short_soak_says_neither_yes_nor_no(
     assert ["descriptors", "30", "30", "-", "-"] in rows
 
 
-@pytest.mark.parametrize("key", ["rss_bytes", "descriptors", "p50_ms", "p99_ms"])
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        (json.dumps(sample(1, rate=50_000.0, errors={})), "was measured with --rate 50000, not --rate 30000"),
+        (json.dumps(sample(1, rate=None, errors={})), "was measured with --full, not --rate 30000"),
+        ('{"rate": 30000}', "is no minute of this version's soak"),
+        ("[]", "is no minute of this version's soak"),
+        ("{", "is no minute of this version's soak"),
+    ],
+)  # fmt: skip
+def test_a_soak_goes_on_only_from_minutes_of_its_own_load(
+    line: str, said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """`soak --full` after `soak` found thirty minutes in the file, measured nothing, and called them full load."""
+    file = tmp_path / "soak.jsonl"
+    file.write_text(f"{json.dumps(sample(0, errors={}))}\n{line}\n")
+
+    code = main(["soak", "--minutes", "2", "--samples", str(file)])
+
+    assert code == 1
+    assert f"{file}:2 {said}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "key", ["rss_bytes", "smallest_rss_bytes", "descriptors", "p50_ms", "p99_ms"]
+)
 def test_a_soak_that_grows_is_not_flat(key: str) -> None:
     """By a third in half an hour, whichever it is, and it is named."""
     grown = [sample(n, **{key: sample(0)[key] * (1 + n / 90)}) for n in range(30)]
@@ -129,13 +155,17 @@ def test_a_minute_counts_what_stays_and_not_what_comes_and_goes(
 ) -> None:
     """At each look one of two nodes has a snapshot's file open. The one that leaks is not the one with the clients."""
     opened = {1: itertools.cycle([80, 81]), 2: itertools.cycle([31 + leaked, 30 + leaked])}
-    memory = {1: itertools.cycle([190, 200, 250]), 2: itertools.repeat(150)}
+    memory = {1: itertools.cycle([190, 200, 250]), 2: itertools.repeat(150 + leaked)}
     monkeypatch.setattr(soak, "descriptors", lambda pid: next(opened[pid]))
     monkeypatch.setattr(soak, "rss", lambda pid: next(memory[pid]))
 
     taken = asyncio.run(soak.footprint([1, 2], 0))
 
-    assert taken == {"rss_bytes": 200, "descriptors": 110 + leaked}
+    assert taken == {
+        "rss_bytes": 200,
+        "smallest_rss_bytes": 150 + leaked,
+        "descriptors": 110 + leaked,
+    }
 
 
 def test_the_syncs_of_a_minute_leave_out_those_before() -> None:
@@ -158,7 +188,7 @@ def test_a_line_that_was_cut_off_is_no_minute(tmp_path: Path) -> None:
     file = tmp_path / "soak.jsonl"
     file.write_text(json.dumps(sample(0)) + "\n" + json.dumps(sample(1))[:20])
 
-    assert soak.recorded(file) == [sample(0)]
+    assert soak.recorded(file, rate=30_000) == [sample(0)]
 
 
 @pytest.mark.parametrize(
@@ -286,7 +316,9 @@ def test_the_picture_has_the_cost_of_whole_cycles_as_a_speed() -> None:
 def test_leases_that_were_lost_do_not_pass_for_cheap(locks: int, judged: tuple[Any, str]) -> None:
     """Those that ran out cost nothing to keep. No figure is made up for them."""
     one = size(locks, keeping={"of_throughput": 0.1})
-    goal = goals.Goal("", "", 0.2, goals.keeping_cost("renewed", "of_throughput"), at_most=True)
+    goal = goals.Goal(
+        "", "", 0.2, goals.while_kept("renewed", "keeping", "of_throughput"), at_most=True
+    )
 
     assert goal.judge({"scale": {"renewed": {"1000000": one}}}) == judged
 
