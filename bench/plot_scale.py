@@ -60,27 +60,33 @@ def _draw_speed(axes: Any, results: dict[str, Any]) -> None:
 
 
 def draw_soak(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> str:
-    """Draw memory and latency of each minute, and how slow the machine was at its end."""
-    axes = one_axes(figure)
+    """Draw memory, descriptors and latency of each minute, and how slow the machine was at its end."""
+    memory, descriptors, latency = figure.subplots(3, sharex=True, height_ratios=(2, 1, 2))
     samples = results["samples"]
     minutes = [one["minute"] for one in samples]
-    axes.plot(minutes, [one["rss_bytes"] / PER_MIB for one in samples], label="memory of the largest node")  # fmt: skip
-    axes.set(xlabel="minutes", ylabel="resident memory, MiB")
-    axes.set_ylim(0, max(one["rss_bytes"] for one in samples) / PER_MIB * 1.4)
-    right = axes.twinx()
+    for key, label, color in (
+        ("rss_bytes", "largest node", "tab:blue"),
+        ("smallest_rss_bytes", "smallest node", "tab:cyan"),
+    ):
+        if key in samples[0]:
+            memory.plot(minutes, [one[key] / PER_MIB for one in samples], label=label, color=color)
+    memory.set(ylabel="memory, MiB")
+    memory.update_datalim([(0, 0)])
+    memory.set_ylim(bottom=0)
+    descriptors.plot(minutes, [one["descriptors"] for one in samples], label="of all nodes")
+    descriptors.set(ylabel="descriptors")
+    descriptors.locator_params("y", integer=True)
     for key, label, color in (
         ("p50_ms", "median", "tab:green"),
         ("p99_ms", "99 %", "tab:orange"),
         ("yardstick_ms", "the machine's yardstick", "0.6"),
     ):
-        right.plot(minutes, [one.get(key) for one in samples], label=label, color=color)
-    right.set(yscale="log", ylabel="latency and yardstick, ms")
-    right.yaxis.set(major_formatter="{x:g}", minor_formatter=LogFormatter())
-    right.margins(y=0.15)  # room for the legend
-    lines = [*axes.get_lines(), *right.get_lines()]
-    axes.legend(
-        lines, [line.get_label() for line in lines], loc="upper center", ncols=4, fontsize=8
-    )
+        latency.plot(minutes, [one.get(key) for one in samples], label=label, color=color)
+    latency.set(xlabel="minutes", yscale="log", ylabel="latency, ms")
+    latency.yaxis.set(major_formatter="{x:g}", minor_formatter=LogFormatter())
+    for axes in figure.axes:
+        axes.grid(alpha=0.3)
+        axes.legend(loc="center left", bbox_to_anchor=(1, 0.5), fontsize=8)
     del options
     load = f"{results['rate']:,.0f} operations a second" if results["rate"] else "full load"
     return f"Soak at {load}: {results['verdict']}"

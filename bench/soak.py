@@ -48,7 +48,7 @@ WARM_UP_MINUTES = 3
 """A node's first minutes fill its log, its audit and its allocator."""
 GROWTHS_MAX = {
     "rss_bytes": 0.02,
-    # The leader is the largest node by far: a leak of the followers would hide below it.
+    # The leader is the largest node: a leak of the followers would hide below it.
     "smallest_rss_bytes": 0.02,
     # Of about 134 in all: 0.6 an hour, or 2 % of an idle node's.
     "descriptors": 0.0045,
@@ -327,7 +327,7 @@ def run(options: argparse.Namespace) -> int:
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
     add_common(parser, endpoints=False)
-    parser.add_argument("--minutes", type=count, default=30, help="in all, those in the file included (default: 30)")  # fmt: skip
+    parser.add_argument("--minutes", type=count, default=30, help="in all, those in the file included; memory may rise for the first ten, and a short run then fails (default: 30)")  # fmt: skip
     parser.add_argument("--minute-seconds", type=positive, default=60.0, metavar="S", help="of load in each (default: 60)")  # fmt: skip
     parser.add_argument("--rate", type=positive, default=30_000.0, help="operations a second: half of what the machine does (default: 30000)")  # fmt: skip
     parser.add_argument("--full", dest="rate", action="store_const", const=None, help="as much as the cluster takes, 8 x 256 in flight")  # fmt: skip

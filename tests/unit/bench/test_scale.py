@@ -298,6 +298,16 @@ def test_both_have_a_picture(tmp_path: Path) -> None:
     assert files == ["scale.svg", "scale.png", "soak.svg", "soak.png"]
 
 
+def test_the_picture_of_a_soak_has_all_that_is_judged() -> None:
+    """Its title may name any of them as growing."""
+    figure = Figure()
+
+    plot_scale.draw_soak(figure, {"rate": 10.0, "verdict": "flat", "samples": [sample(0)]}, {})
+
+    drawn = [[line.get_ydata() for line in axes.get_lines()[:2]] for axes in figure.axes]
+    assert drawn == [[[100], [60]], [[30]], [[2.0], [9.0]]]
+
+
 def test_the_picture_has_the_cost_of_whole_cycles_as_a_speed() -> None:
     """Twice the processor time is half the speed, however well the short turns went."""
     figure = Figure()
