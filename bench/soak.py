@@ -239,10 +239,14 @@ def verdict(judged: dict[str, dict[str, Any]]) -> str:
 
 def recorded(file: Path, *, rate: float | None) -> list[dict[str, Any]]:
     """Return the minutes that a file holds; a last line that was cut off is none. Raise NoResult unless all are of that rate."""
-    if not file.exists():
+    if not file.exists() and file.parent.is_dir():
         return []
     samples, advice = [], "name another file with --samples"
-    for number, line in enumerate(file.read_text().split("\n")[:-1], 1):
+    try:
+        *lines, _ = file.read_bytes().split(b"\n")
+    except OSError as error:
+        raise NoResult(f"{file}: {error.strerror}: {advice}") from error
+    for number, line in enumerate(lines, 1):
         try:
             sample = json.loads(line)
         except ValueError:

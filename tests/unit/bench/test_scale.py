@@ -99,6 +99,19 @@ def test_a_soak_that_grows_is_not_flat(key: str) -> None:
     assert soak.verdict(soak.judge(grown)) == f"grows: {key}"
 
 
+@pytest.mark.parametrize("name", [".", "missing/soak.jsonl", "soak.png"])
+def test_a_soak_names_a_file_that_it_cannot_use(
+    name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Each ended in a traceback."""
+    (tmp_path / "soak.png").write_bytes(b"\x89PNG\r\n")
+
+    code = main(["soak", "--samples", str(tmp_path / name)])
+
+    assert code == 1
+    assert capsys.readouterr().err.startswith(f"soak: {tmp_path / name}:")
+
+
 def test_a_new_run_begins_with_empty_nodes() -> None:
     """A first minute's growth, and the step between two runs, are no leak."""
     first = [sample(n, rss_bytes=(50 if n < 3 else 200) << 20) for n in range(20)]
