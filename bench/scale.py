@@ -7,8 +7,8 @@ load of `throughput pipelined`, once before and once after on the same cluster: 
 The machine's speed changes between the two, so the same load also goes to the cluster and to an empty twin in short turns.
 What a cluster does unasked, such as renewals, slows its twin too: that is measured by itself, with pauses in turns.
 So does a snapshot, and the next one of a large table may be a minute away: --cycle goes on from the end of one to the end
-of another, and compares processor time, which counts wherever the load is meanwhile. It does so twice: a node remembers names
-that were released lately, and looks into its large table only for a new one.
+of another, and compares processor time, which counts wherever the load is meanwhile. It does so twice: what a node reads for a
+name that comes again is in the processor's cache, and for a new one it is not.
 
 With --json FILE a run goes on where one was cut off: a size that the file has is not measured again, and keeps its own
 commit and machine.
@@ -237,7 +237,10 @@ async def over_cycles(
 async def _over_cycle(
     both: tuple[OwnCluster, OwnCluster], seconds: float, errors: Counter[str], *, new_names: bool
 ) -> dict[str, float] | None:
-    """Return the microseconds of processor that an operation takes on all nodes of each, until a snapshot ends."""
+    """Return the microseconds of processor that an operation takes on all nodes of each, until a snapshot ends.
+
+    `of_twin` compares their operations: both had as many turns, each as long.
+    """
     pids = [[node.pid for node in (await statuses(one.endpoints)).values()] for one in both]
     before = [sum(map(cpu_s, nodes)) for nodes in pids]
     operations = await until_saved(both, seconds, errors, new_names=new_names)
@@ -247,7 +250,12 @@ async def _over_cycle(
         (sum(map(cpu_s, nodes)) - was) / done * 1e6
         for nodes, was, done in zip(pids, before, operations, strict=True)
     )
-    return {"operations": operations[0], "us": round(own, 2), "twin_us": round(its, 2)}
+    return {
+        "operations": operations[0],
+        "us": round(own, 2),
+        "twin_us": round(its, 2),
+        "of_twin": round(operations[0] / operations[1], 3),
+    }
 
 
 async def keeping_cost(cluster: OwnCluster, held: Held, seconds: float) -> dict[str, Any] | None:
@@ -410,6 +418,7 @@ def show(what: str, rows: list[dict[str, Any]]) -> str:
     lines += [
         f"beside {one['size']:,}, over whole cycles of snapshots, an operation on {names} takes {cycle['us']:g} us of the nodes' "
         f"processors: {cycle['us'] / cycle['twin_us']:.2f} times the twin's"
+        + (f"; the op/s are {cycle['of_twin']:.2f} times its" if "of_twin" in cycle else "")
         for one in rows
         for key, names in CYCLES.items()
         if (cycle := one.get(key))

@@ -50,6 +50,7 @@ OF_THE_SERVER = (
     "uvloop",
     "crc32c",
     "msgspec",
+    "rbloom",
     "sortedcontainers",
     "lz4",
     "aiohttp",

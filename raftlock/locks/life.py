@@ -51,7 +51,7 @@ def new_life(
     table.refuse_until_us = refuse_until_us
     table.buckets, table.queues, table.handing_on = fresh.buckets, fresh.queues, fresh.handing_on
     table.sessions, table.nonces, table.ending = fresh.sessions, fresh.nonces, fresh.ending
-    table.index, table.young = fresh.index, fresh.young
+    table.index, table.young, table.filter = fresh.index, fresh.young, fresh.filter
     table.nursery.clear()
     table.lock_count = table.waiter_count = table.session_count = table.logged_count = 0
     table.stream = table.changes = None

@@ -17,6 +17,7 @@ from raftlock.locks.applied import NO_GRANT, NOT_BRIEF, Answer, Applied, count_a
 from raftlock.locks.changes import Changes
 from raftlock.locks.expiry import expire_all, expires_from
 from raftlock.locks.loader import SnapshotLoader
+from raftlock.locks.name_filter import NameFilter
 from raftlock.locks.nursery import Tenuring
 from raftlock.locks.packing import (
     Stored,
@@ -40,7 +41,6 @@ from raftlock_wire.status import Status
 BUCKETS = 4_096
 _MASK = BUCKETS - 1
 SESSION_BUCKETS = 256
-RELEASED_MAX = 16_384
 
 _ACQUIRE = int(Op.ACQUIRE)
 _RELEASE = int(Op.RELEASE)
@@ -75,8 +75,8 @@ class LockTable:
         self.nursery: dict[str, PlainGrant] = {}
         """The latest grants that the hot path made and nothing changed since, the oldest first. They are in no bucket."""
         self.tenuring = Tenuring(self.nursery)
-        self.released: set[str] = set()
-        """Names that were released from the nursery lately, and are in no bucket: to look there is most of an acquire's time."""
+        self.filter = NameFilter()
+        """Who puts a name into a bucket must `add` it here: else it is granted a second time."""
         self.young = Young()
         self.queues: dict[str, WaitQueue] = {}
         self.handing_on: dict[str, None] = {}
@@ -124,7 +124,7 @@ class LockTable:
     def _apply_groups(self, groups: Sequence[tuple[Any, ...]], applied: Applied) -> None:
         # The hot loop: locals instead of attributes, and the two common cases in line, 1.1 us an acquire and 0.7 us a
         # release instead of 1.9 and 1.2 through methods (python -m bench micro).
-        buckets, nursery, released = self.buckets, self.nursery, self.released
+        buckets, nursery, may_be_held = self.buckets, self.nursery, self.filter.names
         index, stamp_us, wall_us = self.applied_index, self.stamp_us, self.wall_us
         made, ended, owners = applied.made, applied.ended, applied.owners
         logged_ttl_ms = self.settings.logged_renewal_ttl_ms
@@ -158,8 +158,6 @@ class LockTable:
                         and (held[8] or leave_session(self, held, address))
                     ):
                         del home[resource]
-                        if not no_buckets and home is nursery:
-                            released.add(resource)
                         self.lock_count -= 1
                         if held[8] >= logged_ttl_ms and held[8]:
                             self.logged_count -= 1
@@ -187,7 +185,7 @@ class LockTable:
                             and resource not in nursery
                             and (
                                 no_buckets
-                                or resource in released
+                                or (may_be_held is not None and resource not in may_be_held)
                                 or resource not in buckets[crc32(resource.encode()) & _MASK]
                             )
                             and resource not in handing_on
@@ -234,8 +232,6 @@ class LockTable:
             count = 0 if count == NO_GRANT else count
             applied.brief.append(None if count == NOT_BRIEF else (token_before, count))
         self.index.bound()
-        if len(released) > RELEASED_MAX:
-            released.clear()
 
     def _is_plain(self) -> bool:
         """Return whether the hot path may be taken: nothing is on that it does not look at."""
@@ -272,10 +268,10 @@ class LockTable:
             self.stream.before_resource(number, resource)
         if self.changes is not None:
             self.changes.note(resource)
-        self.released.discard(resource)
         bucket = self.buckets[number]
         if resource in self.nursery:
             bucket[resource] = grant = self.nursery.pop(resource)
+            self.filter.add((resource,))
             self.young.add(grant)
         return bucket
 
@@ -285,8 +281,6 @@ class LockTable:
             return list(map(self.bucket_to_change, resources))
         if self.changes is not None:
             self.changes.note_all(resources)
-        if self.released:
-            self.released.difference_update(resources)
         buckets = self.buckets
         return [buckets[crc & _MASK] for crc in map(crc32, map(str.encode, resources))]
 
@@ -315,6 +309,7 @@ class LockTable:
         before = bucket.get(grant.resource)
         if before is None:
             self.lock_count += 1
+            self.filter.add((grant.resource,))
             self.index.touch(grant.resource)
         else:
             self.logged_count -= self.is_logged_class(grant_of(grant.resource, before))
@@ -344,10 +339,12 @@ class LockTable:
         )
 
     def settle(self) -> None:
-        """Pack grants that have been held for a while, and go on with the index that a list waits for: a slice a call."""
+        """Pack grants that have been held for a while, and go on with the filter and with the index that a list waits for: a slice a call."""
         if resources := self.tenuring.due(self.stamp_us):
             stored = packing.packed_all(map(self.nursery.pop, resources))
             deque(map(setitem, self.buckets_to_change(resources), resources, stored), maxlen=0)
+            self.filter.add(resources)
+        self.filter.settle(self.buckets, held=self.lock_count)
         self.young.settle(self.buckets, _MASK)
         self.index.go_on(self)
 

@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 from types import ModuleType
 from unittest.mock import patch
 
-from raftlock.locks import changes, handover, nursery, packing, wait_queue
+from raftlock.locks import changes, handover, name_filter, nursery, packing, wait_queue
 from raftlock.locks import snapshot as table_snapshots
 from raftlock.raft import election
 from raftlock.raft import log as raft_log
@@ -95,6 +95,8 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (applying, "APPLY_ENTRIES_MAX", (1, 32)),
     (wait_queue, "BLOCK_MAX", (1, 2, 4, 128)),
     (nursery, "CENSUS_GRANTS", (1, 4, 4_096)),
+    (name_filter, "ROOM_MIN", (1, 8, 65_536)),
+    (name_filter, "BUILD_SLICE", (1, 10_000)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

@@ -360,10 +360,10 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
     ),
     Mutant(
-        name="a name that counts as released for good",
-        breaks="taken again and moved into its bucket, it is granted a second time (guarantee 2)",
-        edits=(Edit(f"{_TABLE}.bucket_to_change", "self.released.discard(resource)", "pass"),),
-        directed="unit/locks/test_packing.py::test_a_name_that_was_released_and_taken_again_is_held",
+        name="a changed grant that the filter lacks",
+        breaks="moved into its bucket, it is granted a second time (guarantee 2)",
+        edits=(Edit(f"{_TABLE}.bucket_to_change", "self.filter.add((resource,))", "pass"),),
+        directed="unit/locks/test_name_filter.py::test_the_filter_changes_no_answer",
     ),
     Mutant(
         name="an increment without a mass expiry",
@@ -372,10 +372,26 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/locks/test_increments.py::test_many_leases_that_end_together_end_in_the_increment",
     ),
     Mutant(
-        name="a name that counts as released after it was packed",
+        name="a packed grant that the filter lacks",
         breaks="it is granted a second time (guarantee 2)",
-        edits=(Edit(f"{_TABLE}.buckets_to_change", "if self.released:", "if False:"),),
-        directed="unit/locks/test_packing.py::test_a_name_that_was_released_and_taken_again_is_held",
+        edits=(Edit(f"{_TABLE}.settle", "self.filter.add(resources)", "pass"),),
+        directed="unit/locks/test_name_filter.py::test_the_filter_changes_no_answer",
+    ),
+    Mutant(
+        name="a grant of the long way that the filter lacks",
+        breaks="it is granted a second time (guarantee 2)",
+        edits=(Edit(f"{_TABLE}.put", "self.filter.add((grant.resource,))", "pass"),),
+        directed="unit/locks/test_name_filter.py::test_a_grant_of_the_long_way_is_held",
+    ),
+    Mutant(
+        name="a new filter without what came while it was made",
+        breaks="a lock in a bucket that it had read already is granted a second time (guarantee 2)",
+        edits=(
+            Edit(
+                "raftlock.locks.name_filter:NameFilter.add", "self._next.update(resources)", "pass"
+            ),
+        ),
+        directed="unit/locks/test_name_filter.py::test_it_has_all_names_whenever_they_come",
     ),
     Mutant(
         name="a short release that does not tell the session",

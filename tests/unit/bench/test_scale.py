@@ -373,8 +373,8 @@ def test_a_drifting_machine_leaves_the_ratio_to_the_twin_alone(monkeypatch: Any)
 
 
 CYCLES = {
-    "cycle": {"operations": 5_000, "us": 3_000.0, "twin_us": 1_000.0},
-    "cycle_new_names": {"operations": 5_000, "us": 4_000.0, "twin_us": 2_000.0},
+    "cycle": {"operations": 5_000, "us": 3_000.0, "twin_us": 500.0, "of_twin": 0.5},
+    "cycle_new_names": {"operations": 5_000, "us": 4_000.0, "twin_us": 1_000.0, "of_twin": 0.5},
 }
 
 
@@ -385,7 +385,10 @@ CYCLES = {
 def test_a_cycle_has_one_snapshot_wherever_the_fill_left_the_nodes(
     first_saved: int, found: tuple[Any, Any], monkeypatch: Any
 ) -> None:
-    """A turn is a thousand operations in a second, on new names in two. Every fifth of the twin's, the other cluster spends ten on a snapshot."""
+    """A turn is a thousand operations in a second, on new names in two; the twin does twice as many.
+
+    Every fifth of the twin's, the other cluster spends ten on a snapshot.
+    """
     errors: Counter[str] = Counter()
     spent, turns, saved = Counter[str](), Counter[str](), [0]
 
@@ -396,7 +399,7 @@ def test_a_cycle_has_one_snapshot_wherever_the_fill_left_the_nodes(
         if endpoint == "empty" and since >= 0 and since % 5 == 0:
             spent["full"] += 10
             saved[0] += 1
-        return Tally(1_000), 1.0
+        return Tally(1_000 if endpoint == "full" else 2_000), 1.0
 
     def cluster(name: str) -> Mock:
         return Mock(endpoints=name, metrics=lambda _: {f"{scale.SNAPSHOT}_count": saved[0]})

@@ -2,9 +2,7 @@
 
 import gc
 import random
-from collections.abc import Callable
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 
@@ -199,40 +197,6 @@ def test_a_copy_of_a_table_shares_no_young_grants() -> None:
     copied = log.table.clone()
 
     assert (copied.young is log.table.young, copied.digest()) == (False, log.table.digest())
-
-
-@pytest.mark.parametrize("leave", [LockTable.empty_nursery, LockTable.settle])
-def test_a_name_that_was_released_and_taken_again_is_held(
-    leave: Callable[[LockTable], None],
-) -> None:
-    """Also when it has left the nursery: then it is in its bucket, whatever the hot path knew of it."""
-    log = Log()
-    session = log.open()
-    log.acquire(session, "idle")
-    log.table.empty_nursery()
-    log.acquire(session, "r", n=2)
-    log.release("r", log.token("r"))
-    log.acquire(session, "r", n=3)
-    log.acquire(session, "younger", slot=1)
-    leave(log.table)
-
-    assert log.acquire(session, "r", n=4)[1] == Status.HELD
-
-
-def test_released_names_are_bounded() -> None:
-    """Most never come again."""
-    log = Log()
-    session = log.open()
-    log.acquire(session, "idle")
-    log.table.empty_nursery()
-    known = []
-    with patch("raftlock.locks.table.RELEASED_MAX", 2):
-        for n in range(2, 7):
-            log.acquire(session, f"{n}", n=n)
-            log.release(f"{n}", log.token(f"{n}"))
-            known.append(len(log.table.released))
-
-    assert known == [1, 2, 0, 1, 2]
 
 
 def test_the_collector_looks_at_a_new_grant_once() -> None:
