@@ -43,12 +43,14 @@ class Tenuring:
         if held <= NURSERY_MAX:
             self._pays, self._room = True, NURSERY_MAX
             return
-        # By their tokens, and not by where they lay: else a nursery that is kept empty could never pay again.
-        old = token - NURSERY_MAX
-        self._young_count += len([ended for ended in applied.ended if ended > old])
         self._made_count += len(applied.made)
+        enough = CENSUS_GRANTS * YOUNG_PERCENT / 100
+        if self._young_count < enough:
+            # By their tokens, and not by where they lay: else a nursery that is kept empty could never pay again.
+            old = token - NURSERY_MAX
+            self._young_count += len([ended for ended in applied.ended if ended > old])
         if self._made_count >= CENSUS_GRANTS:
-            self._pays = self._young_count * 100 >= self._made_count * YOUNG_PERCENT
+            self._pays = self._young_count >= enough
             self._made_count = self._young_count = 0
         before = max(0, len(self._nursery) - len(applied.made))
         self._room = NURSERY_MAX if self._pays else min(self._room, before)

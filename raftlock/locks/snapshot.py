@@ -227,6 +227,7 @@ class IncrementStream(SnapshotStream):
     def __init__(self, table: "LockTable") -> None:
         check(table.changes is not None, "an increment is of changes that were noted")
         super().__init__(table)
+        self._filter = table.filter
 
     def _stream(self) -> Generator[bytes, None, None]:
         yield pack_own((INCREMENT, self._changed.index))
@@ -255,11 +256,16 @@ class IncrementStream(SnapshotStream):
 
     def _grants_then(self, numbers: list[int], resources: list[str]) -> list[Stored]:
         """Return the grant that each resource had at the index, b"" for none. `numbers` are of their buckets."""
-        before, buckets = self._before, self._buckets
-        return [
-            before[number].get(resource, buckets[number].get(resource)) or b""
-            for number, resource in zip(numbers, resources, strict=True)
-        ]
+        before, buckets, may_be_held = self._before, self._buckets, self._filter.names
+        grants: list[Stored] = []
+        for number, resource in zip(numbers, resources, strict=True):
+            if resource in before[number]:
+                grants.append(before[number][resource] or b"")
+            elif may_be_held is None or resource in may_be_held:
+                grants.append(buckets[number].get(resource, b""))
+            else:
+                grants.append(b"")
+        return grants
 
     def _queue_then(self, number: int, resource: str) -> WaitQueue | None:
         if resource in self._all_queues and resource not in self._before[number]:

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from raftlock.locks import LockTable, changes, handover, nursery, snapshot
+from raftlock.locks import LockTable, changes, handover, name_filter, nursery, snapshot
 from raftlock.locks.changes import PAGE_NAMES, increment_pays
 from raftlock.locks.snapshot import CHANGED, NO_SESSION, QUEUE, SESSION
 from raftlock.locks.versions import INCREMENTS_SINCE
@@ -61,6 +61,7 @@ def test_a_snapshot_and_its_increments_are_the_state(seed: int) -> None:
         patch.object(changes, "MANY", rng.choice((1, 64))),
         patch.object(snapshot, "STEP_WORK", rng.choice((2, 500))),
         patch.object(handover, "STEPS_PER_COMMAND_MAX", rng.choice((2, 500))),
+        patch.multiple(name_filter, ROOM_MIN=1, BUILD_SLICE=1),
     ):
         # The twin is the one that is looked at: a digest empties the nursery.
         table, twin = LockTable(), LockTable()
