@@ -12,8 +12,12 @@ from rbloom import Bloom
 
 ROOM_MIN = 65_536
 """A filter forgets nothing. It is made anew when as many names have come as were held at its beginning, and at least so many."""
-BUILD_SLICE = 10_000
-"""Names after which a call of `settle` takes no further bucket: two milliseconds, and twice what a turn can add."""
+BUILD_SLICE = 5_000
+"""Names after which a call of `settle` takes no further bucket: as many as a turn can add, so that it keeps up."""
+PAGE_BITS = 8 * 4_096
+WARM_SLICE = 50
+"""A new filter first gets two numbers for each page of its memory, so many a call. The kernel finds a page when it is first
+written to, and a slice of names writes to all: with five million locks that was a turn of 50 ms."""
 
 
 def _new_bloom(capacity: int) -> Bloom:
@@ -32,6 +36,8 @@ class NameFilter:
         self._unread: Iterator[Collection[str]] = iter(())
         """Buckets that the next one lacks."""
         self._room = 0
+        self._cold = 0
+        """Calls until the next one takes names. Those that come earlier it will find in their buckets."""
 
     def __deepcopy__(self, memo: dict[int, Any]) -> "NameFilter":
         return NameFilter()
@@ -41,7 +47,7 @@ class NameFilter:
         self._room -= len(resources)
         if self.names is not None:
             self.names.update(resources)
-        if self._next is not None:
+        if self._next is not None and not self._cold:
             self._next.update(resources)
 
     def settle(self, buckets: Iterable[Collection[str]], *, held: int) -> None:
@@ -51,6 +57,11 @@ class NameFilter:
                 return
             self._room = max(held, ROOM_MIN)
             self._next, self._unread = _new_bloom(held + self._room), filter(None, buckets)
+            self._cold = 2 * self._next.size_in_bits // PAGE_BITS // WARM_SLICE
+        if self._cold:
+            self._cold -= 1
+            self._next.update(range(self._cold * WARM_SLICE, (self._cold + 1) * WARM_SLICE))
+            return
         count = 0
         for bucket in self._unread:
             self._next.update(bucket)

@@ -96,7 +96,9 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (wait_queue, "BLOCK_MAX", (1, 2, 4, 128)),
     (nursery, "CENSUS_GRANTS", (1, 4, 4_096)),
     (name_filter, "ROOM_MIN", (1, 8, 65_536)),
-    (name_filter, "BUILD_SLICE", (1, 10_000)),
+    (name_filter, "BUILD_SLICE", (1, 5_000)),
+    (name_filter, "PAGE_BITS", (64, 32_768)),
+    (name_filter, "WARM_SLICE", (1, 1, 50)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

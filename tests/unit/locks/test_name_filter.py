@@ -1,5 +1,6 @@
 """The filter in front of the buckets spares most looks into them, and nobody else can tell."""
 
+import resource
 from unittest.mock import patch
 from zlib import crc32
 
@@ -45,7 +46,7 @@ def test_it_has_all_names_whenever_they_come(steps: list[int | None]) -> None:
     """A step is a slice of its work, or a name that comes into its bucket or leaves it."""
     buckets: list[set[str]] = [set() for _ in range(4)]
     known = NameFilter()
-    with patch.multiple(name_filter, ROOM_MIN=1, BUILD_SLICE=1):
+    with patch.multiple(name_filter, ROOM_MIN=1, BUILD_SLICE=1, PAGE_BITS=64, WARM_SLICE=1):
         for step in steps:
             if step is None:
                 known.settle(buckets, held=sum(map(len, buckets)))
@@ -89,3 +90,15 @@ def test_it_is_made_in_slices_and_only_when_it_is_full() -> None:
             replaced.append(call)
 
     assert replaced == [2, 7]
+
+
+def test_no_turn_takes_all_pages_of_a_large_filter() -> None:
+    """It has 12,000, too many for malloc to have them at hand, and the names of one turn would write to half of them."""
+    names, known, faults = [f"{n}" for n in range(5_000)], NameFilter(), []
+    while known.names is None:
+        before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
+        known.add(names)
+        known.settle([names], held=30_000_000)
+        faults.append(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
+
+    assert max(faults) < 2_000
