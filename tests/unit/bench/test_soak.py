@@ -1,0 +1,211 @@
+"""`bench soak`: what counts as flat, and what a run that goes on takes from its file."""
+
+import asyncio
+import itertools
+import json
+from collections import Counter
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from matplotlib.figure import Figure
+
+from bench import goals, plot_scale, soak
+from bench.__main__ import main
+from bench.arithmetic import slope
+from raftlock.client.load import LEASE_TTL_MS
+
+
+def sample(number: int, *, run: int = 1, **changes: Any) -> dict[str, Any]:
+    """Return a minute of a soak in which nothing changes."""
+    memory = {"rss_bytes": 100 << 20, "smallest_rss_bytes": 60 << 20}
+    flat = {**memory, "descriptors": 30, "p50_ms": 2.0, "p99_ms": 9.0, "rate": 30_000.0}
+    return {"minute": number, "run": run, "minute_of_run": number, "seconds": 60.0, **flat, **changes}  # fmt: skip
+
+
+def test_slope_of_a_line() -> None:
+    """Of points on a line it is the line's; of one place there is none."""
+    assert (slope([0, 1, 2], [5, 8, 11]), slope([1, 1], [2, 3])) == (3.0, 0.0)
+
+
+def test_a_soak_in_which_nothing_changes_is_flat() -> None:
+    """And one that is too short says so, instead of calling itself flat."""
+    said = [soak.verdict(soak.judge([sample(n) for n in range(count)])) for count in (30, 5)]
+
+    assert said == ["flat", "too short to judge: a run needs more than 5 minutes"]
+
+
+def test_a_short_soak_says_neither_yes_nor_no(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Its minutes are in the file already, so no cluster starts."""
+    file = tmp_path / "soak.jsonl"
+    file.write_text(json.dumps(sample(0, errors={})) + "\n")
+
+    code = main(["soak", "--minutes", "1", "--samples", str(file)])
+
+    rows = [line.split() for line in capsys.readouterr().out.splitlines()]
+    assert code == 2
+    assert ["descriptors", "30", "30", "-", "-"] in rows
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        (json.dumps(sample(1, rate=50_000.0, errors={})), "was measured with --rate 50000, not --rate 30000"),
+        (json.dumps(sample(1, rate=None, errors={})), "was measured with --full, not --rate 30000"),
+        ('{"rate": 30000}', "is no minute of this version's soak"),
+        ("[]", "is no minute of this version's soak"),
+        ("{", "is no minute of this version's soak"),
+    ],
+)  # fmt: skip
+def test_a_soak_goes_on_only_from_minutes_of_its_own_load(
+    line: str, said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """`soak --full` after `soak` found thirty minutes in the file, measured nothing, and called them full load."""
+    file = tmp_path / "soak.jsonl"
+    file.write_text(f"{json.dumps(sample(0, errors={}))}\n{line}\n")
+
+    code = main(["soak", "--minutes", "2", "--samples", str(file)])
+
+    assert code == 1
+    assert f"{file}:2 {said}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "key", ["rss_bytes", "smallest_rss_bytes", "descriptors", "p50_ms", "p99_ms"]
+)
+def test_a_soak_that_grows_is_not_flat(key: str) -> None:
+    """By a third in half an hour, whichever it is, and it is named."""
+    grown = [sample(n, **{key: sample(0)[key] * (1 + n / 90)}) for n in range(30)]
+
+    assert soak.verdict(soak.judge(grown)) == f"grows: {key}"
+
+
+@pytest.mark.parametrize("name", [".", "missing/soak.jsonl", "soak.png"])
+def test_a_soak_names_a_file_that_it_cannot_use(
+    name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Each ended in a traceback."""
+    (tmp_path / "soak.png").write_bytes(b"\x89PNG\r\n")
+
+    code = main(["soak", "--samples", str(tmp_path / name)])
+
+    assert code == 1
+    assert capsys.readouterr().err.startswith(f"soak: {tmp_path / name}:")
+
+
+def test_a_new_run_begins_with_empty_nodes() -> None:
+    """A first minute's growth, and the step between two runs, are no leak."""
+    first = [sample(n, rss_bytes=(50 if n < 3 else 200) << 20) for n in range(20)]
+    second = [{**sample(n + 20, run=2), "minute_of_run": n} for n in range(20)]
+
+    assert soak.verdict(soak.judge(first + second)) == "flat"
+
+
+@pytest.mark.parametrize(("older", "found"), [(1.0, [1.0, 1.0]), (1.5, [1.0, 1.5])])
+def test_a_new_cluster_tells_ageing_from_a_slower_machine(
+    older: float, found: list[float], monkeypatch: Any
+) -> None:
+    """The machine becomes slower with every turn. Only a cluster that does so itself, from its fifteenth minute on, shows."""
+    slowness, age = itertools.count(100), 0
+    errors: Counter[str] = Counter()
+
+    async def turn(cluster: str, _: Any, errors: Counter[str]) -> dict[str, float]:
+        errors[cluster] += 1
+        own = older if cluster == "old" and age >= 15 else 1.0
+        return dict.fromkeys(soak.OF_TWIN, next(slowness) * own)
+
+    monkeypatch.setattr(soak, "turn", turn)
+    monkeypatch.setattr(soak, "own_cluster", lambda _: nullcontext("new"))
+    samples = []
+    for age in range(2, 30, 3):
+        samples.append(sample(age, twins=soak.beside_new("old", Mock(), errors)))  # type: ignore[arg-type]
+
+    rows = [row for row in soak.ageing(samples) if row["what"] == "p50_ms"]
+
+    assert [row["ratio"] for row in rows] == found
+    assert [row["minutes"] for row in rows] == ["3 to 15", "18 to 30"]
+    assert errors == {"old": 100, "new": 100}
+
+
+def test_a_new_cluster_counts_when_its_locks_expire_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Until its first leases are over it has less to do than the old one, which would look aged beside it."""
+    clock = itertools.count(0.0, 60 / soak.TURNS_A_MINUTE)
+
+    async def turn(cluster: str, *_: Any) -> dict[str, float]:
+        expires = next(clock) * 1e3 > LEASE_TTL_MS or cluster == "old"
+        return dict.fromkeys(soak.OF_TWIN, 8.0 if expires else 5.0)
+
+    monkeypatch.setattr(soak, "turn", turn)
+    monkeypatch.setattr(soak, "own_cluster", lambda _: nullcontext("new"))
+
+    twins = soak.beside_new("old", Mock(), Counter())  # type: ignore[arg-type]
+
+    assert twins["new"] == twins["old"]
+
+
+@pytest.mark.parametrize("leaked", [0, 1])
+def test_a_minute_counts_what_stays_and_not_what_comes_and_goes(
+    leaked: int, monkeypatch: Any
+) -> None:
+    """At each look one of two nodes has a snapshot's file open. The one that leaks is not the one with the clients."""
+    opened = {1: itertools.cycle([80, 81]), 2: itertools.cycle([31 + leaked, 30 + leaked])}
+    memory = {1: itertools.cycle([190, 200, 250]), 2: itertools.repeat(150 + leaked)}
+    monkeypatch.setattr(soak, "descriptors", lambda pid: next(opened[pid]))
+    monkeypatch.setattr(soak, "rss", lambda pid: next(memory[pid]))
+
+    taken = asyncio.run(soak.footprint([1, 2], 0))
+
+    assert taken == {
+        "rss_bytes": 200,
+        "smallest_rss_bytes": 150 + leaked,
+        "descriptors": 110 + leaked,
+    }
+
+
+def test_the_syncs_of_a_minute_leave_out_those_before() -> None:
+    """A disk that becomes slow late in a run would else hardly show."""
+    before = {f"{soak.SYNC}_sum": 1.0, f"{soak.SYNC}_count": 1_000.0}
+    after = {f"{soak.SYNC}_sum": 1.5, f"{soak.SYNC}_count": 1_010.0}
+
+    assert (soak.mean_sync_ms(before, after), soak.mean_sync_ms(after, after)) == (50, None)
+
+
+def test_one_descriptor_an_hour_is_a_leak() -> None:
+    """It must not hide among those of the other nodes and of the load."""
+    samples = [sample(n, descriptors=134 + n // 60) for n in range(240)]
+
+    assert soak.verdict(soak.judge(samples)) == "grows: descriptors"
+
+
+def test_a_line_that_was_cut_off_is_no_minute(tmp_path: Path) -> None:
+    """A soak that was killed while it wrote goes on behind the last whole line."""
+    file = tmp_path / "soak.jsonl"
+    file.write_text(json.dumps(sample(0)) + "\n" + json.dumps(sample(1))[:20])
+
+    assert soak.recorded(file, rate=30_000) == [sample(0)]
+
+
+def test_the_picture_of_a_soak_has_all_that_is_judged() -> None:
+    """Its title may name any of them as growing."""
+    figure = Figure()
+
+    plot_scale.draw_soak(figure, {"rate": 10.0, "verdict": "flat", "samples": [sample(0)]}, {})
+
+    drawn = [[line.get_ydata() for line in axes.get_lines()[:2]] for axes in figure.axes]
+    assert drawn == [[[100], [60]], [[30]], [[2.0], [9.0]]]
+
+
+@pytest.mark.parametrize(
+    ("minutes", "rate", "found"), [(30, None, 2), (29, None, None), (30, 9, None)]
+)
+def test_false_elections_count_after_half_an_hour_of_full_load(
+    minutes: int, rate: int | None, found: int | None
+) -> None:
+    """A shorter or a lighter soak says nothing of that goal."""
+    samples = [sample(n, rate=rate) for n in range(minutes)]
+
+    assert goals.false_elections({"soak": {"samples": samples, "elections": 2}}) == found
