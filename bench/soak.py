@@ -32,7 +32,9 @@ from bench.report import (
     NoResult,
     Ticks,
     add_common,
+    commit,
     count,
+    machine,
     machine_line,
     positive,
     table,
@@ -237,8 +239,16 @@ def verdict(judged: dict[str, dict[str, Any]]) -> str:
     return f"grows: {', '.join(growing)}" if growing else "flat"
 
 
-def recorded(file: Path, *, rate: float | None) -> list[dict[str, Any]]:
-    """Return the minutes that a file holds; a last line that was cut off is none. Raise NoResult unless all are of that rate."""
+def conditions(options: argparse.Namespace) -> dict[str, Any]:
+    """Return what all minutes of a file must share, since the result names it once."""
+    about = machine()
+    shared = ("rate", "minute_seconds", "connections", "twin", "snapshot_log_size")
+    given = {name: getattr(options, name) for name in shared}
+    return {**given, "commit": commit(), "build": about["build"], "cpu": about["cpu"]}
+
+
+def recorded(file: Path, under: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the minutes that a file holds; a last line that was cut off is none. Raise NoResult unless all have these `conditions`."""
     if not file.exists() and file.parent.is_dir():
         return []
     samples, advice = [], "name another file with --samples"
@@ -251,18 +261,22 @@ def recorded(file: Path, *, rate: float | None) -> list[dict[str, Any]]:
             sample = json.loads(line)
         except ValueError:
             sample = None
-        if not (isinstance(sample, dict) and sample.keys() >= {"rate", *GROWTHS_MAX}):
+        if not (isinstance(sample, dict) and sample.keys() >= {"under", *GROWTHS_MAX}):
             raise NoResult(f"{file}:{number} is no minute of this version's soak: {advice}")
-        if sample["rate"] != rate:
-            then, now = (f"--rate {one:g}" if one else "--full" for one in (sample["rate"], rate))
-            raise NoResult(f"{file}:{number} was measured with {then}, not {now}: {advice}")
+        for name, now in under.items():
+            if (then := sample["under"].get(name)) != now:
+                raise NoResult(
+                    f"{file}:{number} was measured with {name} {then}, not {now}: {advice}"
+                )
         samples.append(sample)
     return samples
 
 
-def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
+def add(
+    cluster: OwnCluster, file: Path, options: argparse.Namespace, under: dict[str, Any]
+) -> None:
     """Add minutes to the file until it has as many as are asked for."""
-    before = recorded(file, rate=options.rate)
+    before = recorded(file, under)
     run_number = max((one["run"] for one in before), default=0) + 1
     file.write_text("".join(json.dumps(one) + "\n" for one in before))
     term = max(node.term for node in uvloop.run(statuses(cluster.endpoints)).values())
@@ -284,7 +298,7 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
             sample["said_of_leaders"] = cluster.said_of_leaders()
         term = sample["term"]
         with file.open("a") as lines:
-            lines.write(json.dumps(sample) + "\n")
+            lines.write(json.dumps({**sample, "under": under}) + "\n")
         print(
             f"minute {number}: p50 {sample['p50_ms']:,.1f} ms, p99 {sample['p99_ms']:,.1f} ms, "
             f"{sample['rss_bytes'] >> 20} MiB, {sample['descriptors']} descriptors, errors {dict(sample['errors']) or 'none'}",
@@ -294,11 +308,13 @@ def add(cluster: OwnCluster, file: Path, options: argparse.Namespace) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Soak, judge, print, write JSON. Return 1 if something grows, was refused or a leader was lost, 2 if it is too short to say."""
-    file = Path(options.samples)
-    if len(recorded(file, rate=options.rate)) < options.minutes:
+    file, under = Path(options.samples), conditions(options)
+    if known := len(recorded(file, under)):
+        print(f"{known} minutes are taken from {file}, and not measured again", flush=True)
+    if known < options.minutes:
         with own_cluster(settings(options)) as cluster:
-            add(cluster, file, options)
-    samples = recorded(file, rate=options.rate)
+            add(cluster, file, options, under)
+    samples = recorded(file, under)
     judged = judge(samples)
     said = verdict(judged)
     rows = [

@@ -1,5 +1,6 @@
 """`bench soak`: what counts as flat, and what a run that goes on takes from its file."""
 
+import argparse
 import asyncio
 import itertools
 import json
@@ -25,6 +26,14 @@ def sample(number: int, *, run: int = 1, **changes: Any) -> dict[str, Any]:
     return {"minute": number, "run": run, "minute_of_run": number, "seconds": 60.0, **flat, **changes}  # fmt: skip
 
 
+def line_of(number: int, **other: Any) -> str:
+    """Return a minute as a soak without options writes it here, but for the conditions in `other`."""
+    parser = argparse.ArgumentParser()
+    soak.add_options(parser)
+    under = soak.conditions(parser.parse_args([])) | other
+    return json.dumps(sample(number, errors={}, under=under))
+
+
 def test_slope_of_a_line() -> None:
     """Of points on a line it is the line's; of one place there is none."""
     assert (slope([0, 1, 2], [5, 8, 11]), slope([1, 1], [2, 3])) == (3.0, 0.0)
@@ -42,31 +51,36 @@ def test_a_short_soak_says_neither_yes_nor_no(
 ) -> None:
     """Its minutes are in the file already, so no cluster starts."""
     file = tmp_path / "soak.jsonl"
-    file.write_text(json.dumps(sample(0, errors={})) + "\n")
+    file.write_text(line_of(0) + "\n")
 
     code = main(["soak", "--minutes", "1", "--samples", str(file)])
 
     rows = [line.split() for line in capsys.readouterr().out.splitlines()]
     assert code == 2
+    assert rows[0][:4] == ["1", "minutes", "are", "taken"]
     assert ["descriptors", "30", "30", "-", "-"] in rows
 
 
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        (json.dumps(sample(1, rate=50_000.0, errors={})), "was measured with --rate 50000, not --rate 30000"),
-        (json.dumps(sample(1, rate=None, errors={})), "was measured with --full, not --rate 30000"),
+        ({"rate": 50_000.0}, "was measured with rate 50000.0, not 30000.0"),
+        ({"rate": None}, "was measured with rate None, not 30000.0"),
+        ({"connections": 5}, "was measured with connections 5, not 50"),
+        ({"commit": "0000000"}, "was measured with commit 0000000, not"),
+        ({"cpu": "Z80"}, "was measured with cpu Z80, not"),
         ('{"rate": 30000}', "is no minute of this version's soak"),
         ("[]", "is no minute of this version's soak"),
         ("{", "is no minute of this version's soak"),
     ],
 )  # fmt: skip
-def test_a_soak_goes_on_only_from_minutes_of_its_own_load(
-    line: str, said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def test_a_soak_goes_on_only_from_minutes_of_its_own_conditions(
+    line: str | dict[str, Any], said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """`soak --full` after `soak` found thirty minutes in the file, measured nothing, and called them full load."""
     file = tmp_path / "soak.jsonl"
-    file.write_text(f"{json.dumps(sample(0, errors={}))}\n{line}\n")
+    second = line if isinstance(line, str) else line_of(1, **line)
+    file.write_text(f"{line_of(0)}\n{second}\n")
 
     code = main(["soak", "--minutes", "2", "--samples", str(file)])
 
@@ -184,9 +198,9 @@ def test_one_descriptor_an_hour_is_a_leak() -> None:
 def test_a_line_that_was_cut_off_is_no_minute(tmp_path: Path) -> None:
     """A soak that was killed while it wrote goes on behind the last whole line."""
     file = tmp_path / "soak.jsonl"
-    file.write_text(json.dumps(sample(0)) + "\n" + json.dumps(sample(1))[:20])
+    file.write_text(line_of(0) + "\n" + line_of(1)[:20])
 
-    assert soak.recorded(file, rate=30_000) == [sample(0)]
+    assert soak.recorded(file, {}) == [json.loads(line_of(0))]
 
 
 def test_the_picture_of_a_soak_has_all_that_is_judged() -> None:
