@@ -42,6 +42,9 @@ class Column:
 
     def __delitem__(self, at: int) -> None:
         del self._distances[at]
+        # An array that loses its items one by one keeps the room of all of them: a copy at each half.
+        if len(self._distances).bit_count() == 1:
+            self._distances = self._distances[:]
 
     def insert(self, at: int, value: int) -> None:
         """Put a value before the one at this position, or at the end."""

@@ -5,7 +5,7 @@ It owns which keys are armed and when each is due. It does not know what a key i
 A bucket costs one dict entry to arm and one to disarm, where a heap of single deadlines pays log n. It holds what is due
 within 10 ms; far from now, within a second. A key that is extended stays in its old bucket and moves when that comes due, so
 a renewal is one dict write. What is disarmed after it was extended leaves a dead entry, also when it is armed again; `tidy`
-keeps them below the living.
+keeps them below the living. It also shrinks buckets: a dict keeps the room of all that it had, and its time may be a day away.
 
 Where very many are armed, those that have been for a while and are due late lie in columns (`far_timers`). They come back
 into buckets before they are due.
@@ -14,6 +14,7 @@ into buckets before they are due.
 import heapq
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain, islice, repeat
+from sys import getsizeof
 from typing import Any, Generic, TypeVar
 
 from raftlock.server.far_timers import NEVER_US, FarTimers
@@ -31,6 +32,11 @@ EMPTY_SLICE = 1_000
 DEAD_ALLOWED = 10_000
 TIDY_SLICE = 2_000
 """Entries that one call of `tidy` looks at."""
+SHRINK_SLICE = 8
+"""Buckets whose room one call of `tidy` looks at: with a call every 5 ms, those of a day within a minute."""
+ENTRY_SIZE_MAX = 256
+"""Bytes of a bucket for each entry, above which it is made anew. A dict that has just grown has half as many at most."""
+_EMPTY_SIZE = getsizeof({})
 NEAR_MAX = 65_536
 """As many keys stay out of columns: most locks are released before as many others are armed."""
 SETTLE_SLICE = 2_000
@@ -60,6 +66,8 @@ class Timers(Generic[Item]):
         """Buckets that the pass under way has not looked at, or not at all of it: that is the last one."""
         self._untidy: dict[int, Item] = {}
         """What it has not looked at of that one: a new dict has taken its place."""
+        self._hand = 0
+        """The place in `_order` whose room was looked at last."""
         self._to_settle: list[int] = []
         """Buckets that `settle` has not looked at since it began, the oldest last."""
         self._settled_us = 0
@@ -226,8 +234,9 @@ class Timers(Generic[Item]):
             self._buckets.pop(tick, None)
 
     def tidy(self) -> None:
-        """Drop dead entries when they outnumber the living: a slice a call, so that no turn stalls."""
+        """Drop dead entries when they outnumber the living, and free unused room: a slice a call, so that no turn stalls."""
         self._near.balance()
+        self._shrink_buckets()
         if not self._to_tidy:
             if self._entries <= DEAD_ALLOWED or self.dead <= len(self._near) + DEAD_ALLOWED:
                 return
@@ -242,6 +251,20 @@ class Timers(Generic[Item]):
                 # A dict that was emptied key by key keeps the room of all of them.
                 self._untidy.clear()
                 self._to_tidy.pop()
+
+    def _shrink_buckets(self) -> None:
+        """Go round the buckets, and make those anew that are mostly empty. Their entries keep their order."""
+        order, buckets = self._order, self._buckets
+        # Not the first: it goes as soon as it is empty.
+        others = len(order) - 1
+        for _ in range(min(others, SHRINK_SLICE)):
+            self._hand = self._hand % others + 1
+            tick = order[self._hand]
+            bucket = buckets[tick]
+            is_sparse = getsizeof(bucket) > _EMPTY_SIZE + ENTRY_SIZE_MAX * len(bucket)
+            # Larger ones are few: where many keys are due late, they move into columns.
+            if is_sparse and len(bucket) <= TIDY_SLICE:
+                buckets[tick] = dict(bucket.items())
 
     def _tidy_some(self, count_max: int) -> int:
         """Put up to `count_max` entries where they are due by now, but for the dead. Return how many it looked at."""

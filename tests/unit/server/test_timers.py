@@ -1,5 +1,6 @@
 """Deadlines against a twin that keeps a dict and looks at all of it: never early, late by at most one bucket."""
 
+import tracemalloc
 from itertools import pairwise
 from typing import Any
 
@@ -277,6 +278,34 @@ def test_what_was_given_back_leaves_few_buckets_behind() -> None:
 
     assert len(some._order) == len(some._buckets) <= 20_000 // timers.WIDE + 1
     assert (some.next_us(), some._order, some._buckets) == (None, [], {})
+
+
+@pytest.mark.parametrize("near_max", [timers.NEAR_MAX, 0], ids=["buckets", "columns"])
+@pytest.mark.parametrize("staying", [0, 1])
+def test_what_was_given_back_keeps_no_room_until_its_deadline(
+    staying: int, near_max: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Leases of an hour are held for two seconds, behind one that is due sooner. Each cost 37 bytes for that hour."""
+    monkeypatch.setattr(timers, "NEAR_MAX", near_max)
+    some: Timers[str] = Timers()
+    some.arm(-1, "", 100_000_000)
+    rate, sizes = 2_000, []
+
+    tracemalloc.start()
+    for second in range(41):
+        now_us, first = second * 1_000_000, second * rate
+        some.arm_together(dict.fromkeys(range(first, first + rate), ""), now_us + 3_600_000_000)
+        if second >= 2:
+            some.disarm_all(range(first - 2 * rate + staying, first - rate))
+        for _ in range(10):
+            some.settle(now_us)
+            some.tidy()
+            some.next_us()
+        sizes.append(tracemalloc.get_traced_memory()[0])
+    tracemalloc.stop()
+
+    assert len(some) == 1 + 2 * rate + 39 * staying
+    assert (min(sizes[30:]) - min(sizes[10:20])) / (20 * rate) < 1
 
 
 def test_a_bucket_that_was_renewed_is_moved_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
