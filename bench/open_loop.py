@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Protocol
 
 from bench.arithmetic import Schedule
@@ -96,6 +97,13 @@ class OpenConnection(LeanConnection):
         self._in_flight += len(frame)
         self.send(frame)
 
+    def release_all(self) -> None:
+        """Send the releases of all locks that free slots hold. They count as operations that are due now."""
+        self.free = deque(slot for slot in self.free if self._tokens[slot])
+        self._tally.sent += len(self.free)
+        if self.free:
+            self.send_due([time.perf_counter()] * len(self.free))
+
     def _request(self, slot: int) -> tuple[Any, ...]:
         name, token = self._names[slot], self._tokens[slot]
         if token:
@@ -153,7 +161,7 @@ class OpenLoop:
         self._backlog: deque[float] = deque()
 
     async def run(self, seconds: float, enough: Callable[[], bool] = lambda: False) -> None:
-        """Keep the schedule for `seconds`, or until it is `enough`. Then wait for the last answers, but not for ever."""
+        """Keep the schedule for `seconds`, or until it is `enough`. Then `drain`."""
         schedule = Schedule(self._rate, time.perf_counter())
         until = schedule.began + seconds
         keep_alive_at = schedule.began + 15.0
@@ -170,6 +178,10 @@ class OpenLoop:
         if not self._tally.overflowed:
             # However late the last look was: what came due before the end belongs to the run.
             self._backlog += [schedule.time_of(i) for i in schedule.due(until)]
+        await self.drain()
+
+    async def drain(self) -> None:
+        """Wait for the last answers, but not for ever. Count what had none."""
         until = time.perf_counter() + DRAIN_S
         while (now := time.perf_counter()) < until and not self._tally.overflowed:
             self._send(now)
@@ -217,13 +229,23 @@ async def open_loop(
     tally: OpenTally,
     enough: Callable[[], bool] = lambda: False,
     meter: AbstractContextManager[None] | None = None,
+    ttl_ms: int = LEASE_TTL_MS,
 ) -> None:
-    """Run an open loop against a node. `meter` is entered once the connections are open, until the last answer."""
-    slots = slots_each(rate, connections)
-    opened = await open_all(endpoint, lambda n: OpenConnection(n, slots, tally), connections)
+    """Run an open loop against a node. `meter` is entered once the connections are open, until the last answer.
+
+    Its last locks are left to expire. If `ttl_ms` is longer than usual they are released: they would pile up over runs.
+    """
+    make = partial(OpenConnection, slots=slots_each(rate, connections), tally=tally, ttl_ms=ttl_ms)
+    opened = await open_all(endpoint, make, connections)
     try:
         with meter or nullcontext():
             await OpenLoop(list(opened), tally, rate).run(seconds, enough)
+            if ttl_ms > LEASE_TTL_MS:
+                # One after the other: a second's operations at once would be the run's p99.
+                for connection in opened:
+                    if not connection.unanswered:
+                        connection.release_all()
+                        await OpenLoop([connection], tally, rate).drain()
     finally:
         for connection in opened:
             connection.close()

@@ -87,9 +87,9 @@ def draw_soak(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> 
     for axes in figure.axes:
         axes.grid(alpha=0.3)
         axes.legend(loc="center left", bbox_to_anchor=(1, 0.5), fontsize=8)
-    del options
+    leases = ", leases of a day" if options.get("long_leases") else ""
     load = f"{results['rate']:,.0f} operations a second" if results["rate"] else "full load"
-    return f"Soak at {load}: {results['verdict']}"
+    return f"Soak at {load}{leases}: {results['verdict']}"
 
 
 def draw_outage(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> str:

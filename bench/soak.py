@@ -5,6 +5,9 @@ left to expire. A run goes on where the file ends, on a new cluster, so evidence
 judged within a run, since each begins with an empty node. With --full the load is all that the cluster takes: nothing fails,
 so every election is a false one.
 
+Leases last 10 s, so what a node kept of them until their deadlines would not show. With --long-leases they last a day, the last
+ones are released too, and one short lease is held throughout: its timer is ahead of all that the others may leave.
+
 A shared machine may itself become slower in half an hour. So each minute says how fast its processor and its disk were.
 With --twin the same load goes every few minutes in short turns to the cluster and to a new one: a cluster that ages falls
 behind that one more and more, and a slower machine hits both. Those turns leave locks and sessions behind, and so cost memory.
@@ -19,6 +22,8 @@ import json
 import statistics
 import time
 from collections import Counter, deque
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -43,7 +48,9 @@ from bench.report import (
 )
 from bench.rounds import interleaved
 from bench.throughput import WORKLOADS
-from raftlock.client.load import Tally, find_leader, run_load
+from raftlock.client import Client
+from raftlock.client.load import LEASE_TTL_MS, Tally, find_leader, run_load
+from raftlock_wire.limits import TTL_MS_MAX
 
 HELP = "hours at half load with churn: are memory, descriptors and latency flat?"
 WARM_UP_MINUTES = 3
@@ -70,25 +77,36 @@ TURNS_A_MINUTE = 40
 OF_TWIN = ("p50_ms", "nodes_us_per_operation")
 
 
-def settings(options: argparse.Namespace) -> dict[str, str]:
-    """Return the variables of the nodes."""
-    size = options.snapshot_log_size
-    return {"RAFTLOCK_SNAPSHOT_LOG_SIZE": str(size)} if size else {}
-
-
-async def load(
-    leader: str, *, rate: float | None, connections: int, seconds: float
-) -> Tally | OpenTally:
-    """Offer an open loop at a rate; without one, the closed loop of `throughput pipelined`."""
-    if rate is None:
+async def load(leader: str, options: argparse.Namespace, seconds: float) -> Tally | OpenTally:
+    """Offer an open loop at the options' rate; without one, the closed loop of `throughput pipelined`."""
+    if options.rate is None:
         connections, depth = WORKLOADS["pipelined"]
         done, _ = await run_load(
             leader, connections=connections, depth=depth, seconds=seconds, warmup=0
         )
         return done
     tally = OpenTally()
-    await open_loop(leader, rate=rate, connections=connections, seconds=seconds, tally=tally)
+    await open_loop(
+        leader,
+        rate=options.rate,
+        connections=options.connections,
+        seconds=seconds,
+        tally=tally,
+        ttl_ms=TTL_MS_MAX if options.long_leases else LEASE_TTL_MS,
+    )
     return tally
+
+
+@contextmanager
+def soaked_cluster(options: argparse.Namespace) -> Iterator[OwnCluster]:
+    """Start a cluster as the options want it. With --long-leases, hold the short one for as long as it runs."""
+    size = options.snapshot_log_size
+    with own_cluster({"RAFTLOCK_SNAPSHOT_LOG_SIZE": str(size)} if size else {}) as cluster:
+        if options.long_leases:
+            with Client(cluster.endpoints) as client, client.lock("soak:short", ttl=30):
+                yield cluster
+        else:
+            yield cluster
 
 
 async def footprint(pids: list[int], seconds: float) -> dict[str, int]:
@@ -114,17 +132,15 @@ def mean_sync_ms(before: dict[str, float], after: dict[str, float]) -> float | N
     return round(took_s / syncs * 1e3, 3) if syncs else None
 
 
-async def minute(
-    cluster: OwnCluster, *, number: int, rate: float | None, connections: int, seconds: float
-) -> dict[str, Any]:
+async def minute(cluster: OwnCluster, options: argparse.Namespace, number: int) -> dict[str, Any]:
     """Run one minute's load on new connections, and look at the nodes during and after it."""
+    seconds = options.minute_seconds
     leader = await find_leader(cluster.endpoints)
     pids = [node.pid for node in (await statuses(cluster.endpoints)).values()]
     began, ticks, before, meter = time.time(), Ticks.now(), cluster.metrics(leader), CpuMeter(pids)
     with meter:
         tally, taken = await asyncio.gather(
-            load(leader, rate=rate, connections=connections, seconds=seconds),
-            footprint(pids, seconds),
+            load(leader, options, seconds), footprint(pids, seconds)
         )
     nodes = await statuses(cluster.endpoints)
     # A sample: the nodes would rest for seconds while millions are looked at.
@@ -133,7 +149,7 @@ async def minute(
         "minute": number,
         "began": round(began),
         "operations": len(tally.latencies),
-        "rate": rate,
+        "rate": options.rate,
         "seconds": seconds,
         "p50_ms": latency["p50_ms"],
         "p99_ms": latency["p99_ms"],
@@ -162,9 +178,7 @@ async def turn(
     pids = [node.pid for node in (await statuses(cluster.endpoints)).values()]
     seconds, meter = options.minute_seconds / TURNS_A_MINUTE, CpuMeter(pids)
     with meter:
-        tally = await load(
-            leader, rate=options.rate, connections=options.connections, seconds=seconds
-        )
+        tally = await load(leader, options, seconds)
     errors.update(tally.statuses)
     return {
         "p50_ms": latency_summary(tally.latencies)["p50_ms"],
@@ -177,7 +191,7 @@ def beside_new(
 ) -> dict[str, dict[str, float]]:
     """Return the medians of a cluster's last turns, as "old", and of those of one that is started for that, as "new"."""
     turns = {side: deque[dict[str, float]](maxlen=TWIN_ROUNDS) for side in ("old", "new")}
-    with own_cluster(settings(options)) as new:
+    with soaked_cluster(options) as new:
         sides = [("old", cluster), ("new", new)]
         for order in interleaved(sides, TWIN_WARM_UP_ROUNDS + TWIN_ROUNDS):
             for side, loaded in order:
@@ -242,8 +256,8 @@ def verdict(judged: dict[str, dict[str, Any]]) -> str:
 def conditions(options: argparse.Namespace) -> dict[str, Any]:
     """Return what all minutes of a file must share, since the result names it once."""
     about = machine()
-    shared = ("rate", "minute_seconds", "connections", "twin", "snapshot_log_size")
-    given = {name: getattr(options, name) for name in shared}
+    shared = ("long_leases", "minute_seconds", "connections", "twin", "snapshot_log_size")
+    given = {"rate": options.rate or "full"} | {name: getattr(options, name) for name in shared}
     return {**given, "commit": commit(), "build": about["build"], "cpu": about["cpu"]}
 
 
@@ -281,15 +295,7 @@ def add(
     file.write_text("".join(json.dumps(one) + "\n" for one in before))
     term = max(node.term for node in uvloop.run(statuses(cluster.endpoints)).values())
     for of_run, number in enumerate(range(len(before), options.minutes)):
-        sample = uvloop.run(
-            minute(
-                cluster,
-                number=number,
-                rate=options.rate,
-                connections=options.connections,
-                seconds=options.minute_seconds,
-            )
-        )
+        sample = uvloop.run(minute(cluster, options, number))
         if options.twin and (of_run + 1) % TWIN_EVERY_MINUTES == 0:
             errors = Counter[str](sample["errors"])
             sample |= {"twins": beside_new(cluster, options, errors), "errors": errors}
@@ -308,11 +314,13 @@ def add(
 
 def run(options: argparse.Namespace) -> int:
     """Soak, judge, print, write JSON. Return 1 if something grows, was refused or a leader was lost, 2 if it is too short to say."""
+    if options.long_leases and options.rate is None:
+        raise NoResult("--long-leases needs a --rate: --full does not release its last locks")
     file, under = Path(options.samples), conditions(options)
     if known := len(recorded(file, under)):
         print(f"{known} minutes are taken from {file}, and not measured again", flush=True)
     if known < options.minutes:
-        with own_cluster(settings(options)) as cluster:
+        with soaked_cluster(options) as cluster:
             add(cluster, file, options, under)
     samples = recorded(file, under)
     judged = judge(samples)
@@ -351,6 +359,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--minute-seconds", type=positive, default=60.0, metavar="S", help="of load in each (default: 60)")  # fmt: skip
     parser.add_argument("--rate", type=positive, default=30_000.0, help="operations a second: half of what the machine does (default: 30000)")  # fmt: skip
     parser.add_argument("--full", dest="rate", action="store_const", const=None, help="as much as the cluster takes, 8 x 256 in flight")  # fmt: skip
+    parser.add_argument("--long-leases", action="store_true", help="of a day instead of 10 s, released as soon; not with --full")  # fmt: skip
     parser.add_argument("--twin", action="store_true", help=f"every {TWIN_EVERY_MINUTES} minutes, short turns beside a new cluster; they cost memory")  # fmt: skip
     parser.add_argument("--connections", type=count, default=50, help="new ones each minute (default: 50)")  # fmt: skip
     parser.add_argument("--snapshot-log-size", type=count, metavar="BYTES", help="of log between snapshots at most (default: a node's)")  # fmt: skip

@@ -147,6 +147,29 @@ async def test_open_loop_sends_what_its_rate_says() -> None:
     assert round(ordered[-1] - ordered[0], 6) == round((tally.sent - 1) / 1_000, 6)
 
 
+@pytest.mark.parametrize(("ttl_ms", "leaves_locks"), [(10_000, True), (3_600_000, False)])
+async def test_open_loop_leaves_only_short_leases_behind(
+    ttl_ms: int, leaves_locks: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its schedule ends before any slot has its second turn. A soak would take the long ones for a leak."""
+    sent: list[tuple[Any, ...]] = []
+    send, tally = LeanConnection.send, OpenTally()
+
+    def noted(connection: LeanConnection, frame: list[tuple[Any, ...]]) -> None:
+        sent.extend(frame)
+        send(connection, frame)
+
+    monkeypatch.setattr(LeanConnection, "send", noted)
+    async with serving(Stub) as endpoint:
+        await open_loop(endpoint, rate=16.0, connections=2, seconds=0.3, tally=tally, ttl_ms=ttl_ms)
+
+    ttls = {request[5]: request[7] for request in sent if request[0] == Op.ACQUIRE}
+    released = {request[2] for request in sent if request[0] == Op.RELEASE}
+    assert set(ttls.values()) == {ttl_ms}
+    assert released == (set() if leaves_locks else set(ttls))
+    assert (len(tally.latencies), tally.statuses) == (tally.sent, {})
+
+
 @pytest.mark.parametrize("rate", [None, 100.0])
 async def test_what_it_costs_to_connect_is_no_cost_of_an_operation(
     rate: float | None, monkeypatch: pytest.MonkeyPatch

@@ -65,7 +65,7 @@ def test_a_short_soak_says_neither_yes_nor_no(
     ("line", "said"),
     [
         ({"rate": 50_000.0}, "was measured with rate 50000.0, not 30000.0"),
-        ({"rate": None}, "was measured with rate None, not 30000.0"),
+        ({"long_leases": True}, "was measured with long_leases True, not False"),
         ({"connections": 5}, "was measured with connections 5, not 50"),
         ({"commit": "0000000"}, "was measured with commit 0000000, not"),
         ({"cpu": "Z80"}, "was measured with cpu Z80, not"),
@@ -86,6 +86,23 @@ def test_a_soak_goes_on_only_from_minutes_of_its_own_conditions(
 
     assert code == 1
     assert f"{file}:2 {said}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [([], "with rate 30000.0, not full"), (["--long-leases"], "--long-leases needs a --rate")],
+)
+def test_a_soak_at_full_load_says_what_does_not_go_with_it(
+    options: list[str], said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """It called its load "rate None"."""
+    file = tmp_path / "soak.jsonl"
+    file.write_text(line_of(0) + "\n")
+
+    code = main(["soak", "--full", "--samples", str(file), *options])
+
+    assert code == 1
+    assert said in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -133,7 +150,7 @@ def test_a_new_cluster_tells_ageing_from_a_slower_machine(
         return dict.fromkeys(soak.OF_TWIN, next(slowness) * own)
 
     monkeypatch.setattr(soak, "turn", turn)
-    monkeypatch.setattr(soak, "own_cluster", lambda _: nullcontext("new"))
+    monkeypatch.setattr(soak, "soaked_cluster", lambda _: nullcontext("new"))
     samples = []
     for age in range(2, 30, 3):
         samples.append(sample(age, twins=soak.beside_new("old", Mock(), errors)))  # type: ignore[arg-type]
@@ -154,7 +171,7 @@ def test_a_new_cluster_counts_when_its_locks_expire_too(monkeypatch: pytest.Monk
         return dict.fromkeys(soak.OF_TWIN, 8.0 if expires else 5.0)
 
     monkeypatch.setattr(soak, "turn", turn)
-    monkeypatch.setattr(soak, "own_cluster", lambda _: nullcontext("new"))
+    monkeypatch.setattr(soak, "soaked_cluster", lambda _: nullcontext("new"))
 
     twins = soak.beside_new("old", Mock(), Counter())  # type: ignore[arg-type]
 
