@@ -37,6 +37,8 @@ class Readers:
     def __init__(self) -> None:
         self.over = False
         """Whether the answer is complete: a read that begins now helps nobody, and fails."""
+        self.failure: Exception | None = None
+        """What ended a scan. An engine is told only a text, with a traceback in it."""
         self._used: list[weakref.ref[object]] = []
 
     def add(self, used: object) -> None:
@@ -48,7 +50,7 @@ class Readers:
 
         `error` is on its way out: the reads in its traceback have ended, and hold nothing any more.
         """
-        self.over = True
+        self.over, self.failure = True, None
         while error is not None:
             clear_frames(error.__traceback__)
             error = error.__cause__ or error.__context__
@@ -121,20 +123,60 @@ class TierFiles(fs.FileSystemHandler):  # type: ignore[misc]  # pyarrow has no t
     open_output_stream = open_append_stream = _never
 
 
-def dataset_of(tier: Tier, archive: ShippedRecords, cost: Cost, readers: Readers) -> Any:
+class Scan:
+    """A scanner of pyarrow's whose reader is made without the GIL.
+
+    pyarrow's own `to_reader` (26.0) keeps the GIL while it begins the scan, and takes the scan's mutex meanwhile. A thread
+    of the scan holds that mutex while it opens the next object, for which it needs the GIL. Where the two meet, the
+    process stands for good, deaf to Ctrl-C. `to_batches` begins the same scan, and lets go of the GIL first.
+    """
+
+    def __init__(self, scanner: Any, readers: Readers) -> None:
+        self._scanner, self._readers = scanner, readers
+
+    def to_reader(self) -> Any:
+        """See pyarrow."""
+        batches = self._noting_failure(self._scanner.to_batches())
+        return pa.RecordBatchReader.from_batches(self._scanner.projected_schema, batches)
+
+    def _noting_failure(self, batches: Iterator[Any]) -> Iterator[Any]:
+        try:
+            yield from batches
+        except Exception as error:
+            if not self._readers.over:
+                self._readers.failure = error
+            raise
+
+    def __getattr__(self, name: str) -> Any:
+        # pyarrow's Scanner cannot be made as one of a subclass.
+        return getattr(self._scanner, name)
+
+
+class RecordsDataset(ds.FileSystemDataset):  # type: ignore[misc]  # pyarrow has no types
+    """Parquet files of records. To an engine it is pyarrow's own kind, so it is told the columns and conditions."""
+
+    def __init__(self, paths: Sequence[str], files: Any, readers: Readers) -> None:
+        form = ds.ParquetFileFormat()
+        super().__init__([form.make_fragment(path, files) for path in paths], SCHEMA, form, files)
+        self._readers = readers
+
+    def scanner(self, *arguments: Any, **options: Any) -> Scan:
+        """See pyarrow."""
+        return Scan(super().scanner(*arguments, **options), self._readers)
+
+
+def dataset_of(tier: Tier, archive: ShippedRecords, cost: Cost, readers: Readers) -> RecordsDataset:
     """Return the objects whose hours fit, each index once, as a dataset. What is no Parquet fails when it is read."""
     objects = list(_each_once(archive))
     cost.objects += len(objects)
     cost.size += sum(one.size for one in objects)
     files = fs.PyFileSystem(TierFiles(tier, objects, cost, readers))
-    return ds.dataset(
-        [one.key for one in objects], schema=SCHEMA, format="parquet", filesystem=files
-    )
+    return RecordsDataset([one.key for one in objects], files, readers)
 
 
-def dataset_of_file(path: Path) -> Any:
+def dataset_of_file(path: Path, readers: Readers) -> RecordsDataset:
     """Return a file that a query wrote as a dataset."""
-    return ds.dataset(path, schema=SCHEMA, format="parquet")
+    return RecordsDataset([str(path)], fs.LocalFileSystem(), readers)
 
 
 def _each_once(archive: ShippedRecords) -> Iterator[Shipped]:

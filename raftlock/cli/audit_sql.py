@@ -101,8 +101,16 @@ class Engine:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix=THREADS)
 
     def ask(self, call: Callable[..., Any], *arguments: Any) -> Any:
-        """Return what a call of the engine's returns."""
-        return result_of(self._thread.submit(call, *arguments))
+        """Return what a call of the engine's returns. Where it fails, end with what a scan raised or DuckDB says."""
+        import duckdb
+
+        try:
+            return result_of(self._thread.submit(call, *arguments))
+        except duckdb.Error as error:
+            cause = self.readers.failure or error
+        if not isinstance(cause, TierUnavailable | TierRefused | AuditDamaged):
+            fail(str(cause))
+        raise cause
 
     def __enter__(self) -> "Engine":
         return self
@@ -146,7 +154,7 @@ def start(
             for row in sources.rows_beside(unread, question, cost):
                 output.write(row)
                 look()
-        connection.register("nodes", dataset_of_file(file))
+        connection.register("nodes", dataset_of_file(file, readers))
         parts.append("nodes")
     union = " UNION ALL ".join(f"SELECT * FROM {part}" for part in parts)
     # Objects are left out by their hours: of those of the first and the last hour some rows may not fit.
@@ -180,12 +188,7 @@ class Unread:
 
 
 def _run(engine: Engine, statement: str) -> Any:
-    import duckdb
-
-    try:
-        result = engine.ask(engine.connection.execute, statement)
-    except duckdb.Error as error:
-        _failed(error)
+    result = engine.ask(engine.connection.execute, statement)
     if result is None:
         fail(f"{statement!r} is no statement", EXIT_USAGE)
     return result
@@ -201,23 +204,8 @@ def _each_once(names: Iterable[str]) -> list[str]:
 
 
 def _tuples(engine: Engine, result: Any) -> Iterator[tuple[Any, ...]]:
-    import duckdb
-
-    try:
-        while found := engine.ask(result.fetchmany, BATCH_ROWS):
-            yield from found
-    except duckdb.Error as error:
-        _failed(error)
-
-
-def _failed(error: Exception) -> Any:
-    """End with DuckDB's message, or with what our own reading of an object raised below it."""
-    cause: BaseException | None = error
-    while cause is not None:
-        if isinstance(cause, TierUnavailable | TierRefused | AuditDamaged):
-            raise cause
-        cause = cause.__cause__ or cause.__context__
-    fail(str(error))
+    while found := engine.ask(result.fetchmany, BATCH_ROWS):
+        yield from found
 
 
 def _print(form: str, names: list[str], found: Iterator[tuple[Any, ...]]) -> None:

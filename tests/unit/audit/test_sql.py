@@ -16,7 +16,7 @@ from click.testing import CliRunner, Result
 from raftlock.audit.dataset import Readers, dataset_of
 from raftlock.audit.manifest import RECORDS, shipped
 from raftlock.audit.query import Cost, Question, ShippedRecords
-from raftlock.audit.tiers import FileTier, TierUnavailable
+from raftlock.audit.tiers import FileTier, TierRefused, TierUnavailable
 from raftlock.cli.audit_sources import Sources
 from raftlock.cli.main import main
 from tests.unit.audit.ship_kit import files_of_days, node
@@ -186,6 +186,30 @@ def test_an_object_that_is_none_is_named(places: tuple[str, Path], tmp_path: Pat
     result = run("sql", "select sum(token) from records", "--from", places[0])
 
     assert (result.exit_code, broken.name in result.stderr) == (1, True)
+    assert len(result.stderr.splitlines()) == 1
+
+
+@pytest.mark.parametrize(
+    ("kind", "code"), [(TierUnavailable, 69), (TierRefused, 1), (FileNotFoundError, 1)]
+)
+def test_a_store_that_fails_under_a_statement_is_said(
+    places: tuple[str, Path], monkeypatch: pytest.MonkeyPatch, kind: type[Exception], code: int
+) -> None:
+    """In its own words and with its own exit code, though the engine passes on only a text. No read is left over."""
+    pytest.importorskip("duckdb", reason="duckdb is not installed")
+    read, leave, left = FileTier.read, Readers.leave, []
+
+    def failing(tier: FileTier, key: str, **part: Any) -> bytes:
+        if key.endswith(".parquet"):
+            raise kind("it is away")
+        return read(tier, key, **part)
+
+    monkeypatch.setattr(FileTier, "read", failing)
+    monkeypatch.setattr(Readers, "leave", lambda *arguments: left.append(leave(*arguments)))
+
+    result = run("sql", "select sum(token) from records", "--from", places[0])
+
+    assert (result.exit_code, result.stderr, left) == (code, "raftlock: it is away\n", [True])
 
 
 def test_without_duckdb_it_says_what_to_install(
@@ -305,6 +329,36 @@ def test_ctrl_c_ends_it_while_a_store_says_nothing(places: tuple[str, Path], to:
             asked.kill()
 
     assert (first, written, code, list(folder.iterdir())) == (b"asked\n", 1, 130, [])
+
+
+PIPE = """
+import contextlib, os, pathlib, sys, threading, time
+import duckdb
+from raftlock.audit.dataset import Readers, dataset_of_file
+pipe = pathlib.Path(sys.argv[1])
+pipe.touch()
+connection = duckdb.connect()
+connection.register("records", dataset_of_file(pipe, Readers()))
+pipe.unlink()
+os.mkfifo(pipe)
+threading.Thread(target=connection.execute, args=["select count(*) from records"]).start()
+while True:
+    # Fails until the scan waits at the other end.
+    with contextlib.suppress(OSError):
+        os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
+        os._exit(0)
+    time.sleep(0.001)
+"""
+
+
+def test_other_threads_run_while_a_scan_begins(tmp_path: Path) -> None:
+    """See `Scan`. The wait for a mutex cannot be arranged; that for a named pipe, at the same step, can."""
+    pytest.importorskip("duckdb", reason="duckdb is not installed")
+    command = [sys.executable, "-c", PIPE, str(tmp_path / "pipe")]
+
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+
+    assert done.returncode == 0, done.stderr
 
 
 def test_nobody_leaves_while_a_read_is_under_way(places: tuple[str, Path], tmp_path: Path) -> None:
