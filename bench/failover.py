@@ -170,6 +170,8 @@ def line(system: str, fault: str, one: dict[str, Any]) -> str:
     if "said" in one:
         longest = [max(gaps, default=0.0) for gaps in one["gaps_ms"]].index(one["gap_max_ms"])
         text += f"; after that fault: {', '.join(one['said'][longest]) or 'nothing was logged'}"
+        began, length = one["service_gaps_began_ms"][longest], one["service_gaps_ms"][longest]
+        text += f"; no client had a grant from {began:.0f} to {began + length:.0f} ms"
     return text
 
 

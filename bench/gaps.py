@@ -58,13 +58,19 @@ class Struck:
     until: float
 
 
-def gap_ms(times: Sequence[float], struck: Struck) -> float:
-    """Return the longest time without a grant that ends after the fault, in milliseconds."""
+def longest_gap(times: Sequence[float], struck: Struck) -> tuple[float, float]:
+    """Return the beginning and the end of the longest time without a grant that ends after the fault."""
     seen = [t for t in times if struck.at - BEFORE_S <= t <= struck.until]
     # Without any grant it lasted from the fault on; the end counts as one, or a client that is never served has no gap.
     ends = [*(seen or [struck.at]), struck.until]
-    gaps = [b - a for a, b in itertools.pairwise(ends) if b > struck.at]
-    return round(max(gaps, default=0.0) * 1_000, 1)
+    gaps = [(a, b) for a, b in itertools.pairwise(ends) if b > struck.at]
+    return max(gaps, key=lambda gap: gap[1] - gap[0], default=(struck.at, struck.at))
+
+
+def gap_ms(times: Sequence[float], struck: Struck) -> float:
+    """Return the length of the `longest_gap` in milliseconds."""
+    began, ended = longest_gap(times, struck)
+    return round((ended - began) * 1_000, 1)
 
 
 def timeline(times: Iterable[float], at: float) -> list[tuple[int, int]]:
@@ -88,10 +94,12 @@ def summary(probe: Probe, faults: Sequence[Struck], returns: Sequence[Struck]) -
     ]
     every = sorted(time for one in probe.witnesses for time in one.granted_at)
     service = [gap_ms(every, struck) for struck in faults]
+    began_s = [longest_gap(every, struck)[0] - struck.at for struck in faults]
     worst = [max(gaps, default=0.0) for gaps in clients]
     middling = sorted(range(len(faults)), key=lambda i: worst[i])[len(faults) // 2]
     return {
         **_figures(clients, service),
+        "service_gaps_began_ms": [round(after * 1_000, 1) for after in began_s],
         "return_gap_max_ms": max(gap_ms(every, struck) for struck in returns),
         "grants": len(every),
         "refused": probe.refused,

@@ -27,10 +27,14 @@ def test_the_longest_gap_is_told_by_what_the_nodes_logged(tmp_path: Path) -> Non
         (tmp_path / f"server-{node}.log").write_text("".join(lines))
     said = [following(logged(tmp_path, OF_FAILOVER), at, 1.5) for at in (100, 200)]
     gaps = {"gaps_ms": [[300.0], [90.0, 800.0]], "gap_median_ms": 300.0, "gap_max_ms": 800.0}
+    of_all = {"service_gaps_ms": [300.0, 80.0], "service_gaps_began_ms": [-2.0, 900.0]}
 
-    text = line("raftlock", "kill", {"faults": 2, "said": said, **gaps})
+    text = line("raftlock", "kill", {"faults": 2, "said": said, **gaps, **of_all})
 
-    assert text.endswith("after that fault: 500 ms: node 2 elected, 750 ms: node 1 serving")
+    assert text.endswith(
+        "after that fault: 500 ms: node 2 elected, 750 ms: node 1 serving; "
+        "no client had a grant from 900 to 980 ms"
+    )
 
 
 def test_the_collector_passes_over_what_clients_kept_before_a_fault(

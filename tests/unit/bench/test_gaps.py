@@ -29,6 +29,16 @@ def test_client_that_is_never_served_again_has_the_whole_time_as_its_gap() -> No
     assert (gap_ms([99.5, 100.0], STRUCK), gap_ms([], STRUCK)) == (10_000.0, 10_000.0)
 
 
+def test_summary_says_when_the_longest_gap_began() -> None:
+    """That of the first fault is the election. That of the second comes when clients had been served again."""
+    probe = Probe([Witness([99.9, 100.6, 101.0, 199.9, 200.1, 200.3, 201.0])])
+    faults = [Struck(at=100.0, until=101.0), Struck(at=200.0, until=201.0)]
+
+    found = summary(probe, faults, faults)
+
+    assert found["service_gaps_began_ms"] == [-100.0, 300.0]
+
+
 def test_summary_counts_each_client_at_each_fault_and_all_together() -> None:
     """One client is back after 100 ms, the other after 2 s: somebody was served after 100 ms."""
     steady = [90 + i / 10 for i in range(201)]
@@ -37,7 +47,9 @@ def test_summary_counts_each_client_at_each_fault_and_all_together() -> None:
 
     found = summary(probe, [STRUCK], [Struck(at=104.0, until=110.0)])
 
-    assert {key: found[key] for key in found if key != "timeline"} == {
+    assert {
+        key: found[key] for key in found if key not in ("timeline", "service_gaps_began_ms")
+    } == {
         "faults": 1,
         "gap_median_ms": 1_050.0,
         "gap_max_ms": 2_000.0,
