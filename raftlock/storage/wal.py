@@ -34,7 +34,7 @@ REWRITE = "segment.tmp"
 PREFIX, SUFFIX = "wal-", ".log"
 SEGMENT_SIZE_MIN = 4 << 10
 SLICE_SIZE = 1 << 20
-"""Bytes that are preallocated at a time, so that a log write never waits for a whole segment."""
+"""Bytes that are preallocated or rewritten at a time, so that a log write never waits for a whole segment."""
 LEAD = 4
 """The next segment is to grow so many times as fast as the log: a full disk is then found with three quarters of one left."""
 
@@ -304,9 +304,11 @@ class Wal:
         data = disk.pread(segment.name, 0, self._offset)
         try:
             disk.create(REWRITE)
-            disk.pwrite(REWRITE, 0, data)
-            disk.append_zeros(REWRITE, segment.size - len(data))
-            disk.fdatasync(REWRITE)
+            # Others may share the disk, and their syncs wait for this one.
+            for offset in range(0, segment.size, SLICE_SIZE):
+                size = min(SLICE_SIZE, segment.size - offset)
+                disk.pwrite(REWRITE, offset, data[offset : offset + size].ljust(size, b"\x00"))
+                disk.fdatasync(REWRITE)
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise

@@ -357,7 +357,6 @@ def test_a_start_rewrites_the_segment_with_the_last_record() -> None:
             f"unlink {SECOND}",
             f"create {REWRITE}",
             f"pwrite {REWRITE}",
-            f"append_zeros {REWRITE}",
             f"fdatasync {REWRITE}",
             f"rename {REWRITE} {FIRST}",
             "fsync_dir",

@@ -1,6 +1,7 @@
 """The log's segments: preallocated, rolled, compacted and dropped (decisions 10 and 12)."""
 
 import errno
+from contextlib import suppress
 
 import pytest
 
@@ -9,7 +10,8 @@ from raftlock.storage.records import (
     RECORD_HEADER_SIZE,
     SEGMENT_HEADER_SIZE,
 )
-from raftlock.storage.wal import SLICE_SIZE, SPARE, Wal
+from raftlock.storage.wal import REWRITE, SLICE_SIZE, SPARE, Wal
+from raftlock.testing.disk import CrashPoint, Kept
 from raftlock.testing.memory_disk import MemoryDisk
 from raftlock_wire.ids import Index
 from tests.unit.storage.kit import (
@@ -45,6 +47,41 @@ def test_a_roll_syncs_the_directory_before_the_record() -> None:
         f"pwrite {FIRST}",
         f"fdatasync {FIRST}",
     ]
+
+
+@pytest.mark.parametrize("size", [10, SLICE_SIZE, 2 * SLICE_SIZE])
+def test_a_start_syncs_its_rewrite_slice_by_slice(size: int) -> None:
+    """Wherever the records end, the segment is the same afterwards."""
+    disk = Diary()
+    wal, _ = wal_on(disk, segment_size=5 * SLICE_SIZE // 2)
+    wal.append([entry(1, data=b"x" * size)])
+    before = disk.files[FIRST]
+    disk.calls.clear()
+
+    wal_on(disk)
+
+    slices = 3 * [f"pwrite {REWRITE}", f"fdatasync {REWRITE}"]
+    assert disk.calls[:8] == [f"create {REWRITE}", *slices, f"rename {REWRITE} {FIRST}"]
+    assert disk.files[FIRST] == before
+
+
+@pytest.mark.parametrize("kept", Kept)
+def test_a_crash_between_the_slices_of_a_rewrite_loses_nothing(
+    monkeypatch: pytest.MonkeyPatch, kept: Kept
+) -> None:
+    """The power is cut before each call of a start with four slices, and after the last."""
+    monkeypatch.setattr("raftlock.storage.wal.SLICE_SIZE", SEGMENT_SIZE // 4)
+    written = [entry(1, data=b"x" * (SEGMENT_SIZE * 3 // 4))]
+    for calls in range(14):
+        disk = sim_disk(calls)
+        wal_on(disk)[0].append(written)
+        disk.crash_after(calls)
+        with suppress(CrashPoint):
+            wal_on(disk)
+        disk.crash_after(None)
+        disk.crash(kept)
+
+        assert wal_on(disk)[1] == written
 
 
 def test_a_record_is_one_write_and_one_sync() -> None:
