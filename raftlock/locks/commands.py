@@ -134,6 +134,9 @@ def acquire(
         # From here on this acquire is recorded and the one before it forgotten: if that still waits, it must not be
         # granted to nobody.
         drop_waiter(table, session, slot, outcome.n, applied)
+    if wait_ms and not table.ending and table.stored(resource) is not None:
+        # A waiter is not told who holds it: the grant need not be unpacked.
+        return _queue(table, request, session, principal, address, applied)
     grant = table.grant(resource)
     if grant is not None and table.ending and table.lookup(resource) is None:
         # It died with its session and was not swept yet: hand it on first (decision 9).
