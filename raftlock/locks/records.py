@@ -5,6 +5,7 @@ a class of its own takes four times as long to make, and the garbage collector n
 with a member of an enum in it: the state is a number there.
 """
 
+from collections.abc import Callable, MutableMapping
 from typing import Any, NamedTuple
 
 from raftlock_wire import limits
@@ -132,13 +133,13 @@ class Session:
         self.count = 0
         """What others did to it (L9)."""
         self.ended = False
-        self.slots: dict[int, Outcome | PlainGrant] = {}
+        self.slots: MutableMapping[int, Outcome | PlainGrant] = {}
         """What each slot remembers; a plain grant stands for the outcome OK of its acquire."""
-        self.locks: dict[int, str] = {}
+        self.locks: MutableMapping[int, str] = {}
         """Token to resource of the locks and offers that live with the session, in order of their tokens."""
-        self.cut: dict[int, str] = {}
+        self.cut: MutableMapping[int, str] = {}
         """Those that were cut out of it and are not over yet, in the order of the cuts."""
-        self.waiting: dict[int, str] = {}
+        self.waiting: MutableMapping[int, str] = {}
         """Slot to resource of its acquires in queues."""
 
     def outcome(self, slot: int) -> Outcome | None:
@@ -156,7 +157,7 @@ class Session:
         return waiter
 
     def copy(self) -> "Session":
-        """Return one that later commands do not change: what it refers to is immutable."""
+        """Return a shallow copy: it shares the mappings, whose values are immutable."""
         copied = Session(
             session_id=self.session_id,
             nonce=self.nonce,
@@ -166,10 +167,14 @@ class Session:
             address=self.address,
         )
         copied.count, copied.ended = self.count, self.ended
-        # Not `dict(...)`: once a key has gone, that inserts all others anew, and takes three times as long.
-        copied.slots, copied.locks = self.slots.copy(), self.locks.copy()
-        copied.cut, copied.waiting = self.cut.copy(), self.waiting.copy()
+        copied.slots, copied.locks = self.slots, self.locks
+        copied.cut, copied.waiting = self.cut, self.waiting
         return copied
+
+    def replace_mappings(self, by: Callable[[Any], MutableMapping[int, Any]]) -> None:
+        """Go on with what `by` makes of each mapping. They are dicts, but for overlays while a snapshot reads those."""
+        self.slots, self.locks = by(self.slots), by(self.locks)
+        self.cut, self.waiting = by(self.cut), by(self.waiting)
 
 
 class Settings(NamedTuple):

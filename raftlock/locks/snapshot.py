@@ -1,17 +1,18 @@
 """A snapshot of exactly the state at one index, as a stream of chunks that does not stall the loop (decision 14).
 
-What a resource had at the index is noted before its first change after it, and a session is copied; the rest is read in
+What a resource had at the index is noted before its first change after it, and a session's dicts are kept; the rest is read in
 slices as the stream goes. A chunk is one msgpack array that begins with its kind. An increment is such a stream of only
 what has changed since the snapshot before it. storage/FORMAT.md lists the chunks.
 """
 
-from collections.abc import Generator, Iterable, Iterator, Mapping
+from collections.abc import Generator, Iterable, Iterator, Mapping, MutableMapping
 from io import BytesIO
 from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
 from raftlock.locks.changes import Changes, Whole, item_count, new_changes
+from raftlock.locks.overlay import Overlay
 from raftlock.locks.packing import Stored, encode_whole, packed_all
 from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Waiter
 from raftlock.locks.versions import PACKED_SINCE
@@ -34,8 +35,10 @@ _SESSION_HEAD = array_header(13)
 _OK = int(Status.OK)
 STEP_WORK = 500
 """Waiters, sessions and their slots that are encoded before a turn has done enough: a few milliseconds."""
-MUCH_COPIED = 100_000
-"""Slots of sessions whose copies Python's collector takes ten milliseconds to look through."""
+COPIED_MAX = 20_000
+"""Items of sessions' dicts that one snapshot copies. Other dicts get an overlay, which is made at once, but slower in use."""
+FEW = 32
+"""A dict of so many items is always copied, and not counted."""
 _LOCKS_TO_A_SLOT = 8
 """Locks of a session that take as long as one of its slots."""
 _NAMES_TO_A_SLOT, _FREED_TO_A_SLOT = 4, 32
@@ -101,18 +104,11 @@ class SnapshotStream:
         return chunk
 
     def close(self) -> list[Any]:
-        """End before the snapshot is complete. Return the copies, to be freed part by part."""
+        """End before the snapshot is complete, with the table. Return the copies, to be freed part by part."""
         # What makes the chunks refers to this stream, and so to the table: a cycle that is old when the collector looks.
         self._parts.close()
         queues = [queue for noted in self._queues_before.values() for queue in noted.values()]
         return [self._nursery, *self._session_copies, *self._before, *queues]
-
-    def has_copied_much(self) -> bool:
-        """Return whether changes have made it copy MUCH_COPIED since it last said so."""
-        much = self._copied_count >= MUCH_COPIED
-        if much:
-            self._copied_count = 0
-        return much
 
     def before_resource(self, number: int, resource: str) -> None:
         """Note what a resource of this bucket has, as it is about to change."""
@@ -128,10 +124,17 @@ class SnapshotStream:
         number = session.session_id & 255
         copies = self._session_copies[number]
         if number >= self._done_sessions and session.session_id not in copies:
-            copied = copies[session.session_id] = session.copy()
-            self._copied_count += len(session.slots)
-            # This may be between two steps of its locks: what those are read from is the snapshot's own from now on.
-            copied.locks, session.locks = session.locks, copied.locks
+            # The dicts stay the snapshot's: this may be between two steps of reading them.
+            copies[session.session_id] = session.copy()
+            session.replace_mappings(self._stand_in)
+
+    def _stand_in(self, kept: dict[int, Any]) -> MutableMapping[int, Any]:
+        if len(kept) > FEW:
+            if self._copied_count + len(kept) > COPIED_MAX:
+                return Overlay(kept)
+            self._copied_count += len(kept)
+        # Not `dict(...)`: once a key has gone, that inserts all others anew, and takes three times as long.
+        return kept.copy()
 
     def before_new_session(self, session_id: int) -> None:
         """Keep a session that is made after the index out of the snapshot."""
@@ -209,7 +212,24 @@ class SnapshotStream:
                 yield from self._stream_session(session_id, session)
             self._done_sessions = number + 1
             self._changed.sessions.pop(number, None)
-            copies.clear()
+            yield from self._merge_overlays(number)
+
+    def _merge_overlays(self, number: int) -> Iterator[bytes]:
+        """Give the sessions of a streamed bucket their dicts back, and yield b"" when a turn has done enough."""
+        copies = self._session_copies[number]
+        while copies:
+            session = self._sessions[number].get(copies.popitem()[0])
+            if session is not None:
+                session.replace_mappings(self._merged)
+            if self._work >= STEP_WORK:
+                self._work = 0
+                yield b""
+
+    def _merged(self, mapping: MutableMapping[int, Any]) -> MutableMapping[int, Any]:
+        if not isinstance(mapping, Overlay):
+            return mapping
+        self._work += 1 + mapping.change_count // _LOCKS_TO_A_SLOT
+        return mapping.merged()
 
     def _session_ids(self, number: int) -> Iterable[int]:
         return self._sessions[number].keys() | self._session_copies[number].keys()

@@ -8,8 +8,6 @@ leave one, in a library neither (tests/e2e/test_cycles.py).
 import asyncio
 import gc
 
-from raftlock.locks import LockTable
-
 LOOK_EVERY_S = 0.05
 """What came since the last time is looked at: at 67,000 operations a second a quarter of a second of it took up to 19 ms."""
 LOOKS_A_GENERATION = 5
@@ -27,13 +25,9 @@ def begin(loop: asyncio.AbstractEventLoop) -> None:
     _look_later(loop)
 
 
-def after_turn(table: LockTable) -> None:
-    """Look at what is young, if that is much; pass it over for good, if it holds a snapshot's large copies."""
-    if table.stream is not None and table.stream.has_copied_much():
-        # A session's copy counts as a few objects, and a look visits each slot. What is frozen is still freed when
-        # nothing refers to it.
-        gc.freeze()
-    elif gc.get_count()[0] > YOUNG_MAX:
+def after_turn() -> None:
+    """Look at what is young, if that is much."""
+    if gc.get_count()[0] > YOUNG_MAX:
         gc.collect(1)
 
 

@@ -253,7 +253,7 @@ class Node:
             self._driver.auditing.shipped(self.shipping.spans)
         ended_us = self._now_us()
         self.meter.turn(began_us, ended_us, self._driver.counters)
-        garbage.after_turn(self._driver.table)
+        garbage.after_turn()
         if effects.wake_us <= ended_us:
             self.wake()
         else:

@@ -99,6 +99,8 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (name_filter, "BUILD_SLICE", (1, 5_000)),
     (name_filter, "PAGE_BITS", (64, 32_768)),
     (name_filter, "WARM_SLICE", (1, 1, 50)),
+    (table_snapshots, "COPIED_MAX", (0, 0, 5)),
+    (table_snapshots, "FEW", (0, 0, 2)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

@@ -294,6 +294,16 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/locks/test_snapshot.py::test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_interleave",
     ),
     Mutant(
+        name="a session's new outcomes lost at a snapshot's end",
+        breaks="what a slot recorded beside a snapshot is forgotten, on one node (R2)",
+        edits=(
+            Edit(
+                "raftlock.locks.overlay:Overlay.merged", "self._base.update(self._replaced)", "pass"
+            ),
+        ),
+        profiles=("everything",),
+    ),
+    Mutant(
         name="a slot's outcome forgotten in the snapshot",
         breaks="a retry after a snapshot was loaded is executed again (R2)",
         edits=(

@@ -13,6 +13,7 @@ def test_a_copy_of_a_session_keeps_each_field(field: str) -> None:
     setattr(session, field, {7: field} if mutable else field)
 
     copied = session.copy()
+    session.replace_mappings(dict.copy)
     if mutable:
         getattr(session, field).clear()
 

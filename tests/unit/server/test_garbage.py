@@ -9,9 +9,8 @@ from typing import Any
 
 import pytest
 
-from raftlock.locks import LockTable, snapshot
+from raftlock.locks import LockTable
 from raftlock.server import garbage
-from tests.unit.locks.kit import Log
 
 
 @pytest.fixture(autouse=True)
@@ -23,13 +22,12 @@ def _collector_as_before() -> Iterator[None]:
 
 async def test_what_is_young_is_looked_at_when_it_is_much() -> None:
     """A burst of grants is looked at in parts, not all of it a second later."""
-    table = LockTable()
     garbage.begin(asyncio.get_running_loop())
     kept = [[] for _ in range(garbage.YOUNG_MAX // 2)]  # type: list[list[int]]
-    garbage.after_turn(table)
+    garbage.after_turn()
     few = gc.get_count()[0]
     kept += [[] for _ in range(garbage.YOUNG_MAX)]
-    garbage.after_turn(table)
+    garbage.after_turn()
 
     assert (few > garbage.YOUNG_MAX // 4, gc.get_count()[0] < 100) == (True, True)
 
@@ -49,30 +47,6 @@ async def test_the_collector_does_not_run_by_itself() -> None:
     garbage.begin(asyncio.get_running_loop())
 
     assert not gc.isenabled()
-
-
-@pytest.mark.parametrize(("much", "passed_over"), [(5, True), (6, False)])
-async def test_a_snapshots_large_copies_are_passed_over(
-    monkeypatch: pytest.MonkeyPatch, much: int, passed_over: bool
-) -> None:
-    """Five slots are copied. What comes after them is looked at again."""
-    monkeypatch.setattr(snapshot, "MUCH_COPIED", much)
-    log = Log()
-    holder, waiting = log.open(), log.open()
-    log.acquire(holder, "r")
-    for slot in range(5):
-        log.queue(waiting, "r", slot=slot)
-    slots = dict(log.table.sessions[waiting][waiting].slots)
-    log.table.begin_snapshot()
-    garbage.begin(asyncio.get_running_loop())
-
-    log.cancel(waiting)
-    garbage.after_turn(log.table)
-    later = [log]
-    garbage.after_turn(log.table)
-
-    young = [one for one in gc.get_objects(0) if type(one) in (list, dict)]
-    assert (slots not in young, later in young) == (passed_over, True)
 
 
 async def test_a_bucket_is_not_young_again_when_it_gets_a_record() -> None:

@@ -1,0 +1,80 @@
+"""A dict's changes, kept beside it while a snapshot reads it (decisions 14 and 17).
+
+It must not know what the dict holds. A copy would take one step as long as the dict, and one entry may change a thousand sessions.
+"""
+
+from collections.abc import Iterator, MutableMapping
+from itertools import chain, filterfalse, takewhile, tee
+from typing import Any, TypeVar
+
+V = TypeVar("V")
+
+
+class Overlay(MutableMapping[int, V]):
+    """Behaves as a copy of the dict `base`, which must not change until `merged`.
+
+    In its order too: Sweeps go by that, and each node has its snapshots at other times.
+    """
+
+    __slots__ = ("_added", "_base", "_deleted", "_front", "_replaced")
+
+    def __init__(self, base: MutableMapping[int, V]) -> None:
+        self._base = base
+        self._replaced: dict[int, V] = {}
+        self._deleted: set[int] = set()
+        """Keys that have lost their place in the base. One that comes again is added, at the end."""
+        self._added: dict[int, V] = {}
+        self._front = iter(base)
+        """The base's keys, but for deleted ones at its front: a Sweep would pass over those in each step."""
+
+    def __len__(self) -> int:
+        return len(self._base) - len(self._deleted) + len(self._added)
+
+    def __iter__(self) -> Iterator[int]:
+        is_deleted = self._deleted.__contains__
+        self._front, ahead = tee(self._front)
+        for _ in takewhile(is_deleted, ahead):
+            next(self._front)
+        self._front, keys = tee(self._front)
+        return chain(filterfalse(is_deleted, keys), self._added)
+
+    def __getitem__(self, key: int) -> V:
+        if key in self._replaced:
+            return self._replaced[key]
+        return self._base[key] if self._is_in_place(key) else self._added[key]
+
+    def get(self, key: int, default: Any = None) -> Any:
+        """See dict. Each acquire asks, and the inherited one catches a KeyError for a new slot."""
+        if self._is_in_place(key):
+            return self._replaced.get(key, self._base[key])
+        return self._added.get(key, default)
+
+    def __setitem__(self, key: int, value: V) -> None:
+        (self._replaced if self._is_in_place(key) else self._added)[key] = value
+
+    def __delitem__(self, key: int) -> None:
+        if self._is_in_place(key):
+            self._deleted.add(key)
+            self._replaced.pop(key, None)
+        else:
+            del self._added[key]
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # A table's clone has no snapshot under way, whose end would merge this.
+        return dict, (list(self.items()),)
+
+    def _is_in_place(self, key: int) -> bool:
+        return key in self._base and key not in self._deleted
+
+    @property
+    def change_count(self) -> int:
+        """Return how many changes there are to merge."""
+        return len(self._replaced) + len(self._deleted) + len(self._added)
+
+    def merged(self) -> MutableMapping[int, V]:
+        """Make the changes in the base, and return that. It takes a step a change, and ends the use of this."""
+        for key in self._deleted:
+            del self._base[key]
+        self._base.update(self._replaced)
+        self._base.update(self._added)
+        return self._base
