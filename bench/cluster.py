@@ -17,6 +17,7 @@ from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from bench.heap import Heaps
 from bench.logged import OF_LEADERS, Event, logged
 from bench.process import DYING
 
@@ -33,6 +34,7 @@ class OwnCluster:
 
     base_port: int
     folder: Path
+    heaps: Heaps | None = None
 
     @property
     def endpoints(self) -> list[str]:
@@ -74,16 +76,18 @@ def free_base_port() -> int:
 
 
 @contextlib.contextmanager
-def own_cluster(settings: Mapping[str, str] | None = None) -> Iterator[OwnCluster]:
+def own_cluster(
+    settings: Mapping[str, str] | None = None, *, count_heaps: bool = False
+) -> Iterator[OwnCluster]:
     """Run a three-node cluster in a temporary folder. `settings` are RAFTLOCK_… variables for its nodes."""
     base = free_base_port()
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftlock-bench-"))
         command = [*DYING, sys.executable, "-m", "raftlock.cli.main", "dev"]
         command += ["--data", folder, "--base-port", str(base)]
-        process = subprocess.Popen(
-            command, stdout=subprocess.PIPE, text=True, env={**os.environ, **(settings or {})}
-        )
+        heaps = Heaps(Path(folder)) if count_heaps else None
+        variables = {**os.environ, **(settings or {}), **(heaps.environment if heaps else {})}
+        process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=variables)
         stack.enter_context(process)
         try:
             assert process.stdout is not None
@@ -93,7 +97,7 @@ def own_cluster(settings: Mapping[str, str] | None = None) -> Iterator[OwnCluste
             else:
                 logs = [log.read_text()[-1_000:] for log in sorted(Path(folder).glob("*.log"))]
                 raise RuntimeError("the cluster did not start; the nodes said:\n" + "\n".join(logs))
-            yield OwnCluster(base, Path(folder))
+            yield OwnCluster(base, Path(folder), heaps)
         finally:
             process.send_signal(signal.SIGTERM)
             try:

@@ -14,6 +14,7 @@ behind that one more and more, and a slower machine hits both. Those turns leave
 
 Much of a small node's memory is its log, whose length goes by the size of the last snapshot (`log_size_due`). So each minute
 names the largest snapshot so far, and a small --snapshot-log-size takes that cause of growth away.
+With --heap each minute also says what the nodes have in use, which tells a leak from what an allocator keeps. It is no part of the verdict.
 """
 
 import argparse
@@ -29,6 +30,7 @@ from typing import Any
 
 import uvloop
 
+from bench import heap
 from bench.arithmetic import latency_summary, mean_ratio, slope
 from bench.cluster import STALL, OwnCluster, own_cluster
 from bench.open_loop import OpenTally, open_loop
@@ -101,7 +103,8 @@ async def load(leader: str, options: argparse.Namespace, seconds: float) -> Tall
 def soaked_cluster(options: argparse.Namespace) -> Iterator[OwnCluster]:
     """Start a cluster as the options want it. With --long-leases, hold the short one for as long as it runs."""
     size = options.snapshot_log_size
-    with own_cluster({"RAFTLOCK_SNAPSHOT_LOG_SIZE": str(size)} if size else {}) as cluster:
+    settings = {"RAFTLOCK_SNAPSHOT_LOG_SIZE": str(size)} if size else {}
+    with own_cluster(settings, count_heaps=options.heap) as cluster:
         if options.long_leases:
             with Client(cluster.endpoints) as client, client.lock("soak:short", ttl=30):
                 yield cluster
@@ -126,6 +129,16 @@ async def footprint(pids: list[int], seconds: float) -> dict[str, int]:
     }
 
 
+async def in_use(heaps: heap.Heaps | None, pids: list[int], seconds: float) -> dict[str, Any]:
+    """Ask the nodes for so long. Return the least that each had as "heaps", in the order of `pids`."""
+    if heaps is None:
+        return {}
+    for _ in range(LOOKS_A_MINUTE):
+        heaps.ask(pids)
+        await asyncio.sleep(seconds / (LOOKS_A_MINUTE + 1))
+    return {"heaps": list(map(heaps.least, pids))}
+
+
 def mean_sync_ms(before: dict[str, float], after: dict[str, float]) -> float | None:
     """Return how long a write of a node's log took between two readings of its metrics; None: there was none."""
     took_s, syncs = (after[key] - before[key] for key in (f"{SYNC}_sum", f"{SYNC}_count"))
@@ -133,14 +146,17 @@ def mean_sync_ms(before: dict[str, float], after: dict[str, float]) -> float | N
 
 
 async def minute(cluster: OwnCluster, options: argparse.Namespace, number: int) -> dict[str, Any]:
-    """Run one minute's load on new connections, and look at the nodes during and after it."""
+    """Run one minute's load on new connections, and look at the nodes during and after it, the leader first."""
     seconds = options.minute_seconds
     leader = await find_leader(cluster.endpoints)
-    pids = [node.pid for node in (await statuses(cluster.endpoints)).values()]
+    nodes = await statuses(cluster.endpoints)
+    pids = [nodes[endpoint].pid for endpoint in sorted(nodes, key=lambda one: one != leader)]
     began, ticks, before, meter = time.time(), Ticks.now(), cluster.metrics(leader), CpuMeter(pids)
     with meter:
-        tally, taken = await asyncio.gather(
-            load(leader, options, seconds), footprint(pids, seconds)
+        tally, taken, used = await asyncio.gather(
+            load(leader, options, seconds),
+            footprint(pids, seconds),
+            in_use(cluster.heaps, pids, seconds),
         )
     nodes = await statuses(cluster.endpoints)
     # A sample: the nodes would rest for seconds while millions are looked at.
@@ -159,6 +175,7 @@ async def minute(cluster: OwnCluster, options: argparse.Namespace, number: int) 
         "sync_ms": mean_sync_ms(before, cluster.metrics(leader)),
         "nodes_us_per_operation": round(meter.used_s * 1e6 / max(1, len(tally.latencies)), 3),
         **taken,
+        **used,
         "largest_snapshot_bytes": cluster.largest_snapshot(),
         "locks": max(node.locks for node in nodes.values()),
         "sessions": max(node.sessions for node in nodes.values()),
@@ -219,6 +236,24 @@ def ageing(samples: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return rows
 
 
+def heap_rows(samples: list[dict[str, Any]]) -> list[tuple[str | int, ...]]:
+    """Return the median of each figure of each node's heap in each quarter of the last run; none if that is too short."""
+    last = [one for one in samples if one["run"] == samples[-1]["run"] and "heaps" in one]
+    settled = [one["heaps"] for one in last[WARM_UP_MINUTES:]]
+    if len(settled) < 4:
+        return []
+    quarters = [settled[len(settled) * n // 4 : len(settled) * (n + 1) // 4] for n in range(4)]
+    return [
+        (
+            figure,
+            role,
+            *(statistics.median_low(one[at][figure] for one in part) for part in quarters),
+        )
+        for figure in heap.FIGURES
+        for at, role in enumerate(("leader", "follower", "follower"))
+    ]
+
+
 def judge(samples: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
     """Return, for each thing that must be flat, its growth in an hour as a share of its mean, and whether it is flat.
 
@@ -256,7 +291,7 @@ def verdict(judged: dict[str, dict[str, Any]]) -> str:
 def conditions(options: argparse.Namespace) -> dict[str, Any]:
     """Return what all minutes of a file must share, since the result names it once."""
     about = machine()
-    shared = ("long_leases", "minute_seconds", "connections", "twin", "snapshot_log_size")
+    shared = ("long_leases", "minute_seconds", "connections", "twin", "heap", "snapshot_log_size")
     given = {"rate": options.rate or "full"} | {name: getattr(options, name) for name in shared}
     return {**given, "commit": commit(), "build": about["build"], "cpu": about["cpu"]}
 
@@ -316,6 +351,8 @@ def run(options: argparse.Namespace) -> int:
     """Soak, judge, print, write JSON. Return 1 if something grows, was refused or a leader was lost, 2 if it is too short to say."""
     if options.long_leases and options.rate is None:
         raise NoResult("--long-leases needs a --rate: --full does not release its last locks")
+    if options.heap and not heap.COUNTABLE:
+        raise NoResult("--heap needs mallinfo2, of glibc 2.33 or later")
     file, under = Path(options.samples), conditions(options)
     if known := len(recorded(file, under)):
         print(f"{known} minutes are taken from {file}, and not measured again", flush=True)
@@ -338,6 +375,8 @@ def run(options: argparse.Namespace) -> int:
     errors = dict(sum((Counter(sample["errors"]) for sample in samples), Counter[str]()))
     elections = sum(sample.get("elections", 0) for sample in samples)
     print(table(("what", "first", "last", "growth an hour", "flat"), rows))
+    if used := heap_rows(samples):
+        print(table(("least of a minute", "of", "first quarter", "second", "third", "last"), used))
     aged = ageing(samples)
     if aged:
         heads = ("what", "minutes old", "x a new cluster's", "95 %: from", "to")
@@ -361,6 +400,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--full", dest="rate", action="store_const", const=None, help="as much as the cluster takes, 8 x 256 in flight")  # fmt: skip
     parser.add_argument("--long-leases", action="store_true", help="of a day instead of 10 s, released as soon; not with --full")  # fmt: skip
     parser.add_argument("--twin", action="store_true", help=f"every {TWIN_EVERY_MINUTES} minutes, short turns beside a new cluster; they cost memory")  # fmt: skip
+    parser.add_argument("--heap", action="store_true", help="also count what each node has allocated and not freed, once a second")  # fmt: skip
     parser.add_argument("--connections", type=count, default=50, help="new ones each minute (default: 50)")  # fmt: skip
     parser.add_argument("--snapshot-log-size", type=count, metavar="BYTES", help="of log between snapshots at most (default: a node's)")  # fmt: skip
     parser.add_argument("--samples", default="soak.jsonl", metavar="FILE", help="a line a minute; a run goes on where it ends (default: soak.jsonl)")  # fmt: skip

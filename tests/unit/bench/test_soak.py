@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 from matplotlib.figure import Figure
 
-from bench import goals, plot_scale, soak
+from bench import goals, heap, plot_scale, soak
 from bench.__main__ import main
 from bench.arithmetic import slope
 from raftlock.client.load import LEASE_TTL_MS
@@ -195,6 +195,22 @@ def test_a_minute_counts_what_stays_and_not_what_comes_and_goes(
         "smallest_rss_bytes": 150 + leaked,
         "descriptors": 110 + leaked,
     }
+
+
+def test_heaps_are_compared_within_the_last_run() -> None:
+    """One follower gains a block a minute. The first minutes do not count."""
+    samples = [
+        sample(n, run=run, heaps=[dict.fromkeys(heap.FIGURES, size) for size in (run, 7, n)])
+        for run in (1, 2)
+        for n in range(15)
+    ]
+
+    assert soak.heap_rows(samples)[:3] == [
+        ("python_blocks", "leader", 2, 2, 2, 2),
+        ("python_blocks", "follower", 7, 7, 7, 7),
+        ("python_blocks", "follower", 4, 7, 10, 13),
+    ]
+    assert soak.heap_rows(samples[:6]) == []
 
 
 def test_the_syncs_of_a_minute_leave_out_those_before() -> None:
