@@ -21,7 +21,7 @@ from raftlock.testing.ledger import Ledger
 from raftlock.testing.profiles import PROFILES, Fault
 from raftlock.testing.run import SeedResult, run_seed
 from raftlock.testing.shrink import shrink
-from raftlock.testing.sources import source_id
+from raftlock.testing.sources import is_compiled, source_id
 
 THIS = "raftlock.testing.sim"
 EXIT_RARE, EXIT_CRASH, EXIT_LIVENESS, EXIT_SAFETY = 1, 127, 128, 129
@@ -94,7 +94,10 @@ def _arguments() -> argparse.Namespace:
         metavar="N",
         help="run N of the seeds once more, each under another PYTHONHASHSEED: the traces must be the same",
     )
-    return parser.parse_args()
+    options = parser.parse_args()
+    if options.require_all and is_compiled("raftlock.server.driver"):
+        parser.error("--require-all needs the plain build: probes cannot see into compiled code")
+    return options
 
 
 def _results(
