@@ -5,7 +5,8 @@ It owns which keys are armed and when each is due. It does not know what a key i
 A bucket costs one dict entry to arm and one to disarm, where a heap of single deadlines pays log n. It holds what is due
 within 10 ms; far from now, within a second. A key that is extended stays in its old bucket and moves when that comes due, so
 a renewal is one dict write. What is disarmed after it was extended leaves a dead entry, also when it is armed again; `tidy`
-keeps them below the living. It also shrinks buckets: a dict keeps the room of all that it had, and its time may be a day away.
+keeps them below the living. It also shrinks buckets, and drops the empty ones: a dict keeps the room of all that it had,
+and its time may be a day away.
 
 Where very many are armed, those that have been for a while and are due late lie in columns (`far_timers`). They come back
 into buckets before they are due.
@@ -227,7 +228,7 @@ class Timers(Generic[Item]):
     def _drop_first(self) -> None:
         """Drop the first bucket, which is empty; or give it back what `tidy` has not looked at."""
         tick = self._order[0]
-        if self._untidy and self._to_tidy[-1] == tick:
+        if self._is_untidy(tick):
             self._buckets[tick], self._untidy = self._untidy, {}
         else:
             heapq.heappop(self._order)
@@ -253,18 +254,24 @@ class Timers(Generic[Item]):
                 self._to_tidy.pop()
 
     def _shrink_buckets(self) -> None:
-        """Go round the buckets, and make those anew that are mostly empty. Their entries keep their order."""
+        """Go round the buckets: drop the empty ones, and make those anew that are mostly empty. Their entries keep their order."""
         order, buckets = self._order, self._buckets
         # Not the first: it goes as soon as it is empty.
-        others = len(order) - 1
-        for _ in range(min(others, SHRINK_SLICE)):
-            self._hand = self._hand % others + 1
+        for _ in range(min(len(order) - 1, SHRINK_SLICE)):
+            self._hand = self._hand % (len(order) - 1) + 1
             tick = order[self._hand]
             bucket = buckets[tick]
             is_sparse = getsizeof(bucket) > _EMPTY_SIZE + ENTRY_SIZE_MAX * len(bucket)
+            if not bucket and not self._is_untidy(tick):
+                _remove_from_heap(order, self._hand)
+                del buckets[tick]
             # Larger ones are few: where many keys are due late, they move into columns.
-            if is_sparse and len(bucket) <= TIDY_SLICE:
+            elif is_sparse and len(bucket) <= TIDY_SLICE:
                 buckets[tick] = dict(bucket.items())
+
+    def _is_untidy(self, tick: int) -> bool:
+        """Return whether entries of a bucket lie in `_untidy`: it is due then, even if it looks empty."""
+        return bool(self._untidy) and self._to_tidy[-1] == tick
 
     def _tidy_some(self, count_max: int) -> int:
         """Put up to `count_max` entries where they are due by now, but for the dead. Return how many it looked at."""
@@ -292,11 +299,8 @@ class Timers(Generic[Item]):
             # A pass that was broken off may go on when what it was to move is due.
             if bucket and tick > far:
                 looked_at += self._settle_bucket(bucket, SETTLE_SLICE - looked_at)
-                continue
-            self._to_settle.pop()
-            if bucket is not None and not bucket:
-                # A dict that was emptied key by key keeps the room of all of them.
-                bucket.clear()
+            else:
+                self._to_settle.pop()
 
     def _settle_bucket(self, bucket: dict[int, Item], count_max: int) -> int:
         """Move up to `count_max` entries of a bucket, and drop the dead among them. Return how many it looked at."""
@@ -344,3 +348,12 @@ class Timers(Generic[Item]):
             bucket = self._buckets[tick] = {}
             heapq.heappush(self._order, tick)
         return bucket
+
+
+def _remove_from_heap(heap: list[int], at: int) -> None:
+    """Remove `heap[at]` in log n steps: its ancestors move down over it, which leaves the root there twice."""
+    while at:
+        parent = (at - 1) // 2
+        heap[at] = heap[parent]
+        at = parent
+    heapq.heappop(heap)

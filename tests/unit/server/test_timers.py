@@ -268,7 +268,7 @@ def test_nobody_wakes_up_for_what_was_disarmed() -> None:
 
 
 def test_what_was_given_back_leaves_few_buckets_behind() -> None:
-    """Locks of an hour that are released at once, by the thousand: their buckets stay until their time, and are wide."""
+    """Locks of an hour that are released at once, by the thousand: their buckets are wide."""
     some: Timers[int] = Timers()
     for key in range(20_000):
         now_us = key * BUCKET_US
@@ -278,6 +278,37 @@ def test_what_was_given_back_leaves_few_buckets_behind() -> None:
 
     assert len(some._order) == len(some._buckets) <= 20_000 // timers.WIDE + 1
     assert (some.next_us(), some._order, some._buckets) == (None, [], {})
+
+
+@given(st.permutations(range(1, 40)), st.sets(st.integers(1, 39)))
+def test_empty_buckets_go_before_their_time(armed: list[int], released: set[int]) -> None:
+    """Behind a short lease a leader kept one for each second of a day. The others still come in their order."""
+    some: Timers[str] = Timers()
+    for key in (0, *armed):
+        some.arm(key, "", key * BUCKET_US)
+    some.disarm_all(released)
+    for _ in armed:
+        some.tidy()
+
+    staying = sorted({0, *armed} - released)
+    assert sorted(some._order) == sorted(some._buckets) == staying
+    assert [key for key, _ in some.due(1_000_000, 100)] == staying
+
+
+def test_a_bucket_that_looks_empty_while_it_is_tidied_is_due_in_time(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """What `tidy` has looked at so far was renewed, and has moved on."""
+    monkeypatch.setattr(timers, "DEAD_ALLOWED", -10)
+    monkeypatch.setattr(timers, "TIDY_SLICE", 1)
+    some: Timers[int] = Timers()
+    some.arm(0, 0, 0)
+    some.arm_together({1: 1, 2: 2, 3: 3}, 1_000_000)
+    for key in (3, 2):
+        some.extend(key, 9_000_000)
+        some.tidy()
+
+    assert some.due(1_000_000 + BUCKET_US, 100) == [(0, 0), (1, 1)]
 
 
 @pytest.mark.parametrize("near_max", [timers.NEAR_MAX, 0], ids=["buckets", "columns"])
