@@ -29,6 +29,7 @@ from bench.peers.footing import closed_loop, warmed
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.peers.redis import Redis
+from bench.peers.skeleton import Skeleton
 from bench.peers.zookeeper import ZooKeeper
 from bench.ratios import OURS, QUICK_KEYS, figure, keys_of
 from bench.report import add_common, count, document, earlier, machine, machine_line, table, write
@@ -94,7 +95,10 @@ def run(options: argparse.Namespace) -> int:
         return 2
     systems = [Raftlock(), *peers]
     parts = parts_of(names, systems, options, began + QUICK_LIMIT_S if options.quick else None)
-    about = {peer.name: {"version": peer.version, "differs": peer.differs} for peer in systems}
+    about = {
+        peer.name: {"version": peer.version, "differs": peer.differs}
+        for peer in with_skeleton(systems, options)
+    }
     results = cut_off(options, about, parts) or {"systems": about, "parts": {}}
     for name, measure in parts.items():
         if name in results["parts"]:
@@ -105,7 +109,14 @@ def run(options: argparse.Namespace) -> int:
     documents = [document("compare", options, results), *(results[n] for n in SINGLES if n in names)]  # fmt: skip
     print(overview.show(results))
     print(goals.show(documents, all_of_them=options.workloads == "all"))
+    if options.skeleton:
+        print(goals.beside_skeleton(documents))
     return 1 if any(part["failed"] for part in results["parts"].values()) else 0
+
+
+def with_skeleton(systems: Sequence[Peer], options: argparse.Namespace) -> Sequence[Peer]:
+    """Return the systems of the closed loops."""
+    return [*systems, Skeleton()] if options.skeleton else systems
 
 
 def parts_of(
@@ -114,7 +125,7 @@ def parts_of(
     """Return what measures the workloads that are named, in the order of a run."""
     parts: dict[str, Part] = {}
     if options.curve or any(name in WORKLOADS for name in names):
-        parts["closed"] = partial(closed, names, systems, options)
+        parts["closed"] = partial(closed, names, with_skeleton(systems, options), options)
     if "contended" in names or "after_release_ms" in names:
         parts["one_lock"] = partial(one_lock.measure, names, systems, options.rounds)
     if "native" in names:
@@ -280,6 +291,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--curve",
         action="store_true",
         help=f"also {CURVE_CONNECTIONS} connections with {', '.join(map(str, CURVE_DEPTHS))} in flight, for the plot",
+    )
+    parser.add_argument(
+        "--skeleton",
+        action="store_true",
+        help="the closed loops also on three nodes that only sync and answer: which goals this machine allows",
     )
     parser.add_argument(
         "--quick",

@@ -10,6 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from bench import ratios
+from bench.ratios import OURS, SKELETON
 from bench.report import result_in, table
 from bench.rounds import median_round
 
@@ -34,6 +36,11 @@ class Goal:
     limit: float
     measure: Measure
     at_most: bool = False
+
+    @property
+    def wanted(self) -> str:
+        """Return the limit, for a table."""
+        return f"{'<=' if self.at_most else '>='} {self.limit:,.7g}"
 
     def judge(self, results: Results) -> tuple[float | None, str]:
         """Return what was measured, and the verdict."""
@@ -258,11 +265,36 @@ def judged(documents: Sequence[Mapping[str, Any]]) -> list[tuple[Goal, float | N
 def show(documents: Sequence[Mapping[str, Any]], *, all_of_them: bool = True) -> str:
     """Return the table of the goals, or of those that something was measured for."""
     rows = [
-        (goal.workload, goal.text, measured, f"{'<=' if goal.at_most else '>='} {goal.limit:,.7g}", verdict)
+        (goal.workload, goal.text, measured, goal.wanted, verdict)
         for goal, measured, verdict in judged(documents)
         if all_of_them or verdict != NOT_MEASURED
     ]  # fmt: skip
     return table(("workload", "figure", "measured", "goal", "verdict"), rows)
+
+
+def _skeleton_as_ours(results: Results) -> Results:
+    """Return the closed loops of a comparison with the skeleton in raftlock's place."""
+    loops = {name: of for name, of in results.get("latency", {}).items() if SKELETON in of}
+    rates = {
+        name: ratios.figure(name, {system: results[name][system] for system in of} | {OURS: results[name][SKELETON]})
+        for name, of in loops.items()
+    }  # fmt: skip
+    latency = {name: {OURS: of[SKELETON]} for name, of in loops.items()}
+    failed = any(of[SKELETON]["errors"] or of[SKELETON]["token_errors"] for of in loops.values())
+    parts = {"closed": {"failed": failed}}
+    return {**rates, "latency": latency, "floor": results.get("floor"), "parts": parts}
+
+
+def beside_skeleton(documents: Sequence[Mapping[str, Any]]) -> str:
+    """Return the table of the goals that the skeleton of `compare --skeleton` was measured for."""
+    ours = by_command(documents)
+    its = {"compare": _skeleton_as_ours(ours.get("compare", {}))}
+    rows = []
+    for goal in GOALS:
+        measured, verdict = goal.judge(its)
+        if verdict != NOT_MEASURED:
+            rows.append((goal.workload, goal.text, goal.wanted, goal.judge(ours)[0], measured, verdict))  # fmt: skip
+    return table(("workload", "figure", "goal", OURS, SKELETON, "by the skeleton"), rows)
 
 
 def run(options: argparse.Namespace) -> int:
@@ -275,7 +307,7 @@ def run(options: argparse.Namespace) -> int:
             documents += _within(document["results"])
         about = document.get("machine", {})
         print(f"{name}: {document['command']}, load average {about.get('load_average')}")
-    print(show(documents))
+    print(beside_skeleton(documents) if options.skeleton else show(documents))
     missed = any(verdict.startswith("not met") for *_, verdict in judged(documents))
     return 1 if options.strict and missed else 0
 
@@ -288,4 +320,5 @@ def _within(results: Mapping[str, Any]) -> list[Mapping[str, Any]]:
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
     parser.add_argument("results", nargs="+", metavar="RESULT.json", help="written by --json FILE")
+    parser.add_argument("--skeleton", action="store_true", help="only those that `compare --skeleton` has measured, with its figures")  # fmt: skip
     parser.add_argument("--strict", action="store_true", help="exit with 1 if a goal is not met")

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 OURS = "raftlock"
+SKELETON = "skeleton"
 NAMED = ("etcd", "redis", "zookeeper", "pysyncobj")
 """Each figure of a comparison names these, also without a value."""
 QUICK_KEYS = ("pipelined", "closed_1000", "closed_1", "failover_ms")

@@ -52,6 +52,8 @@ class Stub(asyncio.Protocol):
             start = after
         del buffer[:start]
         assert self._transport is not None
+        if self._transport.is_closing():
+            return
         for first in range(0, len(answers), FRAME_MESSAGES_MAX):
             payload = msgpack.packb([1, *answers[first : first + FRAME_MESSAGES_MAX]])
             self._transport.write(len(payload).to_bytes(4, "big") + payload)

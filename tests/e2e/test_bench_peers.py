@@ -20,6 +20,7 @@ from bench.peers.many_leases import KEPT_TTL_S, Leases
 from bench.peers.pysyncobj_leases import CLIENT, ManagerLeases
 from bench.peers.pysyncobj_node import Inside
 from bench.peers.raftlock import Raftlock
+from bench.peers.skeleton import Skeleton
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bench peers")]
 System = tuple[Any, Running]
@@ -38,7 +39,7 @@ def system(name: str, systems: tuple[ExitStack, dict[str, System]]) -> System:
     """Return a peer, and its servers."""
     stack, started = systems
     if name not in started:
-        peer = {**PEERS, "raftlock": Raftlock}[name]()
+        peer = {**PEERS, "raftlock": Raftlock, "skeleton": Skeleton}[name]()
         if why := peer.missing():
             pytest.skip(why)
         started[name] = peer, stack.enter_context(alone(peer))
@@ -201,3 +202,14 @@ async def test_redis_syncs_before_each_answer_where_the_table_says_so(
         said = await client.config_get("append*")
 
     assert (said["appendonly"], said["appendfsync"]) == (log, "always")
+
+
+@pytest.mark.parametrize("name", ["skeleton"])
+async def test_the_skeletons_three_processes_answer_a_load(system: System) -> None:
+    """It ends only when all its requests have their answers."""
+    peer, running = system
+
+    seen = await peer.measure(running.addresses[0], connections=3, depth=4, seconds=0.1)
+
+    alive = [process.poll() for process in running.servers.processes]
+    assert (seen["errors"], seen["token_errors"], alive) == ({}, 0, [None] * 3)
