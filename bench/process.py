@@ -26,6 +26,15 @@ def peak_rss(pid: int) -> int:
     return _memory(pid, "VmHWM")
 
 
+def has_ended(pid: int) -> bool:
+    """Return whether a process has ended, also if its parent has not learnt of that yet."""
+    try:
+        rss(pid)
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+    return False
+
+
 def _memory(pid: int, name: str) -> int:
     for line in Path(f"/proc/{pid}/status").read_text().splitlines():
         if line.startswith(f"{name}:"):

@@ -33,8 +33,9 @@ import uvloop
 from bench import heap
 from bench.arithmetic import latency_summary, mean_ratio, slope
 from bench.cluster import STALL, OwnCluster, own_cluster
+from bench.logged import logged
 from bench.open_loop import OpenTally, open_loop
-from bench.process import CpuMeter, descriptors, rss, statuses
+from bench.process import CpuMeter, descriptors, has_ended, rss, statuses
 from bench.report import (
     NoResult,
     Ticks,
@@ -321,16 +322,29 @@ def recorded(file: Path, under: dict[str, Any]) -> list[dict[str, Any]]:
     return samples
 
 
+def all_still_run(cluster: OwnCluster, pids: list[int]) -> None:
+    """Raise NoResult if one of these nodes has ended. It is started again, and its new memory would hide a leak."""
+    if ended := list(filter(has_ended, pids)):
+        said = "".join(f"\n{json.dumps(one)}" for one in logged(cluster.folder, ["failed"]))
+        raise NoResult(f"a node has ended (process {ended[0]}): {said or 'none logged a failure'}")
+
+
 def add(
     cluster: OwnCluster, file: Path, options: argparse.Namespace, under: dict[str, Any]
 ) -> None:
-    """Add minutes to the file until it has as many as are asked for."""
+    """Add minutes to the file until it has as many as are asked for. Raise NoResult if a node ends."""
     before = recorded(file, under)
     run_number = max((one["run"] for one in before), default=0) + 1
     file.write_text("".join(json.dumps(one) + "\n" for one in before))
-    term = max(node.term for node in uvloop.run(statuses(cluster.endpoints)).values())
+    nodes = uvloop.run(statuses(cluster.endpoints)).values()
+    term, pids = max(node.term for node in nodes), [node.pid for node in nodes]
     for of_run, number in enumerate(range(len(before), options.minutes)):
-        sample = uvloop.run(minute(cluster, options, number))
+        try:
+            sample = uvloop.run(minute(cluster, options, number))
+        except OSError:
+            all_still_run(cluster, pids)
+            raise
+        all_still_run(cluster, pids)
         if options.twin and (of_run + 1) % TWIN_EVERY_MINUTES == 0:
             errors = Counter[str](sample["errors"])
             sample |= {"twins": beside_new(cluster, options, errors), "errors": errors}

@@ -4,11 +4,14 @@ import argparse
 import asyncio
 import itertools
 import json
+import os
+import subprocess
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from matplotlib.figure import Figure
@@ -16,6 +19,7 @@ from matplotlib.figure import Figure
 from bench import goals, heap, plot_scale, soak
 from bench.__main__ import main
 from bench.arithmetic import slope
+from bench.report import NoResult
 from raftlock.client.load import LEASE_TTL_MS
 
 
@@ -256,3 +260,30 @@ def test_false_elections_count_after_half_an_hour_of_full_load(
     samples = [sample(n, rate=rate) for n in range(minutes)]
 
     assert goals.false_elections({"soak": {"samples": samples, "elections": 2}}) == found
+
+
+@pytest.fixture(params=["reaped", "not yet"])
+def ended_pid(request: pytest.FixtureRequest) -> Iterator[int]:
+    """Give a process that has ended."""
+    with subprocess.Popen(["true"]) as process:
+        os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+        if request.param == "reaped":
+            process.wait()
+        yield process.pid
+
+
+@pytest.mark.parametrize("outcome", [sample(0, term=1, errors={}), OSError("no such process")])
+def test_a_node_that_ends_fails_the_soak(
+    outcome: object, ended_pid: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Whether the minute met its end or not. That minute is not written, and what the node said last is told."""
+    nodes = {pid: Mock(term=1, pid=pid) for pid in (os.getpid(), ended_pid)}
+    monkeypatch.setattr(soak, "statuses", AsyncMock(return_value=nodes))
+    monkeypatch.setattr(soak, "minute", AsyncMock(side_effect=[outcome]))
+    (tmp_path / "node-2.log").write_text('{"time": "0", "event": "failed", "error": "a bug"}\n')
+    file, options = tmp_path / "soak.jsonl", argparse.Namespace(minutes=1, twin=False)
+
+    with pytest.raises(NoResult, match=rf"(?s)process {ended_pid}.*a bug"):
+        soak.add(Mock(folder=tmp_path), file, options, {})
+
+    assert file.read_text() == ""
