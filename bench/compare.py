@@ -93,6 +93,9 @@ def run(options: argparse.Namespace) -> int:
     peers = chosen(options)
     if names is None or peers is None:
         return 2
+    if options.skeleton and WORKLOADS.keys().isdisjoint(names):
+        print(f"--skeleton needs one of {', '.join(WORKLOADS)} in --workloads", file=sys.stderr)
+        return 2
     systems = [Raftlock(), *peers]
     parts = parts_of(names, systems, options, began + QUICK_LIMIT_S if options.quick else None)
     about = {

@@ -12,7 +12,7 @@ from typing import Any
 
 from bench import ratios
 from bench.ratios import OURS, SKELETON
-from bench.report import result_in, table
+from bench.report import NoResult, result_in, table
 from bench.rounds import median_round
 
 HELP = "what was measured beside what is wanted"
@@ -286,7 +286,7 @@ def _skeleton_as_ours(results: Results) -> Results:
 
 
 def beside_skeleton(documents: Sequence[Mapping[str, Any]]) -> str:
-    """Return the table of the goals that the skeleton of `compare --skeleton` was measured for."""
+    """Return the table of the goals that the skeleton of `compare --skeleton` was measured for. Raise NoResult if none."""
     ours = by_command(documents)
     its = {"compare": _skeleton_as_ours(ours.get("compare", {}))}
     rows = []
@@ -294,6 +294,8 @@ def beside_skeleton(documents: Sequence[Mapping[str, Any]]) -> str:
         measured, verdict = goal.judge(its)
         if verdict != NOT_MEASURED:
             rows.append((goal.workload, goal.text, goal.wanted, goal.judge(ours)[0], measured, verdict))  # fmt: skip
+    if not rows:
+        raise NoResult("no result has the skeleton: run compare with --skeleton")
     return table(("workload", "figure", "goal", OURS, SKELETON, "by the skeleton"), rows)
 
 

@@ -36,6 +36,7 @@ LEGEND = {
     "pysyncobj": "PySyncObj: 3 nodes, no disk",
     "redis": "Redis: 1 node, fsync",
     "redis_memory": "Redis: 1 node, no disk",
+    "skeleton": "skeleton: 3 nodes, fsync, no locks",
 }
 """A picture travels without its page, so it says itself what each system pays for."""
 

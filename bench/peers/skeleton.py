@@ -34,6 +34,7 @@ class Skeleton:
     def running(self, folder: Path, places: Sequence[Place] = LOOPBACK) -> Iterator[Running]:
         """Run a leader and its followers on loopback. Clients reach only the leader."""
         leader, *followers = map(str, free_ports(len(places)))
+        # It runs in the folder of its log, where Python would not find `bench`.
         node = ["env", f"PYTHONPATH={ROOT}", sys.executable, "-m", "bench.skeleton"]
         commands = [[*node, leader, *followers], *([*node, port] for port in followers)]
         with servers(commands, folder) as started:

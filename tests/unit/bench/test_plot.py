@@ -7,14 +7,14 @@ from matplotlib.figure import Figure
 
 from bench import plot
 from bench.compare import PEERS
-from bench.ratios import OURS
+from bench.ratios import OURS, SKELETON
 
 COMPARE = Path(__file__).parents[3] / "bench/results/compare.json"
 
 
 def test_each_system_has_a_legend() -> None:
     """A new peer must say what it pays for."""
-    assert set(plot.LEGEND) == {OURS, *PEERS}
+    assert set(plot.LEGEND) == {OURS, SKELETON, *PEERS}
 
 
 def test_a_curve_ends_in_its_rate() -> None:

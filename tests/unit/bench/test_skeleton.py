@@ -11,8 +11,11 @@ from unittest.mock import Mock
 import pytest
 
 from bench import goals
+from bench.__main__ import main
 from bench.ratios import figure
 from bench.skeleton import COUNT_SIZE, Leader, Log, ToFollower, follow
+
+WITHOUT = Path(__file__).parents[3] / "bench/results/compare.json"
 
 
 @pytest.fixture
@@ -87,3 +90,18 @@ def test_the_skeleton_is_held_to_the_goals_that_it_was_measured_for(
     _, *printed = goals.beside_skeleton([{"command": "compare", "results": results}]).splitlines()
 
     assert [" ".join(line.split()[1:]) for line in printed] == rows
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "advice"),
+    [
+        (["goals", str(WITHOUT)], 1, "run compare with --skeleton"),
+        (["compare", "--workloads", "contended", "--peers", "pysyncobj"], 2, "one of pipelined"),
+    ],
+    ids=["goals", "compare"],
+)
+def test_where_the_skeleton_would_have_no_figure_a_command_says_what_it_needs(
+    arguments: list[str], code: int, advice: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """It prints no empty table, and measures nothing first."""
+    assert (main([*arguments, "--skeleton"]), advice in capsys.readouterr().err) == (code, True)
