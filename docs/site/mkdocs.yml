@@ -103,6 +103,7 @@ nav:
       - Rules and their tests: reference/rules.md
       - Pains and their tests: reference/pains.md
       - Benchmarks: benchmarks.md
+      - Measuring: measuring.md
   - Reference:
       - Commands: reference/commands.md
       - Protocol: reference/protocol.md
