@@ -311,6 +311,8 @@ def recorded(file: Path, under: dict[str, Any]) -> list[dict[str, Any]]:
             sample = json.loads(line)
         except ValueError:
             sample = None
+        if isinstance(sample, dict) and "failed" in sample:
+            raise NoResult(f"{file}:{number}: this soak has failed, {sample['failed']}\n{advice}")
         if not (isinstance(sample, dict) and sample.keys() >= {"under", *GROWTHS_MAX}):
             raise NoResult(f"{file}:{number} is no minute of this version's soak: {advice}")
         for name, now in under.items():
@@ -322,11 +324,19 @@ def recorded(file: Path, under: dict[str, Any]) -> list[dict[str, Any]]:
     return samples
 
 
-def all_still_run(cluster: OwnCluster, pids: list[int]) -> None:
-    """Raise NoResult if one of these nodes has ended. It is started again, and its new memory would hide a leak."""
+def append(file: Path, line: dict[str, Any]) -> None:
+    """Add a line to a soak's file."""
+    with file.open("a") as lines:
+        lines.write(json.dumps(line) + "\n")
+
+
+def all_still_run(cluster: OwnCluster, pids: list[int], file: Path) -> None:
+    """Raise NoResult if one of these nodes has ended, and end the file so. It is started again, and its new memory would hide a leak."""
     if ended := list(filter(has_ended, pids)):
         said = "".join(f"\n{json.dumps(one)}" for one in logged(cluster.folder, ["failed"]))
-        raise NoResult(f"a node has ended (process {ended[0]}): {said or 'none logged a failure'}")
+        why = f"a node has ended (process {ended[0]}): {said or 'none logged a failure'}"
+        append(file, {"failed": why})
+        raise NoResult(why)
 
 
 def add(
@@ -342,9 +352,9 @@ def add(
         try:
             sample = uvloop.run(minute(cluster, options, number))
         except OSError:
-            all_still_run(cluster, pids)
+            all_still_run(cluster, pids, file)
             raise
-        all_still_run(cluster, pids)
+        all_still_run(cluster, pids, file)
         if options.twin and (of_run + 1) % TWIN_EVERY_MINUTES == 0:
             errors = Counter[str](sample["errors"])
             sample |= {"twins": beside_new(cluster, options, errors), "errors": errors}
@@ -352,8 +362,7 @@ def add(
         if sample["elections"]:
             sample["said_of_leaders"] = cluster.said_of_leaders()
         term = sample["term"]
-        with file.open("a") as lines:
-            lines.write(json.dumps({**sample, "under": under}) + "\n")
+        append(file, {**sample, "under": under})
         print(
             f"minute {number}: p50 {sample['p50_ms']:,.1f} ms, p99 {sample['p99_ms']:,.1f} ms, "
             f"{sample['rss_bytes'] >> 20} MiB, {sample['descriptors']} descriptors, errors {dict(sample['errors']) or 'none'}",

@@ -1,6 +1,7 @@
 """Runs at the start of a process that `Heaps` will ask: at each SIGUSR1 it adds a line to the file of its pid."""
 
 import ctypes
+import gc
 import json
 import os
 import signal
@@ -16,8 +17,19 @@ class Mallinfo2(ctypes.Structure):
     _fields_ = tuple((name, ctypes.c_size_t) for name in FIELDS)
 
 
+def empty_caches() -> None:
+    """Free what the interpreter keeps for later: up to 4,096 names of attributes, and 2,000 tuples of each length."""
+    sys._clear_type_cache()
+    gc.collect(1)
+    # Only a full collection empties the free lists. A node makes none, so old cycles stay, in `gc.garbage`.
+    gc.set_debug(gc.DEBUG_SAVEALL)
+    gc.collect()
+    gc.set_debug(0)
+
+
 def answer(*_: object) -> None:
     """Count the heap. Malloc maps its largest blocks one by one, and counts those apart."""
+    empty_caches()
     malloc = mallinfo2()
     figures = {
         "python_blocks": sys.getallocatedblocks(),

@@ -46,6 +46,31 @@ def test_only_what_stays_is_counted(made: str, figure: str, size: int, tmp_path:
     assert (kept - empty, freed - empty) == pytest.approx((size, 0), abs=size / 20)
 
 
+@pytest.mark.parametrize(
+    "used",
+    [
+        "len([(n,) * size for n in range(2_000) for size in range(1, 11)])",
+        "any(hasattr(signal.Signals, f'name_{n}') for n in range(20_000))",
+    ],
+    ids=["free lists", "cache of attributes"],
+)
+def test_what_the_interpreter_keeps_for_later_is_not_counted(used: str, tmp_path: Path) -> None:
+    """Both fill for hours in a node, and were taken for a leak."""
+    empty, after = (least_of(tmp_path, line, ASK)["python_blocks"] for line in ("pass", used))
+
+    assert after - empty < 100
+
+
+def test_cycles_that_a_node_would_keep_are_counted_each_time(tmp_path: Path) -> None:
+    """A node never looks at what is old, so the count must not free that for it."""
+    cycles = "x = [[] for _ in range(10_000)]", "for one in x: one.append(one)", "gc.collect(1)"
+    empty = least_of(tmp_path, ASK)["python_blocks"]
+
+    kept = least_of(tmp_path, "import gc", "gc.disable()", *cycles, "del x", ASK, ASK)
+
+    assert kept["python_blocks"] - empty >= 10_000
+
+
 def test_a_soaked_cluster_answers_and_holds_its_short_lease() -> None:
     """An answer counts once: else the first minute's would hide all growth."""
     options = argparse.Namespace(heap=True, long_leases=True, snapshot_log_size=None)

@@ -276,7 +276,7 @@ def ended_pid(request: pytest.FixtureRequest) -> Iterator[int]:
 def test_a_node_that_ends_fails_the_soak(
     outcome: object, ended_pid: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whether the minute met its end or not. That minute is not written, and what the node said last is told."""
+    """Whether the minute met its end or not. What the node said last is told, also by a run that would go on from there."""
     nodes = {pid: Mock(term=1, pid=pid) for pid in (os.getpid(), ended_pid)}
     monkeypatch.setattr(soak, "statuses", AsyncMock(return_value=nodes))
     monkeypatch.setattr(soak, "minute", AsyncMock(side_effect=[outcome]))
@@ -286,4 +286,5 @@ def test_a_node_that_ends_fails_the_soak(
     with pytest.raises(NoResult, match=rf"(?s)process {ended_pid}.*a bug"):
         soak.add(Mock(folder=tmp_path), file, options, {})
 
-    assert file.read_text() == ""
+    with pytest.raises(NoResult, match=rf"(?s)soak.jsonl:1.*process {ended_pid}.*a bug"):
+        soak.recorded(file, {})
