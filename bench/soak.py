@@ -5,6 +5,8 @@ left to expire. A run goes on where the file ends, on a new cluster, so evidence
 judged within a run, since each begins with an empty node. With --full the load is all that the cluster takes: nothing fails,
 so every election is a false one.
 
+Without a --rate, half load is measured first, on a cluster of its own: half of the highest rate of this load that it carries.
+
 Leases last 10 s, so what a node kept of them until their deadlines would not show. With --long-leases they last a day, the last
 ones are released too, and one short lease is held throughout: its timer is ahead of all that the others may leave.
 
@@ -19,12 +21,14 @@ With --heap each minute also says what the nodes have in use, which tells a leak
 
 import argparse
 import asyncio
+import itertools
 import json
 import statistics
 import time
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -56,6 +60,12 @@ from raftlock.client.load import LEASE_TTL_MS, Tally, find_leader, run_load
 from raftlock_wire.limits import TTL_MS_MAX
 
 HELP = "hours at half load with churn: are memory, descriptors and latency flat?"
+HALF = "half"
+"""The rate, until it is measured."""
+RAMP_FIRST = 10_000
+RAMP_FACTOR = 1.2
+RAMP_SECONDS = LEASE_TTL_MS / 1_000 + 2
+"""Of each step. The last leases of the step before expire in it, as those of a minute do in the next."""
 WARM_UP_MINUTES = 3
 """A node's first minutes fill its log, its audit and its allocator."""
 GROWTHS_MAX = {
@@ -111,6 +121,27 @@ def soaked_cluster(options: argparse.Namespace) -> Iterator[OwnCluster]:
                 yield cluster
         else:
             yield cluster
+
+
+def carries(cluster: OwnCluster, options: argparse.Namespace, rate: int) -> bool:
+    """Return whether the cluster answers all of the load at this rate, and is never a second behind: the slots hold that much."""
+    leader = uvloop.run(find_leader(cluster.endpoints))
+    step = argparse.Namespace(**vars(options) | {"rate": rate})
+    tally = uvloop.run(load(leader, step, RAMP_SECONDS))
+    assert isinstance(tally, OpenTally)
+    carried = not (tally.backlog_max or tally.statuses)
+    print(f"{rate:,} op/s: {'carried' if carried else 'too much'}", flush=True)
+    return carried
+
+
+def half_load(carried: Callable[[int], bool]) -> int:
+    """Return half of the highest rate that is `carried`, on the way up. Raise NoResult if there is none."""
+    rates = (round(RAMP_FIRST * RAMP_FACTOR**step) for step in itertools.count())
+    # A machine that stands still for a second fails any rate, so it takes two failures to end the ramp.
+    most = max(itertools.takewhile(lambda rate: carried(rate) or carried(rate), rates), default=0)
+    if not most:
+        raise NoResult(f"the cluster does not carry {RAMP_FIRST:,} op/s: name a lower --rate")
+    return most // 2
 
 
 async def footprint(pids: list[int], seconds: float) -> dict[str, int]:
@@ -373,13 +404,20 @@ def add(
 def run(options: argparse.Namespace) -> int:
     """Soak, judge, print, write JSON. Return 1 if something grows, was refused or a leader was lost, 2 if it is too short to say."""
     if options.long_leases and options.rate is None:
-        raise NoResult("--long-leases needs a --rate: --full does not release its last locks")
+        raise NoResult(
+            "--long-leases does not go with --full, which does not release its last locks"
+        )
     if options.heap and not heap.COUNTABLE:
         raise NoResult("--heap needs mallinfo2, of glibc 2.33 or later")
     file, under = Path(options.samples), conditions(options)
-    if known := len(recorded(file, under)):
-        print(f"{known} minutes are taken from {file}, and not measured again", flush=True)
-    if known < options.minutes:
+    if known := recorded(file, under):
+        print(f"{len(known)} minutes are taken from {file}, and not measured again", flush=True)
+        options.rate = known[0]["rate"]
+    elif options.rate == HALF:
+        with soaked_cluster(options) as cluster:
+            options.rate = half_load(partial(carries, cluster, options))
+        print(f"half load is {options.rate:,} op/s", flush=True)
+    if len(known) < options.minutes:
         with soaked_cluster(options) as cluster:
             add(cluster, file, options, under)
     samples = recorded(file, under)
@@ -419,7 +457,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_common(parser, endpoints=False)
     parser.add_argument("--minutes", type=count, default=30, help="in all, those in the file included; memory may rise for the first ten, and a short run then fails (default: 30)")  # fmt: skip
     parser.add_argument("--minute-seconds", type=positive, default=60.0, metavar="S", help="of load in each (default: 60)")  # fmt: skip
-    parser.add_argument("--rate", type=positive, default=30_000.0, help="operations a second: half of what the machine does (default: 30000)")  # fmt: skip
+    parser.add_argument("--rate", type=lambda text: text if text == HALF else positive(text), default=HALF, help="operations a second (default: half of what the machine carries; to find that takes minutes)")  # fmt: skip
     parser.add_argument("--full", dest="rate", action="store_const", const=None, help="as much as the cluster takes, 8 x 256 in flight")  # fmt: skip
     parser.add_argument("--long-leases", action="store_true", help="of a day instead of 10 s, released as soon; not with --full")  # fmt: skip
     parser.add_argument("--twin", action="store_true", help=f"every {TWIN_EVERY_MINUTES} minutes, short turns beside a new cluster; they cost memory")  # fmt: skip

@@ -19,6 +19,7 @@ from matplotlib.figure import Figure
 from bench import goals, heap, plot_scale, soak
 from bench.__main__ import main
 from bench.arithmetic import slope
+from bench.open_loop import OpenTally
 from bench.report import NoResult
 from raftlock.client.load import LEASE_TTL_MS
 
@@ -68,7 +69,7 @@ def test_a_short_soak_says_neither_yes_nor_no(
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ({"rate": 50_000.0}, "was measured with rate 50000.0, not 30000.0"),
+        ({"rate": 50_000.0}, "was measured with rate 50000.0, not half"),
         ({"long_leases": True}, "was measured with long_leases True, not False"),
         ({"connections": 5}, "was measured with connections 5, not 50"),
         ({"commit": "0000000"}, "was measured with commit 0000000, not"),
@@ -94,7 +95,7 @@ def test_a_soak_goes_on_only_from_minutes_of_its_own_conditions(
 
 @pytest.mark.parametrize(
     ("options", "said"),
-    [([], "with rate 30000.0, not full"), (["--long-leases"], "--long-leases needs a --rate")],
+    [([], "with rate half, not full"), (["--long-leases"], "does not go with --full")],
 )
 def test_a_soak_at_full_load_says_what_does_not_go_with_it(
     options: list[str], said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
@@ -130,6 +131,63 @@ def test_a_soak_names_a_file_that_it_cannot_use(
 
     assert code == 1
     assert capsys.readouterr().err.startswith(f"soak: {tmp_path / name}:")
+
+
+@pytest.mark.parametrize("most", [10_000, 45_000, 250_000])
+@pytest.mark.parametrize("stands_still_at", [0, 3])
+def test_half_load_is_half_of_what_is_carried(most: int, stands_still_at: int) -> None:
+    """To within a step, and never more. One step that fails by chance changes nothing."""
+    steps = itertools.count()
+
+    half = soak.half_load(lambda rate: next(steps) != stands_still_at and rate <= most)
+
+    assert most / soak.RAMP_FACTOR < 2 * half <= most
+
+
+def test_a_cluster_that_carries_nothing_has_no_half_load() -> None:
+    """The error says what to do."""
+    with pytest.raises(NoResult, match="10,000 op/s: name a lower --rate"):
+        soak.half_load(lambda _: False)
+
+
+@pytest.mark.parametrize(
+    ("tally", "carried"),
+    [
+        (OpenTally(), True),
+        (OpenTally(backlog_max=1), False),
+        (OpenTally(statuses={"OVERLOADED": 1}), False),
+    ],
+)
+def test_a_rate_is_carried_without_a_backlog_or_an_error(
+    tally: OpenTally, carried: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The step is offered at its own rate, and the soak's options stay as they are."""
+    load, options = AsyncMock(return_value=tally), argparse.Namespace(rate=soak.HALF)
+    monkeypatch.setattr(soak, "find_leader", AsyncMock())
+    monkeypatch.setattr(soak, "load", load)
+
+    found = soak.carries(Mock(), options, 12_000)
+
+    assert (found, load.call_args.args[1].rate, options.rate) == (carried, 12_000, soak.HALF)
+
+
+def test_half_load_is_measured_once_for_a_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A run that goes on keeps the rate, however fast the machine is by then."""
+
+    def add(_: object, file: Path, options: argparse.Namespace, under: dict[str, Any]) -> None:
+        soak.append(file, sample(options.minutes - 1, rate=options.rate, errors={}, under=under))
+
+    monkeypatch.setattr(soak, "soaked_cluster", lambda _: nullcontext())
+    monkeypatch.setattr(soak, "half_load", Mock(side_effect=[21_000, 50_000]))
+    monkeypatch.setattr(soak, "add", add)
+    file = tmp_path / "soak.jsonl"
+
+    for minutes in "1", "2":
+        main(["soak", "--minutes", minutes, "--samples", str(file)])
+
+    assert [one["rate"] for one in soak.recorded(file, {})] == [21_000, 21_000]
 
 
 def test_a_new_run_begins_with_empty_nodes() -> None:
