@@ -21,6 +21,11 @@ def rss(pid: int) -> int:
     return _memory(pid, "VmRSS")
 
 
+def anonymous(pid: int) -> int:
+    """Return the bytes that a process has written to, resident or swapped. Those of its code come and go as the kernel likes."""
+    return _memory(pid, "RssAnon") + _memory(pid, "VmSwap")
+
+
 def peak_rss(pid: int) -> int:
     """Return the most resident bytes that a process has had: what a limit on its memory must allow."""
     return _memory(pid, "VmHWM")

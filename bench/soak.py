@@ -39,7 +39,7 @@ from bench.arithmetic import latency_summary, mean_ratio, slope
 from bench.cluster import STALL, OwnCluster, own_cluster
 from bench.logged import logged
 from bench.open_loop import OpenTally, open_loop
-from bench.process import CpuMeter, descriptors, has_ended, rss, statuses
+from bench.process import CpuMeter, anonymous, descriptors, has_ended, statuses
 from bench.report import (
     NoResult,
     Ticks,
@@ -152,7 +152,7 @@ async def footprint(pids: list[int], seconds: float) -> dict[str, int]:
     memory, opened = [], []
     for _ in range(LOOKS_A_MINUTE):
         await asyncio.sleep(seconds / (LOOKS_A_MINUTE + 1))
-        memory.append(list(map(rss, pids)))
+        memory.append(list(map(anonymous, pids)))
         opened.append(list(map(descriptors, pids)))
     return {
         "rss_bytes": statistics.median_low(map(max, memory)),

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import msgpack
 import pytest
@@ -424,3 +424,15 @@ async def test_a_workload_of_a_pair_sends_the_acquires_that_its_name_says(
         await pairs.one_slice([], Namespace(workload=workload, rate=None, seconds=0.01), Counter())
 
     assert terms == {(ttl_ms, metadata)}
+
+
+@pytest.mark.parametrize("closing", [False, True])
+def test_the_stub_writes_nothing_to_a_connection_that_is_closing(closing: bool) -> None:
+    """There uvloop raises an error."""
+    stub, transport = Stub(), Mock(is_closing=lambda: closing)
+    stub.connection_made(transport)
+    payload = pack([(Op.RELEASE, 1, "r", 1)])
+
+    stub.data_received(len(payload).to_bytes(4, "big") + payload)
+
+    assert transport.write.called is not closing

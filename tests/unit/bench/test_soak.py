@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import itertools
 import json
+import mmap
 import os
 import subprocess
 from collections import Counter
@@ -248,7 +249,7 @@ def test_a_minute_counts_what_stays_and_not_what_comes_and_goes(
     opened = {1: itertools.cycle([80, 81]), 2: itertools.cycle([31 + leaked, 30 + leaked])}
     memory = {1: itertools.cycle([190, 200, 250]), 2: itertools.repeat(150 + leaked)}
     monkeypatch.setattr(soak, "descriptors", lambda pid: next(opened[pid]))
-    monkeypatch.setattr(soak, "rss", lambda pid: next(memory[pid]))
+    monkeypatch.setattr(soak, "anonymous", lambda pid: next(memory[pid]))
 
     taken = asyncio.run(soak.footprint([1, 2], 0))
 
@@ -257,6 +258,23 @@ def test_a_minute_counts_what_stays_and_not_what_comes_and_goes(
         "smallest_rss_bytes": 150 + leaked,
         "descriptors": 110 + leaked,
     }
+
+
+def test_pages_of_files_are_not_a_nodes_memory(tmp_path: Path) -> None:
+    """A kernel dropped 9 MiB of each node's idle code in a soak, and so hid as much growth."""
+    size, file = 128 << 20, tmp_path / "code"
+    file.write_bytes(bytes(size))
+
+    def memory() -> int:
+        return asyncio.run(soak.footprint([os.getpid()], 0))["rss_bytes"]
+
+    with file.open("rb") as code, mmap.mmap(code.fileno(), 0, prot=mmap.PROT_READ) as mapped:
+        before = memory()
+        mapped.find(b"x")
+        read = memory()
+        copy = mapped[:]
+
+        assert (read - before, memory() - read) == pytest.approx((0, len(copy)), abs=size / 2)
 
 
 def test_heaps_are_compared_within_the_last_run() -> None:
