@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from raftlock.locks.applied import Applied
     from raftlock.locks.table import LockTable
 
-SWEEP_STEPS_AT_ONCE = 2_000
-"""Steps of the Sweeps that a leader proposes together: all nodes apply them in one go. Thousands of small sessions that end
-together need few of them, and a large one many."""
+SWEEP_STEPS_AT_ONCE = 500
+"""Steps of the Sweeps that a leader proposes together: all nodes apply them in one go, and other clients wait for that (bench:
+sweeps). Hundreds of small sessions go in one entry, and a large one needs many."""
 
 Answer = tuple[Any, ...]
 

@@ -36,7 +36,7 @@ from raftlock_wire import limits
 
 SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (handover, "STEPS_PER_COMMAND_MAX", (2, 2, 4, 500)),
-    (handover, "SWEEP_STEPS_AT_ONCE", (1, 6, 2_000)),
+    (handover, "SWEEP_STEPS_AT_ONCE", (1, 6, 500)),
     (nursery, "NURSERY_MAX", (0, 2, 32_768)),
     (nursery, "NURSERY_FEW", (0, 4_096)),
     (packing, "YOUNG_MAX", (0, 3, 16_384)),

@@ -201,7 +201,7 @@ def test_a_sweep_leaves_what_an_acquire_took_over(log: Log) -> None:
     assert (log.effects, log.token("r0000"), log.table.session(session)) == ({}, 1_002, None)
 
 
-@pytest.mark.parametrize(("locks", "together"), [(1, 2_000), (3, 667), (500, 4), (700, 4)])
+@pytest.mark.parametrize(("locks", "together"), [(1, 500), (3, 167), (499, 2), (500, 1), (700, 1)])
 def test_sweeps_are_asked_for_as_far_as_one_entry_may_work(
     log: Log, locks: int, together: int
 ) -> None:
@@ -222,9 +222,9 @@ def test_sweeps_are_asked_for_as_far_as_one_entry_may_work(
 
 
 def test_resources_that_are_handing_on_wait_for_their_turn(log: Log) -> None:
-    """The bound is over both kinds of Sweep; each is known to have met as many dead waiters as one may pass over."""
+    """The bound is over both kinds of Sweep; all waiters of each may be dead."""
     names = [f"h{i}" for i in range(9)]
     log.table.handing_on.update(dict.fromkeys(names))
-    log.table.queues.update({name: dict.fromkeys(range(900)) for name in names})  # type: ignore[misc]
+    log.table.queues.update({name: dict.fromkeys(range(200)) for name in names})  # type: ignore[misc]
 
-    assert log.table.open_sweeps() == [(Op.SWEEP_RESOURCE, 0, name) for name in names[:4]]
+    assert log.table.open_sweeps() == [(Op.SWEEP_RESOURCE, 0, name) for name in names[:3]]
