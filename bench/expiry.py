@@ -33,6 +33,24 @@ OTHERS = 4
 """Connections of the open loop beside the leases that end."""
 
 
+async def run_others(leader: str, rate: float, enough: Callable[[], bool]) -> OpenTally:
+    """Run the others' open loop until it is `enough`."""
+    tally = OpenTally()
+    await open_loop(
+        leader, rate=rate, connections=OTHERS, seconds=math.inf, tally=tally, enough=enough
+    )
+    return tally
+
+
+def felt(tally: OpenTally, began: float, until: float) -> dict[str, Any]:
+    """Return the others' latencies before a stretch of time and in it, by `perf_counter`."""
+    pairs = list(zip(tally.intended, tally.latencies, strict=True))
+    return {
+        "others_before": latency_summary(took for at, took in pairs if at < began),
+        "others_meanwhile": latency_summary(took for at, took in pairs if began <= at < until),
+    }
+
+
 async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str, Any]:
     """Let N leases end at one moment while an open loop of others goes on; watch the leader's count of locks."""
     leader = await find_leader(endpoints)
@@ -56,20 +74,14 @@ async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str,
         await open_all(leader, lambda _: marks, 1)
         async with within(LATE_TIMEOUT_S, "the leases that show the order"):
             await marks.take(ends_at)
-        tally = OpenTally()
         began_wall, began = time.perf_counter(), loop.time()
         watching = asyncio.create_task(
             _watch(leader, lambda: before + marks.held, ends_at, options)
         )
         keeping = asyncio.create_task(sleep_and_keep_alive([*fillers, marks], math.inf))
         # The others go on until the last lease has ended, however late that is.
-        await open_loop(
-            leader,
-            rate=options.rate,
-            connections=OTHERS,
-            seconds=math.inf,
-            tally=tally,
-            enough=lambda: watching.done() and loop.time() > ends_at + FELT_MIN_S,
+        tally = await run_others(
+            leader, options.rate, lambda: watching.done() and loop.time() > ends_at + FELT_MIN_S
         )
         early, last_late_s, seen = await watching
         out_of_order = await marks.out_of_order(ends_at + LATE_TIMEOUT_S - loop.time())
@@ -79,7 +91,6 @@ async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str,
             connection.close()
     moment = began_wall + (ends_at - began)
     until = moment + max(last_late_s or LATE_TIMEOUT_S, FELT_MIN_S)
-    pairs = list(zip(tally.intended, tally.latencies, strict=True))
     return {
         "leases": options.leases,
         "fill_per_second": round(options.leases / fill_s),
@@ -89,8 +100,7 @@ async def expiry(endpoints: list[str], options: argparse.Namespace) -> dict[str,
         # A new leader gives every lease its full ttl again (L5): with an election the lateness says nothing of expiry.
         "terms_passed": (await fetch_status(leader)).term - first.term,
         "others_rate": options.rate,
-        "others_before": latency_summary(took for at, took in pairs if at < moment),
-        "others_meanwhile": latency_summary(took for at, took in pairs if moment <= at < until),
+        **felt(tally, moment, until),
         "errors": dict(sum((filler.statuses for filler in fillers), marks.statuses)) | tally.statuses,
         "curve": seen,
     }  # fmt: skip

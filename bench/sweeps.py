@@ -6,16 +6,15 @@ loop of others feels meanwhile.
 
 import argparse
 import asyncio
-import math
 import time
 from typing import Any
 
 import uvloop
 
-from bench.arithmetic import latency_summary
 from bench.cluster import own_cluster
+from bench.expiry import OTHERS, felt, run_others
 from bench.hold import HOLD, Held
-from bench.open_loop import OpenTally, open_loop, slots_each
+from bench.open_loop import slots_each
 from bench.report import NoResult, add_common, count, machine_line, positive, table, write
 from bench.waiting import within
 from raftlock.client.connection import fetch_status
@@ -26,8 +25,6 @@ COUNTED_AS = {"in-sessions": "locks", "waiters": "waiters", "waiters-of-few": "w
 """What of `HOLD` goes with its sessions, and which field of a node's status counts it."""
 POLL_S = 0.05
 SWEPT_TIMEOUT_S = 300.0
-OTHERS = 4
-"""Connections of the open loop."""
 
 
 async def swept(
@@ -51,27 +48,18 @@ async def sweeps(endpoints: list[str], kind: str, options: argparse.Namespace) -
     left_max = OTHERS * slots_each(options.rate, OTHERS) if field == "locks" else 0
     if options.size <= left_max:
         raise NoResult(f"--size must be above the {left_max:,} locks that the others may hold")
-    held, tally = await HOLD[kind](leader, options.size), OpenTally()
+    held = await HOLD[kind](leader, options.size)
     ending = asyncio.create_task(
         swept(leader, held, field=field, left_max=left_max, quiet_s=options.quiet)
     )
-    await open_loop(
-        leader,
-        rate=options.rate,
-        connections=OTHERS,
-        seconds=math.inf,
-        tally=tally,
-        enough=ending.done,
-    )
+    tally = await run_others(leader, options.rate, ending.done)
     began, ended = await ending
-    pairs = list(zip(tally.intended, tally.latencies, strict=True))
     return {
         "held": kind,
         "size": options.size,
         "swept_ms": round((ended - began) * 1e3),
         "terms_passed": (await fetch_status(leader)).term - term,
-        "others_before": latency_summary(took for at, took in pairs if at < began),
-        "others_meanwhile": latency_summary(took for at, took in pairs if began <= at < ended),
+        **felt(tally, began, ended),
         "errors": dict(held.errors) | tally.statuses,
     }
 

@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from bench import sweeps
+from bench import expiry, sweeps
 from bench.open_loop import OpenTally
 from bench.report import NoResult
 from tests.unit.bench.test_expiry import QUICK_S, SLOW_S, STEP_S, now
@@ -49,8 +49,8 @@ def measured(
     monkeypatch: pytest.MonkeyPatch, kind: str, cluster: Sweeping, size: int = SIZE
 ) -> dict[str, Any]:
     """Return what the command finds."""
-    for name in ("fetch_status", "open_loop"):
-        monkeypatch.setattr(sweeps, name, getattr(cluster, name))
+    monkeypatch.setattr(sweeps, "fetch_status", cluster.fetch_status)
+    monkeypatch.setattr(expiry, "open_loop", cluster.open_loop)
     monkeypatch.setattr(sweeps, "find_leader", AsyncMock())
     monkeypatch.setattr(sweeps, "HOLD", {kind: AsyncMock(return_value=cluster)})
     monkeypatch.setattr(sweeps, "time", SimpleNamespace(perf_counter=now))
