@@ -1,9 +1,14 @@
-"""What the simulator found, in this project's code and in itself: each with its seed, as the smallest story that shows it."""
+"""What the simulator found, in this project's code and in itself: each with its seed, as the smallest story that shows it.
+
+None runs its seed: after a change of the server a seed is another run, and would pass whatever was broken.
+"""
 
 import random
+from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -15,10 +20,15 @@ from raftlock.server import leases
 from raftlock.server.driver import Driver
 from raftlock.server.driver_config import DriverConfig
 from raftlock.server.jobs import WriteDone, WriteJob
+from raftlock.testing.audit import check_audit
+from raftlock.testing.cluster import SimCluster
 from raftlock.testing.invariants import Violation
 from raftlock.testing.lease_checks import LOOK_EVERY, LeaseChecks
+from raftlock.testing.members import MemberChanges
 from raftlock.testing.network import Network, NetworkFaults
-from raftlock.testing.run import TTL_US_MAX, _expect_end, _settled, run_seed
+from raftlock.testing.node import AUDIT_RULE
+from raftlock.testing.profiles import draw
+from raftlock.testing.run import TTL_US_MAX, _expect_end, _settled
 from raftlock.testing.world import World
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
@@ -29,6 +39,8 @@ from raftlock_wire.status import Status
 from tests.unit.server.kit import LATE_MS, MS, with_lock
 
 TOKEN, REV = 77, 5
+STEP_US = 2_000 * MS
+"""Enough for an election, or for a change of members."""
 
 
 class Server:
@@ -131,18 +143,55 @@ def test_an_idle_leader_arms_its_leases_without_a_pause(monkeypatch: pytest.Monk
     assert now_us == 300_000
 
 
+def quiet_cluster() -> tuple[SimCluster, MemberChanges]:
+    """Return three nodes that have a leader, a spare and who changes the members. There is no client and no fault."""
+    world = World(0)
+    drawn = draw("default", world.stream("setup"))
+    setup = replace(drawn, nodes=3, spares=1, node_rates=(1.0,) * 4, client_rates=(), next_build=())
+    cluster = SimCluster(world, setup)
+    world.run(STEP_US)
+    return cluster, MemberChanges(cluster)
+
+
 def test_a_learner_that_was_added_by_a_replaced_leader_is_heard() -> None:
     """everything, seed 1390: a node that knows only the first members calls back a leader that came later.
 
     The simulator's links kept to the members that the caller knows, and production's do not: the learner heard its leader
     for 40 s, never answered, and clients of it were never answered either.
     """
-    assert run_seed(1390, "everything").failure == ""
+    cluster, changes = quiet_cluster()
+    replaced, learner = cluster.nodes[1], cluster.nodes[4]
+
+    def lead() -> None:
+        leader: Any = cluster.leader()
+        leader.driver.raft.transfer(replaced.node_id, leader.now_us())
+        leader.wake()
+
+    add, promote = partial(changes.add_learner, 0), partial(changes.promote, 0)
+    for step in (partial(changes.remove, replaced), add, promote, lead, add, promote):
+        step()
+        cluster.world.run(cluster.world.now_us + STEP_US)
+
+    assert (cluster.leader(), learner.node_id in cluster.members().voters) == (replaced, True)
 
 
 def test_an_outage_may_leave_one_audit_segment_open() -> None:
-    """everything, seed 1681: nothing is committed for 25 s, and then the leader's wall clock is behind the log's."""
-    assert run_seed(1681, "everything").failure == ""
+    """everything, seed 1681: nothing is committed for 25 s, and then the leader's wall clock is behind the log's.
+
+    Only what was applied over more than a segment's span must have finished one.
+    """
+    cluster, _ = quiet_cluster()
+    check_audit(cluster.nodes)
+    leader: Any = cluster.leader()
+    log = leader.driver.raft.state.log
+    first, *_ = log.all_entries()
+    later = first._replace(wall_us=first.wall_us + AUDIT_RULE.span_us)
+
+    with (
+        patch.object(type(log), "all_entries", return_value=[first, later]),
+        pytest.raises(Violation, match="no node has finished an audit segment"),
+    ):
+        check_audit(cluster.nodes)
 
 
 def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
@@ -233,7 +282,16 @@ def test_a_dead_clients_keep_alive_may_still_be_under_way(under_way_us: int) -> 
 
 def test_an_answer_about_members_may_come_through_a_follower() -> None:
     """versions, seed 6009: the node that was asked led no more, and passed on an OK before it knew of the commit itself."""
-    assert run_seed(6009, "versions").failure == ""
+    cluster, changes = quiet_cluster()
+    leader: Any = cluster.leader()
+    follower = next(node for node in cluster.nodes.values() if node is not leader)
+    member: Any = cluster.members().get(follower.node_id)
+    removal = (int(Op.REMOVE_MEMBER), member.node_id, member.incarnation)
+
+    changes._check_committed(follower, removal)
+
+    with pytest.raises(Violation, match="committed when it is answered"):
+        changes._check_committed(leader, removal)
 
 
 @pytest.mark.parametrize(("voters", "settled"), [((1, 2), True), ((1, 2, 3), False)])
