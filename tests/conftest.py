@@ -1,5 +1,6 @@
 """What all tests share."""
 
+import gc
 import os
 import signal
 from collections import Counter
@@ -12,6 +13,10 @@ settings.register_profile("raftlock", deadline=None, suppress_health_check=[Heal
 # To see which lines tests reach, a few examples of each property are enough (.ci/run).
 settings.register_profile("few", settings.get_profile("raftlock"), max_examples=15)
 settings.load_profile("raftlock")
+
+# A lock table is thousands of containers, and properties make one for each example: looking through them after every 700
+# took a third of their time.
+gc.set_threshold(50_000)
 
 # A shell without job control starts background commands with SIGINT ignored, nohup with SIGHUP, and all their children
 # inherit that.

@@ -78,7 +78,7 @@ def test_a_disk_with_room_for_half_a_segment_is_full_until_there_is_room_for_all
 
 def test_under_load_the_slices_of_a_segment_are_far_apart() -> None:
     """Hundreds of small writes wait for three slices, not each for one."""
-    node = Node(MemoryDisk(), slices=16)
+    node = Node(sim_disk(), slices=16)
 
     node.run(3 * SLICE_EVERY_US, every_us=1_000)
 
@@ -99,7 +99,7 @@ def test_a_log_that_rests_gets_its_next_segment_at_once() -> None:
 @pytest.mark.parametrize("size", [4 << 10, 256 << 10, 2 << 20])
 def test_the_next_segment_is_ready_after_a_quarter_of_this_one(size: int) -> None:
     """However fast that is written, and in whatever records."""
-    disk = MemoryDisk()
+    disk = sim_disk()
     node = Node(disk, slices=16)
 
     node.run(4 * SLICE_SIZE // size, every_us=1, size=size)
