@@ -1,6 +1,6 @@
 """What the simulator found, in this project's code and in itself: each with its seed, as the smallest story that shows it.
 
-None runs its seed: after a change of the server a seed is another run, and would pass whatever was broken.
+None runs its seed: after a change of the server a seed is another run, and may pass with its bug put back.
 """
 
 import random

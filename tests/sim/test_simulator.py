@@ -27,9 +27,9 @@ BY_HASH = (
     "edit = Edit('raftlock.testing.cluster:SimCluster.carry_out', 'in effects.peer_frames', 'in {*effects.peer_frames}')\n"
     "with planted(Mutant(name='order by hash', breaks='decision 6', edits=(edit,))):\n"
     "    from raftlock.testing.run import run_seed\n"
-    "    for profile in sys.argv[1:]: print(run_seed(1681, profile).trace_hash)"
+    "    for profile in sys.argv[1:]: print(run_seed(26, profile).trace_hash)"
 )
-"""The same for a short run, with the frames of a turn sent in the order of a set of bytes."""
+"""The same, with the frames of a turn sent in the order of a set of bytes."""
 
 
 def traces(script: str, hash_seed: str, *profiles: str) -> list[str]:
@@ -53,16 +53,17 @@ def test_a_seed_breaks_no_promise(profile: str) -> None:
 
 
 def test_a_seed_decides_a_run() -> None:
-    """One seed gives one trace, also after another run in its process, whatever the hash seed of the process."""
-    everything, versions = traces(SEEDS, "0", "everything", "versions")
-    versions_again, everything_again = traces(SEEDS, "4242", "versions", "everything")
+    """One seed gives one trace, also the second time in a process, whatever the hash seed of the process."""
+    one, again = traces(SEEDS, "0", "everything", "everything")
+    other, versions = traces(SEEDS, "1", "everything", "versions")
+    [versions_again] = traces(SEEDS, "4242", "versions")
 
-    assert everything == everything_again != versions == versions_again
+    assert one == again == other != versions == versions_again
 
 
 def test_an_order_that_depends_on_hashes_changes_the_trace() -> None:
     """The comparison can fail: one loop over a set is enough."""
-    assert traces(BY_HASH, "0", "everything") != traces(BY_HASH, "4242", "everything")
+    assert traces(BY_HASH, "1", "default") != traces(BY_HASH, "4242", "default")
 
 
 def test_a_part_of_the_world_draws_for_itself() -> None:

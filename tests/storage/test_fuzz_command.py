@@ -301,8 +301,8 @@ def _with(name: str, run: Callable[[bytes], Any]) -> Any:
 )  # fmt: skip
 def test_a_planted_bug_is_found(bug: Any, name: str, problem: str, seen: str) -> None:
     """Within 3,000 inputs; and the input that shows it still does when it was made smaller."""
-    # What is slow or large is so for the test, too: it has fewer inputs, and fewer trials to make them smaller.
-    with bug, patch("raftlock.testing.fuzz_judge.MEASURED_TRIALS", 4):
+    with bug:
+        # What is slow or large is so for the test, too.
         inputs = 250 if problem in (SLOW, LARGE) else 3_000
         failures = [
             f for f in run_batch(Batch(name, 0, 0, inputs)).failures if f.problem == problem
