@@ -5,71 +5,89 @@ not matter which way a lease took.
 """
 
 from collections.abc import Sequence
-from itertools import count, repeat
+from itertools import compress, count, repeat
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
-from raftlock.locks.applied import Applied
-from raftlock.locks.packing import fields_of_all
-from raftlock.locks.records import Grant, PlainGrant
+from raftlock.locks.applied import Answer, Applied
+from raftlock.locks.packing import heads_of, packed
 from raftlock_wire.effects import Effect
-from raftlock_wire.messages import Op
+from raftlock_wire.messages import GrantState, Op
 
 if TYPE_CHECKING:
     from raftlock.locks.table import LockTable
 
 _EXPIRE_LOCK = int(Op.EXPIRE_LOCK)
 _ENDED = int(Effect.ENDED)
-_TOKEN, _REV, _OWNER, _SESSION, _TTL_MS, _OFFER, _CUT = map(
-    Grant._fields.index, ("token", "rev", "owner", "session", "ttl_ms", "offer", "cut")
-)
+_HELD = int(GrantState.HELD)
+_FREE = packed(("", 0, 0, _HELD, "", 0, 0, 0, 0, 0, None, "", "", 0, 0, False, False))
+"""Stands for the grant of a resource that has none. Without a ttl it takes the long way."""
+_resource_of, _token_of = itemgetter(3), itemgetter(4)
+"""Of an effect."""
 
 
 def expires_from(group: tuple[Any, ...], start: int) -> int:
     """Return how many Expire commands of leases follow one another in a group from this element on."""
-    end = start
-    while end < len(group) and group[end][0] == _EXPIRE_LOCK:
-        end += 1
-    return end - start
+    for end in range(start, len(group)):
+        if group[end][0] != _EXPIRE_LOCK:
+            return end - start
+    return len(group) - start
 
 
 def expire_all(
     table: "LockTable", requests: Sequence[tuple[Any, ...]], first: int, applied: Applied
 ) -> None:
     """Apply these Expire commands in order (L2). `first` is the position of the first one in its group."""
-    group, logged_ttl_ms = len(applied.answers), table.settings.logged_renewal_ttl_ms
-    ended, effect, indexed = applied.ended.append, applied.effects.append, table.index.exists
-    for position, request, held in zip(count(first), requests, _take(table, requests)):
-        if held is None:
-            table.command_at = (group, position)
-            table.command(request, "", "", applied)
-            continue
-        _, _, resource, token, _ = request
-        table.lock_count -= 1
-        if held[_TTL_MS] >= logged_ttl_ms:
-            table.logged_count -= 1
-        if indexed:
-            table.index.touch(resource)
-        ended(token)
-        effect((_ENDED, group, position, resource, token, held[_OWNER], held[_SESSION]))
+    group, done = len(applied.answers), 0
+    effects, others = _end_plain(table, requests, group=group, first=first)
+    for at in others:
+        _record(table, effects[done:at], applied)
+        table.command_at = (group, first + at)
+        table.command(requests[at], "", "", applied)
+        done = at + 1
+    _record(table, effects[done:], applied)
 
 
-def _take(table: "LockTable", requests: Sequence[tuple[Any, ...]]) -> list[PlainGrant | None]:
-    """Take the grants out of their buckets that end the short way. Return one for each command, or None.
+def _end_plain(
+    table: "LockTable", requests: Sequence[tuple[Any, ...]], *, group: int, first: int
+) -> tuple[list[Answer], list[int]]:
+    """End the leases that take the short way. Return each command's effect, () for the others, and the places of those.
 
     An Expire touches no other resource than its own, so none of them sees that those behind it were early.
     """
     resources = [request[2] for request in requests]
     buckets = table.buckets_to_change(resources)
     # All are taken and a few put back: most of what an expiry costs is a look into a table that no cache holds.
-    stored: list[Any] = list(map(dict.pop, buckets, resources, repeat(None)))
-    taken = list(fields_of_all(stored))
+    stored: list[Any] = list(map(dict.pop, buckets, resources, repeat(_FREE)))
+    grants = heads_of(stored)
     queues, handing_on = table.queues, table.handing_on
-    for at, (held, (_, _, resource, token, rev)) in enumerate(zip(taken, requests, strict=True)):
-        if held is not None and not (
-            held[_TOKEN] == token
-            and held[_REV] == rev
-            and held[_TTL_MS]
-            and not (held[_OFFER] or held[_CUT] or resource in queues or resource in handing_on)
-        ):
-            buckets[at][resource], taken[at] = stored[at], None
-    return taken
+    effects: list[Answer] = [
+        (_ENDED, group, position, resource, token, held.owner, held.session)
+        if held.token == token
+        and held.rev == rev
+        and held.ttl_ms
+        and held.state == _HELD
+        and resource not in queues
+        and resource not in handing_on
+        else ()
+        for position, (_, _, resource, token, rev), held in zip(count(first), requests, grants)
+    ]
+    others = [] if all(effects) else [at for at, effect in enumerate(effects) if not effect]
+    for at in others:
+        if stored[at] is not _FREE:
+            buckets[at][resources[at]] = stored[at]
+    table.lock_count -= len(effects) - len(others)
+    if table.logged_count:
+        logged_ttl_ms = table.settings.logged_renewal_ttl_ms
+        ended = compress(grants, effects)
+        table.logged_count -= len([held for held in ended if held.ttl_ms >= logged_ttl_ms])
+    return effects, others
+
+
+def _record(table: "LockTable", effects: list[Answer], applied: Applied) -> None:
+    """Tell the audit, a leader and the index of names of leases that have ended."""
+    applied.effects += effects
+    applied.ended += map(_token_of, effects)
+    if table.index.exists:
+        for resource in map(_resource_of, effects):
+            table.index.touch(resource)

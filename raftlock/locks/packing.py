@@ -11,6 +11,7 @@ from operator import itemgetter
 from typing import Any
 from zlib import crc32
 
+from msgspec import Struct
 from msgspec.msgpack import Decoder
 
 from raftlock.locks.applied import Applied
@@ -32,6 +33,22 @@ SETTLE_SLICE = 5_000
 """Grants packed in one call of `settle`, some milliseconds: as many as a turn applies, so that it keeps up."""
 _token = itemgetter(1)
 _decode_fields = Decoder(tuple).decode
+
+
+class Head(Struct, array_like=True, gc=False):
+    """The first fields of a packed grant. The decoder makes no objects of the others, which saves a third of its time."""
+
+    token: int
+    rev: int
+    state: int
+    owner: str
+    session: int
+    slot: int
+    n: int
+    ttl_ms: int
+
+
+_decode_heads = Decoder(list[Head]).decode
 
 
 def new_bucket() -> dict[str, Stored]:
@@ -64,6 +81,15 @@ def fields_of_all(stored: Sequence[Any]) -> Sequence[PlainGrant | None]:
         return stored
     rows = iter(unpack_own(_NAMELESS_HEAD.join([array_header(len(kept)), *kept])))
     return [next(rows) if type(one) is bytes else one for one in stored]
+
+
+def heads_of(stored: Sequence[Any]) -> list[Head]:
+    """Return the first fields of each grant."""
+    try:
+        return _decode_heads(_REST_HEAD.join([array_header(len(stored)), *stored]))
+    except TypeError:
+        # Some are records. Where many are asked for, that is rare.
+        return heads_of(packed_all(stored))
 
 
 def grant_of(resource: str, stored: Stored) -> Grant:

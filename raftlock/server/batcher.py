@@ -8,9 +8,8 @@ a time have little of the log together, so that the others' entries do not wait 
 Where nobody else has asked for a while, they have all of it.
 """
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import repeat
 from typing import Any, NamedTuple
 
 from raftlock.server.fair_queue import FairQueue
@@ -81,7 +80,9 @@ class Batcher:
         self._heavy_in_log = 0
         self._alone = 0
         """Entries since one that held a request of anybody else."""
-        self._own: list[tuple[Request, Any]] = []
+        self._own: list[Request] = []
+        self._hooks: list[Any] = []
+        """One for each of the leader's own commands."""
 
     def __bool__(self) -> bool:
         """Return whether the next entry would hold anything."""
@@ -120,11 +121,12 @@ class Batcher:
 
     def command(self, request: Request, hook: Any = None) -> None:
         """Add a command of the leader's own. Those of a turn go first, in order."""
-        self._own.append((request, hook))
+        self.commands((request,), hook)
 
-    def commands(self, requests: Iterable[Request], hook: Any) -> None:
+    def commands(self, requests: Sequence[Request], hook: Any) -> None:
         """Add many commands of the leader's own, all with one hook."""
-        self._own += zip(requests, repeat(hook))
+        self._own += requests
+        self._hooks += [hook] * len(requests)
 
     def take(self, renewals: dict[int, int] | None = None) -> Batch:
         """Remove and return what fits into one entry.
@@ -134,12 +136,13 @@ class Batcher:
         """
         groups: list[Group] = []
         size = commands = 0
-        # The other half of an entry is for clients while they wait: logged renewals are the leader's own commands too.
-        most = BATCH_COMMANDS_MAX // 2 if len(self) > 1 else BATCH_COMMANDS_MAX
-        own = self._own[:most]
+        # Up to half of an entry is for clients while they wait: logged renewals are the leader's own commands too.
+        wanted = BATCH_COMMANDS_MAX if self._left.count or self._heavy.count else self._commands
+        most = max(BATCH_COMMANDS_MAX // 2, BATCH_COMMANDS_MAX - wanted)
+        own, hooks = self._own[:most], self._hooks[:most]
         if own:
-            del self._own[:most]
-            groups.append(_own_group(own))
+            del self._own[:most], self._hooks[:most]
+            groups.append(_own_group(own, hooks))
             size, commands = len(groups[0].encoded), len(own)
         self._alone = 0 if self._came or self._left else self._alone + 1
         heavy = 0
@@ -159,7 +162,7 @@ class Batcher:
         if renewals:
             counts = _counts_of(groups, renewals)
             if counts:
-                groups[: bool(own)] = [_own_group([((_RENEWALS, 0, counts), None), *own])]
+                groups[: bool(own)] = [_own_group([(_RENEWALS, 0, counts), *own], [None, *hooks])]
         data = array_header(len(groups)) + b"".join([group.encoded for group in groups])
         return Batch(data, tuple(groups), heavy)
 
@@ -200,20 +203,19 @@ class Batcher:
         self._heavy_in_log = 0
         groups += self._take_all()
         if self._own:
-            groups.append(_own_group(self._own))
-            self._own.clear()
+            groups.append(_own_group(self._own, self._hooks))
+            self._own, self._hooks = [], []
         return groups
 
 
 def alone(request: Request) -> bytes:
     """Return the data of an entry that holds one command of the leader's own."""
-    return array_header(1) + _own_group([(request, None)]).encoded
+    return array_header(1) + _own_group([request], [None]).encoded
 
 
-def _own_group(own: list[tuple[Request, Any]]) -> Group:
-    requests, hooks = zip(*own, strict=True)
+def _own_group(requests: list[Request], hooks: list[Any]) -> Group:
     content = ("", "", *requests)
-    return Group(None, content, pack_own(content), 0, False, hooks)
+    return Group(None, content, pack_own(content), 0, False, tuple(hooks))
 
 
 def _counts_of(groups: list[Group], renewals: dict[int, int]) -> list[tuple[int, int]]:

@@ -5,9 +5,7 @@ It owns how many Expires were proposed lately; another one does so for WaitTimeo
 
 from collections import deque
 
-from raftlock_wire.limits import EXPIRIES_PER_ENTRY_MAX
-
-WINDOW_EXPIRES = 3 * EXPIRIES_PER_ENTRY_MAX
+WINDOW_EXPIRES = 1_500
 """In flight: enough to keep the followers busy (bench/PROFILE.md)."""
 PROMISED_EXPIRES = 20_000
 LATELY_US = 750_000

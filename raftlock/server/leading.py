@@ -5,6 +5,7 @@ about the disk, the network or elections: the driver tells it when leadership be
 """
 
 from enum import Enum, auto
+from itertools import takewhile
 from typing import Any
 
 from raftlock.locks import Applied, LockTable
@@ -31,7 +32,7 @@ from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import Index
-from raftlock_wire.limits import EXPIRIES_PER_ENTRY_MAX, TIMEOUTS_PER_ENTRY_MIN
+from raftlock_wire.limits import DUE_STEPS_PER_ENTRY_MAX, TIMEOUTS_PER_ENTRY_MIN
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 
@@ -358,14 +359,14 @@ class Leading:
         """
         handled_until_us = self.renewing.handled_until_us(handled_until_us)
         due = self.leases.due(table, min(now_us, handled_until_us))
-        room = max(EXPIRIES_PER_ENTRY_MAX - len(due), TIMEOUTS_PER_ENTRY_MIN)
+        room = max(DUE_STEPS_PER_ENTRY_MAX - len(due), TIMEOUTS_PER_ENTRY_MIN)
         waits = self.leases.waits_due(now_us, room)
         if due:
             self.batcher.commands(due, Hook.EXPIRE)
         if waits:
             self.batcher.commands(waits, Hook.TIMEOUT)
         if self._counters is not None and (due or waits):
-            sessions = [command[0] for command in due].count(int(Op.EXPIRE_SESSION))
+            sessions = len(list(takewhile(lambda command: command[0] == Op.EXPIRE_SESSION, due)))
             self._counters.expiries["session"] += sessions
             self._counters.expiries["lock"] += len(due) - sessions
             self._counters.expiries["wait"] += len(waits)

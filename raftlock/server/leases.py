@@ -6,6 +6,7 @@ means: only an applied command ends one (L2).
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import filterfalse
 from typing import Any, NamedTuple
 
 from raftlock.locks import Grant, LockTable, OwnLease, PlainGrant
@@ -15,6 +16,7 @@ from raftlock.server.far_timers import NEVER_US
 from raftlock.server.first_revs import FirstRevs
 from raftlock.server.timers import Timers
 from raftlock_wire.limits import (
+    DUE_STEPS_PER_ENTRY_MAX,
     EXPIRIES_PER_ENTRY_MAX,
     OFFER_MS_MAX,
     RENEWALS_COUNTED_MAX,
@@ -53,7 +55,10 @@ class Leases:
         self._revs = FirstRevs()
         self._in_flight: dict[int, int] = {}
         self._expiring: set[int] = set()
-        """Keys whose Expire is in flight: arming them again would lead to a second one of the same rev (L3)."""
+        """Keys whose Expire is in flight: arming them again would lead to a second one of the same rev (L3).
+
+        No token here is armed: one that apply changes meanwhile leaves.
+        """
         self._window = DueWindow()
         self._waits_window = DueWindow()
         """Their own: no wait is held back by a mass expiry (R5), and no lease by waits."""
@@ -199,6 +204,7 @@ class Leases:
         tokens = [grant.token for grant in grants]
         self.locks.set_apart(tokens)
         self._revs.forget(tokens)
+        self._expiring.difference_update(tokens)
         for grant in grants:
             if grant.state == GrantState.HELD and grant.token not in self.locks:
                 if grant.ttl_ms:
@@ -225,7 +231,10 @@ class Leases:
 
     def ended(self, tokens: Sequence[int]) -> None:
         """Forget grants that are over."""
-        self.locks.disarm_all(tokens)
+        expiring = self._expiring
+        self.locks.disarm_all(
+            list(filterfalse(expiring.__contains__, tokens)) if expiring else tokens
+        )
         renewals = self.renewals
         if renewals:
             for token in tokens:
@@ -295,10 +304,18 @@ class Leases:
 
     def command_ends(self, key: int) -> bool:
         """Note that it was applied. Return whether no other command on the lease is in flight."""
-        count = self._in_flight.pop(key, 0) - 1
-        if count > 0:
-            self._in_flight[key] = count
-        return count <= 0
+        return bool(self._commands_end([key]))
+
+    def _commands_end(self, keys: list[int]) -> list[int]:
+        """Note that a command on each was applied. Return those that have no other one in flight."""
+        in_flight, free = self._in_flight, []
+        for key in keys:
+            count = in_flight.pop(key, 0)
+            if count > 1:
+                in_flight[key] = count - 1
+            else:
+                free.append(key)
+        return free
 
     def in_flight(self, key: int) -> bool:
         """Return whether an unlogged renewal of this lease, or keep-alive of this session, must wait (L3)."""
@@ -311,12 +328,13 @@ class Leases:
     # expiry
 
     def due(self, table: LockTable, now_us: int) -> list[Command]:
-        """Return the Expires for what is due, as many as one entry may hold, and note them as in flight."""
+        """Return the Expires for what is due, as many as one entry may hold, sessions first. Note them as in flight."""
         self._window.tick(now_us)
         if not self._window.has_room(len(self._expiring)):
             return []
         found: list[Command] = []
-        for session, _ in self.sessions.due(now_us, EXPIRIES_PER_ENTRY_MAX):
+        sessions_max = min(EXPIRIES_PER_ENTRY_MAX, DUE_STEPS_PER_ENTRY_MAX)
+        for session, _ in self.sessions.due(now_us, sessions_max):
             view = table.session(session)
             if view is not None and not view.ended:
                 found.append((int(Op.EXPIRE_SESSION), 0, session, view.rev))
@@ -336,8 +354,13 @@ class Leases:
     ) -> None:
         """Add the commands for leases that are due. What is too much work for this entry is the first of the next."""
         steps, queues = len(found), table.queues
-        for at, rev in enumerate(self._revs_of(table, locks)):
-            if steps >= EXPIRIES_PER_ENTRY_MAX:
+        revs = self._revs_of(table, locks)
+        if queues.keys().isdisjoint([resource for _, resource in locks]):
+            pairs = zip(locks, revs, strict=True)
+            found += [(_EXPIRE_LOCK, 0, name, token, rev) for (token, name), rev in pairs if rev]
+            return
+        for at, rev in enumerate(revs):
+            if steps >= DUE_STEPS_PER_ENTRY_MAX:
                 self.locks.put_back(locks[at:])
                 break
             if rev:
@@ -345,7 +368,7 @@ class Leases:
                 found.append((_EXPIRE_LOCK, 0, resource, token, rev))
                 # Each may pass over hundreds of dead waiters, and all nodes apply the entry in one go.
                 queue = queues.get(resource)
-                steps += min(STEPS_PER_COMMAND_MAX, 1 + len(queue)) if queue else 1
+                steps += min(STEPS_PER_COMMAND_MAX, 1 + len(queue)) if queue else 0
 
     def _revs_of(self, table: LockTable, locks: list[tuple[int, str]]) -> list[int]:
         """Return what `LockTable.revs_of` does for leases that were armed: no grant that is over is among them."""
@@ -365,7 +388,7 @@ class Leases:
             for key, command in zip(keys, commands, strict=True):
                 if key not in over:
                     self._leave_due(table, command, now_us)
-        return [key for key in keys if self.command_ends(key)]
+        return self._commands_end(keys)
 
     def _leave_due(self, table: LockTable, command: Command, now_us: int) -> None:
         """Arm what an Expire has not ended, so that it is proposed again (L3)."""

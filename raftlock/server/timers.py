@@ -13,8 +13,9 @@ into buckets before they are due.
 """
 
 import heapq
+from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import chain, islice, repeat
+from itertools import chain, islice, repeat, starmap
 from sys import getsizeof
 from typing import Any, Generic, TypeVar
 
@@ -161,8 +162,6 @@ class Timers(Generic[Item]):
             looked_at = self._bring_near(now_us)
             self.behind = self._far.next_us <= now_us + FAR_US
         found: list[tuple[int, Item]] = []
-        later: dict[int, Item] = {}
-        later_us = NEVER_US
         while self._order and len(found) < count_max:
             tick = self._order[0]
             # A bucket is looked at when its last deadline has passed, a wide one at its beginning: late by up to 10 ms,
@@ -176,26 +175,41 @@ class Timers(Generic[Item]):
                     # After an election all leases of one ttl lie in one bucket, and have been renewed since.
                     self.behind = True
                     return found
-                looked_at += 1
-                key, item = bucket.popitem()
-                self._entries -= 1
-                near = self._near.of(key)
-                deadline_us = near.get(key)
-                if deadline_us is None:
-                    continue
+                count = min(len(bucket), count_max - len(found), DUE_SLICE - looked_at)
+                looked_at += count
+                entries = list(starmap(bucket.popitem, repeat((), count)))
+                self._entries -= count
                 # Not by `now_us`: when many are overdue, one that was renewed would end before others that were due earlier.
-                if deadline_us < end_us:
-                    del near[key]
-                    found.append((key, item))
-                    continue
-                # What was renewed together moves together: its bucket is looked for once.
-                if deadline_us != later_us:
-                    later_us, later = deadline_us, self._bucket(self._tick(deadline_us))
-                if key not in later:
-                    later[key] = item
-                    self._entries += 1
+                found += self._take_due(entries, end_us)
             if not bucket:
                 self._drop_first()
+        return found
+
+    def _take_due(self, entries: list[tuple[int, Item]], end_us: int) -> list[tuple[int, Item]]:
+        """Disarm and return those of a bucket's entries that are due before its end. The other living ones move on."""
+        keys = [key for key, _ in entries]
+        homes = list(self._near.of_all(keys))
+        deadlines: list[Any] = list(map(dict.get, homes, keys))
+        # In a mass expiry all are due, and none needs a step of the interpreter (bench: expiry).
+        if all(deadlines) and max(deadlines) < end_us:
+            deque(map(dict.pop, homes, keys), maxlen=0)
+            return entries
+        found: list[tuple[int, Item]] = []
+        later: dict[int, Item] = {}
+        later_us = NEVER_US
+        for (key, item), near, deadline_us in zip(entries, homes, deadlines, strict=True):
+            if deadline_us is None:
+                continue
+            if deadline_us < end_us:
+                del near[key]
+                found.append((key, item))
+                continue
+            # What was renewed together moves together: its bucket is looked for once.
+            if deadline_us != later_us:
+                later_us, later = deadline_us, self._bucket(self._tick(deadline_us))
+            if key not in later:
+                later[key] = item
+                self._entries += 1
         return found
 
     def put_back(self, found: Sequence[tuple[int, Item]]) -> None:

@@ -41,7 +41,7 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (nursery, "NURSERY_FEW", (0, 4_096)),
     (packing, "YOUNG_MAX", (0, 3, 16_384)),
     (leases, "ARM_SLICE", (1, 40, 2_000)),
-    (leases, "EXPIRIES_PER_ENTRY_MAX", (2, 5, 500)),
+    (leases, "EXPIRIES_PER_ENTRY_MAX", (2, 5, 1_000)),
     (timers, "NEAR_MAX", (0, 2, 65_536)),
     (timers, "FAR_US", (0, 300_000, 60_000_000)),
     (timers, "WIDE", (3, 100)),
@@ -101,6 +101,7 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (name_filter, "WARM_SLICE", (1, 1, 50)),
     (table_snapshots, "COPIED_MAX", (0, 0, 5)),
     (table_snapshots, "FEW", (0, 0, 2)),
+    (leases, "DUE_STEPS_PER_ENTRY_MAX", (1, 4, 500)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

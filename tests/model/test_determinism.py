@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from raftlock.locks import VERSIONS, LockTable
-from raftlock_wire.messages import Op
+from raftlock_wire.messages import ListBy, Op
 from tests.model.logs import NAMES, LongWay, apply, fresh, genesis, random_log
 
 DIGEST = """
@@ -109,6 +109,13 @@ def test_the_hot_path_and_the_long_way_are_one(seed: int, version: int, logged_t
     assert [row for row in seen if not all(row)] == []
 
 
+def derived(table: LockTable) -> tuple[object, ...]:
+    """Return what a digest may leave out: counts, and the names that the index has heard of since the last call."""
+    touched = set(table.index.delta)
+    table.list_page(ListBy.PREFIX, "", "", 100)
+    return table.lock_count, table.logged_count, touched
+
+
 @pytest.mark.parametrize("packed", [False, True])
 @pytest.mark.parametrize("seed", range(4))
 def test_leases_end_together_as_they_do_alone(seed: int, packed: bool) -> None:
@@ -121,12 +128,15 @@ def test_leases_end_together_as_they_do_alone(seed: int, packed: bool) -> None:
             (int(Op.EXPIRE_LOCK), 0, g.resource, g.token - (rng.random() < 0.2), g.rev - (rng.random() < 0.2))
             for g in rng.choices(grants, k=4 if grants and index % 3 == 0 else 0)
         ]  # fmt: skip
-        entry = (index, stamp_us, wall_us, ((*groups[0][:2], *run, *groups[0][2:]), *groups[1:]))
+        at = rng.randint(2, len(groups[0]))
+        entry = (index, stamp_us, wall_us, ((*groups[0][:at], *run, *groups[0][at:]), *groups[1:]))
         if packed:
             fast = load(list(iter(fast.begin_snapshot().next_chunk, None)))
+            derived(fast)
         one, other = apply(fast, entry), apply(slow, entry)
         differ += [(index, n) for n in type(one).__slots__ if getattr(one, n) != getattr(other, n)]
         differ += [(index, "state")] * (fast.digest() != slow.digest())
+        differ += [(index, "derived")] * (derived(fast) != derived(slow))
         ended += len(one.ended) * bool(run)
 
     assert (differ, ended > 20) == ([], True)

@@ -77,8 +77,10 @@ LOGGED_RENEWAL_TTL_MS_DEFAULT = 60_000
 
 # Apply
 STEPS_PER_COMMAND_MAX = 500
-EXPIRIES_PER_ENTRY_MAX = 500
+EXPIRIES_PER_ENTRY_MAX = 1_000
 """Leases and sessions that an entry ends at most: what others ask for comes between such entries."""
+DUE_STEPS_PER_ENTRY_MAX = 500
+"""Sessions and waits that it ends, and waiters that it may pass over: each costs far more than a lease that nobody waits for."""
 TIMEOUTS_PER_ENTRY_MIN = 100
 """Waits that an entry ends however many leases are due: a TIMEOUT does not wait for a million of them."""
 

@@ -403,8 +403,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 "raftlock.server.timers:Timers.due",
-                "if deadline_us < end_us:",
-                "if deadline_us <= now_us:",
+                "self._take_due(entries, end_us)",
+                "self._take_due(entries, now_us + 1)",
             ),
         ),
         directed="unit/server/test_timers.py::test_what_is_overdue_comes_in_the_order_of_its_deadlines",

@@ -91,20 +91,31 @@ def test_a_batch_ends_with_the_group_that_reaches_its_size() -> None:
     assert taken == [[0, 1, 2, 3][:3], [3, 4]]
 
 
-def test_a_batch_is_bounded_in_commands() -> None:
-    """Own commands and requests together: apply must not stall a turn (decision 17). Own ones leave room for clients."""
+@given(st.integers(0, BATCH_COMMANDS_MAX))
+def test_a_batch_is_bounded_in_commands(clients: int) -> None:
+    """Apply must not stall a turn (decision 17). Own commands leave clients what they need, up to half of each entry."""
     batcher = Batcher()
-    for number in range(BATCH_COMMANDS_MAX + 5):
-        batcher.command((35, 0, number))
-    add(batcher, origin(), (10, 1, "r", 9))
-    sizes = []
-    while batcher:
-        sizes.append([len(g.requests) - 2 for g in batcher.take().groups])
+    batcher.commands([(35, 0, number) for number in range(2 * BATCH_COMMANDS_MAX)], None)
+    for number in range(clients):
+        add(batcher, origin(number), (10, 1, "r", 9))
 
-    assert sizes == [
-        [BATCH_COMMANDS_MAX // 2, 1],
-        [BATCH_COMMANDS_MAX - BATCH_COMMANDS_MAX // 2 + 5],
-    ]
+    first, second = ([len(g.requests) - 2 for g in batcher.take().groups] for _ in range(2))
+
+    share = min(clients, BATCH_COMMANDS_MAX // 2)
+    assert (first, second[1:]) == (
+        [BATCH_COMMANDS_MAX - share] + [1] * share,
+        [1] * (clients - share),
+    )
+
+
+def test_own_commands_leave_half_an_entry_to_who_asks_for_much() -> None:
+    """Those requests are taken whatever else the entry has: together they would be a longer turn."""
+    batcher, busy = Batcher(), origin()
+    busy.in_flight = LIGHT_REQUESTS_MAX + 1
+    batcher.commands([(35, 0, number) for number in range(BATCH_COMMANDS_MAX)], None)
+    add(batcher, busy, (10, 1, "r", 9))
+
+    assert [len(g.requests) - 2 for g in batcher.take().groups] == [BATCH_COMMANDS_MAX // 2, 1]
 
 
 def test_each_connection_has_its_share_of_the_next_batch() -> None:

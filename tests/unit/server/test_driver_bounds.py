@@ -50,7 +50,7 @@ def test_expiries_that_come_due_while_the_log_is_written_do_not_pile_up_before_c
 ) -> None:
     """An entry has so many at most, and a client's release is in the next one (decisions 9, 16)."""
     monkeypatch.setattr("raftlock.server.leases.EXPIRIES_PER_ENTRY_MAX", 10)
-    monkeypatch.setattr("raftlock.server.leading.EXPIRIES_PER_ENTRY_MAX", 10)
+    monkeypatch.setattr("raftlock.server.leading.DUE_STEPS_PER_ENTRY_MAX", 10)
     nodes = Nodes(1)
     leader = nodes.lead()
     conn = nodes.connect(leader)
@@ -81,7 +81,7 @@ def test_expiries_that_come_due_while_the_log_is_written_do_not_pile_up_before_c
 def test_a_wait_times_out_in_a_mass_expiry(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its TIMEOUT is in the next entry, not behind all leases that are overdue (R5)."""
     monkeypatch.setattr("raftlock.server.leases.EXPIRIES_PER_ENTRY_MAX", 2)
-    monkeypatch.setattr("raftlock.server.leading.EXPIRIES_PER_ENTRY_MAX", 2)
+    monkeypatch.setattr("raftlock.server.leading.DUE_STEPS_PER_ENTRY_MAX", 2)
     nodes = Nodes(1)
     conn = nodes.connect(nodes.lead())
     session = nodes.open(conn, ttl_ms=60_000)

@@ -251,9 +251,22 @@ def test_an_entry_carries_a_bounded_number_of_expiries(monkeypatch: pytest.Monke
     assert sizes == [3, 3, 0]
 
 
+def test_an_entry_ends_fewer_sessions_than_leases(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A session takes the long way, and leases that nobody waits for fill the entry."""
+    monkeypatch.setattr(module, "EXPIRIES_PER_ENTRY_MAX", 5)
+    monkeypatch.setattr(module, "DUE_STEPS_PER_ENTRY_MAX", 2)
+    log = Log()
+    for number in range(4):
+        log.acquire(log.open(ttl_ms=1_000), f"r{number}")
+
+    codes = [command[0] for command in due(elected(log), log, ELECTED_US + 9 * S)]
+
+    assert codes == [Op.EXPIRE_SESSION] * 2 + [Op.EXPIRE_LOCK] * 3
+
+
 def test_an_entry_carries_few_expiries_with_long_queues(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each may pass over as many dead waiters: 2,000 with 50 each stopped every node for half a second."""
-    monkeypatch.setattr(module, "EXPIRIES_PER_ENTRY_MAX", 6)
+    monkeypatch.setattr(module, "DUE_STEPS_PER_ENTRY_MAX", 6)
     log = Log()
     session, waiter = log.open(ttl_ms=60_000), log.open(ttl_ms=60_000)
     for slot in range(4):
@@ -279,7 +292,7 @@ def test_leases_end_in_the_order_of_their_deadlines(held: list[tuple[int, int]],
             log.queue(waiter, str(slot), slot=4 * slot + place)
     leases = elected(log)
 
-    with mock.patch.object(module, "EXPIRIES_PER_ENTRY_MAX", most):
+    with mock.patch.multiple(module, EXPIRIES_PER_ENTRY_MAX=2 * most, DUE_STEPS_PER_ENTRY_MAX=most):
         entries = [leases.due(log.table, ELECTED_US + 9 * S + n * BUCKET_US) for n in range(12)]
 
     ttls_s = [held[int(one[2])][0] for entry in entries for one in entry]
@@ -345,6 +358,21 @@ def test_an_expire_that_took_effect_leaves_nothing() -> None:
     free = leases.expires_applied(log.table, commands, log.last.ended, ELECTED_US + 2 * S)
 
     assert (free, len(leases.locks), leases.commands_in_flight) == ([1_001], 0, 0)
+
+
+def test_a_lease_that_is_renewed_and_released_before_its_expire_leaves_no_deadline() -> None:
+    """The renewal in the log has armed it again, although its Expire is still in flight."""
+    log, _ = table_with()
+    leases = elected(log)
+    leases.due(log.table, ELECTED_US + 1_100_000)
+    log.renew("r", 1_001)
+    applied(leases, log, 0)
+    armed = len(leases.locks)
+
+    log.release("r", 1_001)
+    applied(leases, log, 0)
+
+    assert (armed, len(leases.locks)) == (1, 0)
 
 
 def test_renewals_wait_for_all_commands_in_flight() -> None:
