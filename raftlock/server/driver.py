@@ -171,7 +171,7 @@ class Driver:
             effects=self._effects,
         )
         beside = self.writing, self.auditing, self.snapshots, self._chores
-        self._ticks = Ticks(
+        self.ticks = Ticks(
             interval_us=config.tick_us,
             raft=raft,
             front=self.front,
@@ -236,7 +236,7 @@ class Driver:
         self._jobs_done.add(job, result)
         if isinstance(job, WriteJob):
             return result.is_behind or self._waits_for_disk()
-        self._ticks.hasten()
+        self.ticks.hasten()
         return True
 
     def _waits_for_disk(self) -> bool:
@@ -254,7 +254,7 @@ class Driver:
     def audit_job_done(self, job: AuditJob, result: Any) -> None:
         """Take a job of the audit back, done. They come back in the order in which they were given."""
         self._audit_jobs_done.append((job, result))
-        self._ticks.hasten()
+        self.ticks.hasten()
 
     # what others ask
 
@@ -314,7 +314,9 @@ class Driver:
         raft, applying = self.raft, self.applying
         applying.tick(now_us)
         raft.applied(applying.applied_index)
-        if raft.tick(now_us) or came or applying.entries or raft.has_ready:
+        if was_due := raft.tick(now_us):
+            self.proposals.heartbeat_is_due(stamp_us)
+        if was_due or came or applying.entries or raft.has_ready:
             self._consensus(now_us, wall_us)
             stamp_us = self.clock.stamp_us
         self.removal.turn()
@@ -324,7 +326,7 @@ class Driver:
             self.leading.go_on(applying.table, stamp_us)
         self.front.turn(applying.table, stamp_us, now_us)
         self.refusals.turn(now_us, wall_us)
-        is_tick = now_us >= self._ticks.due_us
+        is_tick = now_us >= self.ticks.due_us
         if leads:
             self._may_be_due |= is_tick
             self._propose(applying.table, stamp_us, wall_us)
@@ -341,7 +343,7 @@ class Driver:
         self._outbox.flush(leader_id, self._effects)
         if self.clients.paused:
             self._effects.client_resumes += self.clients.resume()
-        wake_us = self._ticks.after_tick(now_us) if is_tick else self._ticks.after_turn(now_us)
+        wake_us = self.ticks.after_tick(now_us) if is_tick else self.ticks.after_turn(now_us)
         return self._effects.take(wake_us)
 
     def _propose(self, table: LockTable, stamp_us: int, wall_us: int) -> None:
@@ -490,4 +492,4 @@ class Driver:
         for origin in list(self.clients.local.values()):
             self.front.close(origin, "stopping", "this node is being stopped")
         self.auditing.show()
-        self._ticks.hasten()
+        self.ticks.hasten()

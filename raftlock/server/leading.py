@@ -38,7 +38,7 @@ from raftlock_wire.status import Status
 
 Request = tuple[Any, ...]
 
-_ACQUIRE = int(Op.ACQUIRE)
+_ACQUIRE, _KEEP_ALIVE = int(Op.ACQUIRE), int(Op.KEEP_ALIVE)
 OPENING = frozenset({int(Op.OPEN_SESSION), int(Op.ATTACH)})
 _ON_LEASE = frozenset({int(Op.CHANGE_TTL), int(Op.FORCE_RELEASE)})
 OF_MEMBERS = frozenset(
@@ -142,13 +142,16 @@ class Leading:
     def admit_single(
         self, table: LockTable, origin: Origin, payload: bytes, receipt_us: int
     ) -> bool:
-        """Take in a frame of one acquire or release. Return whether it is one, and both budgets are far from used up."""
+        """Take in a frame of one acquire, release or keep-alive. Return whether it is one, and both budgets are far from used up."""
         far = limits.ORDINARY_REQUESTS_MAX // 2
         request = single(origin, payload) if self.requests + self.ordinary < far else None
         if request is None:
             return False
         origin.in_flight += 1
         self.requests += 1
+        if request[0] == _KEEP_ALIVE:
+            self._keep_alive(table, Read(origin, request, receipt_us))
+            return True
         if self._counters is not None:
             self._counters.request_came()
         ordinary = 1 if request[0] == _ACQUIRE else 0

@@ -392,7 +392,8 @@ class Node:
             wanted = self._driver.client_frame(connection.tag, payload)
             if wanted != connection.wanted:
                 connection.want_input(wanted)
-            self.wake()
+            if not self._turn_due and self._driver.ticks.is_worth_turn(payload):
+                self.wake()
 
     def complain(self, address: str, reason: str, why: str) -> None:
         """Count and log that a client is turned away or given up."""

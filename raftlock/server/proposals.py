@@ -14,9 +14,9 @@ from raftlock_wire.ids import Index
 
 STAMP_EVERY_US = 500_000
 """While a stamp in the log ends something, it is never further behind the lease clock (L6)."""
-KEEP_ALIVE_ROUNDS_US = 25_000
-"""Keep-alives have a round of their own at most so often: it takes a turn of every node, and a thousand sessions would ask for
-300 a second. Those in between go with the next entry or read, or in the first turn after that time."""
+KEEP_ALIVE_ROUNDS_US = 75_000
+"""Keep-alives have a round of their own only if there was no round for so long: it takes a turn of every node, and a thousand
+sessions would ask for 300 a second. Else they go with the next heartbeat, entry or read, or in the first turn after that time."""
 _NO_GROUPS = b"\x90"
 
 
@@ -68,7 +68,7 @@ class Proposals:
     def propose(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
         """Begin a round if one is wanted, and propose what has gathered, or else a stamp that is due."""
         leading = self._leading
-        if leading.serving and leading.reads.wants_round:
+        if leading.serving and leading.reads.wants_round and self._round_pays(stamp_us):
             self._begin_round(stamp_us)
         if not self.allowed:
             return
@@ -80,15 +80,26 @@ class Proposals:
         ):
             self._append(_NO_GROUPS, stamp_us, wall_us)
 
-    def _begin_round(self, stamp_us: int) -> None:
-        """Begin a round, unless only keep-alives want it, no entry would carry it, and they have just had one."""
+    def heartbeat_is_due(self, stamp_us: int) -> None:
+        """Let the heartbeat that is about to be sent begin a round, if one is wanted."""
         leading = self._leading
-        if not (leading.reads.is_pressing or (leading.batcher and self.allowed)):
-            if stamp_us < self._own_round_us:
-                return
-            self._own_round_us = stamp_us + KEEP_ALIVE_ROUNDS_US
+        if leading.serving and leading.reads.wants_round and self._raft.role is Role.LEADER:
+            self._begin_round(stamp_us)
+
+    def had_round_lately(self, stamp_us: int) -> bool:
+        """Return whether this node leads, and keep-alives would get no round of their own now."""
+        return stamp_us < self._own_round_us
+
+    def _round_pays(self, stamp_us: int) -> bool:
+        """Return whether a caller waits for a round, an entry would carry it, or there was none for a while."""
+        leading = self._leading
+        is_carried = bool(leading.batcher) and self.allowed
+        return leading.reads.is_pressing or is_carried or not self.had_round_lately(stamp_us)
+
+    def _begin_round(self, stamp_us: int) -> None:
+        self._own_round_us = stamp_us + KEEP_ALIVE_ROUNDS_US
         number = self._raft.start_round()
-        leading.reads.round_begins(number)
+        self._leading.reads.round_begins(number)
         if self._counters is not None:
             self._counters.round_began(number)
 

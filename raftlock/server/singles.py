@@ -1,4 +1,4 @@
-"""Frames of one acquire or one release, as a client sends them that waits for each answer: a short way past the door.
+"""Frames of one acquire, release or keep-alive, as a client sends them that waits for each answer: a short way past the door.
 
 It owns which frames may take it. It refuses nothing: all others are left to the door, and it must not matter which way a
 frame took. msgspec decodes and checks such a frame in one call (bench: closed_1000).
@@ -26,13 +26,16 @@ _Ttl = Annotated[int, Meta(ge=0, le=limits.TTL_MS_MAX)]
 _Wait = Annotated[int, Meta(ge=0, le=limits.WAIT_MS_MAX)]
 _Acquire = tuple[int, _Number, _Number, _Slot, _Number, _Resource, _Owner, _Ttl, _Wait, None]
 _Release = tuple[int, _Number, _Resource, _Number]
+_KeepAlive = tuple[int, _Number, _Number]
 
+KEEP_ALIVE_HEAD = array_header(1) + array_header(3) + pack(Op.KEEP_ALIVE)
 _DECODERS: dict[bytes, Callable[[bytes], tuple[tuple[Any, ...]]]] = {
     array_header(1) + array_header(10) + pack(Op.ACQUIRE): Decoder(tuple[_Acquire]).decode,
     array_header(1) + array_header(4) + pack(Op.RELEASE): Decoder(tuple[_Release]).decode,
+    KEEP_ALIVE_HEAD: Decoder(tuple[_KeepAlive]).decode,
 }
 """By a frame's first three bytes."""
-_RELEASE = int(Op.RELEASE)
+_ACQUIRE, _RELEASE = int(Op.ACQUIRE), int(Op.RELEASE)
 
 
 def single(origin: Origin, payload: bytes) -> tuple[Any, ...] | None:
@@ -48,6 +51,6 @@ def single(origin: Origin, payload: bytes) -> tuple[Any, ...] | None:
         return None
     if request[0] == _RELEASE:
         return request
-    if 0 < request[7] < limits.TTL_MS_MIN or (origin.local and request[2] not in origin.attached):
+    if origin.local and request[2] not in origin.attached:
         return None
-    return request
+    return None if request[0] == _ACQUIRE and 0 < request[7] < limits.TTL_MS_MIN else request

@@ -16,9 +16,12 @@ from raftlock.server.front import Front
 from raftlock.server.leading import Leading
 from raftlock.server.lease_clock import LeaseClock
 from raftlock.server.proposals import Proposals
+from raftlock.server.singles import KEEP_ALIVE_HEAD
 
 TURN_EVERY_US = 30_000
 """A leader's turns are never further apart by choice, so that a longer gap on the lease clock is a stall (L7)."""
+PUT_OFF_SIZE = 16 << 10
+"""Frames that wait are worth a turn from so many bytes on, whatever they are."""
 
 
 class Timed(Protocol):
@@ -60,6 +63,18 @@ class Ticks:
     def hasten(self) -> None:
         """Let a tick come at once, for something that should not wait."""
         self.due_us = self._latest_us = 0
+
+    def is_worth_turn(self, payload: bytes) -> bool:
+        """Return whether a client's frame that has just come needs a turn now.
+
+        A keep-alive that would only wait for a heartbeat does not. Its receipt is then up to TURN_EVERY_US later, which
+        ends nothing early: a turn handles its input before it looks at deadlines (L3).
+        """
+        return not (
+            payload.startswith(KEEP_ALIVE_HEAD)
+            and self._proposals.had_round_lately(self._clock.stamp_us)
+            and self._front.waiting_size < PUT_OFF_SIZE
+        )
 
     def after_tick(self, now_us: int) -> int:
         """Plan the next tick. Return when the next turn is due if nothing comes before it."""

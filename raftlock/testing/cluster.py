@@ -260,7 +260,8 @@ class SimCluster:
         def arrive() -> None:
             if conn_id in self._connections and node.driver is not None:
                 node.driver.client_frame(conn_id, payload)
-                node.wake()
+                if node.driver.ticks.is_worth_turn(payload):
+                    node.wake()
 
         self.network.stream(-client.number, node_id, lambda: node.when_running(arrive))
 

@@ -4,7 +4,9 @@ import pytest
 
 from raftlock.server import applying
 from raftlock.server.proposals import KEEP_ALIVE_ROUNDS_US
-from raftlock.server.ticks import TURN_EVERY_US
+from raftlock.server.ticks import PUT_OFF_SIZE, TURN_EVERY_US
+from raftlock_wire.codec import pack
+from raftlock_wire.limits import FRAME_KEPT_SIZE
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.server.kit import MS, RELEASE, Nodes, fail_over, keep_alive, with_lock
@@ -85,25 +87,75 @@ def just_kept_alive() -> tuple[Nodes, int, int]:
     # A new leader asks for turns until it has looked through its table.
     nodes.until(lambda: not nodes.drivers[nodes.leader()].leading.leases.wants_turn)
     session = nodes.open(conn)
+    # Right after a heartbeat, so that the next one is far.
+    nodes.run((nodes.drivers[nodes.leader()].raft.next_deadline_us - nodes.now_us) // MS + 1)
     nodes.ask(conn, keep_alive(3, session), ms=5)
     return nodes, conn, session
 
 
-def test_keep_alives_share_rounds() -> None:
-    """One a millisecond for a quarter of a second: ten rounds, and all are answered with no more input."""
+def test_keep_alives_go_with_the_heartbeats() -> None:
+    """One a millisecond for ten heartbeats: a round with each and no other, and all are answered with no more input."""
     nodes, conn, session = just_kept_alive()
     state = nodes.drivers[nodes.leader()].raft.state
-    before = state.round
+    seen = set()
 
-    for request_id in range(10, 10 + 10 * KEEP_ALIVE_ROUNDS_US // MS - 10):
+    for request_id in range(10, 310):
         nodes.send(conn, keep_alive(request_id, session))
         nodes.step()
+        seen.add((state.round, state.heartbeat_due_us))
+    nodes.run(35)
+
+    assert (len(seen), len(dict(seen))) == (11, 11)
+    assert [answer[1] for answer in nodes.took(conn)] == [Status.OK] * 300
+
+
+def test_a_keep_alive_does_not_wait_for_a_heartbeat_that_is_far_away() -> None:
+    """An operator may have set one of seconds."""
+    nodes, conn, session = just_kept_alive()
+    nodes.drivers[nodes.leader()].raft.state.heartbeat_due_us += 2_000 * MS
+
+    nodes.send(conn, keep_alive(4, session))
     nodes.run((KEEP_ALIVE_ROUNDS_US + TURN_EVERY_US) // MS)
 
-    assert (state.round - before, [answer[1] for answer in nodes.took(conn)]) == (
-        10,
-        [Status.OK] * 240,
-    )
+    assert [answer[:2] for answer in nodes.took(conn)] == [(4, Status.OK)]
+
+
+def test_a_leader_that_is_deposed_as_its_heartbeat_is_due_begins_no_round() -> None:
+    """Within that turn it still counts as serving. The keep-alive that waited was not taken."""
+    nodes, conn, session = just_kept_alive()
+    driver = nodes.drivers[nodes.leader()]
+    nodes.send(conn, keep_alive(4, session))
+    nodes.step()
+    for progress in driver.raft.state.progress.values():
+        progress.heard_us -= 1_000 * MS
+
+    nodes.step(driver.raft.next_deadline_us - nodes.now_us)
+
+    assert nodes.took(conn)[0][:2] == (4, Status.NO_QUORUM)
+
+
+def test_only_a_keep_alive_that_would_wait_anyway_is_worth_no_turn() -> None:
+    """Not one that has other requests beside it, that a follower passes on, or that would get a round at once."""
+    nodes, _, session = just_kept_alive()
+    leader, follower = (nodes.drivers[node].ticks for node in (nodes.leader(), nodes.follower()))
+    alone, release = keep_alive(4, session), (RELEASE, 5, "r", 1)
+    worth = [leader.is_worth_turn(pack(frame)) for frame in ([alone], [alone, release], [release])]
+
+    nodes.run(KEEP_ALIVE_ROUNDS_US // MS)
+
+    worth += [ticks.is_worth_turn(pack([alone])) for ticks in (leader, follower)]
+    assert worth == [False, True, True, True, True]
+
+
+def test_keep_alives_do_not_pile_up_without_a_turn() -> None:
+    """A flood of them would use up the room of all frames that wait (decision 16)."""
+    nodes, conn, session = just_kept_alive()
+    driver, frame = nodes.drivers[nodes.leader()], pack([keep_alive(4, session)])
+
+    for _ in range(PUT_OFF_SIZE // FRAME_KEPT_SIZE):
+        driver.client_frame(conn, frame)
+
+    assert driver.ticks.is_worth_turn(frame)
 
 
 @pytest.mark.parametrize("other", [(int(Op.CHECK), 5, "r", 1), (RELEASE, 5, "r", 1)])

@@ -11,12 +11,13 @@ from raftlock.server.singles import single
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import NO_NODE, NodeId
-from tests.unit.server.kit import ACQUIRE, RELEASE, Nodes
+from tests.unit.server.kit import ACQUIRE, RELEASE, Nodes, keep_alive
 
 SESSION = 5
 GOOD = [
     (ACQUIRE, 1, SESSION, 0, 1, "r€", "ann", 1_000, 0, None),
     (RELEASE, 300, "r€", 1 << 50),
+    keep_alive(7, SESSION),
 ]
 BOUNDS = (0, limits.TTL_MS_MIN, limits.SLOTS_MAX, limits.TTL_MS_MAX, limits.NUMBER_MAX, 1 << 63)
 VALUES = [
@@ -43,7 +44,7 @@ def neighbours(request: tuple[Any, ...]) -> list[bytes]:
 
 
 @pytest.mark.parametrize("origin", [client(), client(NodeId(2))], ids=["own", "forwarded"])
-@pytest.mark.parametrize("good", GOOD, ids=["acquire", "release"])
+@pytest.mark.parametrize("good", GOOD, ids=["acquire", "release", "keep_alive"])
 def test_a_single_is_what_the_door_makes_of_it(good: tuple[Any, ...], origin: Origin) -> None:
     """To the types: the leader applies this, and its followers what the door's decoder gives (decision 6)."""
     taken = {frame: request for frame in neighbours(good) if (request := single(origin, frame))}
@@ -52,10 +53,11 @@ def test_a_single_is_what_the_door_makes_of_it(good: tuple[Any, ...], origin: Or
     for frame, request in taken.items():
         attached = origin.attached if origin.local else None
         sorted_ = door._sort_slowly(frame, door.decode_frame(frame), attached, 1, "queue")
-        assert (repr(sorted_.logged), sorted_.body) == (repr((request,)), frame[1:])
+        assert repr((*sorted_.logged, *sorted_.others)) == repr((request,))
+        assert sorted_.body == (frame[1:] if request[0] in door.LOGGED else b"")
 
 
-@pytest.mark.parametrize("good", GOOD, ids=["acquire", "release"])
+@pytest.mark.parametrize("good", GOOD, ids=["acquire", "release", "keep_alive"])
 def test_who_is_not_known_to_be_allowed_is_left_to_the_door(good: tuple[Any, ...]) -> None:
     """Before the hello, and with rights to some names only."""
     stranger, limited = client(), client()
@@ -66,7 +68,7 @@ def test_who_is_not_known_to_be_allowed_is_left_to_the_door(good: tuple[Any, ...
 
 
 def story() -> list[Any]:
-    """Return a leader's answers, budgets and deadlines of sessions after each turn of some acquires and releases."""
+    """Return a leader's answers, budgets and deadlines of sessions after each turn of some requests."""
     nodes = Nodes()
     leading = nodes.drivers[nodes.lead()].leading
     seen: list[Any] = []
@@ -76,9 +78,10 @@ def story() -> list[Any]:
             (ACQUIRE, 3, session, 0, 1, "r", "ann", 1_000, 0, None),
             (ACQUIRE, 4, session, 1, 1, "r", "ann", 0, 500, None),
             (RELEASE, 5, "r", nodes.table().token + 1),
+            keep_alive(6, session),
         ):
             nodes.send(conn, request)
-            for _ in range(8):
+            for _ in range(40):
                 nodes.step()
                 seen += [
                     nodes.took(conn),
