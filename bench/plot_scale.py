@@ -60,7 +60,7 @@ def _draw_speed(axes: Any, results: dict[str, Any]) -> None:
 
 
 def draw_soak(figure: Any, results: dict[str, Any], options: dict[str, Any]) -> str:
-    """Draw memory, descriptors and latency of each minute, and how slow the machine was at its end."""
+    """Draw memory, descriptors and latency of each minute, and how slow the machine was."""
     memory, descriptors, latency = figure.subplots(3, sharex=True, height_ratios=(2, 1, 2))
     samples = results["samples"]
     minutes = [one["minute"] for one in samples]

@@ -21,7 +21,7 @@ from raftlock.client import arguments
 from raftlock.server.build import build_name
 
 
-def yardstick_ms() -> float:
+def yardstick_ms(repeat: int = 15) -> float:
     """Return the processor time of a fixed piece of Python. That of a shared machine differs by the hour, at any load average."""
 
     def work() -> None:
@@ -29,7 +29,7 @@ def yardstick_ms() -> float:
         for name in list(held):
             del held[name]
 
-    times = timeit.repeat(work, timer=time.thread_time, number=1, repeat=15)
+    times = timeit.repeat(work, timer=time.thread_time, number=1, repeat=repeat)
     return round(statistics.median(times) * 1e3, 2)
 
 

@@ -161,6 +161,16 @@ async def footprint(pids: list[int], seconds: float) -> dict[str, int]:
     }
 
 
+async def mean_yardstick_ms(seconds: float) -> float:
+    """Time the yardstick now and then for so long, and return the mean. A shared processor changes its speed within seconds."""
+    times = []
+    for _ in range(LOOKS_A_MINUTE):
+        await asyncio.sleep(seconds / (LOOKS_A_MINUTE + 1))
+        # Only once: the load waits meanwhile.
+        times.append(yardstick_ms(repeat=1))
+    return round(statistics.fmean(times), 2)
+
+
 async def in_use(heaps: heap.Heaps | None, pids: list[int], seconds: float) -> dict[str, Any]:
     """Ask the nodes for so long. Return the least that each had as "heaps", in the order of `pids`."""
     if heaps is None:
@@ -185,10 +195,11 @@ async def minute(cluster: OwnCluster, options: argparse.Namespace, number: int) 
     pids = [nodes[endpoint].pid for endpoint in sorted(nodes, key=lambda one: one != leader)]
     began, ticks, before, meter = time.time(), Ticks.now(), cluster.metrics(leader), CpuMeter(pids)
     with meter:
-        tally, taken, used = await asyncio.gather(
+        tally, taken, used, yardstick = await asyncio.gather(
             load(leader, options, seconds),
             footprint(pids, seconds),
             in_use(cluster.heaps, pids, seconds),
+            mean_yardstick_ms(seconds),
         )
     nodes = await statuses(cluster.endpoints)
     # A sample: the nodes would rest for seconds while millions are looked at.
@@ -202,7 +213,7 @@ async def minute(cluster: OwnCluster, options: argparse.Namespace, number: int) 
         "p50_ms": latency["p50_ms"],
         "p99_ms": latency["p99_ms"],
         "max_ms": round(max(tally.latencies, default=0) * 1e3, 3),
-        "yardstick_ms": yardstick_ms(),
+        "yardstick_ms": yardstick,
         "steal": Ticks.now().steal_since(ticks),
         "sync_ms": mean_sync_ms(before, cluster.metrics(leader)),
         "nodes_us_per_operation": round(meter.used_s * 1e6 / max(1, len(tally.latencies)), 3),

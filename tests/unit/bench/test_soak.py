@@ -277,6 +277,15 @@ def test_pages_of_files_are_not_a_nodes_memory(tmp_path: Path) -> None:
         assert (read - before, memory() - read) == pytest.approx((0, len(copy)), abs=size / 2)
 
 
+def test_a_minutes_yardstick_has_its_slow_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One look at its end called the machine fast in minutes with a p99 of seconds."""
+    third = soak.LOOKS_A_MINUTE // 3
+    times = [4.0] * third + [13.0] * third + [4.0] * third
+    monkeypatch.setattr(soak, "yardstick_ms", Mock(side_effect=times))
+
+    assert asyncio.run(soak.mean_yardstick_ms(0)) == 7.0
+
+
 def test_heaps_are_compared_within_the_last_run() -> None:
     """One follower gains a block a minute. The first minutes do not count."""
     samples = [
