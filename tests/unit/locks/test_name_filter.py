@@ -1,6 +1,8 @@
 """The filter in front of the buckets spares most looks into them, and nobody else can tell."""
 
+import multiprocessing
 import resource
+from concurrent.futures import ProcessPoolExecutor
 from unittest.mock import patch
 from zlib import crc32
 
@@ -92,13 +94,21 @@ def test_it_is_made_in_slices_and_only_when_it_is_full() -> None:
     assert replaced == [2, 7]
 
 
-def test_no_turn_takes_all_pages_of_a_large_filter() -> None:
-    """It has 12,000, too many for malloc to have them at hand, and the names of one turn would write to half of them."""
+def page_faults_of_turns() -> list[int]:
+    """Make the filter of 30 million names, and return how many pages each turn took."""
     names, known, faults = [f"{n}" for n in range(5_000)], NameFilter(), []
     while known.names is None:
         before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
         known.add(names)
         known.settle([names], held=30_000_000)
         faults.append(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
+    return faults
+
+
+def test_no_turn_takes_all_pages_of_a_large_filter() -> None:
+    """It has 12,000, and the names of one turn would write to half of them."""
+    # In a new process: where earlier tests have freed that much, calloc takes it and clears it at once.
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as new:
+        faults = new.submit(page_faults_of_turns).result()
 
     assert max(faults) < 2_000
