@@ -111,21 +111,29 @@ def over(above: Measure, below: Measure) -> Measure:
     return read
 
 
-def _of_all_rounds(results: Results, workload: str, one: Results, figure: Measure) -> float | None:
-    """Return a figure of a run, of which less is better; where that run stands for the rounds of a comparison, their median.
+def _rounds_of(results: Results, workload: str, one: Results) -> Sequence[Results]:
+    """Return the rounds of a comparison that a run stands for, else that run alone. Raise Failed if one of them did.
 
-    It was chosen by one figure, and may have the best of another. Raise Failed if one of the rounds did.
+    The run was chosen by one figure, and may have the best of another.
     """
-    rounds = _find(results, ("compare", f"{workload}_rounds", "raftlock")) or ()
+    rounds: Sequence[Results] = _find(results, ("compare", f"{workload}_rounds", OURS)) or ()
     if one not in rounds:
-        return figure(one)
+        return [one]
     if _find(results, ("compare", "parts", workload, "failed")):
         raise Failed(ROUND_FAILED)
+    return rounds
+
+
+def _median(rounds: Sequence[Results], figure: Measure) -> float | None:
     return figure(median_round(rounds, figure, higher_is_better=False))
 
 
-def open_loop(key: str) -> Measure:
-    """Return what reads a figure of the open loop at the study's rate."""
+def _largest(rounds: Sequence[Results], figure: Measure) -> float | None:
+    return max((value for one in rounds if (value := figure(one)) is not None), default=None)
+
+
+def open_loop(key: str, *, largest: bool = False) -> Measure:
+    """Return what reads a figure of the open loop at the study's rate: the median of its rounds, or the largest."""
 
     def read(results: Results) -> float | None:
         runs: Sequence[Results] = results.get("latency", ())
@@ -134,7 +142,8 @@ def open_loop(key: str) -> Measure:
             raise Failed("the loop gave up")
         if one.get("errors"):
             raise Failed("the loop had errors")
-        return _of_all_rounds(results, "open_67000", one, at(key))
+        rounds = _rounds_of(results, "open_67000", one)
+        return _largest(rounds, at(key)) if largest else _median(rounds, at(key))
 
     return read
 
@@ -152,7 +161,7 @@ def expiry(*path: str) -> Measure:
             raise Failed("some ended early")
         if one.get("errors"):
             raise Failed("the run had errors")
-        return _of_all_rounds(results, "expiry", one, at(*path))
+        return _median(_rounds_of(results, "expiry", one), at(*path))
 
     return read
 
@@ -207,7 +216,7 @@ GOALS = (
     Goal("closed_64", "op/s", 30_000, compared("closed_64", "raftlock")),
     Goal(ONE, "p50 ms", 0.6, compared("latency", ONE, "raftlock", "p50_ms"), at_most=True),
     Goal(ONE, "x (a sync + 2 round trips)", 2.5, over(compared("latency", ONE, "raftlock", "p50_ms"), at("compare", "floor", "floor_ms")), at_most=True),
-    Goal("open loop 67,000/s", "largest backlog, operations", 0, open_loop("backlog_max"), at_most=True),
+    Goal("open loop 67,000/s", "largest backlog, operations", 0, open_loop("backlog_max", largest=True), at_most=True),
     Goal("open loop 67,000/s", "p50 ms", 3, open_loop("p50_ms"), at_most=True),
     Goal("open loop 67,000/s", "p99 ms", 15, open_loop("p99_ms"), at_most=True),
     Goal("failover, kill -9", "median ms", 100, struck("kill", "gap_median_ms"), at_most=True),

@@ -224,6 +224,18 @@ def test_a_tail_is_the_median_of_all_rounds(shown: int, judged: tuple[float, str
     assert found["open loop 67,000/s", "p99 ms"] == judged
 
 
+def test_a_backlog_in_one_round_is_not_outvoted() -> None:
+    """The goal is that there is none, so it is the largest of all rounds."""
+    loops = [{"rate": goals.OPEN_RATE, "backlog_max": most} for most in (0, 11_730, 0)]
+
+    found = verdicts(
+        {"command": "compare", "results": {"open_67000_rounds": {"raftlock": loops}}},
+        {"command": "latency", "results": [loops[0]]},
+    )
+
+    assert found["open loop 67,000/s", "largest backlog, operations"] == (11_730.0, "not met")
+
+
 @pytest.mark.parametrize(
     ("command", "path", "fault", "workloads"),
     [
