@@ -14,6 +14,7 @@ from bench import ratios
 from bench.ratios import OURS, SKELETON
 from bench.report import NoResult, result_in, table
 from bench.rounds import median_round
+from bench.scale import CYCLES
 
 HELP = "what was measured beside what is wanted"
 Results = Mapping[str, Any]
@@ -172,6 +173,15 @@ def at_locks(locks: int, *path: str) -> Measure:
     return unless((*row, "errors"), "the run had errors", at(*row, *path))
 
 
+def speed_beside_locks(results: Results) -> float | None:
+    """Return the speed beside ten million locks over an empty twin's: on the same names or on new ones, whichever is less."""
+    speeds = (
+        over(at_locks(LOCKS, cycle, "twin_us"), at_locks(LOCKS, cycle, "us"))(results)
+        for cycle in CYCLES
+    )
+    return min((speed for speed in speeds if speed is not None), default=None)
+
+
 def while_kept(what: str, *path: str) -> Measure:
     """Return what reads a figure of `scale` with a million locks to keep alive. It raises Failed if they were not kept."""
 
@@ -226,7 +236,7 @@ GOALS = (
     Goal("failover, SIGSTOP", "max ms", 600, struck("stop", "gap_max_ms"), at_most=True),
     Goal("failover, cut network", "median ms", 600, struck("cut", "gap_median_ms"), at_most=True),
     Goal("failover, cut network", "max ms", 600, struck("cut", "gap_max_ms"), at_most=True),
-    Goal("10 M locks", "operations a processor second, x the empty table's", 0.9, over(at_locks(LOCKS, "cycle_new_names", "twin_us"), at_locks(LOCKS, "cycle_new_names", "us"))),
+    Goal("10 M locks", "operations a processor second, x the empty table's", 0.9, speed_beside_locks),
     Goal("10 M locks", "memory of a node, GB", 2.5, over(at_locks(LOCKS, "peak_rss_bytes"), lambda _: 1e9), at_most=True),
     Goal("10 M locks", "longest stall ms", 50, at_locks(LOCKS, "longest_stall_ms"), at_most=True),
     Goal("10 M locks", "restart s", 30, at_locks(LOCKS, "restart_s"), at_most=True),

@@ -141,6 +141,17 @@ def test_scale_and_expiry_are_read_as_their_commands_write_them() -> None:
     }
 
 
+@pytest.mark.parametrize(("same", "new"), [(5.0, 4.1), (4.1, 5.0)])
+def test_the_speed_beside_ten_million_is_that_of_the_slower_names(same: float, new: float) -> None:
+    """Which those are differs from run to run."""
+    row = {"cycle": {"us": same, "twin_us": 4.0}, "cycle_new_names": {"us": new, "twin_us": 4.0}}
+
+    found = verdicts({"command": "scale", "results": {"locks": {"10000000": row}}})
+
+    speed = found["10 M locks", "operations a processor second, x the empty table's"]
+    assert speed == (0.8, "not met")
+
+
 @pytest.mark.parametrize("odd", [{"leases": 100_000}, {"terms_passed": 1}])
 def test_expiry_of_fewer_leases_or_with_an_election_is_no_measurement(odd: dict[str, Any]) -> None:
     """It is neither met nor missed by it."""
