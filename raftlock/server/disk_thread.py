@@ -4,12 +4,16 @@ import asyncio
 import contextlib
 import queue
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
 JobT = TypeVar("JobT")
 RunJobT = TypeVar("RunJobT", contravariant=True)
+
+GIVE_WAY_S = 0.000_001
+"""The shortest sleep. Linux adds 50 us, and in those a thread that waits has woken up."""
 
 
 class Runner(Protocol[RunJobT]):
@@ -34,6 +38,9 @@ class DiskThread(Generic[JobT]):
         self._done = done
         self._failed = failed
         self._jobs: queue.SimpleQueue[JobT | None] = queue.SimpleQueue()
+        self._given = 0
+        self._finished = 0
+        """Only the thread counts this one up."""
         self._loop = asyncio.get_running_loop()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
@@ -43,7 +50,18 @@ class DiskThread(Generic[JobT]):
 
     def submit(self, job: JobT) -> None:
         """Give it a job; `done` is called on the loop with the result."""
+        self._given += 1
         self._jobs.put(job)
+
+    def give_way(self) -> None:
+        """Let the thread have the interpreter, if it has a job. For a loop that takes turn after turn without waiting.
+
+        A thread asks for the interpreter only after it has waited for a whole switch interval, and waits anew whenever that
+        is let go (CPython's `take_gil`). The loop lets it go between two turns, and has it back before the thread is awake.
+        So turns that are shorter than the interval would keep a write from its end for as long as they go on.
+        """
+        if self._finished < self._given:
+            time.sleep(GIVE_WAY_S)
 
     def stop(self) -> None:
         """Finish what was given, and end the thread."""
@@ -58,6 +76,7 @@ class DiskThread(Generic[JobT]):
             except BaseException as error:  # noqa: BLE001 - whatever failed here, the process must not go on (decision 12)
                 self._loop.call_soon_threadsafe(self._failed, error)
                 return
+            self._finished += 1
             self._loop.call_soon_threadsafe(self._done, job, result)
 
     def _tell_name(self) -> None:

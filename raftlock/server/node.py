@@ -255,6 +255,9 @@ class Node:
         self.meter.turn(began_us, ended_us, self._driver.counters)
         garbage.after_turn()
         if effects.wake_us <= ended_us:
+            assert self._disk is not None
+            # Not here and now: this turn's frames leave first.
+            self._loop.call_soon(self._disk.give_way)
             self.wake()
         else:
             self._alarm.set(effects.wake_us, ended_us)

@@ -24,7 +24,7 @@ from raftlock_wire.ids import NodeId
 log = logging.getLogger("raftlock")
 
 SWITCH_INTERVAL_S = 0.0005
-"""The disk thread waits at most so long for the interpreter after a sync, not the default 5 ms."""
+"""The disk thread waits so long for a long turn to let it run, not the default 5 ms. For short ones see `DiskThread.give_way`."""
 
 
 def serve(config: ServerConfig) -> None:

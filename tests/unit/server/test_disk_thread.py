@@ -1,14 +1,19 @@
-"""The thread that does jobs: in order, and known to the system by its name."""
+"""The thread that does jobs: in order, also beside a loop that never waits, and known to the system by its name."""
 
 import asyncio
 import sys
 import threading
+import time
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from raftlock.server import disk_thread
 from raftlock.server.disk_thread import DiskThread
+
+PATIENCE_S = 30
 
 
 class NamesItself:
@@ -51,3 +56,42 @@ def test_jobs_come_back_in_order() -> None:
 @pytest.mark.skipif(sys.platform != "linux", reason="threads have names there")
 def test_the_system_knows_the_thread_by_its_name() -> None:
     assert {name for _, name in results_of(3)} == {"raftlock-disk"}
+
+
+async def test_a_loop_that_gives_way_lets_a_job_end() -> None:
+    """With a switch interval beyond the test's end the thread never asks for the interpreter, as beside short turns."""
+    runner, interval = Mock(), sys.getswitchinterval()
+    thread = DiskThread[int](runner, name="raftlock-disk", done=Mock(), failed=Mock())
+    sys.setswitchinterval(10 * PATIENCE_S)
+    try:
+        thread.start()
+        thread.submit(1)
+        until = time.monotonic() + PATIENCE_S
+        while not runner.run.called and time.monotonic() < until:
+            thread.give_way()
+        was_run = runner.run.called
+    finally:
+        sys.setswitchinterval(interval)
+        thread.stop()
+
+    assert was_run
+
+
+async def test_a_loop_gives_way_only_while_there_is_a_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else every chore would take longer for nothing."""
+    clock = Mock()
+    monkeypatch.setattr(disk_thread, "time", clock)
+    thread = DiskThread[int](Mock(), name="raftlock-disk", done=Mock(), failed=Mock())
+
+    def sleeps() -> bool:
+        clock.reset_mock()
+        thread.give_way()
+        return bool(clock.sleep.called)
+
+    before = sleeps()
+    thread.submit(1)
+    meanwhile = sleeps()
+    thread.start()
+    thread.stop()
+
+    assert (before, meanwhile, sleeps()) == (False, True, False)

@@ -1,5 +1,6 @@
 """A node that is told of its cluster while it starts."""
 
+import asyncio
 import gc
 import socket
 import threading
@@ -13,6 +14,7 @@ from raftlock.audit import AuditDamaged
 from raftlock.server import run
 from raftlock.server.bootstrap import BootstrapError, ask_node
 from raftlock.server.config import config_from
+from raftlock.server.effects import Effects
 from raftlock.server.handshake import BootstrapSet
 from raftlock.server.http.server import HttpServer
 from raftlock.server.membership_store import open_store
@@ -20,7 +22,7 @@ from raftlock.server.node import Node
 from raftlock.storage import DiskFailed, StorageError
 from raftlock.storage.disk_os import OsDisk
 from raftlock_wire.errors import BadFrame
-from raftlock_wire.ids import NodeId
+from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.membership import Member, cluster_id_of, membership
 from tests.e2e.conftest import free_ports
 from tests.unit.server.kit import replaces_a_method
@@ -149,4 +151,30 @@ async def test_a_member_that_is_not_understood_fills_no_log(
 
     events = [record.event for record in caplog.records]  # type: ignore[attr-defined]
     assert (events, link.abort.call_count) == (["bad_peer_frame"], 100)
+    node.store.close()
+
+
+@pytest.mark.usefixtures("_collector")
+async def test_the_disk_thread_has_its_chance_between_turns_that_follow_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A new leader arms leases in short turns. Its first writes took 40 ms instead of one, and its clients waited for them."""
+    node, _ = a_node(tmp_path)
+    steps: list[str] = []
+    wakes_us = [0, 0, 1 << 60]
+
+    def turn(*_: int) -> Effects:
+        steps.append("turn")
+        return Effects().take(wakes_us.pop(0))
+
+    node._driver = Mock(turn=turn, raft=Mock(contradicted_by=NO_NODE), counters=None)
+    node._disk = Mock(give_way=lambda: steps.append("give way"))
+    for part in ("audit_threads", "_peers", "_alarm"):
+        monkeypatch.setattr(node, part, Mock())
+
+    node.wake()
+    for _ in range(10):
+        await asyncio.sleep(0)
+
+    assert steps == ["turn", "give way", "turn", "give way", "turn"]
     node.store.close()
