@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import gc
 import random
+import statistics
 import sys
 import tempfile
 import time
@@ -22,14 +23,15 @@ import uvloop
 from bench import namespaces
 from bench.faults import NAMES, Cut, Fault, Kill, Stop
 from bench.gaps import Probe, Struck, summary
+from bench.hold import hold_locks
 from bench.logged import OF_FAILOVER, following, logged
 from bench.peers.base import LOOPBACK, Replicated, Running, add_peer_options, at_hand
 from bench.peers.etcd import Etcd
-from bench.peers.footing import closed_loop, leader_of, unmeasured
+from bench.peers.footing import closed_loop, leader_first, leader_of, unmeasured
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.peers.zookeeper import ZooKeeper
-from bench.report import add_common, count, machine_line, positive, table, write
+from bench.report import NoResult, add_common, count, machine_line, positive, table, write
 from bench.throughput import WORKLOADS
 
 HELP = "strike the leader under load (kill -9, SIGSTOP, a cut network): gaps, and every promise checked"
@@ -111,6 +113,13 @@ async def struck(
     return summary(probe, faults, returns) | {"struck_at": [one.at + to_wall for one in faults]}
 
 
+async def _hold(system: Raftlock, running: Running, number: int) -> None:
+    """Leave so many idle locks in the table. Raise NoResult if one is refused."""
+    leader, *_ = await leader_first(system, running)
+    if errors := (await hold_locks(leader, number)).errors:
+        raise NoResult(f"--held: not all of {number:,} locks were granted: {dict(errors)}")
+
+
 def measure(
     options: argparse.Namespace, systems: tuple[str, ...], names: tuple[str, ...]
 ) -> tuple[dict[str, Any], list[str]]:
@@ -133,6 +142,8 @@ def measure(
             results[name] = {}
             (folder / name).mkdir()
             with system.running(folder / name, places) as running:
+                if options.held and isinstance(system, Raftlock):
+                    uvloop.run(_hold(system, running, options.held))
                 # Without it a node that is started again has no log to apply, and may lead at once.
                 load = closed_loop(system, running, WORKLOADS["pipelined"], options.full)
                 unmeasured(system, uvloop.run(load))
@@ -182,8 +193,9 @@ def show(results: dict[str, Any], names: tuple[str, ...]) -> str:
         for system, one in results.items():
             if fault in one:
                 keys = ("gap_median_ms", "gap_max_ms", "service_gap_median_ms", "service_gap_max_ms", "return_gap_max_ms", "grants", "refused")  # fmt: skip
-                rows.append((fault, system, one[fault]["faults"], *(one[fault][key] for key in keys)))  # fmt: skip
-    heads = ("fault", "system", "times", "client's gap ms", "max ms", "any client's ms", "max ms", "as it comes back, max ms", "grants", "refused")  # fmt: skip
+                first = statistics.median(one[fault]["first_seconds"])
+                rows.append((fault, system, one[fault]["faults"], *(one[fault][key] for key in keys), first))  # fmt: skip
+    heads = ("fault", "system", "times", "client's gap ms", "max ms", "any client's ms", "max ms", "as it comes back, max ms", "grants", "refused", "first second")  # fmt: skip
     return table(heads, rows)
 
 
@@ -217,7 +229,7 @@ def run(options: argparse.Namespace) -> int:
     print(show(results, names))
     print(
         f"{options.clients} clients that know all nodes; a gap: the longest time without a grant that ends after the fault; "
-        f"any client's: in which no client had one; {machine_line()}"
+        f"any client's: in which no client had one; first second: its grants over those of the second before; {machine_line()}"
     )
     promises = results[OURS]["promises"]
     print(
@@ -246,6 +258,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--full", type=positive, default=20.0, metavar="SECONDS",
         help="of full load before the first fault: so long is the log that a restarted node applies (default: 20)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--held", type=count, metavar="LOCKS",
+        help="idle locks in raftlock's table, which each new leader has to look through (default: none)",
     )  # fmt: skip
     parser.add_argument("--clients", type=count, default=CLIENTS, help=f"default: {CLIENTS}")
     parser.add_argument("--seed", type=int, default=1, help="of the pauses (default: 1)")

@@ -17,6 +17,7 @@ BEFORE_S = 1.0
 BIN_MS = 10
 TIMELINE_MS = (-500, 3_000)
 FRESH_S = 0.5
+FIRST_S = 1.0
 
 
 @dataclass(slots=True, eq=False)
@@ -83,6 +84,12 @@ def timeline(times: Iterable[float], at: float) -> list[tuple[int, int]]:
     return list(counts.items())
 
 
+def first_second(times: Sequence[float], at: float) -> float:
+    """Return the grants in the second after a fault, over those in the second before it: a leader may serve, and be slow."""
+    before = sum(at - FIRST_S <= time < at for time in times)
+    return round(sum(at <= time < at + FIRST_S for time in times) / max(1, before), 3)
+
+
 def summary(probe: Probe, faults: Sequence[Struck], returns: Sequence[Struck]) -> dict[str, Any]:
     """Return the gaps of every client at every fault, those of all together, and the grants around a middling fault.
 
@@ -100,6 +107,7 @@ def summary(probe: Probe, faults: Sequence[Struck], returns: Sequence[Struck]) -
     return {
         **_figures(clients, service),
         "service_gaps_began_ms": [round(after * 1_000, 1) for after in began_s],
+        "first_seconds": [first_second(every, struck.at) for struck in faults],
         "return_gap_max_ms": max(gap_ms(every, struck) for struck in returns),
         "grants": len(every),
         "refused": probe.refused,
@@ -114,6 +122,7 @@ def pooled(rounds: Sequence[dict[str, Any]]) -> dict[str, Any]:
     middling = sorted(rounds, key=itemgetter("gap_median_ms"))[len(rounds) // 2]
     return {
         **_figures(clients, service),
+        "first_seconds": [share for one in rounds for share in one["first_seconds"]],
         "return_gap_max_ms": max(one["return_gap_max_ms"] for one in rounds),
         "grants": sum(one["grants"] for one in rounds),
         "refused": sum(one["refused"] for one in rounds),

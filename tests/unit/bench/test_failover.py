@@ -4,6 +4,7 @@ import asyncio
 import gc
 import logging
 import time
+from collections import Counter
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -12,7 +13,9 @@ import pytest
 from bench import failover
 from bench.failover import line
 from bench.gaps import Probe
+from bench.hold import Held
 from bench.logged import OF_FAILOVER, following, logged
+from bench.report import NoResult
 from raftlock.telemetry.logs import JsonFormatter
 
 
@@ -64,3 +67,15 @@ def test_the_collector_passes_over_what_clients_kept_before_a_fault(
         gc.unfreeze()
 
     assert looked_at == [False, False]
+
+
+def test_a_table_that_is_smaller_than_asked_for_is_not_measured(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The result would name a size that it does not have."""
+    refused = Held([], Counter(OVERLOADED=3))
+    monkeypatch.setattr(failover, "leader_first", AsyncMock(return_value=["leader"]))
+    monkeypatch.setattr(failover, "hold_locks", AsyncMock(return_value=refused))
+
+    with pytest.raises(NoResult, match=r"not all of 1,000 locks .*'OVERLOADED': 3"):
+        asyncio.run(failover._hold(Mock(), Mock(), 1_000))

@@ -39,6 +39,15 @@ def test_summary_says_when_the_longest_gap_began() -> None:
     assert found["service_gaps_began_ms"] == [-100.0, 300.0]
 
 
+def test_summary_shows_a_leader_that_serves_slowly() -> None:
+    """It has no long gap: a grant every 50 ms instead of every 10. What is more than a second from the fault does not count."""
+    times = [98.005 + i / 100 for i in range(200)] + [100.025 + i / 20 for i in range(40)]
+
+    found = summary(Probe([Witness(times)]), [STRUCK], [STRUCK])
+
+    assert found["first_seconds"] == [0.2]
+
+
 def test_summary_counts_each_client_at_each_fault_and_all_together() -> None:
     """One client is back after 100 ms, the other after 2 s: somebody was served after 100 ms."""
     steady = [90 + i / 10 for i in range(201)]
@@ -56,6 +65,7 @@ def test_summary_counts_each_client_at_each_fault_and_all_together() -> None:
         "service_gap_median_ms": 100.0,
         "service_gap_max_ms": 100.0,
         "return_gap_max_ms": 100.0,
+        "first_seconds": [0.55],
         "gaps_ms": [[100.0, 2_000.0]],
         "service_gaps_ms": [100.0],
         "grants": 383,
