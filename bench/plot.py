@@ -56,9 +56,10 @@ def draw_compare(figure: Any, results: dict[str, Any], options: dict[str, Any]) 
             linewidth=2.5 if system == "raftlock" else 1.5,
         )
         rate, p50_ms = points[-1]["operations_per_second"], points[-1]["p50_ms"]
-        axes.annotate(f"{rate:,.0f}", (rate, p50_ms), (0, 7), textcoords="offset points", ha="center", fontsize=8)  # fmt: skip
+        # Slanted: the curves' ends may lie side by side.
+        axes.annotate(f"{rate:,.0f}", (rate, p50_ms), (0, 4), textcoords="offset points", rotation=40, fontsize=8)  # fmt: skip
     axes.set(xscale="log", yscale="log", xlabel="operations a second", ylabel="median latency, ms")
-    axes.margins(0.07)
+    axes.margins(0.09, 0.13)
     for axis in axes.xaxis, axes.yaxis:
         axis.set_major_locator(LogLocator(subs=(1, 3)))
         axis.set(major_formatter="{x:,.10g}", minor_formatter=NullFormatter())
