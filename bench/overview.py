@@ -1,20 +1,22 @@
-"""`python -m bench overview RESULT.json`: a whole comparison in one table, a column a system.
+"""`python -m bench overview RESULT.json`: a whole comparison in one table, a column a system; or all rows of `scale`.
 
-Each rate and time is the median of its own rounds, most with their spread. Fairness and a number of leases are of the round
-that stands above them.
+In a comparison each rate and time is the median of its own rounds, most with their spread. Fairness and a number of leases
+are of the round that stands above them.
 """
 
 import argparse
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from operator import itemgetter
 from typing import Any
 
 from bench import native, singles_on_peers
 from bench.report import cell, result_in, table
 from bench.rounds import median_round, spread
+from bench.scale import CYCLES
 from bench.singles import SINGLES
 
-HELP = "a whole comparison in one table"
+HELP = "a whole comparison, or all rows of scale, in one table"
 FAILED = "failed"
 """In place of a figure: the system has the workload, and did not carry it."""
 Results = Mapping[str, Any]
@@ -38,6 +40,21 @@ OF_SINGLES = {
     "followers": {"linearizable/s": "linearizable reads from followers, a second", "stale/s": "stale ones"},
 }  # fmt: skip
 """By workload: the heads in its own table that are shown, and what they are called here."""
+OF_SCALE: dict[str, Callable[[Results], object]] = {
+    "how many": itemgetter("size"),
+    "op/s before": itemgetter("empty_operations_per_second"),
+    "beside it": itemgetter("operations_per_second"),
+    "p50 ms": itemgetter("p50_ms"),
+    "p99 ms": itemgetter("p99_ms"),
+    "op/s x twin": itemgetter("of_twin"),
+    "processor x twin": lambda row: _over_cycles(row) or None,
+    "stall ms": itemgetter("longest_stall_ms"),
+    "bytes each": itemgetter("rss_bytes_per_item"),
+    "peak MB": lambda row: round(row["peak_rss_bytes"] / 1e6),
+    "snapshot s": itemgetter("snapshot_s"),
+    "restart s": itemgetter("restart_s"),
+    "empty node s": itemgetter("catch_up_s"),
+}
 
 
 def _with_spread(figure: float | None, rounds: Sequence[float | None]) -> str:
@@ -114,13 +131,32 @@ def show(results: Results) -> str:
     return table(("figure", *systems), [(text, *map(of.get, systems)) for text, of in rows])
 
 
+def _over_cycles(row: Results) -> str:
+    """Return an operation's processor time over the twin's: on the same names, and on new ones."""
+    cycles = filter(None, map(row.get, CYCLES))
+    return ", ".join(f"{cycle['us'] / cycle['twin_us']:.2f}" for cycle in cycles)
+
+
+def show_scale(results: Results) -> str:
+    """Return the table of all that `scale` has held, each kind from its smallest size on."""
+    rows = [
+        (what, *(figure(sizes[size]) for figure in OF_SCALE.values()))
+        for what, sizes in results.items()
+        for size in sorted(sizes, key=int)
+    ]
+    return table(("held", *OF_SCALE), rows)
+
+
 def run(options: argparse.Namespace) -> int:
-    """Print the table of a file. Raise NoResult if it is no comparison."""
-    with result_in(options.result, ["compare"]) as document:
-        print(show(document["results"]))
+    """Print the table of a file. Raise NoResult if it is of another command."""
+    shows = {"compare": show, "scale": show_scale}
+    with result_in(options.result, shows) as document:
+        print(shows[document["command"]](document["results"]))
     return 0
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
-    parser.add_argument("result", metavar="RESULT.json", help="written by compare --json FILE")
+    parser.add_argument(
+        "result", metavar="RESULT.json", help="written by compare or scale, with --json FILE"
+    )

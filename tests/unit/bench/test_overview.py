@@ -56,7 +56,7 @@ def test_of_two_rounds_of_one_lock_the_worse_is_shown() -> None:
         (None, ": No such file or directory"),
         ("", " is no JSON: Expecting value: line 1 column 1 (char 0)"),
         ("[]", " is not a result of this bench: those are written by --json FILE"),
-        ('{"command": "scale", "results": {}}', " is a result of scale, not of compare"),
+        ('{"command": "soak", "results": {}}', " is a result of soak, not of compare, scale"),
         ('{"command": "compare", "results": {}}', " lacks 'systems': it may be of another version"),
     ],
 )
