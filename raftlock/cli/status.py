@@ -11,6 +11,7 @@ from raftlock.cli.tls import tls
 from raftlock.cli.trouble import BOOTSTRAP_HINT, NO_CLUSTER, trouble_of
 from raftlock.client import NodeStatus, Unavailable
 from raftlock.client.async_client import fetch_status
+from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 
 TIMEOUT_S = 2.0
 """A node that does not say how it is within this time counts as unreachable."""
@@ -113,6 +114,10 @@ def _health(row: dict[str, Any], way_in: str) -> str:
         left_s = row["refuses_ms"] / 1_000
         return click.style(f"no new locks for another {left_s:.0f} s (restore)", fg="yellow")
     if row["healthy"]:
+        # A node that was started again follows at once, and could not serve as a leader before it has applied its log.
+        behind = row["commit_index"] - row["applied_index"]
+        if behind > PROMOTE_BEHIND_MAX:
+            return click.style(f"catching up: {behind:,} entries to apply", fg="yellow")
         return click.style("ok", fg="green")
     if row["role"] == "removed":
         return click.style("removed from the cluster", fg="yellow")

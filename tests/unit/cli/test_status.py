@@ -16,6 +16,12 @@ from raftlock.client import NodeStatus
 from raftlock.client.connection import CLOSED
 from tests.unit.cli.fake_nodes import NO_CLUSTER, answering, refusal
 
+FOLLOWER = {
+    "id": 1, "address": "a-node-with-a-long-name.locks.example.org:7401", "role": "follower", "term": 7,
+    "commit_index": 12, "applied_index": 12, "healthy": True, "problem": None, "full": "", "refuses_ms": 0,
+    "cluster_id": "c",
+}  # fmt: skip
+
 
 def raftlock(*arguments: str, env: dict[str, str] | None = None) -> Result:
     """Run the command line in this process."""
@@ -65,9 +71,8 @@ def test_beside_a_cluster_a_node_without_one_is_to_be_added() -> None:
         "cluster_id",
     )
     lost = {**dict.fromkeys(fields), "id": None, "healthy": False, "problem": NO_CLUSTER}
-    member = {**lost, "id": 1, "healthy": True, "problem": None}
 
-    assert unstyle(table([member, lost])).endswith("no cluster yet: raftlock members add")
+    assert unstyle(table([FOLLOWER, lost])).endswith("no cluster yet: raftlock members add")
 
 
 def test_a_reset_says_what_a_close_says() -> None:
@@ -118,11 +123,7 @@ def test_healthcheck_says_the_address_once() -> None:
 
 def test_columns_are_apart_however_long_an_address_is() -> None:
     """A long name widens its column."""
-    row = {
-        "id": 1, "address": "a-node-with-a-long-name.locks.example.org:7401", "role": "follower", "term": 7,
-        "commit_index": 12, "applied_index": 12, "healthy": True, "problem": None, "full": "", "refuses_ms": 0,
-        "cluster_id": "c",
-    }  # fmt: skip
+    row = FOLLOWER
     lines = unstyle(table([row, {**row, "address": "b:1"}])).splitlines()
 
     assert lines[1].split() == ["1", row["address"], "follower", "7", "12", "12", "ok"]
@@ -134,6 +135,16 @@ def test_columns_are_apart_however_long_an_address_is() -> None:
     restored = unstyle(table([{**row, "refuses_ms": 5_400_000}])).splitlines()
     assert restored[1].endswith("  no new locks for another 5400 s (restore)")
     assert len({line.index("follower") for line in lines[1:]} | {lines[0].index("role")}) == 1
+
+
+@pytest.mark.parametrize(
+    ("applied", "says"), [(9_936, "ok"), (2_000, "catching up: 8,000 entries to apply")]
+)
+def test_a_node_that_still_applies_its_log_is_not_ok(applied: int, says: str) -> None:
+    """Its commit index is the others' at once. Who restarted the next node then had seconds without service."""
+    row = {**FOLLOWER, "commit_index": 10_000, "applied_index": applied}
+
+    assert unstyle(table([row])).endswith(f"  {says}")
 
 
 def test_a_removed_node_has_the_address_that_was_asked(monkeypatch: pytest.MonkeyPatch) -> None:
