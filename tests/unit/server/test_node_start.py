@@ -158,7 +158,7 @@ async def test_a_member_that_is_not_understood_fills_no_log(
 async def test_the_disk_thread_has_its_chance_between_turns_that_follow_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A new leader arms leases in short turns. Its first writes took 40 ms instead of one, and its clients waited for them."""
+    """A new leader arms leases in short turns. Its first writes took up to 38 ms, and its clients waited for them."""
     node, _ = a_node(tmp_path)
     steps: list[str] = []
     wakes_us = [0, 0, 1 << 60]
