@@ -21,7 +21,7 @@ from typing import Any
 import uvloop
 
 from bench import namespaces
-from bench.faults import NAMES, Cut, Fault, Kill, Stop
+from bench.faults import NAMES, Cut, Fault, Kill, Stop, Term
 from bench.gaps import Probe, Struck, summary
 from bench.hold import hold_locks
 from bench.logged import OF_FAILOVER, following, logged
@@ -132,7 +132,7 @@ def measure(
             # All systems and faults of a run are on the same network.
             network = stack.enter_context(namespaces.network(len(LOOPBACK)))
             places = network.places
-        faults: dict[str, Fault] = {"kill": Kill(), "stop": Stop()}
+        faults: dict[str, Fault] = {"kill": Kill(), "stop": Stop(), "term": Term()}
         if network is not None:
             faults["cut"] = Cut(network)
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftlock-failover-")))
@@ -224,7 +224,8 @@ def run(options: argparse.Namespace) -> int:
             if options.fault == "cut":
                 return 2
             left_out["cut"] = problem
-    names = tuple(name for name in NAMES if options.fault in (name, "all") and name not in left_out)
+    asked = NAMES if options.fault == "all" else (options.fault,)
+    names = tuple(name for name in asked if name not in left_out)
     results, broken = measure(options, (OURS, *peers), names)
     print(show(results, names))
     print(
@@ -244,7 +245,10 @@ def run(options: argparse.Namespace) -> int:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
-    parser.add_argument("--fault", choices=(*NAMES, "all"), default="kill", help="default: kill")
+    parser.add_argument(
+        "--fault", choices=(*NAMES, "all", Term.name), default="kill",
+        help="all: the first three; term: an orderly stop by SIGTERM (default: kill)",
+    )  # fmt: skip
     parser.add_argument(
         "--kills", type=count, default=20, help="how often each fault (default: 20)"
     )

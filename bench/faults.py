@@ -1,4 +1,4 @@
-"""What befalls a node: kill -9, SIGSTOP, a cut network. Each can be undone."""
+"""What befalls a node: kill -9, SIGSTOP, a cut network, or an orderly stop. Each can be undone."""
 
 import os
 import signal
@@ -8,6 +8,7 @@ from bench.namespaces import Network
 from bench.peers.base import Running
 
 NAMES = ("kill", "stop", "cut")
+"""What nobody has planned: all but `Term`."""
 
 
 class Fault(Protocol):
@@ -37,6 +38,17 @@ class Kill:
     def heal(self, running: Running, number: int) -> None:
         """See Fault."""
         running.servers.restart(number)
+
+
+class Term(Kill):
+    """The process is asked to end, as in an upgrade: a leader hands over first."""
+
+    name = "term"
+    text = "SIGTERM"
+
+    def strike(self, running: Running, number: int) -> None:
+        """See Fault."""
+        os.kill(running.servers.pid(number), signal.SIGTERM)
 
 
 class Stop:

@@ -28,6 +28,7 @@ FAULTS = {
     "kill": "kill -9 of the leader",
     "stop": "SIGSTOP of the leader",
     "cut": "the leader's network cut",
+    "term": "SIGTERM of the leader",
 }
 LEGEND = {
     "raftlock": "raftlock: 3 nodes, fsync",

@@ -3,6 +3,9 @@
 import asyncio
 import gc
 import logging
+import signal
+import subprocess
+import sys
 import time
 from collections import Counter
 from pathlib import Path
@@ -12,6 +15,7 @@ import pytest
 
 from bench import failover
 from bench.failover import line
+from bench.faults import Term
 from bench.gaps import Probe
 from bench.hold import Held
 from bench.logged import OF_FAILOVER, following, logged
@@ -79,3 +83,11 @@ def test_a_table_that_is_smaller_than_asked_for_is_not_measured(
 
     with pytest.raises(NoResult, match=r"not all of 1,000 locks .*'OVERLOADED': 3"):
         asyncio.run(failover._hold(Mock(), Mock(), 1_000))
+
+
+def test_an_orderly_stop_is_asked_for_and_not_forced() -> None:
+    """Else the leader would not hand over, and the figures would be those of kill -9."""
+    with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
+        Term().strike(Mock(**{"servers.pid.return_value": process.pid}), 0)
+
+        assert process.wait() == -signal.SIGTERM
