@@ -3,6 +3,7 @@
 from raftlock.locks.applied import Applied
 from raftlock.locks.life import setting_problem
 from raftlock.locks.loader import SnapshotLoader
+from raftlock.locks.packing import Lease
 from raftlock.locks.reads import OwnLease, RenewalClass, Terms, own_leases
 from raftlock.locks.records import Grant, PlainGrant, Session, Settings, Waiter
 from raftlock.locks.snapshot import SnapshotStream
@@ -20,6 +21,7 @@ __all__ = [
     "VERSIONS",
     "Applied",
     "Grant",
+    "Lease",
     "LockTable",
     "OwnLease",
     "PlainGrant",

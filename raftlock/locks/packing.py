@@ -17,6 +17,7 @@ from msgspec.msgpack import Decoder
 from raftlock.locks.applied import Applied
 from raftlock.locks.records import STATES, Grant, PlainGrant, as_grant
 from raftlock_wire.codec import array_header, unpack_own
+from raftlock_wire.messages import GrantState
 from raftlock_wire.own import pack_own
 
 Packed = bytes
@@ -48,7 +49,29 @@ class Head(Struct, array_like=True, gc=False):
     ttl_ms: int
 
 
+class Lease(Struct, array_like=True, gc=False):
+    """A packed grant for who asks when it ends, in a third of the time of a Grant. What is Any only keeps its place."""
+
+    token: int
+    rev: Any
+    state: GrantState
+    owner: Any
+    session: Any
+    slot: Any
+    n: Any
+    ttl_ms: int
+    wait_ms: Any
+    metadata: Any
+    principal: Any
+    address: Any
+    granted_wall_us: Any
+    stamp_us: int
+    offer: bool
+    cut: bool
+
+
 _decode_heads = Decoder(list[Head]).decode
+_decode_leases = Decoder(list[Lease]).decode
 
 
 def new_bucket() -> dict[str, Stored]:
@@ -90,6 +113,16 @@ def heads_of(stored: Sequence[Any]) -> list[Head]:
     except TypeError:
         # Some are records. Where many are asked for, that is rare.
         return heads_of(packed_all(stored))
+
+
+def leases_in(bucket: Mapping[str, Stored]) -> list[tuple[str, Lease]]:
+    """Return (resource, lease) of each grant of a bucket."""
+    if not bucket:
+        return []
+    # Lists first: in that short loop the processor fetches many objects at once, and idle grants are in no cache.
+    names, stored = list(bucket), packed_all(list(bucket.values()))
+    leases = _decode_leases(_REST_HEAD.join([array_header(len(stored)), *stored]))
+    return list(zip(names, leases, strict=True))
 
 
 def grant_of(resource: str, stored: Stored) -> Grant:

@@ -330,7 +330,7 @@ class LockTable:
                 session.locks.pop(grant.token, None)
                 session.cut.pop(grant.token, None)
 
-    def is_logged_class(self, grant: Grant) -> bool:
+    def is_logged_class(self, grant: Grant | packing.Lease) -> bool:
         """Return whether a lease is renewed through the log (L6). A lock cut out of its session never is (L9)."""
         return (
             bool(grant.ttl_ms)
@@ -421,13 +421,18 @@ class LockTable:
 
     @property
     def bucket_count(self) -> int:
-        """Return how many buckets `iter_grants` knows."""
+        """Return how many buckets `iter_grants` and `iter_leases` know."""
         return BUCKETS
 
     def iter_grants(self, bucket: int) -> list[Grant]:
-        """Return the grants of one bucket, for a new leader to arm."""
+        """Return the grants of one bucket."""
         self.empty_nursery()
         return grants_in(self.buckets[bucket])
+
+    def iter_leases(self, bucket: int) -> list[tuple[str, packing.Lease]]:
+        """Return (resource, lease) of each grant of one bucket, for a new leader to arm."""
+        self.empty_nursery()
+        return packing.leases_in(self.buckets[bucket])
 
     def iter_sessions(self) -> Iterator[tuple[int, int]]:
         """Iterate over (session, ttl_ms) of the living ones, bucket by bucket; changes in between are tolerated."""

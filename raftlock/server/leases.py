@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import filterfalse
 from typing import Any, NamedTuple
 
-from raftlock.locks import Grant, LockTable, OwnLease, PlainGrant
+from raftlock.locks import Grant, Lease, LockTable, OwnLease, PlainGrant
 from raftlock.server.cohorts import Cohort, LockTimers
 from raftlock.server.due_window import DueWindow
 from raftlock.server.far_timers import NEVER_US
@@ -146,19 +146,24 @@ class Leases:
         until_us = now_us + max(AHEAD_US, now_us - elected) + AHEAD_US
         next_us = NEVER_US
         for bucket in range(table.bucket_count):
-            grants = table.iter_grants(bucket)
-            for grant in grants:
-                if grant.token > found:
+            leases = table.iter_leases(bucket)
+            for resource, lease in leases:
+                token = lease.token
+                if token > found:
                     continue
-                deadline_us = self._found_us(table, grant)
+                deadline_us = self._found_us(table, lease)
                 if deadline_us > until_us:
                     next_us = min(next_us, deadline_us)
-                elif grant.token not in self.locks and grant.token not in self._expiring:
+                elif not has_deadline(lease) or token in self.locks or token in self._expiring:
+                    continue
+                elif deadline_us:
+                    self.locks.arm(token, resource, deadline_us)
+                elif (grant := table.grant(resource)) is not None:
                     self._arm_grant(table, grant, elected, after_failover=True)
-            yield 1 + len(grants)
+            yield 1 + len(leases)
         self._look_us = next_us - AHEAD_US
 
-    def _found_us(self, table: LockTable, grant: Grant) -> int:
+    def _found_us(self, table: LockTable, grant: Grant | Lease) -> int:
         """Return when a lease that the table held ends if nobody touches it (L5, L6); 0: it is armed at once, or never."""
         # Who renews a lease that an administrator lets run out is told what is left of it, and arms nothing by that.
         if not grant.ttl_ms or grant.offer or grant.state is GrantState.ENDING:
@@ -478,7 +483,7 @@ def _keys_of(expires: Iterable[Command]) -> list[int]:
     return [one[3] if one[0] == _EXPIRE_LOCK else -one[2] for one in expires]
 
 
-def has_deadline(grant: Grant) -> bool:
+def has_deadline(grant: Grant | Lease) -> bool:
     """Return whether a grant ends by a deadline of its own: it has a ttl, or is an offer that was not taken up."""
     ending_offer = grant.offer and grant.state == GrantState.ENDING
     return bool(grant.ttl_ms) or grant.state == GrantState.OFFERED or bool(ending_offer)

@@ -5,9 +5,10 @@ import random
 from typing import Any
 
 import pytest
+from msgspec.structs import astuple
 
 from raftlock.locks import LockTable
-from raftlock.locks.packing import Young, grant_of, packed
+from raftlock.locks.packing import Lease, Young, grant_of, leases_in, packed
 from raftlock.locks.records import Grant
 from raftlock_wire.messages import GrantState, Op
 from raftlock_wire.status import Status
@@ -43,6 +44,22 @@ def grant(**changes: Any) -> Grant:
         cut=False,
     )
     return made._replace(**changes)
+
+
+def test_a_lease_has_the_fields_of_its_grant_however_that_is_kept() -> None:
+    """They are read by their places: a field that only a Grant got would shift the stamp."""
+    grants = [
+        grant(resource="a"),
+        grant(resource="b", state=GrantState.ENDING, metadata=None, offer=False, cut=True),
+        grant(resource="c", state=int(GrantState.HELD), stamp_us=1 << 60),
+    ]
+    bucket = {"a": grants[0], "b": packed(grants[1]), "c": tuple(grants[2])}
+
+    found = leases_in(bucket)
+
+    assert Lease.__struct_fields__ == Grant._fields[1:]
+    assert [(resource, *astuple(lease)) for resource, lease in found] == grants
+    assert found[1][1].state is GrantState.ENDING
 
 
 @pytest.mark.parametrize("state", GrantState)
