@@ -49,11 +49,16 @@ def leave_out_stall(state: RaftState, missed_us: int) -> None:
 
 def would_serve_late(state: RaftState) -> bool:
     """Return whether much of the log is still to be applied here: others are better leaders, and go first once."""
+    return takes_long_to_apply(state, state.log.last_index)
+
+
+def takes_long_to_apply(state: RaftState, last: Index) -> bool:
+    """Return whether this node needs longer than an election takes to apply its log up to `last`."""
     size = 0
     first = max(state.applied_index, state.log.base_index) + 1
-    if state.log.last_index - first >= LATE_ENTRIES:
+    if last - first >= LATE_ENTRIES:
         return True
-    for entry in state.log.between(first, state.log.last_index):
+    for entry in state.log.between(first, max(last, first - 1)):
         size += len(entry.data)
         if size > LATE_BYTES:
             return True

@@ -53,6 +53,8 @@ class AppendEntriesResult(Struct, frozen=True, kw_only=True):
     conflict_index: Index = NO_INDEX
     """On a refusal: the first index of that term, or the one after the follower's last entry (Raft 5.3)."""
     round: int = 0
+    applied_index: Index = NO_INDEX
+    """On success: how much of what matches it has applied. No safety rests on it: it is for choosing a successor."""
 
 
 class InstallSnapshot(Struct, frozen=True, kw_only=True):

@@ -130,6 +130,8 @@ def on_append_entries_result(
     if not message.success:
         _refused(state, progress, message)
         return
+    # The newest, not the highest: a peer that was started again applies its log anew.
+    progress.applied_index = message.applied_index
     if message.match_index > progress.match_index:
         progress.match_index = message.match_index
         progress.acked_us = now_us
@@ -236,7 +238,11 @@ def on_append_entries(
         break
     state.commit_to(Index(min(message.leader_commit, match_index)))
     result = AppendEntriesResult(
-        term=state.current_term, success=True, match_index=match_index, round=message.round
+        term=state.current_term,
+        success=True,
+        match_index=match_index,
+        round=message.round,
+        applied_index=min(state.applied_index, match_index),
     )
     # Also a repeated message is answered only when the write that last placed its entries is durable.
     state.send(sender, result, after_write=state.fence_for(match_index))

@@ -75,6 +75,8 @@ class Progress:
 
     next_index: Index
     match_index: Index = NO_INDEX
+    applied_index: Index = NO_INDEX
+    """As its last answer said."""
     mode: Mode = Mode.PROBE
     probe_sent: bool = False
     inflight: deque[tuple[Index, int]] = field(default_factory=deque)

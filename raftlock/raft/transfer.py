@@ -49,11 +49,14 @@ def give_way(state: RaftState, now_us: int) -> None:
     """Hand over a leadership that would serve late, now that a majority has the whole log.
 
     The last leader died between its sends to two followers. The one with the longer log had to win, however much of it was
-    left to apply. Once, since the other may be as late.
+    left to apply. Only to one that is ahead by more than the election costs: two that are both late would take turns.
     """
     state.gave_way = False
     target = best_target(state, now_us)
-    if target != NO_NODE and election.would_serve_late(state):
+    if target == NO_NODE:
+        return
+    applied_there = min(state.progress[target].applied_index, state.log.last_index)
+    if election.takes_long_to_apply(state, applied_there):
         begin(state, target, now_us)
 
 
@@ -64,9 +67,12 @@ def on_timeout_now(state: RaftState, now_us: int) -> None:
 
 
 def best_target(state: RaftState, now_us: int) -> NodeId:
-    """Return the voter that was heard of late and has the most of the log, or NO_NODE."""
-    fresh = [(progress.match_index, -peer) for peer, progress in _fresh(state, now_us)]
-    return NodeId(-max(fresh)[1]) if fresh else NO_NODE
+    """Return the voter that was heard of late and would serve soonest, or NO_NODE.
+
+    That is who has applied most. One that was started again has the whole log at once, and its table seconds later.
+    """
+    fresh = [(p.applied_index, p.match_index, -peer) for peer, p in _fresh(state, now_us)]
+    return NodeId(-max(fresh)[2]) if fresh else NO_NODE
 
 
 def disk_lags(state: RaftState) -> bool:

@@ -18,7 +18,7 @@ HAND_OVER_EVERY_US = 60_000_000
 
 
 def hand_over(raft: Raft, now_us: int) -> bool:
-    """Begin to transfer leadership to the member that is furthest. Return whether there is one to try."""
+    """Begin to transfer leadership to the member that would serve soonest. Return whether there is one to try."""
     target = raft.transfer_target()
     if raft.role is not Role.LEADER or target == NO_NODE:
         return False

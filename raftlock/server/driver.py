@@ -484,7 +484,7 @@ class Driver:
     # the end
 
     def hand_over(self, now_us: int) -> bool:
-        """Begin to transfer leadership to the member that is furthest. Return whether there is one to try."""
+        """Begin to transfer leadership to the member that would serve soonest. Return whether there is one to try."""
         return hand_over(self.raft, now_us)
 
     def stop(self) -> None:

@@ -23,6 +23,7 @@ from raftlock.raft import (
 from raftlock_wire.codec import array_header, unpack
 from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
 from raftlock_wire.errors import BadFrame
+from raftlock_wire.ids import NO_INDEX
 from raftlock_wire.limits import NUMBER_MAX, REFUSAL_NAME_MAX, REFUSALS_REPORTED_MAX
 from raftlock_wire.membership import decode_membership
 from raftlock_wire.own import pack_own
@@ -32,6 +33,10 @@ REQUEST_VOTE = 1
 REQUEST_VOTE_RESULT = 2
 APPEND_ENTRIES = 3
 APPEND_ENTRIES_RESULT = 4
+"""[4, term, success, match_index, conflict_term, index, round]. `index`: applied_index on success, else conflict_index.
+
+They share a place so that builds without the first stay members during an upgrade: they send 0 there, and do not read it.
+"""
 INSTALL_SNAPSHOT = 5
 INSTALL_SNAPSHOT_RESULT = 6
 TIMEOUT_NOW = 7
@@ -85,7 +90,6 @@ _DECODERS = {
 _KINDS: dict[int, type[Message]] = {
     REQUEST_VOTE: RequestVote,
     REQUEST_VOTE_RESULT: RequestVoteResult,
-    APPEND_ENTRIES_RESULT: AppendEntriesResult,
     INSTALL_SNAPSHOT: InstallSnapshot,
     INSTALL_SNAPSHOT_RESULT: InstallSnapshotResult,
     TIMEOUT_NOW: TimeoutNow,
@@ -98,6 +102,8 @@ def encode(message: Message) -> bytes:
     """Return the payload of one of raft's messages."""
     if isinstance(message, AppendEntries):
         return _encode_append(message)
+    if isinstance(message, AppendEntriesResult):
+        return _encode_result(message)
     return pack_own((_CODES[type(message)], *astuple(message)))
 
 
@@ -132,6 +138,8 @@ def decode(payload: bytes) -> Message | Forwarded:
         raise BadFrame(f"the fields of member message {payload[1]} do not fit: {error}") from error
     if code == APPEND_ENTRIES:
         return _decode_append(fields)
+    if code == APPEND_ENTRIES_RESULT:
+        return _decode_result(fields)
     if code == FORWARD_RESULT:
         return (code, tuple([(conn_id, _messages(frame)) for conn_id, frame in fields[0]]))
     if code not in _KINDS:
@@ -190,4 +198,23 @@ def _decode_append(fields: list[Any]) -> AppendEntries:
         entries=tuple(entries),
         leader_commit=leader_commit,
         round=round_,
+    )
+
+
+def _encode_result(result: AppendEntriesResult) -> bytes:
+    index = result.applied_index if result.success else result.conflict_index
+    fields = result.term, result.success, result.match_index, result.conflict_term, index
+    return pack_own((APPEND_ENTRIES_RESULT, *fields, result.round))
+
+
+def _decode_result(fields: list[Any]) -> AppendEntriesResult:
+    term, success, match_index, conflict_term, index, round_ = fields
+    return AppendEntriesResult(
+        term=term,
+        success=success,
+        match_index=match_index,
+        conflict_term=conflict_term,
+        conflict_index=NO_INDEX if success else index,
+        round=round_,
+        applied_index=index if success else NO_INDEX,
     )

@@ -3,7 +3,7 @@
 import pytest
 
 from raftlock.raft import AppendEntriesResult, Raft, RequestVote, TimeoutNow
-from raftlock.raft.election import LATE_BYTES, LATE_ENTRIES
+from raftlock.raft.election import LATE_ENTRIES
 from raftlock_wire.ids import Index, NodeId
 from tests.unit.raft.kit import ELECTION_US, append, elect, entry, node, sent, settle
 
@@ -72,31 +72,80 @@ def test_a_cluster_that_was_started_again_does_not_wait() -> None:
     assert asks(raft, ELECTION_US)
 
 
+def says(raft: Raft, peer: int, *, applied: int, now_us: int) -> None:
+    """Let a follower say that it has the whole log, and how much of it is applied."""
+    answer = AppendEntriesResult(
+        term=raft.term, success=True, match_index=raft.last_index, applied_index=Index(applied)
+    )
+    raft.step(NodeId(peer), answer, now_us)
+
+
 @pytest.mark.parametrize(
-    ("had_leader", "applied", "handed_over"),
-    [(True, 0, [1, 0]), (True, 1, [0, 0]), (False, 0, [0, 0])],
-    ids=["late", "caught up meanwhile", "all nodes start together"],
+    ("had_leader", "applied", "applied_there", "handed_over"),
+    [
+        (True, 0, ENTRIES, [1, 0]),
+        (True, 0, 3, [1, 0]),
+        (True, 0, 2, [0, 0]),
+        (True, 2, 0, [0, 0]),
+        (True, ENTRIES, ENTRIES, [0, 0]),
+        (False, 0, ENTRIES, [0, 0]),
+    ],
+    ids=[
+        "late",
+        "the other is less late",
+        "the other is nearly as late",
+        "the other is later",
+        "caught up meanwhile",
+        "all nodes start together",
+    ],
 )
 def test_a_leader_that_would_serve_late_hands_over_once(
-    had_leader: bool, applied: int, handed_over: list[int]
+    had_leader: bool, applied: int, applied_there: int, handed_over: list[int]
 ) -> None:
-    """Clients would wait seconds for its table. Only once: the others may be as late."""
-    raft = node(log=[entry(1, 1, bytes(LATE_BYTES + 1))])
+    """Clients would wait seconds for its table. Only where they then wait less, or two late nodes would take turns."""
+    raft = node(log=[entry(i, 1, HALF_A_MIB) for i in range(1, ENTRIES + 1)])
     if had_leader:
-        raft.step(NodeId(2), append(prev=(1, 1)), 0)
+        raft.step(NodeId(2), append(prev=(ENTRIES, 1)), 0)
         raft.tick(raft.next_deadline_us)
     elected_us = raft.next_deadline_us
     elect(raft, now_us=elected_us, voters=[3])
-    index = raft.begin_term(stamp_us=0, wall_us=0)
+    raft.begin_term(stamp_us=0, wall_us=0)
     settle(raft)
     raft.applied(Index(applied))
-    answer = AppendEntriesResult(term=raft.term, success=True, match_index=index)
     counts = []
 
     for now_us in (elected_us, elected_us + 1_000_000):
-        raft.step(NodeId(3), answer, now_us)
+        says(raft, 3, applied=applied_there, now_us=now_us)
         raft.tick(now_us)
         raft.tick(now_us)
         counts.append(sent(raft, to=3).count(TimeoutNow(term=raft.term)))
 
     assert counts == handed_over
+
+
+@pytest.mark.parametrize(("restarted", "successor"), [(2, 3), (3, 2)])
+def test_a_node_that_was_started_again_is_not_the_successor(restarted: int, successor: int) -> None:
+    """In an upgrade the leader is stopped next. Both have its whole log, and that one had applied all before its end."""
+    raft = node(log=[entry(i, 1) for i in range(1, ENTRIES + 1)])
+    elect(raft, now_us=ELECTION_US, voters=[3])
+    index = raft.begin_term(stamp_us=0, wall_us=0)
+    settle(raft)
+    says(raft, restarted, applied=index, now_us=ELECTION_US)
+    says(raft, successor, applied=index - 1, now_us=ELECTION_US)
+    says(raft, restarted, applied=1, now_us=ELECTION_US)
+
+    assert raft.transfer_target() == successor
+
+
+@pytest.mark.parametrize(("applied", "matches", "said"), [(2, ENTRIES, 2), (ENTRIES, 3, 3)])
+def test_a_follower_says_how_much_of_what_matches_it_has_applied(
+    applied: int, matches: int, said: int
+) -> None:
+    """No more: one whose disk stands still applies what the others commit, and could not take over."""
+    raft = follower(applied=applied)
+    raft.step(NodeId(2), append(prev=(matches, 1), commit=ENTRIES), 0)
+
+    (answer,) = sent(raft)
+
+    assert isinstance(answer, AppendEntriesResult)
+    assert answer.applied_index == said

@@ -81,11 +81,19 @@ messages: st.SearchStrategy[Message] = st.one_of(
     st.builds(
         AppendEntriesResult,
         term=terms,
-        success=st.booleans(),
+        success=st.just(False),
         match_index=indexes,
         conflict_term=terms,
         conflict_index=indexes,
         round=numbers,
+    ),
+    st.builds(
+        AppendEntriesResult,
+        term=terms,
+        success=st.just(True),
+        match_index=indexes,
+        round=numbers,
+        applied_index=indexes,
     ),
     st.builds(
         InstallSnapshot,
@@ -114,6 +122,17 @@ messages: st.SearchStrategy[Message] = st.one_of(
 def test_a_message_comes_out_as_it_went_in(message: Message) -> None:
     """Every field, of every kind, entries and their kinds included."""
     assert peer_codec.decode(peer_codec.encode(message)) == message
+
+
+def test_an_answer_has_the_shape_that_older_builds_take() -> None:
+    """They refuse a frame with a field more, and nodes are upgraded one by one."""
+    answer = AppendEntriesResult(
+        term=Term(2), success=True, match_index=Index(9), round=5, applied_index=Index(7)
+    )
+
+    assert peer_codec.encode(answer) == pack(
+        (peer_codec.APPEND_ENTRIES_RESULT, 2, True, 9, 0, 7, 5)
+    )
 
 
 @pytest.mark.parametrize(
