@@ -57,7 +57,7 @@ class Leases:
         self._expiring: set[int] = set()
         """Keys whose Expire is in flight: arming them again would lead to a second one of the same rev (L3).
 
-        No token here is armed: one that apply changes meanwhile leaves.
+        No token here is armed: one that gets another rev meanwhile leaves.
         """
         self._window = DueWindow()
         self._waits_window = DueWindow()
@@ -209,8 +209,11 @@ class Leases:
         tokens = [grant.token for grant in grants]
         self.locks.set_apart(tokens)
         self._revs.forget(tokens)
-        self._expiring.difference_update(tokens)
         for grant in grants:
+            if grant.state == GrantState.ENDING:
+                self._ending(table, grant, now_us)
+                continue
+            self._expiring.discard(grant.token)
             if grant.state == GrantState.HELD and grant.token not in self.locks:
                 if grant.ttl_ms:
                     self.locks.arm(
@@ -218,8 +221,6 @@ class Leases:
                     )
             elif grant.state == GrantState.HELD and not grant.ttl_ms:
                 self.locks.disarm(grant.token)  # an offer that was taken up into its session
-            elif grant.state == GrantState.ENDING:
-                self._ending(table, grant, now_us)
             else:
                 self._arm_grant(table, grant, now_us, after_failover=False)
 
@@ -227,7 +228,8 @@ class Leases:
         # at_expiry refuses further renewals and lets the lease run out: a deadline that is armed stays as it is. One
         # that is not armed is a lock just cut out of its session (L9: the session's ttl from the apply), or one that
         # a new leader has not come to yet: that has what every lease has after an election (L5, L6).
-        if grant.token in self.locks:
+        # Its rev stays too, so an Expire that is in flight still ends it (seed 3040 of `everything`).
+        if grant.token in self.locks or grant.token in self._expiring:
             return
         if grant.cut:
             self.locks.arm(grant.token, grant.resource, now_us + grant.ttl_ms * 1_000)

@@ -2,7 +2,7 @@
 
 from raftlock.server import leases as module
 from tests.unit.locks.kit import Log
-from tests.unit.server.lease_kit import ELECTED_US, S, elected, table_with
+from tests.unit.server.lease_kit import ELECTED_US, S, applied, elected, table_with
 
 
 def test_a_lease_that_ends_much_later_is_armed_in_time() -> None:
@@ -87,3 +87,20 @@ def test_a_lease_that_was_renewed_before_it_was_looked_at_again_keeps_its_deadli
         pass
 
     assert dict(leases.locks.items()) == {1_001: ELECTED_US + 4_200 * S}
+
+
+def test_a_lease_that_is_forced_while_its_end_is_in_flight_is_not_taken_for_a_found_one() -> None:
+    """It was armed again, from the election: overdue by the age of the leadership, and ended twice (L3)."""
+    log = Log()
+    session = log.open(ttl_ms=300_000)
+    leases = elected(log)
+    log.acquire(session, "r", ttl_ms=1_000)
+    applied(leases, log, log.table.stamp_us)
+    now_us = ELECTED_US + 100 * S
+    (command,) = leases.due(log.table, now_us)
+    log.force("r", 1_001, now=False)
+    applied(leases, log, now_us)
+    armed, again = dict(leases.locks.items()), leases.due(log.table, now_us)
+    log.expire(*command[2:])
+
+    assert (armed, again, log.table.lookup("r")) == ({}, [], None)
