@@ -14,6 +14,9 @@ from raftlock.telemetry.exposition import Exposition
 if TYPE_CHECKING:
     from raftlock.server.node import Node
 
+CAUGHT_UP_US = 1_000_000
+"""A node has caught up when its table has all that the leader had committed so long ago."""
+
 
 class NodeHandlers:
     """What is asked of the node itself, whoever leads."""
@@ -22,6 +25,7 @@ class NodeHandlers:
         self._node = node
         self._exposition = exposition
         self._started_s = time.monotonic()
+        self._has_caught_up = False
 
     def add_to(self, router: web.UrlDispatcher) -> None:
         """Add the routes."""
@@ -37,7 +41,11 @@ class NodeHandlers:
         return answer({"status": "ok"})
 
     async def readyz(self, request: web.Request) -> web.Response:
-        """GET /readyz: requests that come here are served, here or by the leader that this node knows."""
+        """GET /readyz: requests that come here are served, here or by the leader that this node knows.
+
+        After a start also not before the node has caught up: until then it could not take over, and the next one must
+        not be stopped. If it falls behind later it stays ready, or load would take the followers out of a balancer.
+        """
         del request
         driver = self._node.driver
         if driver is None:
@@ -49,6 +57,11 @@ class NodeHandlers:
             raise Problem("unavailable", "this node is being stopped")
         if not driver.ready:
             raise Problem("unavailable", "this node knows no leader that serves")
+        if not self._has_caught_up:
+            since_us = time.monotonic_ns() // 1_000 - CAUGHT_UP_US
+            if not driver.serving and driver.applying.fresh_us < since_us:
+                raise Problem("unavailable", "this node is catching up after its start")
+            self._has_caught_up = True
         return answer({"status": "ready", "leader": driver.raft.leader_id})
 
     async def statusz(self, request: web.Request) -> web.Response:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import logging
+import time
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
@@ -203,13 +204,30 @@ async def test_a_node_that_is_being_stopped_is_not_ready(
     server: Server, stopping: bool, status: int
 ) -> None:
     """It hands over for up to a second, in which it takes no request: a balancer must know."""
-    driver = SimpleNamespace(ready=True, raft=SimpleNamespace(leader_id=1))
+    driver = SimpleNamespace(ready=True, serving=True, raft=SimpleNamespace(leader_id=1))
     vars(server.node).update(driver=driver, stopping=stopping)
 
     answered, _, said = await server.ask("GET", "/readyz")
 
     assert answered == status
     assert said.get("detail") == ("this node is being stopped" if stopping else None)
+
+
+async def test_a_node_that_was_started_is_ready_once_it_has_caught_up(server: Server) -> None:
+    """Who restarts node after node goes by this. It stays ready if it falls behind later: it passes requests on."""
+    applying = SimpleNamespace()
+    raft = SimpleNamespace(leader_id=1)
+    driver = SimpleNamespace(ready=True, serving=False, raft=raft, applying=applying)
+    vars(server.node).update(driver=driver, stopping=False)
+    now_us, hour_us = time.monotonic_ns() // 1_000, 3_600_000_000
+    answers = []
+
+    # Ahead of the clock, so that it is fresh however long the request takes.
+    for applying.fresh_us in (now_us - hour_us, now_us + hour_us, now_us - hour_us):
+        status, _, said = await server.ask("GET", "/readyz")
+        answers.append((status, said.get("detail")))
+
+    assert answers == [(503, "this node is catching up after its start"), (200, None), (200, None)]
 
 
 async def test_bearer_credentials_are_handed_on() -> None:
