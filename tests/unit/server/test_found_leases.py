@@ -42,7 +42,7 @@ def test_a_new_leader_knows_the_end_of_a_lease_that_runs_out_by_force() -> None:
 
 
 def test_a_new_leader_looks_at_the_table_seldom_though_some_lease_ends_every_second() -> None:
-    """One look at ten million leases takes a quarter of a minute: one after the other, they were all that it did (L5)."""
+    """One look at ten million leases takes many seconds: one after the other, they were all that it did (L5)."""
     log = Log(logged_renewal_ttl_ms=60_000)
     session = log.open(ttl_ms=300_000)
     for i in range(600):
