@@ -58,7 +58,7 @@ def takes_long_to_apply(state: RaftState, last: Index) -> bool:
     first = max(state.applied_index, state.log.base_index) + 1
     if last - first >= LATE_ENTRIES:
         return True
-    for entry in state.log.between(first, max(last, first - 1)):
+    for entry in state.log.between(first, last):
         size += len(entry.data)
         if size > LATE_BYTES:
             return True

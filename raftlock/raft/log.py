@@ -99,8 +99,8 @@ class Log:
         return tuple(found)
 
     def between(self, first: int, last: int) -> list[Entry]:
-        """Return entries `first` to `last`, both included."""
-        return list(self._read(first, last))
+        """Return entries `first` to `last`, both included: none if `last` lies before `first`."""
+        return list(self._read(first, last)) if first <= last else []
 
     def append(self, entry: Entry) -> None:
         """Add the entry after the last one."""

@@ -73,7 +73,8 @@ class Twins:
     def compare_part(self, first: int, last: int) -> None:
         """Check what is said of a range that the log holds."""
         log, part = self.log, self.plain[first : last + 1]
-        assert (log.between(first, last), log.between(first, first - 1)) == (part, [])
+        assert log.between(first, last) == part
+        assert not any(log.between(first, before) for before in (0, first // 2, first - 1))
         fit = sum(size <= 1_400 for size in accumulate(len(e.data) for e in part))
         assert log.slice(first, len(part), 1_400) == tuple(part[:fit])
         size = sum(map(entry_size, part))
