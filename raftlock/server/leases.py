@@ -168,8 +168,11 @@ class Leases:
         # Who renews a lease that an administrator lets run out is told what is left of it, and arms nothing by that.
         if not grant.ttl_ms or grant.offer or grant.state is GrantState.ENDING:
             return 0
-        from_us = grant.stamp_us if table.is_logged_class(grant) else self._elected_us
-        return from_us + grant.ttl_ms * 1_000
+        return self._counts_from_us(table, grant) + grant.ttl_ms * 1_000
+
+    def _counts_from_us(self, table: LockTable, grant: Grant | Lease) -> int:
+        """Return from when a lease counts that a new leader finds: its last logged renewal (L6), else the election (L5)."""
+        return grant.stamp_us if table.is_logged_class(grant) else self._elected_us
 
     def _arm_grant(
         self, table: LockTable, grant: Grant, now_us: int, *, after_failover: bool
@@ -183,11 +186,7 @@ class Leases:
                 grant.token, grant.resource, now_us + min(lease_ms, OFFER_MS_MAX) * 1_000
             )
         elif lease_ms:
-            # A logged lease ends at the stamp of its last logged renewal + ttl, however many failovers (L6); an
-            # unlogged one gets its full ttl from the election (L5), or from the stamp of the entry that just set it.
-            from_us = grant.stamp_us
-            if after_failover and not table.is_logged_class(grant):
-                from_us = now_us
+            from_us = self._counts_from_us(table, grant) if after_failover else grant.stamp_us
             self.locks.shorten(grant.token, grant.resource, from_us + lease_ms * 1_000)
 
     # what apply did

@@ -193,7 +193,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a lease that counts from its grant after a failover",
         breaks="renewals that no log knows of are forgotten (L5)",
-        edits=(Edit(f"{_LEASES}._found_us", "else self._elected_us", "else grant.stamp_us"),),
+        edits=(Edit(f"{_LEASES}._counts_from_us", "else self._elected_us", "else grant.stamp_us"),),
     ),
     Mutant(
         name="a renewal that re-arms nothing",
