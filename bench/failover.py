@@ -147,6 +147,7 @@ def measure(
                 # Without it a node that is started again has no log to apply, and may lead at once.
                 load = closed_loop(system, running, WORKLOADS["pipelined"], options.full)
                 unmeasured(system, uvloop.run(load))
+                time.sleep(options.rest or 0)
                 for fault in names:
                     if isinstance(system, PySyncObj) and fault != "kill":
                         print(f"{name} {fault}: left out, {INSIDE}")
@@ -262,6 +263,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--full", type=positive, default=20.0, metavar="SECONDS",
         help="of full load before the first fault: so long is the log that a restarted node applies (default: 20)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--rest", type=positive, metavar="SECONDS",
+        help="without load between that and the first fault, in which nodes may save their tables (default: none)",
     )  # fmt: skip
     parser.add_argument(
         "--held", type=count, metavar="LOCKS",
