@@ -208,8 +208,9 @@ SETTINGS = (
         low=1 << 12,
         high=1 << 40,
         default=128 << 20,
-        doc="Bytes of log after which a snapshot is saved: from an eighth of it on while snapshots are small. A whole "
-        "one waits for a quarter of the last one, if that is more. Half of this size stays in memory for members that are late.",
+        doc="Bytes of log after which a snapshot is saved: from an eighth of it on while snapshots are small, or "
+        "the log grows slowly. A whole one waits for a quarter of the last one, if that is more. Half of this size stays in "
+        "memory for members that are late.",
     ),
     Setting(
         name="audit",

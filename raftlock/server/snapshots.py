@@ -27,9 +27,14 @@ LATE_FACTOR = 4
 AWAY_US = 10_000_000
 """A member that was not heard for so long does not catch up. One that loads a snapshot answers late."""
 SMALL_TABLE_FACTOR = 16
-SMALL_TABLE_SHARE = 8
+EARLIEST_SHARE = 8
 """A small table is saved when the log is 16 times its size, but not before an eighth of the log's bound. That costs next to
 nothing, and a node that starts has little to apply: two of three that did so for seconds left the cluster without service."""
+CALM_US = 10_000_000
+CALM_SHARE = 16
+"""A node is calm when its log needs so long to grow by a sixteenth of its bound. It has time to spare then, and saves a large table
+as early as a small one: else what a burst has left would wait for hours, and each start would apply it again. Not sooner: a million
+locks take as long to save, and load that comes back meanwhile pays for it."""
 STAGGER = 16
 """A node saves up to three sixteenths earlier, by its id: the same log would else have all nodes at it at the same moment."""
 PAUSE_US = 25_000
@@ -38,10 +43,11 @@ PACED_SHARE = 4
 they take all that a busy node has to spare, and its clients wait until the last one is done."""
 
 
-def log_size_due(log_size_max: int, last_size: int) -> int:
+def log_size_due(log_size_max: int, last_size: int, *, increment: bool, calm: bool) -> int:
     """Return after how many bytes of log the next snapshot is saved, the last one having written `last_size` bytes."""
-    early = max(log_size_max // SMALL_TABLE_SHARE, last_size * SMALL_TABLE_FACTOR, 1)
-    return max(min(early, log_size_max), last_size // LOG_SHARE)
+    worth = 0 if calm else last_size * SMALL_TABLE_FACTOR
+    due = min(max(log_size_max // EARLIEST_SHARE, worth, 1), log_size_max)
+    return due if increment else max(due, last_size // LOG_SHARE)
 
 
 def _catches_up(peer: PeerView) -> bool:
@@ -74,6 +80,9 @@ class Snapshots:
         self._auditing = auditing
         self._log_size_max = log_size_max
         self._log_size = 0
+        self._step: int | None = None
+        self._step_us = 0
+        """How many sixteenths of its bound the log has, and since when."""
         self._covered_size = self._uncut_size = 0
         """Of the log that the last snapshot stands for, and of that which stays because there was no room for one."""
         self._last_size = self._file_size = newest.size if newest is not None else 0
@@ -146,26 +155,30 @@ class Snapshots:
         self, table: LockTable, applied_index: Index, now_us: int
     ) -> SaveSnapshotJob | None:
         """Return the next part to save; begin a snapshot when the log has grown enough."""
+        step = self._log_size * CALM_SHARE // self._log_size_max
+        if step != self._step:
+            self._step, self._step_us = step, now_us
         if self._part_under_way or now_us < self._next_us:
             return None
         if self._stream is None:
             # What found no room is tried again without a new entry. A second snapshot of an index would put other bytes
             # under the name that consensus knows.
-            if applied_index <= self._saved_index or not self._is_due(table):
+            if applied_index <= self._saved_index or not self._is_due(table, now_us):
                 return None
             self._begin(table, applied_index)
         paced = self._log_size_max // PACED_SHARE + 1
         self._next_us = now_us + PAUSE_US * max(0, paced - self._log_size) // paced
         return self._part()
 
-    def _is_due(self, table: LockTable) -> bool:
+    def _is_due(self, table: LockTable, now_us: int) -> bool:
         """Return whether to begin one now. Leave `_base` only if it is to be an increment."""
-        due = log_size_due(self._log_size_max, self._last_size)
-        if not self._has_grown(min(due, self._log_size_max)) or self._waits_for_member():
+        sizes, calm = (self._log_size_max, self._last_size), now_us - self._step_us >= CALM_US
+        due = log_size_due(*sizes, increment=True, calm=calm)
+        if not self._has_grown(due) or self._waits_for_member():
             return False
         if self._base is not None and not increment_pays(table, self._base.size):
             self._base = None
-        return self._base is not None or self._has_grown(due)
+        return self._has_grown(log_size_due(*sizes, increment=self._base is not None, calm=calm))
 
     def _has_grown(self, size: int) -> bool:
         return self._log_size * STAGGER >= size * self._sixteenths
@@ -176,7 +189,7 @@ class Snapshots:
         Under load it would then begin anew again and again. What it would be sent is the whole file, however small
         the increments are, so that is the measure.
         """
-        due = log_size_due(self._log_size_max, self._file_size)
+        due = log_size_due(self._log_size_max, self._file_size, increment=False, calm=False)
         if self._room_changed or self._log_size >= due * LATE_FACTOR:
             return False
         peers = self._peers()

@@ -23,7 +23,7 @@ from raftlock_wire.ids import Index, NodeId
 from tests.unit.locks.test_increments import every_table_is_large, holding, increment_of
 from tests.unit.locks.test_snapshot import chunks_of
 from tests.unit.server.test_jobs_no_room import FIRST, runner
-from tests.unit.server.test_small_parts import entry, saved
+from tests.unit.server.test_saving import entry, saved
 
 __all__ = ["every_table_is_large"]
 
