@@ -29,6 +29,15 @@ def of_size(size: int) -> SnapshotMeta:
     return SnapshotMeta(Index(0), Term(3), 0, 0, b"", size, b"h")
 
 
+def of_several_parts() -> Log:
+    """Return a table whose snapshot is more than two parts."""
+    log = Log()
+    session = log.open()
+    for slot in range(1_500):
+        log.acquire(session, f"r{slot}", slot=slot, metadata={"k": "v" * 300})
+    return log
+
+
 def saved(snapshots: Snapshots, table: LockTable, index: int) -> list[SaveSnapshotJob]:
     """Take all parts of a snapshot, the changes between them included."""
     jobs = []
@@ -211,10 +220,7 @@ def test_a_snapshot_is_named_by_the_entry_before_it() -> None:
 
 def test_a_large_snapshot_goes_in_parts_one_at_a_time() -> None:
     """Each is what a turn may spend; the next is made when the one before is on the disk; together they load."""
-    log = Log()
-    session = log.open()
-    for slot in range(1_500):
-        log.acquire(session, f"r{slot}", slot=slot, metadata={"k": "v" * 300})
+    log = of_several_parts()
     snapshots = Snapshots(
         log_size_max=1, membership=members_of(1), auditing=Auditing(on=False), effects=Effects()
     )
@@ -303,10 +309,7 @@ def test_a_part_of_small_things_is_bounded_by_its_work(what: str) -> None:
 
 def test_an_installed_snapshot_ends_the_one_under_way() -> None:
     """Its table is gone; the log counts from the installed one on."""
-    log = Log()
-    session = log.open()
-    for slot in range(1_500):
-        log.acquire(session, f"r{slot}", slot=slot, metadata={"k": "v" * 300})
+    log = of_several_parts()
     snapshots = Snapshots(
         log_size_max=1, membership=members_of(1), auditing=Auditing(on=False), effects=Effects()
     )
