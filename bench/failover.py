@@ -31,8 +31,12 @@ from bench.peers.footing import closed_loop, leader_first, leader_of, unmeasured
 from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.peers.zookeeper import ZooKeeper
+from bench.process import statuses
 from bench.report import NoResult, add_common, count, machine_line, positive, table, write
+from bench.steady_load import beside
 from bench.throughput import WORKLOADS
+from bench.waiting import within
+from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 
 HELP = "strike the leader under load (kill -9, SIGSTOP, a cut network): gaps, and every promise checked"
 OURS = "raftlock"
@@ -46,6 +50,7 @@ INSIDE = "its clients live in the nodes: those of the leader stand still with it
 CLIENTS = 8
 WARM_UP_S = 1.0
 SERVED_WITHIN_S = 30.0
+CAUGHT_UP_WITHIN_S = 120.0
 HELD_S = 1.5
 """How long a fault lasts at least; longer until every client is served again."""
 BETWEEN_S = (0.5, 1.5)
@@ -61,6 +66,18 @@ async def _served(probe: Probe, struck_at: float) -> None:
         await asyncio.sleep(POLL_S)
 
 
+async def _caught_up(running: Running) -> None:
+    """Return when each raftlock node has applied nearly all that any knows to be committed."""
+    async with within(CAUGHT_UP_WITHIN_S, "all nodes to catch up"):
+        while True:
+            nodes = (await statuses(running.addresses)).values()
+            if len(nodes) == len(running.addresses):
+                committed = max(node.commit_index for node in nodes)
+                if all(committed - node.applied_index <= PROMOTE_BEHIND_MAX for node in nodes):
+                    return
+            await asyncio.sleep(POLL_S)
+
+
 async def struck(
     system: Replicated,
     running: Running,
@@ -71,9 +88,14 @@ async def struck(
     clients: int = CLIENTS,
     seed: int = 1,
     until: float | None = None,
+    catch_up: bool = False,
 ) -> dict[str, Any]:
-    """Strike the leader (or all nodes at once) some times under load. Begin none after `until`, but the first."""
+    """Strike the leader (or all nodes at once) some times under load. Begin none after `until`, but the first.
+
+    With `catch_up`, for raftlock, a fault is over only when the node has applied its log again.
+    """
     probe, rng, faults, returns = Probe(), random.Random(seed), list[Struck](), list[Struck]()
+    caught_up_s: list[float] = []
     load = asyncio.create_task(system.acquire_all_the_time(running, probe, clients))
     try:
         await asyncio.sleep(WARM_UP_S)
@@ -99,6 +121,9 @@ async def struck(
             for number in hit:
                 fault.heal(running, number)
             await leader_of(system, running)
+            if catch_up:
+                await _caught_up(running)
+                caught_up_s.append(round(time.monotonic() - healed, 2))
             await _served(probe, time.monotonic())
             over = time.monotonic()
             # What a node does to the others as it comes back is no part of the time until they served again.
@@ -110,7 +135,8 @@ async def struck(
         load.cancel()
         await asyncio.gather(load, return_exceptions=True)
     to_wall = time.time() - time.monotonic()
-    return summary(probe, faults, returns) | {"struck_at": [one.at + to_wall for one in faults]}
+    times_of = {"struck_at": [one.at + to_wall for one in faults], "caught_up_s": caught_up_s}
+    return summary(probe, faults, returns) | times_of
 
 
 async def _hold(system: Raftlock, running: Running, number: int) -> None:
@@ -160,8 +186,12 @@ def measure(
                         victims=options.victims,
                         clients=options.clients,
                         seed=options.seed,
+                        catch_up=options.catch_up and name == OURS,
                     )
-                    one = results[name][fault] = uvloop.run(measured)
+                    rate = options.beside if name == OURS else None
+                    with beside(running.addresses, rate) as carried:
+                        one = results[name][fault] = uvloop.run(measured)
+                    one |= carried
                     if isinstance(system, Raftlock):
                         events = logged(folder / name, OF_FAILOVER)
                         one["said"] = [following(events, at, HELD_S) for at in one["struck_at"]]
@@ -179,6 +209,10 @@ def line(system: str, fault: str, one: dict[str, Any]) -> str:
         f"{system} {fault}: {one['faults']} times; a client's gap median {one['gap_median_ms']:.0f} ms, "
         f"max {one['gap_max_ms']:.0f} ms"
     )
+    if "beside_per_second" in one:
+        text += f"; the load beside it did {one['beside_per_second']:,} op/s"
+    if took := one.get("caught_up_s"):
+        text += f"; a node caught up in {statistics.median(took):.1f} s, max {max(took):.1f}"
     if "said" in one:
         longest = [max(gaps, default=0.0) for gaps in one["gaps_ms"]].index(one["gap_max_ms"])
         text += f"; after that fault: {', '.join(one['said'][longest]) or 'nothing was logged'}"
@@ -271,6 +305,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--held", type=count, metavar="LOCKS",
         help="idle locks in raftlock's table, which each new leader has to look through (default: none)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--beside", type=positive, metavar="RATE",
+        help="operations a second on raftlock all the while, by an open loop that follows the leader (default: none)",
+    )  # fmt: skip
+    parser.add_argument(
+        "--catch-up", action="store_true",
+        help="strike raftlock again only when the last node has applied its log (default: as soon as it answers)",
     )  # fmt: skip
     parser.add_argument("--clients", type=count, default=CLIENTS, help=f"default: {CLIENTS}")
     parser.add_argument("--seed", type=int, default=1, help="of the pauses (default: 1)")

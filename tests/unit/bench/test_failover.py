@@ -73,6 +73,23 @@ def test_the_collector_passes_over_what_clients_kept_before_a_fault(
     assert looked_at == [False, False]
 
 
+def test_the_next_fault_can_wait_for_a_node_to_catch_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Not while it is silent, nor while it knows of no more than it has applied, nor while it applies."""
+    leader = Mock(commit_index=5_000, applied_index=5_000)
+    returning = [(100, 100), (5_000, 4_000), (5_000, 4_990)]
+    looks = [{"a": leader}] + [
+        {"a": leader, "b": Mock(commit_index=known, applied_index=applied)}
+        for known, applied in returning
+    ]
+    statuses = AsyncMock(side_effect=looks)
+    monkeypatch.setattr(failover, "statuses", statuses)
+    monkeypatch.setattr(failover, "POLL_S", 0)
+
+    asyncio.run(failover._caught_up(Mock(addresses=["a", "b"])))
+
+    assert statuses.await_count == len(looks)
+
+
 def test_a_table_that_is_smaller_than_asked_for_is_not_measured(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
