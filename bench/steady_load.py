@@ -1,7 +1,8 @@
 """An open loop that follows the leader from fault to fault: what the other users of a cluster do meanwhile.
 
 It is a process of its own, or its work would pass for gaps of the clients that are measured. It ends when its standard
-input does, so also with a run that is killed. What was in flight at a fault is given up, and its locks expire.
+input does, so also with a run that is killed. It keeps its sessions and repeats what was in flight, as a client does:
+new sessions would leave the old ones' locks and outcomes in the table, which would grow with each fault.
 """
 
 import asyncio
@@ -15,14 +16,38 @@ from pathlib import Path
 
 import uvloop
 
-from bench.open_loop import OpenTally, open_loop
+from bench.open_loop import OpenConnection, OpenLoop, OpenTally, slots_each
 from bench.report import NoResult
 from raftlock.client import NodeStatus, Unavailable
+from raftlock.client.arguments import host_and_port
 from raftlock.client.connection import fetch_status
+from raftlock.client.lean import REPEAT_AFTER_S
 
 CONNECTIONS = 8
 POLL_S = 0.05
 STATUS_TIMEOUT_S = 1.0
+
+
+class Roaming(OpenConnection):
+    """A session whose slots outlive its connections."""
+
+    def lost(self) -> None:
+        """Keep the slots as they are, for the next node."""
+
+    async def move_to(self, endpoint: str) -> None:
+        """Go on at a node, and repeat what has no answer. Nothing may be sent meanwhile. Raise OSError if it is not there."""
+        if self._transport is not None:
+            self._transport.abort()
+        # The old connection ends meanwhile, and what waited to be repeated goes nowhere: it would be sent twice.
+        await asyncio.sleep(REPEAT_AFTER_S if self._to_repeat else 0)
+        self._buffer.clear()
+        loop = asyncio.get_running_loop()
+        self.opened = loop.create_future()
+        await loop.create_connection(lambda: self, *host_and_port(endpoint))
+        await self.opened
+        self.keep_alive()
+        for slot in set(range(len(self._names))).difference(self.free):
+            self.repeat(self._request(slot))
 
 
 class SteadyLoad:
@@ -31,6 +56,9 @@ class SteadyLoad:
     def __init__(self, endpoints: Sequence[str], rate: float) -> None:
         self._endpoints = endpoints
         self._rate = rate
+        self._tally = OpenTally()
+        slots = slots_each(rate, CONNECTIONS)
+        self._sessions = [Roaming(number, slots, self._tally) for number in range(CONNECTIONS)]
         self.answered = 0
         """Operations that were done; all are counted once `run` has returned."""
 
@@ -40,6 +68,8 @@ class SteadyLoad:
             following = group.create_task(self._follow())
             await over
             following.cancel()
+        for session in self._sessions:
+            session.close()
 
     async def _follow(self) -> None:
         # A leader that is stopped or cut off refuses nothing: only the others can tell that it is time to move.
@@ -69,21 +99,19 @@ class SteadyLoad:
         return found.pop().result()
 
     async def _load(self, endpoint: str) -> None:
-        """Begin anew whenever the loop gives up, or the node cannot be reached."""
+        """Begin anew whenever the loop gives up, or the node cannot be reached. What was due and not yet sent is dropped."""
+        tally = self._tally
         while True:
-            tally = OpenTally()
             try:
-                await open_loop(
-                    endpoint,
-                    rate=self._rate,
-                    connections=CONNECTIONS,
-                    seconds=math.inf,
-                    tally=tally,
-                )
-            except (OSError, TimeoutError):
+                for session in self._sessions:
+                    await session.move_to(endpoint)
+                await OpenLoop(list(self._sessions), tally, self._rate).run(math.inf)
+            except OSError:
                 await asyncio.sleep(POLL_S)
             finally:
                 self.answered += len(tally.latencies)
+                del tally.latencies[:], tally.intended[:]
+                tally.backlog_max = 0
 
 
 @contextlib.contextmanager
