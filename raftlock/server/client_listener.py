@@ -1,8 +1,9 @@
 """What happens to the connections of the client port, told to the node.
 
-It owns why one is turned away for what it does. It must not know what a frame says.
+It owns how one is turned away, and why for what it does or does not. It must not know what a frame says.
 """
 
+import asyncio
 from typing import TYPE_CHECKING
 
 from raftlock.server.clients import goodbye
@@ -32,8 +33,35 @@ class ClientListener:
         self._node.complain(address, "tls", why)
 
     def connected(self, connection: Connection) -> None:
-        """See ConnectionHandler."""
-        self._node.client_connected(connection)
+        """Let a client in, and close what says no hello in time."""
+        reason, why = self._node.unwelcome()
+        if why:
+            self._refuse(connection, reason, why)
+            return
+        self._node.attach(connection)
+        self._node.meter.connections_accepted += 1
+        asyncio.get_running_loop().call_later(
+            limits.HELLO_TIMEOUT_MS / 1_000, self._check_hello, connection
+        )
+
+    def _refuse(self, connection: Connection, reason: str, why: str) -> None:
+        self._node.meter.connections_refused += 1
+        self._node.complain(connection.address, reason, why)
+        connection.send(goodbye("refused", why))
+        if self._node.is_full:
+            # At once: one that lingers would take the descriptor that is missing.
+            connection.hang_up()
+        else:
+            connection.close()
+
+    def _check_hello(self, connection: Connection) -> None:
+        assert self._node.driver is not None
+        origin = self._node.driver.clients.local.get(connection.tag)
+        if origin is not None and not origin.greeted:
+            why = f"no hello within {limits.HELLO_TIMEOUT_MS} ms"
+            self._node.complain(connection.address, "no_hello", why)
+            connection.send(goodbye("hello", why))
+            connection.close()
 
     def received(self, connection: Connection, payload: bytes) -> None:
         """Take a frame; after the first one, which is a hello or the last, frames may be large."""

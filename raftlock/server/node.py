@@ -16,7 +16,6 @@ from raftlock.server.alarm import Alarm
 from raftlock.server.audit_threads import AuditThreads
 from raftlock.server.certificates import Certificates
 from raftlock.server.client_listener import ClientListener
-from raftlock.server.clients import goodbye
 from raftlock.server.complaints import Complaints
 from raftlock.server.config import ServerConfig
 from raftlock.server.disk_thread import DiskThread
@@ -29,12 +28,12 @@ from raftlock.server.jobs import Job
 from raftlock.server.listening import listen
 from raftlock.server.membership_store import NodeStore
 from raftlock.server.meter import Meter, TimedRunner
+from raftlock.server.peer_listener import PeerListener
 from raftlock.server.peers import Peers
 from raftlock.server.shipped_file import ShippedFile
 from raftlock.server.shipping import Shipping, shipper_command
 from raftlock.telemetry import logs
 from raftlock.transport.connections import Connection
-from raftlock_wire import limits
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
 
@@ -92,7 +91,8 @@ class Node:
         self._connections_max = connections_max(tls=bool(config.tls_cert))
         self.complaints = Complaints()
         self._peers = Peers(self, store, jitter=self._rng.random)
-        self._clients = ClientListener(self)
+        self._peer_listener = PeerListener(self, store, self._peers)
+        self._client_listener = ClientListener(self)
         self.meter = Meter()
         self._elections = Elections()
         self.runner: TimedRunner | None = None
@@ -108,16 +108,16 @@ class Node:
         peer_server = await listen(
             "peer_address",
             *self._config.listen(self._config.peer_address),
-            self._peers.incoming,
+            self._peer_listener.incoming,
             tls=self.certificates.for_members,
-            refused=self._peers.without_tls,
+            refused=self._peer_listener.without_tls,
         )
         client_server = await listen(
             "client_address",
             *self._config.listen(self._config.client_address),
-            self._clients.incoming,
+            self._client_listener.incoming,
             tls=self.certificates.for_clients,
-            refused=self._clients.without_tls,
+            refused=self._client_listener.without_tls,
         )
         try:
             if self._http is not None:
@@ -145,6 +145,7 @@ class Node:
             if self._http is not None:
                 await self._http.stop()
             await self._peers.stop()
+            self._peer_listener.close()
             if self._disk is not None and self._failure is None:
                 self._disk.stop()
             if self.audit_threads is not None:
@@ -340,9 +341,14 @@ class Node:
         """Return whether the node lets nobody in any more, because it is being stopped."""
         return self._stopping
 
+    @property
+    def is_full(self) -> bool:
+        """Return whether as many clients are attached as there are descriptors for."""
+        return len(self._connections) >= self._connections_max
+
     def attach(self, port: ClientPort) -> str:
         """Let a client in. Return why not, or empty text."""
-        _, why = self._unwelcome()
+        _, why = self.unwelcome()
         if why or self._driver is None:
             return why
         port.tag = self._next_conn_id
@@ -351,41 +357,15 @@ class Node:
         self._driver.client_opened(port.tag, port.address, port.principal)
         return ""
 
-    def _unwelcome(self) -> tuple[str, str]:
+    def unwelcome(self) -> tuple[str, str]:
         """Return why no client is let in now: the reason that is counted, and the same in words. Empty if one is."""
         if self._driver is None:
             return "no_cluster", "this node has no cluster yet"
         if self._stopping:
             return "stopping", "this node is being stopped"
-        if len(self._connections) >= self._connections_max:
+        if self.is_full:
             return "limit", f"more than {self._connections_max} connections"
         return "", ""
-
-    def client_connected(self, connection: Connection) -> None:
-        """Let a client in, and close what says no hello in time."""
-        reason, _ = self._unwelcome()
-        why = self.attach(connection)
-        if why:
-            self.meter.connections_refused += 1
-            self.complain(connection.address, reason, why)
-            connection.send(goodbye("refused", why))
-            if len(self._connections) >= self._connections_max:
-                # At once: one that lingers would take the descriptor that is missing.
-                connection.hang_up()
-            else:
-                connection.close()
-            return
-        self.meter.connections_accepted += 1
-        self._loop.call_later(limits.HELLO_TIMEOUT_MS / 1_000, self._check_hello, connection)
-
-    def _check_hello(self, connection: Connection) -> None:
-        assert self._driver is not None
-        origin = self._driver.clients.local.get(connection.tag)
-        if origin is not None and not origin.greeted:
-            why = f"no hello within {limits.HELLO_TIMEOUT_MS} ms"
-            self.complain(connection.address, "no_hello", why)
-            connection.send(goodbye("hello", why))
-            connection.close()
 
     def client_frame(self, connection: ClientPort, payload: bytes) -> None:
         """Take a client's frame."""

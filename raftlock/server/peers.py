@@ -1,6 +1,7 @@
 """The links between members: each node calls each other one, and speaks on its own call (decision 13).
 
-It owns the hellos on both ends and which connection belongs to which member. It must not know what members say.
+It owns whom this node calls, and where, and which connection belongs to which member. It must not know what members say,
+nor who may be let in: that is `peer_listener`.
 """
 
 import asyncio
@@ -13,7 +14,6 @@ from typing import TYPE_CHECKING
 from raftlock.server import handshake
 from raftlock.server.membership_store import NodeStore
 from raftlock.transport.connections import Connection, Link
-from raftlock.transport.frames import why_too_large
 from raftlock.transport.tls import why_of
 from raftlock_wire import limits
 from raftlock_wire.errors import BadFrame, FrameTooLarge
@@ -31,8 +31,6 @@ TWICE_MANY, TWICE_S = 10, 10.0
 """A member that takes the place of its own call so often within this time is two processes, which cut each other off."""
 CALLED_BACK_S = 2.0
 """Who has taken a call, and has not called back after so long, may look for this node where it is not."""
-CLAIMED_S = 5.0
-"""An empty node is claimed by a cluster for so long after a call. Its members call several times a second."""
 UNREAD = "it does not read what it is sent"
 SILENT = f"its host is silent for {limits.PEER_SILENCE_MS} ms"
 
@@ -47,7 +45,6 @@ class Peers:
         self._links: dict[NodeId, Link] = {}
         self._out: dict[NodeId, Connection] = {}
         self._in: dict[NodeId, Connection] = {}
-        self._open: dict[Connection, None] = {}
         self._followed: tuple[Membership, Membership] | None = None
         self._members: dict[NodeId, Member] = {}
         """Whom this node calls, by id."""
@@ -65,8 +62,6 @@ class Peers:
         """Of those who called."""
         self._cut_off: dict[NodeId, deque[float]] = {}
         """When members called again while their last call stood."""
-        self._claimed = ("", 0.0)
-        """The cluster whose members took this empty node for one that they know, and until when that counts."""
 
     # the members
 
@@ -147,12 +142,10 @@ class Peers:
                 self._in[peer].abort()
 
     async def stop(self) -> None:
-        """Close everything."""
+        """End our calls."""
         # A member may call meanwhile whom this node does not know yet, and is called back.
         for link in list(self._links.values()):
             await link.stop()
-        for connection in list(self._open):
-            connection.close()
 
     def send(self, peer: NodeId, payload: bytes) -> bool:
         """Send to a member over our link to it. Lost if there is none (False): consensus sends again."""
@@ -174,6 +167,11 @@ class Peers:
         connection = self._in.get(peer)
         if connection is not None:
             connection.abort()
+
+    def complain(self, event: str, address: str, reason: str, why: str) -> None:
+        """Count and log that a caller is turned away (`peer_refused`), or a link is given up (`peer_lost`)."""
+        self._node.meter.peers_refused[reason] += 1
+        self._node.complaints.say(event, address=address, reason=reason, why=why)
 
     @property
     def addresses(self) -> dict[NodeId, str]:
@@ -222,14 +220,10 @@ class Peers:
             self._told_configured ^= {peer}
             connection.abort()
 
-    def call_given_up(self, connection: Connection, reason: str, why: str) -> None:
-        """Learn that our link is given up for what the member does, or does not."""
-        self._give_up("peer_lost", connection, reason, why)
-
     def call_lost(self, connection: Connection, peer: NodeId) -> None:
         """Learn that our link to a member is gone."""
         if connection.timed_out:
-            self._give_up("peer_lost", connection, "silent", SILENT)
+            self.complain("peer_lost", connection.address, "silent", SILENT)
         if self._out.get(peer) is connection:
             del self._out[peer]
             self._node.peer_lost(peer)
@@ -239,79 +233,13 @@ class Peers:
 
     # their calls
 
-    def incoming(self) -> Connection:
-        """Make the protocol of a call that comes in."""
-        return Connection(
-            self,
-            frame_size_max=limits.HELLO_FRAME_SIZE_MAX,
-            close_backlog_size=limits.WRITE_BUFFER_CLOSE_SIZE,
-            silence_ms=limits.PEER_SILENCE_MS,
-        )
+    @property
+    def caller_count(self) -> int:
+        """Return how many members' calls stand."""
+        return len(self._in)
 
-    def without_tls(self, address: str, why: str) -> None:
-        """Learn of a caller who did not come through the TLS handshake."""
-        self._node.meter.peers_refused["tls"] += 1
-        self._node.complaints.say("peer_refused", address=address, reason="tls", why=why)
-
-    def connected(self, connection: Connection) -> None:
-        """Let a caller say who it is, and close what does not in time."""
-        self._open[connection] = None
-        if len(self._open) - len(self._in) > limits.PEER_CALLERS_MAX:
-            self._turn_away(connection, "limit", f"more than {limits.PEER_CALLERS_MAX} callers")
-            return
-        asyncio.get_running_loop().call_later(
-            limits.HELLO_TIMEOUT_MS / 1_000, self._check_hello, connection
-        )
-
-    def _check_hello(self, connection: Connection) -> None:
-        if connection in self._open and not connection.tag:
-            self._turn_away(connection, "no_hello", f"no hello within {limits.HELLO_TIMEOUT_MS} ms")
-
-    def _turn_away(self, connection: Connection, reason: str, why: str) -> None:
-        self._give_up("peer_refused", connection, reason, why)
-        connection.abort()
-
-    def _give_up(self, event: str, connection: Connection, reason: str, why: str) -> None:
-        self._node.meter.peers_refused[reason] += 1
-        self._node.complaints.say(event, address=connection.address, reason=reason, why=why)
-
-    def received(self, connection: Connection, payload: bytes) -> None:
-        """See ConnectionHandler."""
-        if connection.tag:
-            self._node.peer_frame(connection, NodeId(connection.tag), payload)
-            return
-        try:
-            message = handshake.decode(payload)
-        except BadFrame as error:
-            self._turn_away(connection, "bad_frame", str(error))
-            return
-        match message:
-            case None:
-                self._tell(connection)
-            case handshake.BootstrapSet():
-                self._set(connection, message)
-            case handshake.PeerHello():
-                self._accept(connection, message)
-            case handshake.AuditAsk():
-                self._audit_asked(connection, message)
-            case _:
-                self._turn_away(
-                    connection, "bad_frame", "its first frame is none that opens a call"
-                )
-
-    def refused(self, connection: Connection, error: FrameTooLarge) -> None:
-        """See ConnectionHandler."""
-        self._turn_away(connection, "frame_too_large", why_too_large(error))
-
-    def unread(self, connection: Connection) -> None:
-        """See ConnectionHandler."""
-        self._give_up("peer_lost", connection, "unread", UNREAD)
-
-    def disconnected(self, connection: Connection) -> None:
-        """See ConnectionHandler."""
-        if connection.timed_out:
-            self._give_up("peer_lost", connection, "silent", SILENT)
-        self._open.pop(connection, None)
+    def caller_lost(self, connection: Connection) -> None:
+        """Learn that a call is gone that came in, whoever it was."""
         peer = NodeId(connection.tag)
         if peer != NO_NODE and self._in.get(peer) is connection:
             del self._in[peer]
@@ -320,93 +248,8 @@ class Peers:
             if self._introduced.pop(peer, None) is not None:
                 self._call_members()
 
-    def _tell(self, connection: Connection) -> None:
-        store, config = self._store, self._node.config
-        connection.send(
-            handshake.encode(
-                handshake.BootstrapTell(
-                    store.node_id,
-                    store.incarnation,
-                    store.cluster_id or "",
-                    config.peer_address,
-                    config.client_address,
-                )
-            )
-        )
-
-    def _set(self, connection: Connection, message: handshake.BootstrapSet) -> None:
-        store = self._store
-        why = handshake.refuse_first(
-            message.first_membership,
-            message.cluster_id,
-            node_id=store.node_id,
-            incarnation=store.incarnation,
-            cluster_id=store.cluster_id,
-        )
-        why = why or self._bootstrap(message)
-        connection.send(handshake.encode(handshake.BootstrapDone(not why, why)))
-
-    def _bootstrap(self, message: handshake.BootstrapSet) -> str:
-        """Take a first membership, unless another cluster has this node. Return why not, or empty text.
-
-        A member with an emptied disk would make a cluster of its own, and grant what the others have granted: clients
-        that know the addresses of all come to either.
-        """
-        cluster_id, until_s = self._claimed
-        if message.cluster_id != cluster_id and asyncio.get_running_loop().time() < until_s:
-            return (
-                f"cluster {cluster_id} counts it as a member, with the data that it had: `raftlock members remove "
-                f"{self._store.node_id}` there and then `raftlock members add`, or stop that cluster's nodes first"
-            )
-        return self._node.bootstrap(message)
-
-    def _audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> None:
-        """Let a member that lacks a part of the audit have it: one a connection, which is no link of consensus."""
-        driver = self._node.driver
-        if driver is None:
-            connection.abort()
-            return
-        callee = self._store.callee(driver.raft.membership, driver.raft.committed_membership)
-        refusal = handshake.judge_ask(ask, callee)
-        if refusal is not None:
-            self._turn_away(connection, *refusal)
-        elif not self._node.audit_asked(connection, ask):
-            connection.abort()
-
-    def _accept(self, connection: Connection, hello: handshake.PeerHello) -> None:
-        store, driver = self._store, self._node.driver
-        if driver is None and store.cluster_id is not None:
-            # The port listens a moment before this node takes part: the caller tries again.
-            connection.abort()
-            return
-        known = (
-            (Membership(), Membership())
-            if driver is None
-            else (driver.raft.membership, driver.raft.committed_membership)
-        )
-        refusal = handshake.judge_hello(hello, store.callee(*known))
-        if refusal is not None and store.cluster_id is None and refusal.reason == "membership":
-            self._claimed = (hello.cluster_id, asyncio.get_running_loop().time() + CLAIMED_S)
-        if refusal is None and store.cluster_id is None:
-            why = self._bootstrap(
-                handshake.BootstrapSet(
-                    hello.cluster_id,
-                    hello.first_membership,
-                    hello.logged_renewal_ttl_ms,
-                    hello.audit_full,
-                )
-            )
-            refusal = handshake.Refusal("membership", why) if why else None
-        why = "" if refusal is None else refusal.why
-        removed = refusal is not None and refusal.reason == handshake.REMOVED
-        answer = handshake.HelloAnswer(
-            not why, why, store.incarnation, self._node.version_max, removed
-        )
-        connection.send(handshake.encode(answer))
-        if refusal is not None:
-            self._give_up("peer_refused", connection, *refusal)
-            connection.close()
-            return
+    def caller_accepted(self, connection: Connection, hello: handshake.PeerHello) -> None:
+        """Take a call as that of the member who said this hello."""
         connection.tag = hello.from_id
         connection.frame_size_max = limits.PEER_FRAME_SIZE_MAX
         earlier = self._in.get(hello.from_id)
@@ -433,7 +276,7 @@ class Peers:
             cut_off.clear()
             hosts = sorted({one.address.rpartition(":")[0] for one in (connection, earlier)})
             why = f"node {peer} runs twice, at {' and '.join(hosts)}: one has a copy of its data directory. Stop that one"
-            self._give_up("peer_refused", earlier, "twice", why)
+            self.complain("peer_refused", earlier.address, "twice", why)
 
     def _know(self, hello: handshake.PeerHello) -> None:
         """Call back a caller that the members known here do not list, or list elsewhere: what it brought says where it is.
@@ -473,7 +316,7 @@ class Caller:
         try:
             message = handshake.decode(payload)
         except BadFrame as error:
-            self._peers.call_given_up(connection, "bad_frame", str(error))
+            self._peers.complain("peer_lost", connection.address, "bad_frame", str(error))
             connection.abort()
             return
         if (
@@ -487,12 +330,12 @@ class Caller:
 
     def refused(self, connection: Connection, error: FrameTooLarge) -> None:
         """See ConnectionHandler."""
-        self._peers.call_given_up(connection, "frame_too_large", str(error))
+        self._peers.complain("peer_lost", connection.address, "frame_too_large", str(error))
         connection.abort()
 
     def unread(self, connection: Connection) -> None:
         """See ConnectionHandler."""
-        self._peers.call_given_up(connection, "unread", UNREAD)
+        self._peers.complain("peer_lost", connection.address, "unread", UNREAD)
 
     def disconnected(self, connection: Connection) -> None:
         """See ConnectionHandler."""

@@ -9,7 +9,8 @@ from typing import Any, cast
 import pytest
 
 from raftlock.server import handshake
-from raftlock.server.peers import CLAIMED_S, Peers
+from raftlock.server.peer_listener import CLAIMED_S, PeerListener
+from raftlock.server.peers import Peers
 from raftlock.transport.connections import Connection
 from raftlock.transport.frames import why_too_large
 from raftlock_wire.errors import FrameTooLarge
@@ -41,16 +42,22 @@ class Caller:
         """See Connection."""
 
 
+def port_of(node: Any, store: Any) -> tuple[PeerListener, Peers]:
+    """Return what takes a node's calls, and its links."""
+    peers = Peers(node, store, jitter=lambda: 0.5)
+    return PeerListener(node, store, peers), peers
+
+
 def test_who_calls_while_a_node_starts_is_cut_off() -> None:
     """Its port listens before it takes part: a member's hello gets no answer, and the member calls again."""
     store = SimpleNamespace(cluster_id=cluster_id_of(MEMBERS), incarnation="2" * 32, node_id=2)
-    peers = Peers(cast(Any, SimpleNamespace(driver=None)), cast(Any, store), jitter=lambda: 0.5)
+    listener, _ = port_of(SimpleNamespace(driver=None), store)
     hello = handshake.PeerHello(
         1, NodeId(1), "1" * 32, NodeId(2), store.cluster_id, MEMBERS.encode(), 60_000, 1, MEMBERS.encode()
     )  # fmt: skip
     caller = Caller()
 
-    peers.received(cast(Connection, caller), handshake.encode(hello))
+    listener.received(cast(Connection, caller), handshake.encode(hello))
 
     assert (caller.sent, caller.aborted, caller.tag) == ([], True, NO_NODE)
 
@@ -72,7 +79,7 @@ async def test_a_member_is_asked_only_while_its_answer_would_come(
     store = SimpleNamespace(
         cluster_id=cluster_id, incarnation=incarnation, node_id=2, callee=lambda *_: callee
     )
-    peers = Peers(cast(Any, node), cast(Any, store), jitter=lambda: 0.5)
+    listener, peers = port_of(node, store)
     monkeypatch.setattr(peers, "_know", lambda hello: None)
     peers._members = {m.node_id: m for m in MEMBERS.members}
     hello = handshake.PeerHello(
@@ -82,9 +89,9 @@ async def test_a_member_is_asked_only_while_its_answer_would_come(
 
     peers.called(ours, NodeId(1), handshake.HelloAnswer(True, "", "1" * 32, 1, removed=False))
     found = [peers.can_ask(NodeId(1))]
-    peers.received(theirs, handshake.encode(hello))
+    listener.received(theirs, handshake.encode(hello))
     found.append(peers.can_ask(NodeId(1)))
-    peers.disconnected(theirs)
+    listener.disconnected(theirs)
     found.append(peers.can_ask(NodeId(1)))
 
     assert (found, peers.connected_to(NodeId(1))) == ([False, True, False], True)
@@ -152,7 +159,7 @@ async def test_a_member_with_an_emptied_disk_makes_no_cluster_of_its_own(
         meter=SimpleNamespace(peers_refused=Counter()),
         bootstrap=take,
     )
-    peers = Peers(cast(Any, node), cast(Any, store), jitter=lambda: 0.5)
+    listener, _ = port_of(node, store)
     hello = handshake.PeerHello(
         1, NodeId(1), "1" * 32, NodeId(2), cluster_id_of(MEMBERS), MEMBERS.encode(), 60_000, 1, MEMBERS.encode()
     )  # fmt: skip
@@ -161,10 +168,10 @@ async def test_a_member_with_an_emptied_disk_makes_no_cluster_of_its_own(
 
     def bootstrap() -> Any:
         caller = Caller()
-        peers.received(cast(Connection, caller), handshake.encode(command))
+        listener.received(cast(Connection, caller), handshake.encode(command))
         return handshake.decode(caller.sent[0])
 
-    peers.received(cast(Connection, Caller()), handshake.encode(hello))
+    listener.received(cast(Connection, Caller()), handshake.encode(hello))
     refused = bootstrap()
     now_s[0] = CLAIMED_S  # and nobody of the old cluster called again
     accepted = bootstrap()
@@ -214,7 +221,7 @@ async def test_a_caller_that_goes_while_a_node_stops_is_no_bug() -> None:
         async def stop(self) -> None:
             """See Link."""
             stopped.append(self)
-            peers.disconnected(cast(Connection, theirs))
+            peers.caller_lost(cast(Connection, theirs))
 
     peers._followed = (MEMBERS, MEMBERS)
     peers._introduced = {NodeId(4): known._replace(node_id=NodeId(4))}
