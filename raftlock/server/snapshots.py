@@ -32,9 +32,10 @@ EARLIEST_SHARE = 8
 nothing, and a node that starts has little to apply: two of three that did so for seconds left the cluster without service."""
 CALM_US = 10_000_000
 CALM_SHARE = 16
-"""A node is calm when its log needs so long to grow by a sixteenth of its bound. It has time to spare then, and saves a large table
-as early as a small one: else what a burst has left would wait for hours, and each start would apply it again. Not sooner: a million
-locks take as long to save, and load that comes back meanwhile pays for it."""
+CALM_SIZE_MAX = 8 << 20
+"""A node is calm when its log needs so long to grow by a step: a sixteenth of its bound, and no more than so many bytes. It has time
+to spare then, and saves a large table as early as a small one: else what a burst has left would wait for hours, and each start would
+apply it again. Not sooner: a million locks take as long to save, and load that comes back meanwhile pays for it."""
 STAGGER = 16
 """A node saves up to three sixteenths earlier, by its id: the same log would else have all nodes at it at the same moment."""
 PAUSE_US = 25_000
@@ -80,9 +81,10 @@ class Snapshots:
         self._auditing = auditing
         self._log_size_max = log_size_max
         self._log_size = 0
+        self._step_size = min(max(log_size_max // CALM_SHARE, 1), CALM_SIZE_MAX)
         self._step: int | None = None
         self._step_us = 0
-        """How many sixteenths of its bound the log has, and since when."""
+        """How many steps the log has, and since when."""
         self._covered_size = self._uncut_size = 0
         """Of the log that the last snapshot stands for, and of that which stays because there was no room for one."""
         self._last_size = self._file_size = newest.size if newest is not None else 0
@@ -155,7 +157,7 @@ class Snapshots:
         self, table: LockTable, applied_index: Index, now_us: int
     ) -> SaveSnapshotJob | None:
         """Return the next part to save; begin a snapshot when the log has grown enough."""
-        step = self._log_size * CALM_SHARE // self._log_size_max
+        step = self._log_size // self._step_size
         if step != self._step:
             self._step, self._step_us = step, now_us
         if self._part_under_way or now_us < self._next_us:

@@ -87,14 +87,14 @@ def test_a_calm_node_saves_a_large_table_early(
 
 
 class Growing:
-    """A node whose last snapshot had 1 MiB, and whose log may have 32: it saves at 16, or when calm at 4."""
+    """A node whose last snapshot had 1 MiB, and whose log may have 32: it saves at 16, or when calm at 4. Each times `scale`."""
 
-    def __init__(self) -> None:
+    def __init__(self, scale: int = 1) -> None:
         self.table = Log().table
         self.index = self.now_us = 0
         self.snapshots = Snapshots(
-            log_size_max=32 << 20,
-            newest=of_size(1 << 20),
+            log_size_max=scale * 32 << 20,
+            newest=of_size(scale << 20),
             membership=members_of(1),
             auditing=Auditing(on=False),
             effects=Effects(),
@@ -125,6 +125,14 @@ def test_a_node_whose_log_keeps_growing_is_not_calm() -> None:
     seen = [node.saves(mib=1, after_us=CALM_US - 1) for _ in range(16)]
 
     assert seen == [False] * 15 + [True]
+
+
+def test_a_longer_log_does_not_make_load_pass_for_calm() -> None:
+    """Who allows 1 GiB wants fewer snapshots under load. 4 MiB a second are the study's steady load."""
+    node = Growing(scale=32)
+    seen = [node.saves(mib=4, after_us=1_000_000) for _ in range(128)]
+
+    assert seen == [False] * 127 + [True]
 
 
 def test_a_long_snapshot_does_not_pass_for_calm() -> None:
