@@ -55,7 +55,7 @@ EVENTS = {
     "refused_by_peer": "A member does not take this node's call, and why. Bounded like `client_refused`.",
     "peer_without_tls": "No TLS connection with a member comes about, and `why`. Bounded like `client_refused`.",
     "peer_unreached": "No connection with a member comes about, and `why`: it is down, or not at this address. Bounded like `client_refused`.",
-    "peer_lost": "A link with a member is given up: it reads nothing.",
+    "peer_lost": "A link with a member is given up, and why: it is silent, reads nothing, or sent a bad frame.",
     "disk_full": "There is no room for the next part of the log: new locks are refused.",
     "disk_has_room": "There is room again.",
     "request": "At debug level: a frame of requests, where it came in, was sent on, or was let in at the leader.",
