@@ -26,9 +26,9 @@ LATE_FACTOR = 4
 """For a member that catches up, a leader lets the log grow to so many times as much: beyond that a snapshot is less to send."""
 AWAY_US = 10_000_000
 """A member that was not heard for so long does not catch up. One that loads a snapshot answers late."""
-SMALL_TABLE_FACTOR = 16
+SMALL_TABLE_FACTOR = 4
 EARLIEST_SHARE = 8
-"""A small table is saved when the log is 16 times its size, but not before an eighth of the log's bound. That costs next to
+"""A small table is saved when the log is four times its size, but not before an eighth of the log's bound. That costs next to
 nothing, and a node that starts has little to apply: two of three that did so for seconds left the cluster without service."""
 CALM_US = 10_000_000
 CALM_SHARE = 16

@@ -54,7 +54,7 @@ def test_a_snapshot_is_begun_when_the_log_has_grown_enough() -> None:
     table = Log().table
     snapshots = Snapshots(
         log_size_max=2 * (100 + ENTRY_OVERHEAD_SIZE),
-        newest=of_size(100),
+        newest=of_size(400),
         membership=members_of(1),
         auditing=Auditing(on=False),
         effects=Effects(),
@@ -68,7 +68,7 @@ def test_a_snapshot_is_begun_when_the_log_has_grown_enough() -> None:
 
 
 @pytest.mark.parametrize(
-    ("last_mib", "due_mib"), [(0, 16), (1, 16), (4, 64), (8, 128), (512, 128), (1_000, 250)]
+    ("last_mib", "due_mib"), [(0, 16), (4, 16), (8, 32), (32, 128), (512, 128), (1_000, 250)]
 )
 def test_a_small_table_is_saved_early(last_mib: int, due_mib: int) -> None:
     """What a start has to apply grows with the table, as the cost of a snapshot does."""
@@ -87,14 +87,14 @@ def test_a_calm_node_saves_a_large_table_early(
 
 
 class Growing:
-    """A node whose last snapshot had 1 MiB, and whose log may have 32: it saves at 16, or when calm at 4. Each times `scale`."""
+    """A node whose last snapshot had 4 MiB, and whose log may have 32: it saves at 16, or when calm at 4. Each times `scale`."""
 
     def __init__(self, scale: int = 1) -> None:
         self.table = Log().table
         self.index = self.now_us = 0
         self.snapshots = Snapshots(
             log_size_max=scale * 32 << 20,
-            newest=of_size(scale << 20),
+            newest=of_size(scale * 4 << 20),
             membership=members_of(1),
             auditing=Auditing(on=False),
             effects=Effects(),
@@ -141,7 +141,7 @@ def test_a_long_snapshot_does_not_pass_for_calm() -> None:
     node.saves(mib=16, after_us=0)
     for _ in range(16):
         node.saves(mib=1, after_us=CALM_US - 1)
-    node.snapshots.installed(of_size(2 << 20))
+    node.snapshots.installed(of_size(8 << 20))
     node.snapshots.part_saved()
 
     assert not node.saves(mib=16, after_us=1)
@@ -169,7 +169,7 @@ def test_a_snapshot_waits_for_a_member_that_catches_up(
         membership=members_of(1),
         auditing=Auditing(on=False),
         effects=effects,
-        newest=of_size(100),
+        newest=of_size(400),
         peers=lambda: [late._replace(behind=0), late],
     )
     if disk_was_full:
