@@ -28,8 +28,9 @@ AWAY_US = 10_000_000
 """A member that was not heard for so long does not catch up. One that loads a snapshot answers late."""
 SMALL_TABLE_FACTOR = 4
 EARLIEST_SHARE = 8
-"""A small table is saved when the log is four times its size, but not before an eighth of the log's bound. That costs next to
-nothing, and a node that starts has little to apply: two of three that did so for seconds left the cluster without service."""
+"""A small table is saved when the log is four times its size, but not before an eighth of the log's bound. That costs a few
+percent of a busy node's time (bench/PROFILE.md), and a node that starts has little to apply: two of three that did so for seconds
+left the cluster without service."""
 CALM_US = 10_000_000
 CALM_SHARE = 16
 CALM_SIZE_MAX = 8 << 20
