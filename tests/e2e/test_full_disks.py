@@ -111,17 +111,21 @@ def test_a_cluster_starts_again_on_full_disks(small_disks: Cluster) -> None:
         for i in cluster.ids:
             fill(cluster.folder / f"node-{i}")
         acquire_until(client, session, lambda got: got == (Status.OVERLOADED, "disk"))
+        # The nodes group the same entries into other records, so a follower may not have begun its spare segment yet.
+        # That one would have room after a start. Renewals are all that still grows its log.
+        while any(scrape(cluster.http(i))["raftlock_wal_room"] for i in cluster.ids):
+            assert client.ask_until_final(Op.RENEW, [["held", held]])[2][0][0] == Status.OK
     for i in cluster.ids:
         cluster.kill(i)
     for i in cluster.ids:
         fill(cluster.folder / f"node-{i}")
         cluster.start(i)
-    leader = asyncio.run(cluster.leader())
-    with RawClient(cluster.endpoint(leader)) as client:
+    with RawClient(cluster.endpoint(asyncio.run(cluster.leader()))) as client:
         renewed = client.ask_until_final(Op.RENEW, [["held", held]])
 
     assert renewed[2][0][0] == Status.OK
-    becomes(cluster.http(leader), "raftlock_wal_room", 0)
+    for i in cluster.ids:
+        becomes(cluster.http(i), "raftlock_wal_room", 0)
 
 
 def test_a_full_disk_of_the_leader_costs_no_service(small_disks: Cluster) -> None:
