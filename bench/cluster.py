@@ -41,7 +41,8 @@ class OwnCluster:
         """Return the client addresses."""
         return [f"127.0.0.1:{self.base_port + i}" for i in range(NODES)]
 
-    def metrics(self, endpoint: str) -> dict[str, float]:
+    @staticmethod
+    def metrics(endpoint: str) -> dict[str, float]:
         """Return the metrics of the node at a client address by their names, each summed over its labels."""
         port = int(endpoint.rpartition(":")[2]) + 20
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as answer:
@@ -59,6 +60,11 @@ class OwnCluster:
     def largest_snapshot(self) -> int:
         """Return the most bytes that a node has written for one snapshot so far."""
         return max((one["written"] for one in logged(self.folder, ["snapshot_saved"])), default=0)
+
+
+def longest_stall_ms(endpoints: list[str]) -> float:
+    """Return the longest time for which the loop of a node of an own cluster has stood still since its start."""
+    return round(max(OwnCluster.metrics(endpoint)[STALL] for endpoint in endpoints) * 1e3, 1)
 
 
 def free_base_port() -> int:

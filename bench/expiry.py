@@ -13,7 +13,7 @@ from typing import Any
 import uvloop
 
 from bench.arithmetic import latency_summary
-from bench.cluster import own_or
+from bench.cluster import longest_stall_ms, own_or
 from bench.leases import LATE_TIMEOUT_S, filled
 from bench.marks import Marks
 from bench.open_loop import OpenTally, open_loop, slots_each
@@ -135,10 +135,11 @@ def run(options: argparse.Namespace) -> int:
     """Measure, print a table, write JSON. Return 1 if a lease ended early, out of order or never, or something was refused."""
     with own_or(options.endpoints) as endpoints:
         result = uvloop.run(expiry(endpoints, options))
+        result["longest_stall_ms"] = None if options.endpoints else longest_stall_ms(endpoints)
     quiet, busy = result["others_before"], result["others_meanwhile"]
-    row = [result[key] for key in ("leases", "fill_per_second", "last_late_ms", "early", "out_of_order", "terms_passed")]  # fmt: skip
+    row = [result[key] for key in ("leases", "fill_per_second", "last_late_ms", "early", "out_of_order", "terms_passed", "longest_stall_ms")]  # fmt: skip
     row += [quiet["p50_ms"], quiet["p99_ms"], busy["p50_ms"], busy["p99_ms"], busy["max_ms"], result["errors"]]  # fmt: skip
-    print(table(("leases", "filled/s", "last late ms", "early", "out of order", "terms passed", "others p50 ms", "p99 ms", "meanwhile p50 ms", "p99 ms", "max ms", "errors"), [row]))  # fmt: skip
+    print(table(("leases", "filled/s", "last late ms", "early", "out of order", "terms passed", "stall ms", "others p50 ms", "p99 ms", "meanwhile p50 ms", "p99 ms", "max ms", "errors"), [row]))  # fmt: skip
     print(f"others: an open loop of {options.rate:g}/s; {machine_line()}")
     write(options, result)
     broken = result["early"] or result["out_of_order"] or result["last_late_ms"] is None

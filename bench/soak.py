@@ -36,7 +36,7 @@ import uvloop
 
 from bench import heap
 from bench.arithmetic import latency_summary, mean_ratio, slope
-from bench.cluster import STALL, OwnCluster, own_cluster
+from bench.cluster import OwnCluster, longest_stall_ms, own_cluster
 from bench.logged import logged
 from bench.open_loop import OpenTally, open_loop
 from bench.process import CpuMeter, anonymous, descriptors, has_ended, statuses
@@ -223,9 +223,7 @@ async def minute(cluster: OwnCluster, options: argparse.Namespace, number: int) 
         "locks": max(node.locks for node in nodes.values()),
         "sessions": max(node.sessions for node in nodes.values()),
         "term": max(node.term for node in nodes.values()),
-        "longest_stall_ms": round(
-            max(cluster.metrics(endpoint)[STALL] for endpoint in cluster.endpoints) * 1e3, 1
-        ),
+        "longest_stall_ms": longest_stall_ms(cluster.endpoints),
         "errors": tally.statuses,
     }
 

@@ -20,7 +20,7 @@ from typing import Any
 import uvloop
 
 from bench.arithmetic import latency_summary
-from bench.cluster import STALL, OwnCluster, own_cluster
+from bench.cluster import OwnCluster, longest_stall_ms, own_cluster
 from bench.open_loop import DRAIN_S, OpenConnection, OpenLoop, OpenTally, slots_each
 from bench.process import CpuMeter, peak_rss, statuses
 from bench.report import add_common, count, machine_line, positive, table, write
@@ -187,7 +187,7 @@ async def measure(cluster: OwnCluster, options: argparse.Namespace) -> dict[str,
     counted = (await statuses([leader]))[leader].locks
     if not tally.overflowed:
         errors += Counter({"missing": len(held) - counted, "left over": counted - len(held)})
-    stall_s = max(cluster.metrics(endpoint)[STALL] for endpoint in cluster.endpoints)
+    stall_ms = longest_stall_ms(cluster.endpoints)
     return {
         "locks": options.locks,
         "fill_per_second": round(fill_per_second),
@@ -195,7 +195,7 @@ async def measure(cluster: OwnCluster, options: argparse.Namespace) -> dict[str,
         **latency_summary(tally.latencies),
         "backlog_max": tally.backlog_max,
         "nodes_us_per_operation": round(meter.used_s * 1e6 / max(1, len(tally.latencies)), 2),
-        "longest_stall_ms": round(stall_s * 1e3, 1),
+        "longest_stall_ms": stall_ms,
         "peak_mb": max(map(peak_rss, pids)) // 10**6,
         "errors": dict(errors),
     }
