@@ -9,10 +9,13 @@ One dict is made anew when it has grown, and also when as many keys have come an
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Iterator
 from itertools import chain, pairwise, repeat
+from statistics import median_high
 from typing import Generic, TypeVar
 
 RANGE_MAX = 32_768
-"""Keys from which on a dict is split: that takes up to 20 ms."""
+"""Keys from which on a dict is split: that takes some 10 ms."""
+SAMPLE = 256
+"""Keys by which its middle is found. A new leader arms them in no order, and to sort all took as long again."""
 SPARSE = 8
 """Dicts are merged when they are less than one part in so many full on average: one that was emptied keeps its room."""
 
@@ -80,7 +83,9 @@ class KeyRanges(Generic[Value]):
 
     def _split(self, at: int) -> None:
         whole = self.dicts[at]
-        keys = sorted(whole)
-        halves = keys[: len(keys) // 2], keys[len(keys) // 2 :]
-        self.dicts[at : at + 1] = [{key: whole[key] for key in half} for half in halves]
-        self._firsts.insert(at, halves[1][0])
+        first = median_high(list(whole)[:: 1 + len(whole) // SAMPLE])
+        self.dicts[at : at + 1] = (
+            {key: value for key, value in whole.items() if key < first},
+            {key: value for key, value in whole.items() if key >= first},
+        )
+        self._firsts.insert(at, first)

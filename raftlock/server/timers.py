@@ -8,6 +8,9 @@ a renewal is one dict write. What is disarmed after it was extended leaves a dea
 keeps them below the living. It also shrinks buckets, and drops the empty ones: a dict keeps the room of all that it had,
 and its time may be a day away.
 
+A bucket that is full has overflows, of which the key says its own. After an election all leases of one ttl are due at one moment, and a
+dict grows in one step: with three million in it that was a stall of 126 ms.
+
 Where very many are armed, those that have been for a while and are due late lie in columns (`far_timers`). They come back
 into buckets before they are due.
 """
@@ -15,7 +18,8 @@ into buckets before they are due.
 import heapq
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import chain, islice, repeat, starmap
+from itertools import chain, groupby, islice, repeat, starmap
+from math import isqrt
 from sys import getsizeof
 from typing import Any, Generic, TypeVar
 
@@ -25,6 +29,14 @@ from raftlock.server.key_ranges import KeyRanges
 BUCKET_US = 10_000
 WIDE = 100
 """Buckets in one that is far away: a day has 86,400 of those, however many leases are made and given back."""
+BUCKET_MAX = 65_536
+"""Entries from which on a bucket is full. Until then a step of its growth takes a few milliseconds."""
+OVERFLOWS = 251
+"""Of one bucket: of ten million keys the largest has 80,000."""
+RUN = 16
+"""Keys in a row that the first overflow takes. The next one takes three times as many, then five times, and so on round."""
+PLACES = 1 + OVERFLOWS
+"""A bucket's number is its tick of BUCKET_US times this. Those of its overflows follow, and they are buckets in all else."""
 FAR_US = 60_000_000
 """What is due later lies in wide buckets; what is due later than twice that may lie in columns."""
 DUE_SLICE = 5_000
@@ -111,8 +123,16 @@ class Timers(Generic[Item]):
 
     def arm_together(self, items: dict[int, Item], deadline_us: int) -> None:
         """Make keys that are not armed due at one deadline, each with its item."""
+        number = self._number(deadline_us)
+        if len(self._bucket(number)) < BUCKET_MAX:
+            self._arm_in(number, items, deadline_us)
+            return
+        for overflow, keys in groupby(items, _overflow):
+            self._arm_in(number + overflow, {key: items[key] for key in keys}, deadline_us)
+
+    def _arm_in(self, number: int, items: dict[int, Item], deadline_us: int) -> None:
         self._near.update(dict.fromkeys(items, deadline_us))
-        bucket = self._bucket(self._tick(deadline_us))
+        bucket = self._bucket(number)
         before = len(bucket)
         bucket.update(items)
         self._entries += len(bucket) - before
@@ -138,7 +158,7 @@ class Timers(Generic[Item]):
 
     def disarm_all(self, keys: Collection[int]) -> None:
         """Forget these keys, as far as they are armed."""
-        buckets, far, untidy = self._buckets, self._far, self._untidy
+        buckets, far = self._buckets, self._far
         for key, near in zip(keys, self._near.of_all(keys), strict=True):
             deadline_us = near.pop(key, None)
             if deadline_us is None:
@@ -146,13 +166,18 @@ class Timers(Generic[Item]):
                     far.remove(key)
                 continue
             tick = deadline_us // BUCKET_US
-            bucket = buckets.get(tick)
-            if bucket is None or bucket.pop(key, None) is None:
-                # It was armed when it was far away, or `tidy` is at its bucket, or it was extended since.
-                wide = buckets.get(tick - tick % WIDE, untidy)
-                if wide.pop(key, None) is None and untidy.pop(key, None) is None:
-                    continue
-            self._entries -= 1
+            bucket = buckets.get(tick * PLACES) or buckets.get((tick - tick % WIDE) * PLACES)
+            if (bucket and bucket.pop(key, None) is not None) or self._remove(key, tick):
+                self._entries -= 1
+
+    def _remove(self, key: int, tick: int) -> bool:
+        """Remove a key's entry, wherever one for this tick may lie. Return False if it was extended, and has none there."""
+        narrow, wide, overflow = tick * PLACES, (tick - tick % WIDE) * PLACES, _overflow(key)
+        for number in (wide, narrow + overflow, wide + overflow):
+            bucket = self._buckets.get(number)
+            if bucket and bucket.pop(key, None) is not None:
+                return True
+        return self._untidy.pop(key, None) is not None
 
     def due(self, now_us: int, count_max: int) -> list[tuple[int, Item]]:
         """Return up to `count_max` keys whose deadline has passed, in their order to a bucket, and disarm them. Never one early."""
@@ -163,13 +188,13 @@ class Timers(Generic[Item]):
             self.behind = self._far.next_us <= now_us + FAR_US
         found: list[tuple[int, Item]] = []
         while self._order and len(found) < count_max:
-            tick = self._order[0]
+            number = self._order[0]
             # A bucket is looked at when its last deadline has passed, a wide one at its beginning: late by up to 10 ms,
             # never early.
-            end_us = (tick + 1) * BUCKET_US
+            end_us = _end_us(number)
             if end_us > now_us:
                 break
-            bucket = self._buckets.get(tick, {})
+            bucket = self._buckets.get(number, {})
             while bucket and len(found) < count_max:
                 if looked_at >= DUE_SLICE:
                     # After an election all leases of one ttl lie in one bucket, and have been renewed since.
@@ -195,27 +220,20 @@ class Timers(Generic[Item]):
             deque(map(dict.pop, homes, keys), maxlen=0)
             return entries
         found: list[tuple[int, Item]] = []
-        later: dict[int, Item] = {}
-        later_us = NEVER_US
         for (key, item), near, deadline_us in zip(entries, homes, deadlines, strict=True):
             if deadline_us is None:
                 continue
             if deadline_us < end_us:
                 del near[key]
                 found.append((key, item))
-                continue
-            # What was renewed together moves together: its bucket is looked for once.
-            if deadline_us != later_us:
-                later_us, later = deadline_us, self._bucket(self._tick(deadline_us))
-            if key not in later:
-                later[key] = item
-                self._entries += 1
+            else:
+                self._place(key, item, deadline_us)
         return found
 
     def put_back(self, found: Sequence[tuple[int, Item]]) -> None:
         """Arm again what `due` has just returned, so that it comes first the next time, in the same order."""
-        # A bucket is emptied from its end.
-        self.arm_together(dict(reversed(found)), 0)
+        # A bucket is emptied from its end. Overflows would have another order.
+        self._arm_in(0, dict(reversed(found)), 0)
 
     def _bring_near(self, now_us: int) -> int:
         """Take out of the columns what is due soon, a block a call. Return how many keys that were."""
@@ -234,19 +252,19 @@ class Timers(Generic[Item]):
             left -= 1
             # All that was due in it was disarmed, or moved: nobody need wake up for that.
             self._drop_first()
-        next_us = (order[0] + 1) * BUCKET_US if order else NEVER_US
+        next_us = _end_us(order[0]) if order else NEVER_US
         if self._far.count:
             next_us = min(next_us, self._far.next_us - FAR_US)
         return None if next_us == NEVER_US else next_us
 
     def _drop_first(self) -> None:
         """Drop the first bucket, which is empty; or give it back what `tidy` has not looked at."""
-        tick = self._order[0]
-        if self._is_untidy(tick):
-            self._buckets[tick], self._untidy = self._untidy, {}
+        number = self._order[0]
+        if self._is_untidy(number):
+            self._buckets[number], self._untidy = self._untidy, {}
         else:
             heapq.heappop(self._order)
-            self._buckets.pop(tick, None)
+            self._buckets.pop(number, None)
 
     def tidy(self) -> None:
         """Drop dead entries when they outnumber the living, and free unused room: a slice a call, so that no turn stalls."""
@@ -258,9 +276,9 @@ class Timers(Generic[Item]):
             self._to_tidy = list(self._buckets)
         looked_at = 0
         while self._to_tidy and looked_at < TIDY_SLICE:
-            tick = self._to_tidy[-1]
-            if not self._untidy and self._buckets.get(tick):
-                self._untidy, self._buckets[tick] = self._buckets[tick], {}
+            number = self._to_tidy[-1]
+            if not self._untidy and self._buckets.get(number):
+                self._untidy, self._buckets[number] = self._buckets[number], {}
             looked_at += 1 + self._tidy_some(TIDY_SLICE - looked_at)
             if not self._untidy:
                 # A dict that was emptied key by key keeps the room of all of them.
@@ -273,19 +291,19 @@ class Timers(Generic[Item]):
         # Not the first: it goes as soon as it is empty.
         for _ in range(min(len(order) - 1, SHRINK_SLICE)):
             self._hand = self._hand % (len(order) - 1) + 1
-            tick = order[self._hand]
-            bucket = buckets[tick]
+            number = order[self._hand]
+            bucket = buckets[number]
             is_sparse = getsizeof(bucket) > _EMPTY_SIZE + ENTRY_SIZE_MAX * len(bucket)
-            if not bucket and not self._is_untidy(tick):
+            if not bucket and not self._is_untidy(number):
                 _remove_from_heap(order, self._hand)
-                del buckets[tick]
+                del buckets[number]
             # Larger ones are few: where many keys are due late, they move into columns.
             elif is_sparse and len(bucket) <= TIDY_SLICE:
-                buckets[tick] = dict(bucket.items())
+                buckets[number] = dict(bucket.items())
 
-    def _is_untidy(self, tick: int) -> bool:
+    def _is_untidy(self, number: int) -> bool:
         """Return whether entries of a bucket lie in `_untidy`: it is due then, even if it looks empty."""
-        return bool(self._untidy) and self._to_tidy[-1] == tick
+        return bool(self._untidy) and self._to_tidy[-1] == number
 
     def _tidy_some(self, count_max: int) -> int:
         """Put up to `count_max` entries where they are due by now, but for the dead. Return how many it looked at."""
@@ -301,17 +319,17 @@ class Timers(Generic[Item]):
         """Move into columns what has been armed for a while and is due late: a slice a call."""
         if len(self._near) <= NEAR_MAX:
             return
-        far = (now_us + 2 * FAR_US) // BUCKET_US
+        far = ((now_us + 2 * FAR_US) // BUCKET_US + 1) * PLACES
         if not self._to_settle and now_us - self._settled_us >= SETTLE_EVERY_US:
-            self._to_settle = [tick for tick, some in self._buckets.items() if some and tick > far]
+            self._to_settle = [n for n, some in self._buckets.items() if some and n >= far]
             self._to_settle.reverse()
             self._settled_us = now_us
         looked_at = 0
         while self._to_settle and looked_at < SETTLE_SLICE and len(self._near) > NEAR_MAX:
-            tick = self._to_settle[-1]
-            bucket = self._buckets.get(tick)
+            number = self._to_settle[-1]
+            bucket = self._buckets.get(number)
             # A pass that was broken off may go on when what it was to move is due.
-            if bucket and tick > far:
+            if bucket and number >= far:
                 looked_at += self._settle_bucket(bucket, SETTLE_SLICE - looked_at)
             else:
                 self._to_settle.pop()
@@ -345,23 +363,37 @@ class Timers(Generic[Item]):
         self.behind = False
 
     def _place(self, key: int, item: Item, deadline_us: int) -> None:
-        bucket = self._bucket(self._tick(deadline_us))
+        number = self._number(deadline_us)
+        bucket = self._bucket(number)
+        if len(bucket) >= BUCKET_MAX and key not in bucket:
+            bucket = self._bucket(number + _overflow(key))
         if key not in bucket:
             bucket[key] = item
             self._entries += 1
 
-    def _tick(self, deadline_us: int) -> int:
+    def _number(self, deadline_us: int) -> int:
         """Return the number of the bucket in which a deadline belongs."""
         tick = deadline_us // BUCKET_US
         wide = tick - tick % WIDE
-        return wide if wide * BUCKET_US > self._seen_us + FAR_US else tick
+        return PLACES * (wide if wide * BUCKET_US > self._seen_us + FAR_US else tick)
 
-    def _bucket(self, tick: int) -> dict[int, Item]:
-        bucket = self._buckets.get(tick)
+    def _bucket(self, number: int) -> dict[int, Item]:
+        bucket = self._buckets.get(number)
         if bucket is None:
-            bucket = self._buckets[tick] = {}
-            heapq.heappush(self._order, tick)
+            bucket = self._buckets[number] = {}
+            heapq.heappush(self._order, number)
         return bucket
+
+
+def _overflow(key: int) -> int:
+    """Return how far behind a full bucket the one lies that takes this key."""
+    # Overflows of one size would all grow in the same turn. And leases that were granted together lie together in memory.
+    return 1 + isqrt(key // RUN % OVERFLOWS**2)
+
+
+def _end_us(number: int) -> int:
+    """Return when a bucket is looked at."""
+    return (number // PLACES + 1) * BUCKET_US
 
 
 def _remove_from_heap(heap: list[int], at: int) -> None:

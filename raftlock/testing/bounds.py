@@ -102,6 +102,8 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (table_snapshots, "COPIED_MAX", (0, 0, 5)),
     (table_snapshots, "FEW", (0, 0, 2)),
     (leases, "DUE_STEPS_PER_ENTRY_MAX", (1, 4, 500)),
+    (timers, "BUCKET_MAX", (0, 2, 65_536)),
+    (timers, "RUN", (1, 16)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

@@ -404,6 +404,18 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/server/test_timers.py::test_what_is_overdue_comes_in_the_order_of_its_deadlines",
     ),
     Mutant(
+        name="a wait that is over stays in an overflow",
+        breaks="it passes for the slot's next one, which never times out (R5)",
+        edits=(
+            Edit(
+                "raftlock.server.timers:Timers._remove",
+                "(wide, narrow + overflow, wide + overflow)",
+                "(wide,)",
+            ),
+        ),
+        directed="unit/server/test_timers.py::test_what_was_never_extended_leaves_nothing_dead_in_an_overflow",
+    ),
+    Mutant(
         name="TIMEOUT said before it is applied",
         breaks="the acquire may be granted meanwhile (R5)",
         edits=(

@@ -17,6 +17,7 @@ keys = st.one_of(
 
 @given(steps=st.lists(st.tuples(st.booleans(), keys), max_size=20))
 @patch.object(key_ranges, "RANGE_MAX", RANGE_MAX)
+@patch.object(key_ranges, "SAMPLE", 5)
 def test_ranges_hold_what_one_dict_does(steps: list[tuple[bool, list[int]]]) -> None:
     """Through splits and merges; and when there is nothing left to balance, the dicts are small and not many."""
     ranges: KeyRanges[int] = KeyRanges()

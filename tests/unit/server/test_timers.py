@@ -1,6 +1,7 @@
 """Deadlines against a twin that keeps a dict and looks at all of it: never early, late by at most one bucket."""
 
 import tracemalloc
+from collections.abc import Callable
 from itertools import pairwise
 from typing import Any
 
@@ -155,6 +156,27 @@ class Settling(AgainstTwin):
         self._patch.undo()
 
 
+class Overflowing(AgainstTwin):
+    """The same where one entry fills a bucket, some buckets are wide, and `tidy` is always at work."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._patch = pytest.MonkeyPatch()
+        for name, value in (
+            ("BUCKET_MAX", 1),
+            ("RUN", 1),
+            ("FAR_US", 2 * BUCKET_US),
+            ("WIDE", 3),
+            ("DEAD_ALLOWED", -100),
+            ("TIDY_SLICE", 1),
+        ):
+            self._patch.setattr(timers, name, value)
+
+    def teardown(self) -> None:
+        """Put the bounds back."""
+        self._patch.undo()
+
+
 TestAgainstTwin: Any = AgainstTwin.TestCase
 TestAgainstTwin.settings = settings(max_examples=120, stateful_step_count=50, deadline=None)
 TestSplitting: Any = Splitting.TestCase
@@ -163,6 +185,8 @@ TestTidying: Any = Tidying.TestCase
 TestTidying.settings = settings(max_examples=80, stateful_step_count=50, deadline=None)
 TestSettling: Any = Settling.TestCase
 TestSettling.settings = settings(max_examples=120, stateful_step_count=50, deadline=None)
+TestOverflowing: Any = Overflowing.TestCase
+TestOverflowing.settings = TestAgainstTwin.settings
 
 
 @given(
@@ -245,6 +269,61 @@ def test_what_was_never_extended_leaves_nothing_dead_in_a_bucket_that_is_tidied(
     assert (some.dead, dict(some.items())) == (0, {2: 1_000_000})
 
 
+def _one_by_one(some: Timers[int], count: int, deadline_us: int) -> None:
+    for key in range(count):
+        some.arm(key, key, deadline_us)
+
+
+def _together(some: Timers[int], count: int, deadline_us: int) -> None:
+    for first in range(0, count, 10):
+        some.arm_together({key: key for key in range(first, first + 10)}, deadline_us)
+
+
+def _by_renewals(some: Timers[int], count: int, deadline_us: int) -> None:
+    for key in range(count):
+        some.arm(key, key, key * BUCKET_US)
+        some.extend(key, deadline_us)
+
+
+def _from_columns(some: Timers[int], count: int, deadline_us: int) -> None:
+    for key in range(count):
+        some.arm(key, key, deadline_us)
+        some.settle(0)
+    assert len(some._far) == count
+
+
+@pytest.mark.parametrize("arm", [_one_by_one, _together, _by_renewals, _from_columns])
+def test_no_bucket_holds_all_that_is_due_at_one_moment(
+    arm: Callable[[Timers[int], int, int], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After an election that is every lease of one ttl. A dict grows in one step: with millions the leader stood still."""
+    for name, value in (("BUCKET_MAX", 150), ("RUN", 1), ("NEAR_MAX", 0), ("SETTLE_EVERY_US", 0)):
+        monkeypatch.setattr(timers, name, value)
+    some: Timers[int] = Timers()
+    count, deadline_us = 5_000, 3 * timers.FAR_US + BUCKET_US
+    arm(some, count, deadline_us)
+    while some.due(deadline_us, count) or some.behind:
+        assert len(some) == count
+
+    assert max(map(len, some._buckets.values())) <= 150
+    found = some.due(deadline_us + BUCKET_US, count)
+    assert sorted(found) == [(key, key) for key in range(count)]
+
+
+@pytest.mark.parametrize("deadline_us", [BUCKET_US, 2 * timers.FAR_US + BUCKET_US])
+def test_what_was_never_extended_leaves_nothing_dead_in_an_overflow(
+    deadline_us: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A slot's next wait would get the item of the last one, and its WaitTimeout would end nothing (R5)."""
+    monkeypatch.setattr(timers, "BUCKET_MAX", 1)
+    waits: Timers[str] = Timers()
+    waits.arm(0, "other", deadline_us)
+    waits.arm(1, "last", deadline_us)
+    waits.shorten(1, "next", deadline_us)
+
+    assert sorted(waits.due(deadline_us + BUCKET_US, 9)) == [(0, "other"), (1, "next")]
+
+
 def test_clear_forgets_everything() -> None:
     """What a leader knew is gone when it leads no more (L1)."""
     some: Timers[str] = Timers()
@@ -291,7 +370,7 @@ def test_empty_buckets_go_before_their_time(armed: list[int], released: set[int]
         some.tidy()
 
     staying = sorted({0, *armed} - released)
-    assert sorted(some._order) == sorted(some._buckets) == staying
+    assert sorted(some._order) == sorted(some._buckets) == [timers.PLACES * key for key in staying]
     assert [key for key, _ in some.due(1_000_000, 100)] == staying
 
 
