@@ -52,6 +52,8 @@ class LeaseChecks:
         """By that office and key: since when a lease was seen to be first in line for the next entry."""
         self._slow_writes: dict[tuple[int, int, int], dict[int, tuple[int, int]]] = {}
         """By that office and a write's begin: from when to when on the lease clock it was seen to last."""
+        self._applied_us: dict[tuple[tuple[int, int, int], int], int] = {}
+        """By that office and an entry's index: when on the lease clock the leader applied it."""
         self._tellers: dict[int, tuple[int, int]] = {}
         self.looked_at = 0
         """How often a client's deadline was compared with the leader's."""
@@ -125,6 +127,7 @@ class LeaseChecks:
             return
         applied = (node.life, driver.table.applied_index)
         if self._applied.get(node.node_id) != applied:
+            self._note_applied(node)
             self._applied[node.node_id] = applied
             self._check_holders(node)
         self._note_slow_write(node)
@@ -149,6 +152,19 @@ class LeaseChecks:
                     f"node {node.node_id} at index {table.applied_index} ended {handle.resource} {handle.token} "
                     f"while c{client.number} still counts on it",
                 )
+
+    def _note_applied(self, node: SimNode) -> None:
+        assert node.driver is not None
+        life, before = self._applied.get(node.node_id, (None, 0))
+        if node.driver.serving and life == node.life:
+            for index in range(before + 1, node.driver.table.applied_index + 1):
+                self._applied_us[_office(node), index] = node.driver.clock.stamp_us
+
+    def _known_us(self, node: SimNode, token: int) -> int:
+        """Return when the leader applied a lease's rev. After a slow commit that may be past its deadline (seed 6103)."""
+        assert node.driver is not None
+        revs = {grant.token: grant.rev for grant in all_grants(node.driver.table)}
+        return self._applied_us.get((_office(node), revs.get(token, 0)), 0)
 
     def _note_slow_write(self, node: SimNode) -> None:
         assert node.driver is not None
@@ -187,6 +203,8 @@ class LeaseChecks:
                 if due_us:
                     self._put_back.pop((office, key), None)
                 since_us = due_us or self._put_back.setdefault((office, key), stamp_us)
+                if since_us < latest_us and timers is leases.locks:
+                    since_us = max(since_us, self._known_us(node, key))
                 if since_us + self._held_up_us(node, since_us) < latest_us and not waits:
                     raise Violation(
                         "bounded late",

@@ -244,6 +244,27 @@ def test_nor_is_it_late_as_soon_as_that_write_is_over() -> None:
         look(began_us - (LATE_MS + 10) * MS)
 
 
+def test_a_lease_is_not_late_before_its_entry_is_applied() -> None:
+    """everything, seeds 6041 and 6103: a commit took a second, and its leases were over when the leader learned of them."""
+    nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
+    driver = nodes.drivers[leader]
+    checks: Any = LeaseChecks(World(0), {}, lambda: None)
+
+    def look() -> None:
+        for _ in range(LOOK_EVERY):
+            checks.after_turn(SimpleNamespace(node_id=leader, life=1, driver=driver))
+
+    look()
+    nodes.run(4 * LATE_MS)
+    nodes.send(conn, (int(Op.RENEW), 4, (("r", token),)))
+    nodes.run(10)
+    driver.leading.leases.locks.shorten(token, "r", driver.clock.stamp_us - 2 * LATE_MS * MS)
+    look()
+    driver.clock.stamp_us += (LATE_MS + 1) * MS
+    with pytest.raises(Violation, match=f"has not ended lease {token}, 251000 us"):
+        look()
+
+
 def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
     """everything, seed 161: it is armed again at 0, and was called late by the age of the cluster. If it stays there, it is."""
     nodes, leader, _, token = with_lock(ttl_ms=60_000, count=1)
