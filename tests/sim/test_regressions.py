@@ -4,6 +4,7 @@ None runs its seed: after a change of the server a seed is another run, and may 
 """
 
 import random
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
@@ -194,6 +195,17 @@ def test_an_outage_may_leave_one_audit_segment_open() -> None:
         check_audit(cluster.nodes)
 
 
+def looker(leader: int, driver: Driver) -> Callable[[], None]:
+    """Return what lets one LeaseChecks look at a leader's deadlines."""
+    checks: Any = LeaseChecks(World(0), {}, lambda: None)
+
+    def look() -> None:
+        for _ in range(LOOK_EVERY):
+            checks.after_turn(SimpleNamespace(node_id=leader, life=1, driver=driver))
+
+    return look
+
+
 def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
     """everything, seed 2815: a slow disk took 0.3 s for one write, and nothing is proposed meanwhile.
 
@@ -205,11 +217,7 @@ def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
     nodes.send(conn, (int(Op.OPEN_SESSION), 4, bytes(16), 60_000))
     nodes.run(100 + 2 * LATE_MS)
     driver = nodes.drivers[leader]
-    checks: Any = LeaseChecks(World(0), {}, lambda: None)
-
-    def look() -> None:
-        for _ in range(LOOK_EVERY):
-            checks.after_turn(SimpleNamespace(node_id=leader, life=1, driver=driver))
+    look = looker(leader, driver)
 
     look()
     nodes.run(2 * LATE_MS)
@@ -222,12 +230,11 @@ def test_nor_is_it_late_as_soon_as_that_write_is_over() -> None:
     """everything, seed 436: the next entry had room for two Expires. The time of that write is taken off, and no more."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
     driver = nodes.drivers[leader]
-    checks: Any = LeaseChecks(World(0), {}, lambda: None)
+    check = looker(leader, driver)
 
     def look(due_us: int) -> None:
         driver.leading.leases.locks.shorten(token, "r", due_us)
-        for _ in range(LOOK_EVERY):
-            checks.after_turn(SimpleNamespace(node_id=leader, life=1, driver=driver))
+        check()
 
     nodes.run(2 * LATE_MS)
     look(60_000 * MS)
@@ -248,11 +255,7 @@ def test_a_lease_is_not_late_before_its_entry_is_applied() -> None:
     """everything, seeds 6041 and 6103: a commit took a second, and its leases were over when the leader learned of them."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
     driver = nodes.drivers[leader]
-    checks: Any = LeaseChecks(World(0), {}, lambda: None)
-
-    def look() -> None:
-        for _ in range(LOOK_EVERY):
-            checks.after_turn(SimpleNamespace(node_id=leader, life=1, driver=driver))
+    look = looker(leader, driver)
 
     look()
     nodes.run(4 * LATE_MS)
@@ -269,11 +272,7 @@ def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
     """everything, seed 161: it is armed again at 0, and was called late by the age of the cluster. If it stays there, it is."""
     nodes, leader, _, token = with_lock(ttl_ms=60_000, count=1)
     driver = nodes.drivers[leader]
-    checks: Any = LeaseChecks(World(0), {}, lambda: None)
-
-    def look() -> None:
-        for _ in range(LOOK_EVERY):
-            checks.after_turn(SimpleNamespace(node_id=leader, life=1, driver=driver))
+    look = looker(leader, driver)
 
     look()
     nodes.run(2 * LATE_MS)
