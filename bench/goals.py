@@ -6,13 +6,15 @@ whose load average stands in each result.
 """
 
 import argparse
+import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from bench import ratios
 from bench.ratios import OURS, SKELETON
-from bench.report import NoResult, result_in, table
+from bench.report import NoResult, cell, result_in, table
 from bench.rounds import median_round
 from bench.scale import CYCLES
 
@@ -318,28 +320,58 @@ def beside_skeleton(documents: Sequence[Mapping[str, Any]]) -> str:
     return table(("workload", "figure", "goal", OURS, SKELETON, "by the skeleton"), rows)
 
 
+def _marked(measured: float | None, verdict: str) -> str | None:
+    if verdict == NOT_MEASURED:
+        return None
+    figure = "failed" if measured is None else cell(measured)
+    return figure if verdict == "met" else f"{figure} *"
+
+
+def _share_met(verdicts: Sequence[str]) -> str:
+    return f"{verdicts.count('met')} of {len(verdicts) - verdicts.count(NOT_MEASURED)}"
+
+
+def side_by_side(runs: Mapping[str, Sequence[Mapping[str, Any]]]) -> str:
+    """Return the table of the goals with a column for each file's documents. A star marks what is not met."""
+    columns = [[goal.judge(by_command(run)) for goal in GOALS] for run in runs.values()]
+    rows = [
+        (goal.workload, goal.text, goal.wanted, *(_marked(*one) for one in row))
+        for goal, *row in zip(GOALS, *columns, strict=True)
+        if any(verdict != NOT_MEASURED for _, verdict in row)
+    ]
+    met = (_share_met([verdict for _, verdict in column]) for column in columns)
+    files = [Path(name).absolute() for name in runs]
+    folder = os.path.commonpath(file.parent for file in files)
+    heads = (str(file.relative_to(folder).with_suffix("")) for file in files)
+    return table(("workload", "figure", "goal", *heads), [*rows, ("all", "met", None, *met)])
+
+
 def run(options: argparse.Namespace) -> int:
     """Print the goals beside what the files hold. Return 1 if one is not met, with --strict. Raise NoResult."""
-    documents: list[Mapping[str, Any]] = []
-    for name in options.results:
-        with result_in(name) as document:
-            documents.append(document)
-        if isinstance(document["results"], dict):
-            documents += _within(document["results"])
+    runs = {name: _documents_in(name) for name in options.results}
+    for name, (document, *_) in runs.items():
         about = document.get("machine", {})
         print(f"{name}: {document['command']}, load average {about.get('load_average')}")
-    print(beside_skeleton(documents) if options.skeleton else show(documents))
-    missed = any(verdict.startswith("not met") for *_, verdict in judged(documents))
-    return 1 if options.strict and missed else 0
+    documents = [document for name in options.results for document in runs[name]]
+    if options.each:
+        print(side_by_side(runs))
+    else:
+        print(beside_skeleton(documents) if options.skeleton else show(documents))
+    verdicts = (row[2] for run in (runs.values() if options.each else [documents]) for row in judged(run))  # fmt: skip
+    return 1 if options.strict and any(one.startswith("not met") for one in verdicts) else 0
 
 
-def _within(results: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """Return the results of commands of their own that a comparison holds."""
-    return [one for one in results.values() if isinstance(one, Mapping) and {"command", "results"} <= set(one)]  # fmt: skip
+def _documents_in(name: str) -> list[Mapping[str, Any]]:
+    """Return a file's result, and those of commands of their own that a comparison holds."""
+    with result_in(name) as document:
+        parts = document["results"].values() if isinstance(document["results"], dict) else ()
+    return [document, *(one for one in parts if isinstance(one, Mapping) and {"command", "results"} <= set(one))]  # fmt: skip
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
     parser.add_argument("results", nargs="+", metavar="RESULT.json", help="written by --json FILE")
-    parser.add_argument("--skeleton", action="store_true", help="only those that `compare --skeleton` has measured, with its figures")  # fmt: skip
+    shown = parser.add_mutually_exclusive_group()
+    shown.add_argument("--each", action="store_true", help="judge each file by itself, side by side; a star marks what is not met")  # fmt: skip
+    shown.add_argument("--skeleton", action="store_true", help="only those that `compare --skeleton` has measured, with its figures")  # fmt: skip
     parser.add_argument("--strict", action="store_true", help="exit with 1 if a goal is not met")

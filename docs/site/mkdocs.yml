@@ -103,6 +103,8 @@ nav:
       - Rules and their tests: reference/rules.md
       - Pains and their tests: reference/pains.md
       - Benchmarks: benchmarks.md
+      - Benchmarks of other days: benchmarks-other-days.md
+      - Long runs: benchmarks-soak.md
       - Measuring: measuring.md
   - Reference:
       - Commands: reference/commands.md

@@ -9,19 +9,21 @@ import pytest
 from bench.__main__ import main
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/benchmarks.md").read_text(encoding="utf-8")
-COMMANDS = re.findall(r"^python -m bench ((?:goals|overview) .*)$", PAGE, re.MULTILINE)
+PAGES = "".join(
+    page.read_text(encoding="utf-8") for page in sorted(ROOT.glob("docs/benchmarks*.md"))
+)
+COMMANDS = re.findall(r"^python -m bench ((?:goals|overview) .*)$", PAGES, re.MULTILINE)
 
 
 def table_after(command: str) -> list[list[str]]:
-    """Return the cells of the first table that follows a command on the page, with its heads."""
-    lines = PAGE.partition(f"bench {command}\n")[2].splitlines()
+    """Return the cells of the first table that follows a command on the pages, with its heads."""
+    lines = PAGES.partition(f"bench {command}\n")[2].splitlines()
     begun = itertools.dropwhile(lambda line: not line.startswith("| "), lines)
     heads, _, *rows = itertools.takewhile(bool, begun)
     return [row.strip("| ").split(" | ") for row in (heads, *rows)]
 
 
-def test_the_page_has_both_commands() -> None:
+def test_the_pages_have_both_commands() -> None:
     """Else the test below would have nothing to check."""
     assert {command.split()[0] for command in COMMANDS} == {"goals", "overview"}
 

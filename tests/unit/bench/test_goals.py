@@ -1,6 +1,7 @@
 """The goals: each reads its figure from results as the commands write them, and says honestly how it stands."""
 
 import json
+import re
 from functools import reduce
 from operator import getitem
 from pathlib import Path
@@ -175,6 +176,32 @@ def test_command_prints_the_goals_of_files_and_of_what_is_in_them(
     lines = [line.split() for line in capsys.readouterr().out.splitlines()]
     assert codes == (0, 1)
     assert ["open", "loop", "67,000/s", "p99", "ms", "40", "<=", "15", "not", "met"] in lines
+
+
+def test_each_file_is_judged_by_itself_if_asked(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A good run hides neither a bad one before it, nor one that failed."""
+    loop = {"rate": 67_000.0, "p50_ms": 2.5}
+    runs = {
+        "monday/open.json": loop | {"p99_ms": 40.0},
+        "broken.json": loop | {"overflowed": True},
+        "open.json": loop | {"p99_ms": 9.0},
+    }
+    (tmp_path / "monday").mkdir()
+    for name, one in runs.items():
+        (tmp_path / name).write_text(json.dumps({"command": "latency", "results": [one]}))
+
+    code = main(["goals", "--each", "--strict", *(str(tmp_path / name) for name in runs)])
+
+    lines = capsys.readouterr().out.splitlines()[len(runs) :]
+    assert (code, [re.split(r"\s{2,}", line.strip())[1:] for line in lines]) == (1, [
+        ["figure", "goal", "monday/open", "broken", "open"],
+        ["largest backlog, operations", "<= 0", "-", "failed *", "-"],
+        ["p50 ms", "<= 3", "2.5", "failed *", "2.5"],
+        ["p99 ms", "<= 15", "40 *", "failed *", "9"],
+        ["met", "-", "1 of 2", "0 of 3", "2 of 2"],
+    ])  # fmt: skip
 
 
 def test_command_refuses_what_is_no_result(
