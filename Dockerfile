@@ -6,7 +6,7 @@
 #   docker build --build-arg BUILD=compiled -t raftlock .          # quicker nodes: docs/compiled.md
 #
 # docs/containers.md says how a cluster is run with it.
-ARG BASE=python:3.11-slim-bookworm
+ARG BASE=python:3.14-slim-bookworm
 
 FROM ${BASE} AS build
 # Of pyproject.toml's optional dependencies, each by its name: none brings another one.
@@ -28,9 +28,7 @@ ARG BUILD=plain
 RUN case "$BUILD" in \
       plain) ;; \
       compiled) \
-        # Python's own images have its headers; a BASE with Debian's Python has not.
-        headers=$(test -f "$(python -c 'import sysconfig; print(sysconfig.get_path("include"))')/Python.h" || echo python3-dev); \
-        apt-get update -qq && apt-get install -y -qq --no-install-recommends gcc libc6-dev $headers >/dev/null \
+        apt-get update -qq && apt-get install -y -qq --no-install-recommends gcc libc6-dev >/dev/null \
         && /opt/build/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \
              --constraint requirements.lock msgspec mypy setuptools ;; \
       *) echo "BUILD is '$BUILD'; it may be plain or compiled" >&2; exit 1 ;; \

@@ -1,6 +1,7 @@
 # The verbs people type. `make` alone lists them.
 SHELL := /bin/bash
-PYTHON ?= python3
+PYTHON_VERSION := $(shell cat .python-version)
+PYTHON ?= $(if $(shell python$(PYTHON_VERSION) -V 2>/dev/null),python$(PYTHON_VERSION),python3)
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.set-up
@@ -15,11 +16,20 @@ help: ## List the verbs
 
 setup: $(STAMP) ## Make .venv with the locked versions (skipped when nothing changed)
 
+# Makes the venv $(1), unless it is there with a Python that is new enough. $(2): how long what follows takes.
+IS_NEW_ENOUGH = -c 'import sys; sys.exit(sys.version_info < ($(subst .,$(comma),$(PYTHON_VERSION))))'
+comma := ,
+define make_venv
+$(1)/bin/python $(IS_NEW_ENOUGH) 2>/dev/null || { \
+  $(PYTHON) $(IS_NEW_ENOUGH) || { echo "raftlock needs Python $(PYTHON_VERSION) or newer, and $(PYTHON) is $$($(PYTHON) -V). Name another: make PYTHON=..." >&2; exit 1; }; \
+  echo "setting up $(1), once: $(2)"; $(PYTHON) -m venv --clear $(1); }
+endef
+
 # A cluster needs ten packages, the tests and tools a hundred more: whoever only looks does not wait for those.
 PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint requirements.lock
 
 $(RUN_STAMP): pyproject.toml requirements.lock
-	@test -x $(BIN)/python || { echo "setting up $(VENV), once: half a minute or so"; $(PYTHON) -m venv $(VENV); }
+	@$(call make_venv,$(VENV),half a minute or so)
 	@$(PIP) hatchling editables
 	@$(PIP) --no-build-isolation --editable '.[server]'
 	@touch $@
@@ -43,7 +53,7 @@ COMPILED_SUITES := tests/unit/server tests/unit/wire tests/unit/locks tests/unit
 	tests/model tests/contract tests/unit/telemetry tests/unit/deploy/test_compiled_hook.py tests/e2e
 
 $(COMPILED_STAMP): pyproject.toml requirements.lock deploy/compiled_hook.py $(shell find raftlock wire -name '*.py')
-	@test -x $(COMPILED)/bin/python || { echo "setting up $(COMPILED), once: some minutes"; $(PYTHON) -m venv $(COMPILED); }
+	@$(call make_venv,$(COMPILED),some minutes)
 	@$(COMPILED_PIP) hatchling msgspec mypy setuptools
 	@HATCH_BUILD_HOOK_ENABLE_CUSTOM=true $(COMPILED_PIP) --no-build-isolation --force-reinstall --no-deps .
 	@$(COMPILED_PIP) --requirement requirements.lock

@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from bench.arithmetic import latency_summary
 from bench.waiting import within
@@ -26,7 +26,7 @@ IDLE_TIMEOUT_S = 10.0
 class KindTally:
     """What a closed loop did, by kind of operation."""
 
-    latencies: "defaultdict[str, array[float]]" = field(
+    latencies: defaultdict[str, array[float]] = field(
         default_factory=lambda: defaultdict(lambda: array("d"))
     )
     statuses: Counter[str] = field(default_factory=Counter)
@@ -130,23 +130,20 @@ class ClosedConnection(LeanConnection):
                 self.idle.set()
 
 
-_Closed = TypeVar("_Closed", bound=ClosedConnection)
-
-
-async def run_closed(
+async def run_closed[Closed: ClosedConnection](
     endpoints: Sequence[str],
-    make: Callable[[int], _Closed],
+    make: Callable[[int], Closed],
     *,
     connections: int,
     seconds: float,
     tally: KindTally,
     meter: AbstractContextManager[None] | None = None,
-) -> tuple[dict[str, Any], list[_Closed]]:
+) -> tuple[dict[str, Any], list[Closed]]:
     """Drive connections spread over `endpoints`. Return the summary, and the connections, which are closed by then.
 
     `meter` is entered for the time that counts.
     """
-    opened: list[_Closed] = []
+    opened: list[Closed] = []
     try:
         for position, endpoint in enumerate(endpoints):
             part = len(range(position, connections, len(endpoints)))

@@ -56,9 +56,9 @@ QUICK_S, QUICK_LIMIT_S = 1.5, 110.0
 CURVE_CONNECTIONS = 8
 CURVE_DEPTHS = (1, 4, 16, 64, 256)
 NO_FAILOVER = "one node, nothing replicated: with it the service is gone until it is back"
-Rounds = dict[str, dict[str, list[dict[str, Any]]]]
+type Rounds = dict[str, dict[str, list[dict[str, Any]]]]
 """Workload to system to its measurements, one a round."""
-Part = Callable[[dict[str, Any]], bool]
+type Part = Callable[[dict[str, Any]], bool]
 """Measures some workloads on all systems, prints them, and adds to the results. Returns whether raftlock failed."""
 
 

@@ -19,9 +19,9 @@ from bench.rounds import median_round
 from bench.scale import CYCLES
 
 HELP = "what was measured beside what is wanted"
-Results = Mapping[str, Any]
+type Results = Mapping[str, Any]
 """By command: what its latest result holds under `results`."""
-Measure = Callable[[Results], float | None]
+type Measure = Callable[[Results], float | None]
 NOT_MEASURED = "not measured"
 ROUND_FAILED = "a round failed"
 

@@ -38,7 +38,7 @@ IDLE_EVERY_S = 20.0
 MAKE_TIMEOUT_S = 900.0
 _OK, _QUEUED = int(Status.OK), int(Status.QUEUED)
 
-Pause = Callable[[], contextlib.AbstractContextManager[None]]
+type Pause = Callable[[], contextlib.AbstractContextManager[None]]
 
 
 @dataclass(slots=True)

@@ -42,7 +42,7 @@ def figures(
         if intended >= first
     ]
     # An open loop that falls behind is answered after its end: over `seconds` alone that would always be its rate.
-    last = max(map(operator.add, tally.intended, tally.latencies), default=first)
+    last = max(map(operator.add, tally.intended, tally.latencies, strict=True), default=first)
     return {
         "rate": rate,
         "connections": connections,

@@ -10,7 +10,7 @@ from typing import Any
 OF_LEADERS = ("elected", "handing_over", "stepped_down", "no_leader", "peer_lost", "peer_unreached")
 OF_FAILOVER = ("elected", "serving", "handing_over", "stepped_down", "snapshot_saved")
 
-Event = dict[str, Any]
+type Event = dict[str, Any]
 
 
 def logged(folder: Path, names: Collection[str]) -> list[Event]:

@@ -46,7 +46,7 @@ class Stages:
     def __init__(self) -> None:
         self.least_us: dict[tuple[str, str], float] = {}
 
-    def time(self, node: str, name: str, operations: int, work: Callable[[], Any]) -> Any:
+    def time[T](self, node: str, name: str, operations: int, work: Callable[[], T]) -> T:
         """Do the work, and keep its time if it is the least so far."""
         began = time.thread_time_ns()
         result = work()
@@ -190,9 +190,7 @@ class Bench:
         timed(LEADER, f"entry and record {kind}", ops, lambda: self._record(entry))
         sent = timed(LEADER, f"append entries: encode {kind}", ops, lambda: self._append(entry))
         groups = tuple([group.requests for group in batch.groups])
-        applied: Applied = timed(
-            LEADER, f"apply {kind}", ops, lambda: self._apply(self.leader, groups)
-        )
+        applied = timed(LEADER, f"apply {kind}", ops, lambda: self._apply(self.leader, groups))
         timed(LEADER, f"leases {kind}", ops, lambda: self._leases(applied))
         timed(
             LEADER,

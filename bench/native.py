@@ -115,7 +115,7 @@ def csv_rate(said: str) -> float | None:
     rows = list(csv.DictReader(io.StringIO(said)))
     try:
         return float(rows[-1]["rps"])
-    except (IndexError, KeyError, TypeError, ValueError):
+    except IndexError, KeyError, TypeError, ValueError:
         return None
 
 

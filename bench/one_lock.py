@@ -20,7 +20,7 @@ from bench.ratios import OURS, figure
 from bench.report import table
 from bench.rounds import interleaved, median_round, spread
 
-Result = dict[str, Any]
+type Result = dict[str, Any]
 
 
 def measure(

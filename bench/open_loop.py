@@ -35,8 +35,8 @@ _OK = int(Status.OK)
 class OpenTally:
     """What an open loop did. `intended` and `latencies` go together, in seconds."""
 
-    intended: "array[float]" = field(default_factory=lambda: array("d"))
-    latencies: "array[float]" = field(default_factory=lambda: array("d"))
+    intended: array[float] = field(default_factory=lambda: array("d"))
+    latencies: array[float] = field(default_factory=lambda: array("d"))
     sent: int = 0
     statuses: dict[str, int] = field(default_factory=dict)
     late_max: float = 0.0

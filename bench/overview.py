@@ -19,8 +19,8 @@ from bench.singles import SINGLES
 HELP = "a whole comparison, or all rows of scale, in one table"
 FAILED = "failed"
 """In place of a figure: the system has the workload, and did not carry it."""
-Results = Mapping[str, Any]
-Row = tuple[str, Mapping[str, object]]
+type Results = Mapping[str, Any]
+type Row = tuple[str, Mapping[str, object]]
 """What a figure is, and the figure by system."""
 CLOSED = {
     "pipelined": "8 x 256",

@@ -40,9 +40,9 @@ MIXED = {"mix": mixed.mix, "skew": mixed.skew}
 """As many in flight as pipelined. HELD counts as an operation, and the latency is that of granted acquires."""
 PACED = (*WORKLOADS, TURNOVER)
 """What may be an open loop."""
-Sides = Mapping[str, Mapping[str, str]]
+type Sides = Mapping[str, Mapping[str, str]]
 """The two clusters by name, each with the variables of its nodes. Ratios are the first over the second."""
-Round = dict[str, dict[str, float]]
+type Round = dict[str, dict[str, float]]
 """The figures of one pair of clusters, under those names and in their order."""
 
 

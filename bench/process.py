@@ -35,7 +35,7 @@ def has_ended(pid: int) -> bool:
     """Return whether a process has ended, also if its parent has not learnt of that yet."""
     try:
         rss(pid)
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True
     return False
 

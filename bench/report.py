@@ -41,18 +41,18 @@ class Ticks:
     steal: int
 
     @classmethod
-    def parse(cls, stat: str) -> "Ticks":
+    def parse(cls, stat: str) -> Ticks:
         """Return what the text of /proc/stat says."""
         # The columns after steal, those of guests, are part of the first two.
         columns = [int(word) for word in stat.split()[1:9]]
         return cls(sum(columns), columns[-1])
 
     @classmethod
-    def now(cls) -> "Ticks":
+    def now(cls) -> Ticks:
         """Read them."""
         return cls.parse(Path("/proc/stat").read_text())
 
-    def steal_since(self, before: "Ticks") -> float:
+    def steal_since(self, before: Ticks) -> float:
         """Return the share of the time between the two that was stolen."""
         return round((self.steal - before.steal) / max(1, self.total - before.total), 3)
 
@@ -90,7 +90,7 @@ def commit() -> str | None:
     command = ["git", "-C", str(Path(__file__).parent), "describe", "--always", "--dirty"]
     try:
         return subprocess.check_output(command, text=True, stderr=subprocess.DEVNULL).strip()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return None
 
 
@@ -245,7 +245,7 @@ def count(text: str) -> int:
     """Read a whole number of at least 1; 1_000 and 1e6 are allowed."""
     try:
         value = int(float(text)) if "e" in text.lower() else int(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         value = 0
     if value < 1:
         raise argparse.ArgumentTypeError(f"{text} is not a whole number of at least 1")

@@ -6,12 +6,9 @@ A shared machine changes its speed within minutes. Systems that take turns are h
 import math
 import statistics
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
-
-_T = TypeVar("_T")
 
 
-def interleaved(systems: Sequence[_T], rounds: int) -> Iterator[list[_T]]:
+def interleaved[T](systems: Sequence[T], rounds: int) -> Iterator[list[T]]:
     """Give the order of each round. It begins one system later than the round before."""
     for number in range(rounds):
         first = number % len(systems)
@@ -23,15 +20,15 @@ def shares(total: int, rounds: int) -> list[int]:
     return [len(range(number, total, rounds)) for number in range(min(total, rounds))]
 
 
-def median_round(
-    rounds: Sequence[_T], figure: Callable[[_T], float | None], *, higher_is_better: bool = True
-) -> _T:
+def median_round[T](
+    rounds: Sequence[T], figure: Callable[[T], float | None], *, higher_is_better: bool = True
+) -> T:
     """Return the round whose figure is the median; of two, the worse. One without a figure is worse than all.
 
     A whole round, so that the figures of a row were measured together.
     """
 
-    def merit(one: _T) -> float:
+    def merit(one: T) -> float:
         value = figure(one)
         return -math.inf if value is None else value if higher_is_better else -value
 

@@ -168,7 +168,8 @@ async def in_turns(
     The order is a, b, b, a, …: a steady drift of the machine hits both alike.
     """
     rates: tuple[list[float], list[float]] = [], []
-    sides = list(zip(leaders, rates, (nullcontext, beside_second), strict=True))
+    pauses: tuple[Pause, Pause] = nullcontext, beside_second
+    sides = list(zip(leaders, rates, pauses, strict=True))
     for _ in range(turns):
         for leader, seen, beside in sides:
             with beside():

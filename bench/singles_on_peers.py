@@ -27,7 +27,7 @@ OPEN_S = 60.0
 FILL_S = 20.0
 RENEW_S = 10.0
 READ_DEPTH, READ_S = 32, 5.0
-Result = dict[str, Any]
+type Result = dict[str, Any]
 
 
 async def _open_loop(

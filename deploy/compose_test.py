@@ -46,7 +46,7 @@ class Project:
 
     def call(
         self, *words: str, variables: Mapping[str, str] | None = None
-    ) -> "subprocess.CompletedProcess[str]":
+    ) -> subprocess.CompletedProcess[str]:
         """Run compose on the file. Raise EngineError with what it said if it fails."""
         try:
             done = subprocess.run(

@@ -153,7 +153,7 @@ class Test:
 
     # what they are made of
 
-    def _cli(self, *words: str, check: bool = True) -> "subprocess.CompletedProcess[str]":
+    def _cli(self, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         return self._engine.call(
             "exec", *self._endpoints(), self._client, "raftlock", *words, check=check
         )

@@ -29,7 +29,7 @@ async def main(command: str, *words: str) -> object:
         if command == "try":
             try:
                 return await acquire(client, [words[0]])
-            except (OutcomeUnknown, Unavailable):
+            except OutcomeUnknown, Unavailable:
                 return {}
         grants = [word.rpartition("=") for word in words]
         held = await asyncio.gather(*(client.check(n, int(token)) for n, _, token in grants))

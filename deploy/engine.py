@@ -8,14 +8,17 @@ import os
 import shutil
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 EXIT_NO_ENGINE = 77
 """No engine works here: neither success nor failure (automake's code for a skipped test)."""
-BASE = "python:3.11-slim-bookworm"
+BASE = "python:3.14-slim-bookworm"
 """As in the Dockerfile."""
+LIBRARY = "docker.io/library"
+"""Where a name without a registry is from."""
 BUILD_TIMEOUT_S = 900
 CALL_TIMEOUT_S = 120
 
@@ -64,7 +67,7 @@ class Engine:
             raise EngineError(f"`{' '.join(arguments)[:200]}`: {' | '.join(said[-5:])}")
         return done
 
-    def begin(self, *arguments: str) -> "subprocess.Popen[str]":
+    def begin(self, *arguments: str) -> subprocess.Popen[str]:
         """Start a call that goes on beside the caller."""
         return subprocess.Popen(
             [*self._command, *arguments],
@@ -103,6 +106,8 @@ def working_engine(fallback: Path | None) -> Engine:
         engine = Engine(command)
         try:
             engine.call("info")
+            if fallback is not None and command == [str(fallback / "docker")]:
+                _stand_in_for_base(engine)
             # Some engines answer, and can run nothing.
             engine.call("run", "--rm", BASE, "true", timeout_s=BUILD_TIMEOUT_S)
         except EngineError as error:
@@ -123,6 +128,21 @@ def _candidates(fallback: Path | None) -> Iterator[list[str]]:
     if fallback is not None and (fallback / "docker").exists():
         subprocess.run([fallback / "setup"], check=False, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)  # fmt: skip
         yield [str(fallback / "docker")]
+
+
+def _stand_in_for_base(engine: Engine) -> None:
+    """Give an engine that reaches no registry the base: this interpreter, on the image of another Python that it has."""
+    images = engine.call("images", "--format={{.Repository}}:{{.Tag}}").stdout.split()
+    pythons = [image for image in images if image.startswith(f"{LIBRARY}/python:")]
+    if not pythons or f"{LIBRARY}/{BASE}" in pythons:
+        return
+    home = Path(sys.base_prefix).resolve()
+    if not BASE.startswith(f"python:{sysconfig.get_python_version()}-") or home == Path("/usr"):
+        raise EngineError(f"it has no {BASE}, and the Python in {home} cannot stand in for that")
+    # In the same place as here: its scripts name that.
+    recipe = f"FROM {pythons[0]}\nCOPY . {home}\nENV PATH={home}/bin:$PATH\n"
+    tag = f"--tag={LIBRARY}/{BASE}"
+    engine.call("build", tag, "--file=-", str(home), text=recipe, timeout_s=BUILD_TIMEOUT_S)
 
 
 def _version() -> str:

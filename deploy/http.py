@@ -32,7 +32,8 @@ def ask_http(url: str, body: dict[str, Any] | None = None) -> tuple[int, str]:
         with urllib.request.urlopen(request, timeout=TIMEOUT_S) as answer:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as refusal:
-        return refusal.code, refusal.read().decode()
+        with refusal:
+            return refusal.code, refusal.read().decode()
     except OSError as error:
         raise EngineError(f"{url} cannot be reached: {error}") from error
 

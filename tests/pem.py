@@ -18,7 +18,7 @@ class Signer:
         self.ca = str(folder / f"{name}-ca.pem")
         self._ca.cert_pem.write_to_path(self.ca)
 
-    def below(self, name: str) -> "Signer":
+    def below(self, name: str) -> Signer:
         """Return another signer, for whom this one vouches."""
         return Signer(self._folder, name, self._ca.create_child_ca(key_type=trustme.KeyType.ECDSA))
 

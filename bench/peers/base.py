@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from bench.gaps import Probe
 from bench.process import DYING
@@ -31,7 +31,7 @@ class PeerTally:
     """What a load on a peer did; an operation is an acquire or a release."""
 
     operations: int = 0
-    latencies: "array[float]" = field(default_factory=lambda: array("d"))
+    latencies: array[float] = field(default_factory=lambda: array("d"))
     errors: dict[str, int] = field(default_factory=dict)
 
     def failed(self, name: str) -> None:
@@ -168,10 +168,7 @@ class Peer(Protocol):
         """Drive the node at that address, and return `result_of` the tally."""
 
 
-_Peer = TypeVar("_Peer", bound=Peer)
-
-
-def at_hand(peers: Sequence[_Peer], options: argparse.Namespace) -> list[_Peer] | None:
+def at_hand[Kind: Peer](peers: Sequence[Kind], options: argparse.Namespace) -> list[Kind] | None:
     """Return the peers that are there, in their pinned versions. Name the others; None unless they may be missing."""
     found = []
     for peer in peers:

@@ -49,7 +49,7 @@ class EtcdCaller:
         self._lease = lease
 
     @classmethod
-    async def connect(cls, address: str) -> "EtcdCaller":
+    async def connect(cls, address: str) -> EtcdCaller:
         """Return one for a node. Raise Refused if it gets no lease."""
         client = Client(address)
         with _refusals():

@@ -118,7 +118,7 @@ class Raftlock:
         async def ask(address: str) -> bool | None:
             try:
                 status = await fetch_status(address, timeout=STATUS_TIMEOUT_S)
-            except (OSError, TimeoutError, Unavailable):
+            except OSError, TimeoutError, Unavailable:
                 return None
             return status.role == "leader" if status.healthy else None
 

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from bench.peers.base import (
     LEASE_MS,
@@ -133,17 +133,14 @@ class RedisConnection(asyncio.Protocol):
             self._transport.abort()
 
 
-_Opened = TypeVar("_Opened", bound=RedisConnection)
-
-
 @contextlib.asynccontextmanager
-async def open_connections(
-    address: str, count: int, make: Callable[[int], _Opened]
-) -> AsyncIterator[list[_Opened]]:
+async def open_connections[Opened: RedisConnection](
+    address: str, count: int, make: Callable[[int], Opened]
+) -> AsyncIterator[list[Opened]]:
     """Open connections, some at a time, and close them after."""
     loop = asyncio.get_running_loop()
     host, _, port = address.rpartition(":")
-    opened: list[_Opened] = []
+    opened: list[Opened] = []
     try:
         for start in range(0, count, OPENING_AT_ONCE):
             for number in range(start, min(start + OPENING_AT_ONCE, count)):

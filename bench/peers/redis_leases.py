@@ -30,7 +30,7 @@ class RedisLeases:
         self._script = b""
 
     @classmethod
-    async def connect(cls, address: str) -> "RedisLeases":
+    async def connect(cls, address: str) -> RedisLeases:
         """Return a connection to the database of the leases, which knows the script."""
         host, _, port = address.rpartition(":")
         leases = cls(*await asyncio.open_connection(host, int(port)))

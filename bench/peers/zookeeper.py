@@ -183,7 +183,7 @@ class ZooKeeper:
                     writer.write(MODE)
                     said = await reader.read()
                     writer.close()
-            except (OSError, TimeoutError):
+            except OSError, TimeoutError:
                 return None
             return leads(said)
 

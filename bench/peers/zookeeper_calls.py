@@ -74,7 +74,7 @@ class ZooKeeperLeases:
         self._open_to_all = importlib.import_module("kazoo.security").OPEN_ACL_UNSAFE
 
     @classmethod
-    async def connect(cls, client: Any) -> "ZooKeeperLeases":
+    async def connect(cls, client: Any) -> ZooKeeperLeases:
         """Start a client, and see that the leases' parent is there."""
         await started(client)
         await answer(client.ensure_path_async(_LEASES))

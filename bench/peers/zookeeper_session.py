@@ -75,7 +75,7 @@ class Session(asyncio.Protocol):
         self._heard_at = self._loop.time()
 
     @classmethod
-    async def connect(cls, address: str) -> "Session":
+    async def connect(cls, address: str) -> Session:
         """Open a session on a server. Raise OSError if none listens, and Refused if it does not serve."""
         host, _, port = address.rpartition(":")
         _, session = await asyncio.get_running_loop().create_connection(cls, host, int(port))

@@ -5,6 +5,7 @@
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
+#include <semaphore.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
@@ -32,11 +33,22 @@ int fdatasync(int fd) {
     return real(fd);
 }
 
+/* By how much the wall clock was off when this thread last read it. */
+static __thread long told_offset;
+
 /* The wall clock is off by the seconds in the file WALL_OFFSET; the monotonic clocks are not. */
 int clock_gettime(clockid_t id, struct timespec *t) {
     static int (*real)(clockid_t, struct timespec *);
     if (!real) real = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
     int result = real(id, t);
-    if (id == CLOCK_REALTIME && result == 0) t->tv_sec += number_in("WALL_OFFSET");
+    if (id == CLOCK_REALTIME && result == 0) t->tv_sec += told_offset = number_in("WALL_OFFSET");
     return result;
+}
+
+/* A Python built for a C library without sem_clockwait waits until a time of the wall clock, and the kernel's is not off. */
+int sem_timedwait(sem_t *semaphore, const struct timespec *until) {
+    static int (*real)(sem_t *, const struct timespec *);
+    if (!real) real = (int (*)(sem_t *, const struct timespec *))dlsym(RTLD_NEXT, "sem_timedwait");
+    struct timespec true_until = {until->tv_sec - told_offset, until->tv_nsec};
+    return real(semaphore, &true_until);
 }

@@ -52,7 +52,7 @@ class Book:
     released: int = 0
 
     @classmethod
-    def load(cls, folder: Path) -> "Book":
+    def load(cls, folder: Path) -> Book:
         """Return what was saved in a run's folder."""
         return cls(**json.loads((folder / "large-table.json").read_text()))
 

@@ -20,7 +20,7 @@ async def look(endpoint: str) -> dict[str, object] | None:
     """Ask a node how it is; None when it does not say."""
     try:
         status = await fetch_status(endpoint, timeout=SILENT_AFTER_S)
-    except (OSError, TimeoutError, Unavailable):
+    except OSError, TimeoutError, Unavailable:
         return None
     return {
         "id": status.id, "role": status.role, "term": status.term,

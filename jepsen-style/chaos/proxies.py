@@ -36,7 +36,7 @@ LAST_BYTE = 10
 ROOTLESS = "proxies lose no packets: TCP's retransmission is below them"
 NEEDS_ROOT = "needs a file system of its own, which needs root"
 
-Pair = tuple[int, int]
+type Pair = tuple[int, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,11 +170,11 @@ class ProxyNetwork:
         """Return what holds now."""
         return self._rules
 
-    def opened(self, line: "Line") -> None:
+    def opened(self, line: Line) -> None:
         """Know a connection."""
         self._lines.add(line)
 
-    def closed(self, line: "Line") -> None:
+    def closed(self, line: Line) -> None:
         """Forget a connection."""
         self._lines.discard(line)
 
@@ -195,7 +195,7 @@ class Front:
             first = await _first_frame(reader) if self.is_peer else b""
             source = _caller(first)
             inside = await asyncio.open_connection(self.host, self.port)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             _reset(writer)
             return
         line = Line(self.network, source, self.node_id, writer, inside[1])

@@ -55,7 +55,7 @@ class RawWaiter:
                 await line.connect(self._rng.choice(self._endpoints))
                 while time.monotonic() < until:
                     await line.once(self._rng)
-            except (OSError, TimeoutError, Gone):
+            except OSError, TimeoutError, Gone:
                 await asyncio.sleep(self._rng.random() * 0.3)
             finally:
                 line.close()
@@ -214,7 +214,7 @@ class Line:
                         waiting = self._answers.pop(message[0])
                         if not waiting.done():
                             waiting.set_result(message)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             for waiting in self._answers.values():
                 if not waiting.done():
                     waiting.set_exception(Gone())

@@ -7,17 +7,14 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
-from typing import Generic, TypeVar
 
 THREADS = "raftlock-ahead"
 """What the names of its threads begin with: at Ctrl-C a command does not wait for them (`raftlock.cli.main`)."""
 LEAVE_S = 2.0
 WAIT_SLICE_S = 0.1
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 
-def result_of(future: Future[Result]) -> Result:
+def result_of[Result](future: Future[Result]) -> Result:
     """Wait for another thread's work and return its result, or raise what it did. Ctrl-C ends the wait."""
     # The system may give a signal to any thread. Python then only notes it for the main one, and does not wake that.
     while not future.done():
@@ -25,7 +22,7 @@ def result_of(future: Future[Result]) -> Result:
     return future.result()
 
 
-class Ahead(Generic[Item, Result]):
+class Ahead[Item, Result]:
     """So many items at one time, each in a thread. Nothing begins before the first is taken."""
 
     def __init__(

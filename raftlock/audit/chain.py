@@ -119,7 +119,7 @@ class Chain:
         yield self.pending
 
     @classmethod
-    def decode(cls, rule: CutRule, cluster_id: str, state: bytes) -> "Chain":
+    def decode(cls, rule: CutRule, cluster_id: str, state: bytes) -> Chain:
         """Return the chain that `encode` was called on. Raise BadFrame for a state that `encode` does not make."""
         fields = unpack(state, array_count_max=len(_STATE))
         if type(fields) is not tuple or tuple(map(type, fields)) != _STATE:

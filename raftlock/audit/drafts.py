@@ -12,6 +12,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
+from raftlock.audit.paths import is_file
+
 
 @contextmanager
 def draft(folder: Path) -> Iterator[tuple[Path, BinaryIO]]:
@@ -31,7 +33,7 @@ def _claimed(folder: Path) -> tuple[Path, BinaryIO]:
         # A file system without locks keeps what is left, too: nobody can tell there that it is abandoned.
         with suppress(OSError):
             fcntl.flock(file, fcntl.LOCK_EX)
-        if path.exists():
+        if is_file(path):
             return path, file
         # Between the two lines above somebody took it for abandoned.
         file.close()

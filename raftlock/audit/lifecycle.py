@@ -14,7 +14,7 @@ from raftlock.audit.ages import Ages, Retention
 from raftlock.audit.manifest import RECORDS
 from raftlock.audit.tier_s3 import failure_of
 
-Rule = Mapping[str, Any]
+type Rule = Mapping[str, Any]
 RULE_PREFIX = "raftlock-audit "
 ABORT_DAYS = 7
 

@@ -17,7 +17,7 @@ from raftlock_wire.membership import decode_membership
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
-Row = dict[str, Any]
+type Row = dict[str, Any]
 
 _LEADERS = frozenset(
     {Op.EXPIRE_LOCK, Op.EXPIRE_SESSION, Op.WAIT_TIMEOUT, Op.SWEEP_SESSION, Op.SWEEP_RESOURCE}

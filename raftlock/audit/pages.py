@@ -119,7 +119,7 @@ class PageReader:
         found = ((parse_name(name), name) for name in self._files.list())
         return [(p[0], p[1], name) for p, name in found if p and p[2] == "seg" and p[1] > after]
 
-    def _finished(self, reading: "_Reading") -> bool:
+    def _finished(self, reading: _Reading) -> bool:
         page = reading.page
         for first, last, name in self._segments(page.next.index - 1):
             reading.file()
@@ -130,7 +130,7 @@ class PageReader:
             self._blocks(reading, first, name)
         return True
 
-    def _under_way(self, reading: "_Reading") -> bool:
+    def _under_way(self, reading: _Reading) -> bool:
         files, page = self._files, reading.page
         # The block that is not full is read before the others are looked at: nothing lies between them and it.
         pending = None
@@ -152,7 +152,7 @@ class PageReader:
             reading.block(pending[2], PENDING, 0)
         return True
 
-    def _blocks(self, reading: "_Reading", first: int, name: str) -> None:
+    def _blocks(self, reading: _Reading, first: int, name: str) -> None:
         """Read a segment's blocks, from the one on in which the next record is."""
         self._locate(first, name)
         offsets = self._offsets

@@ -45,7 +45,7 @@ class PlainRows:
             if told is None:
                 return False
             acquired, released = _rows(entry.index, entry.wall_us, decode_groups(entry.data), *told)
-        except (BadFrame, LookupError, StopIteration, TypeError, ValueError):
+        except BadFrame, LookupError, StopIteration, TypeError, ValueError:
             # What is no entry is for `rows_of` to say.
             return False
         self._acquired += acquired

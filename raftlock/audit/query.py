@@ -78,7 +78,7 @@ class ShippedRecords:
             table = look.rows()
         yield from rows_from_table(table)
 
-    def _look(self, one: Shipped) -> "_Look":
+    def _look(self, one: Shipped) -> _Look:
         with _naming(one):
             return _Look(RangeFile(self._tier, one, self._cost), _conditions(self._question))
 
@@ -165,7 +165,7 @@ def _naming(one: Shipped) -> Iterator[None]:
 class _Look:
     """An object with what was found in it."""
 
-    def __init__(self, source: "RangeFile", wanted: "Sequence[_Condition]") -> None:
+    def __init__(self, source: RangeFile, wanted: Sequence[_Condition]) -> None:
         source.read_tail(TAIL_SIZE)
         # No reading ahead by pyarrow's threads: one that still holds a Python file when the process ends aborts it.
         self.file = pq.ParquetFile(pa.PythonFile(source, mode="r"), pre_buffer=False)
@@ -178,7 +178,7 @@ class _Look:
                 if mask is None or pc.any(mask).as_py():
                     self.found.append((group, mask))
 
-    def _mask(self, group: int, wanted: "Sequence[_Condition]") -> Any:
+    def _mask(self, group: int, wanted: Sequence[_Condition]) -> Any:
         """Return which rows fit. A column is read only if those before it leave any."""
         mask = None
         for condition in wanted:

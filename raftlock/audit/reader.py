@@ -20,6 +20,7 @@ from raftlock.audit.format import (
     parse_name,
 )
 from raftlock.audit.log import PENDING
+from raftlock.audit.paths import is_file
 
 
 class Directory:
@@ -30,7 +31,7 @@ class Directory:
 
     def list(self) -> list[str]:
         """See Source."""
-        return sorted(entry.name for entry in self.path.iterdir() if entry.is_file())
+        return sorted(entry.name for entry in self.path.iterdir() if is_file(entry))
 
     def read(self, name: str) -> bytes:
         """See Source."""

@@ -37,7 +37,7 @@ class RemotePage(Protocol):
         """Those that fit."""
 
 
-Ask = Callable[[Question, int, int], RemotePage]
+type Ask = Callable[[Question, int, int], RemotePage]
 """Asks for a page: what fits, from which index and position on."""
 
 

@@ -14,7 +14,7 @@ from raftlock_wire.messages import Op
 from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
-Brief = tuple[int, int]
+type Brief = tuple[int, int]
 """(the last token before the group, the count of its sessions): see `Applied.brief` of the lock table."""
 
 

@@ -16,7 +16,7 @@ THERE = frozenset({"412", "PreconditionFailed"})
 PROBE = b"raftlock looks whether a store puts a multipart upload over what is there\n"
 ENCRYPTION_PROBE = b"raftlock looks whether a store encrypts what is to be encrypted\n"
 
-Call = Callable[..., Any]
+type Call = Callable[..., Any]
 
 
 class Writer:
@@ -72,7 +72,7 @@ class Writer:
                 IfNoneMatch="*",
                 **upload,
             )
-        except (ClientError, TierUnavailable, TierRefused):
+        except ClientError, TierUnavailable, TierRefused:
             # Its parts cost something until then. What stays after all, the bucket's rule removes.
             with suppress(ClientError, TierUnavailable, TierRefused):
                 self._call("abort_multipart_upload", **upload)

@@ -92,7 +92,7 @@ class Waiting:
     """Of the grant that it asked for."""
 
 
-Chapter = Holding | Waiting
+type Chapter = Holding | Waiting
 
 _OF_ITS_HOLDER = frozenset({"renew", "change_ttl", "force_release", "release", "expire", "end"})
 

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raftlock.audit.names import Row
 
@@ -23,7 +23,6 @@ COUNTED = "refusals"
 """The operation of records that are counts of many requests, which are in no log: each is a denial."""
 OPEN = "not over yet"
 SERIES = ("granted", "refused", "queued", "expired", "forced")
-Value = TypeVar("Value")
 
 
 @dataclass(slots=True)
@@ -58,7 +57,7 @@ class Long:
     end: str
 
 
-class Names(Generic[Value]):
+class Names[Value]:
     """A table of names with a bound."""
 
     def __init__(

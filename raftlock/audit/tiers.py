@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 from urllib.parse import unquote, urlsplit
 
+from raftlock.audit.paths import is_directory, is_file
+
 
 class TierUnavailable(Exception):
     """The store did not answer, or asked to come back later: the same call may work another time."""
@@ -121,10 +123,10 @@ class FileTier:
         below = self.root / prefix.rpartition("/")[0]
         found = []
         try:
-            for path in _files(below) if below.is_dir() else ():
+            for path in _files(below) if is_directory(below) else ():
                 # One that somebody deletes meanwhile must not take the others along.
                 with suppress(FileNotFoundError):
-                    if path.is_file() and not path.name.startswith("."):
+                    if is_file(path) and not path.name.startswith("."):
                         key = path.relative_to(self.root).as_posix()
                         found.append(Listed(key, path.stat().st_size))
         except OSError as error:

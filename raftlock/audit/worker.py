@@ -29,7 +29,7 @@ STANDBY_EVERY_S = 60.0
 FAILURES = ("unavailable", "refused", "conflict", "damaged")
 """Why a pass does not end well."""
 
-Say = Callable[[dict[str, Any]], None]
+type Say = Callable[[dict[str, Any]], None]
 
 
 class Order(NamedTuple):
@@ -62,10 +62,10 @@ class Ships(Protocol):
         holes_only: bool = False,
         goes_on: Callable[[], bool] = ...,
         told: Callable[[str], None] = ...,
-    ) -> "Found":
+    ) -> Found:
         """Do one pass."""
 
-    def waiting(self) -> "tuple[Lag, int]":
+    def waiting(self) -> tuple[Lag, int]:
         """Return what the store lacks and how many segments it has, as far as is known."""
 
     def spans(self) -> list[tuple[int, int]] | None:

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import sys
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -30,8 +30,6 @@ from raftlock.client import (
     arguments,
 )
 from raftlock.client.arguments import DEFAULT_ENDPOINTS
-
-Value = TypeVar("Value")
 
 
 def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -84,7 +82,7 @@ def asking(timeout_s: float) -> Progress:
     return Progress("asking the nodes", of_s=timeout_s)
 
 
-def run(main: Coroutine[Any, Any, Value], progress: Progress | None = None) -> Value:
+def run[Value](main: Coroutine[Any, Any, Value], progress: Progress | None = None) -> Value:
     """Run a coroutine; turn what the cluster refused into a message and an exit code.
 
     The progress is gone before the message is written: both are lines on stderr.

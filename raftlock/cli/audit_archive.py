@@ -82,7 +82,7 @@ def verify_shipped(
         note.write(report.digest, report.closed_until)
 
 
-def _report_text(report: "ArchiveReport", since: str) -> str:
+def _report_text(report: ArchiveReport, since: str) -> str:
     lines = ["nothing was shipped, or nothing since then" if since else "nothing was shipped yet"]
     if report.objects:
         lines = [

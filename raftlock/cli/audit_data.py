@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from raftlock.audit import AUDIT_DIRECTORY
+from raftlock.audit.paths import is_directory
 from raftlock.audit.reader import Directory
 from raftlock.cli.common import fail
 
@@ -22,7 +23,7 @@ data_option = click.option(
 
 def find(data: Path) -> Directory:
     """Return the audit directory in or under `data`. End with a message if there is none."""
-    found = [p for p in (data, *sorted(data.glob("node-*"))) if (p / AUDIT_DIRECTORY).is_dir()]
+    found = [p for p in (data, *sorted(data.glob("node-*"))) if is_directory(p / AUDIT_DIRECTORY)]
     if not found:
         fail(f"{data} holds no {AUDIT_DIRECTORY}: --data takes the data directory of a node")
     return Directory(found[0] / AUDIT_DIRECTORY)

@@ -77,7 +77,7 @@ def ship(
         report_metrics()
         click.echo(f"raftlock: {error}; again in {wait_s:.1f} s", err=True)
 
-    def report_metrics(lag: "Lag | None" = None) -> None:
+    def report_metrics(lag: Lag | None = None) -> None:
         if metrics is None:
             return
         try:
@@ -119,7 +119,7 @@ def ship(
         sys.exit(130)
 
 
-def show_lag(as_json: bool, lag: "Lag", now_s: float) -> None:
+def show_lag(as_json: bool, lag: Lag, now_s: float) -> None:
     """Print what the store lacks."""
     behind_s = max(0.0, now_s - lag.since_us / 1e6) if lag.segments else 0.0
     values = {"segments": lag.segments, "bytes": lag.size, "seconds": round(behind_s, 3)}
@@ -129,7 +129,7 @@ def show_lag(as_json: bool, lag: "Lag", now_s: float) -> None:
     emit(as_json, values, text)
 
 
-def show_found(as_json: bool, found: "Found") -> None:
+def show_found(as_json: bool, found: Found) -> None:
     """Print what a pass did."""
     values: dict[str, Any] = {
         "shipped": found.shipped,

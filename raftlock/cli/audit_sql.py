@@ -112,7 +112,7 @@ class Engine:
             fail(str(cause))
         raise cause
 
-    def __enter__(self) -> "Engine":
+    def __enter__(self) -> Engine:
         return self
 
     def __exit__(

@@ -88,7 +88,7 @@ def thaw(
     emit(as_json, {**asdict(found), "asked": do_it and found.frozen > 0}, _text(found, do_it))
 
 
-def _text(found: "Thawing", did: bool) -> str:
+def _text(found: Thawing, did: bool) -> str:
     lines = [f"{found.readable} objects can be read, {found.under_way} are on their way"]
     if found.frozen:
         lines.append(f"{found.frozen} of {found.frozen_size} bytes in all are frozen")

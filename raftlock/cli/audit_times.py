@@ -48,7 +48,7 @@ def parse_moment(text: str, now: datetime | None = None) -> datetime:
         found = datetime.fromisoformat(text)
         # Times are compared as texts too, and those of years below 1000 do not sort. No record is older than this.
         return max(EPOCH, (found if found.tzinfo else found.replace(tzinfo=UTC)).astimezone(UTC))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValueError(f"{text!r} is no moment: use {FORMS}") from None
 
 

@@ -93,9 +93,6 @@ class Child:
         # The guard first: from its first moment on the command is in a group that somebody watches.
         self._guard = _start_guard()
         group = self._group = 0 if self._guard is None else self._guard.pid
-        if group and not hasattr(os, "waitid"):
-            # macOS before Python 3.13: nobody would see that the terminal stopped it, so it has that from the start.
-            self._give_terminal(group)
         try:
             self._process = await asyncio.create_subprocess_exec(
                 *self._command, env={**os.environ, **self._environment}, **spawn_options(group)
@@ -214,7 +211,7 @@ class Child:
             self._guard.wait(GUARD_END_S)
 
 
-def _start_guard() -> "subprocess.Popen[bytes] | None":
+def _start_guard() -> subprocess.Popen[bytes] | None:
     """Start the leader of a process group, which kills the group when this process is gone. None without a shell."""
     if not hasattr(os, "killpg"):
         return None

@@ -312,7 +312,7 @@ class DevCluster:
     async def _ask(self, node_id: int) -> NodeStatus | None:
         try:
             return await fetch_status(self.client(node_id), timeout=1.0, tls=self._tls)
-        except (OSError, TimeoutError, Unavailable):
+        except OSError, TimeoutError, Unavailable:
             return None
 
     def _is_ours(self, status: NodeStatus) -> bool:

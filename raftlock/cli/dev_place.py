@@ -70,5 +70,5 @@ def last_line(log: Path) -> str:
         return f"{log} is empty"
     try:
         return str(json.loads(lines[-1])["why"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return lines[-1]

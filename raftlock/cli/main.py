@@ -142,7 +142,7 @@ def leave_broken_stdout() -> None:
         return
     try:
         sys.stdout.flush()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         with contextlib.suppress(OSError, ValueError):
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 

@@ -13,7 +13,7 @@ from html import escape
 from raftlock.audit.reader import missing_text
 from raftlock.audit.tally import SERIES, Tally
 
-Cell = str | int | float
+type Cell = str | int | float
 """Of a table: text, a count, or milliseconds."""
 
 STACKED = ("granted", "queued", "refused")

@@ -94,11 +94,11 @@ class Acquire:
 
     # from the client
 
-    def bind(self, client: "ClientSession") -> None:
+    def bind(self, client: ClientSession) -> None:
         """Belong to a client."""
         self._client = client
 
-    def begin(self, session: "SessionView", slot: int, n: int, now_us: int) -> None:
+    def begin(self, session: SessionView, slot: int, n: int, now_us: int) -> None:
         """Ask, with the key (session, slot, n) (R1)."""
         self._session, self.slot, self.n = session, slot, n
         self._state = _State.ASKING
@@ -154,13 +154,13 @@ class Acquire:
         self._finish(self._report or AcquireResult(status=Status.SESSION_EXPIRED))
 
     @property
-    def client(self) -> "ClientSession":
+    def client(self) -> ClientSession:
         """Return the client."""
         assert self._client is not None
         return self._client
 
     @property
-    def session(self) -> "SessionView":
+    def session(self) -> SessionView:
         """Return the session of the key."""
         assert self._session is not None
         return self._session

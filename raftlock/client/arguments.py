@@ -3,14 +3,12 @@
 import ssl
 from collections.abc import Callable, Iterable
 from numbers import Real
-from typing import Any, TypeVar
+from typing import Any
 
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
 from raftlock_wire.errors import BadField
 from raftlock_wire.messages import Op, check_metadata, check_owner, check_request, check_resource
-
-Value = TypeVar("Value")
 
 DEFAULT_ENDPOINTS = ("127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403")
 
@@ -150,7 +148,7 @@ def node_id(value: int) -> int:
     return value
 
 
-def checked(check: Callable[[], Value]) -> Value:
+def checked[Value](check: Callable[[], Value]) -> Value:
     """Return what a check returns; what the protocol does not allow is a ValueError."""
     try:
         return check()

@@ -18,9 +18,9 @@ from raftlock.client.timetable import Timetable
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
-Request = tuple[Any, ...]
-Answer = tuple[Any, ...]
-Result = Callable[[Any], None]
+type Request = tuple[Any, ...]
+type Answer = tuple[Any, ...]
+type Result = Callable[[Any], None]
 """Called once, with a value or a RaftlockError."""
 
 BACKOFF_MIN_US = 10_000
@@ -44,9 +44,9 @@ class Ask:
 
     build: Callable[[int], Request]
     """Makes the request with a request id."""
-    on_answer: Callable[["Ask", Answer, int], bool]
+    on_answer: Callable[[Ask, Answer, int], bool]
     """Takes (ask, answer, when that attempt was sent); returns whether the ask is over."""
-    on_expired: Callable[["Ask"], None] | None = None
+    on_expired: Callable[[Ask], None] | None = None
     until_us: int | None = None
     """On the client's clock; None: for ever."""
     session: int = 0

@@ -97,7 +97,7 @@ class AsyncClient(Questions):
 
     # life
 
-    async def __aenter__(self) -> "AsyncClient":
+    async def __aenter__(self) -> AsyncClient:
         self.start()
         return self
 

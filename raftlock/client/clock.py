@@ -20,7 +20,7 @@ def choose_clock(platform: str, source: Any) -> Callable[[], int]:
         monotonic = source.CLOCK_MONOTONIC
         return lambda: int(source.clock_gettime_ns(monotonic))
     if platform == "win32":
-        # The performance counter counts sleep, and is not 16 ms coarse as time.monotonic() is before Python 3.13.
+        # The performance counter counts sleep.
         return lambda: int(source.perf_counter_ns())
     return lambda: int(source.monotonic_ns())
 

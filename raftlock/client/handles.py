@@ -48,7 +48,7 @@ class Handle:
     next_renew_us: int = 0
     renewing: bool = False
     """Whether a renewal of it is under way."""
-    on_lost: Callable[["Handle"], None] | None = None
+    on_lost: Callable[[Handle], None] | None = None
 
     def __post_init__(self) -> None:
         self.known_ttl_us = self.ttl_us

@@ -7,7 +7,7 @@ import asyncio
 import os
 import ssl
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgpack
 
@@ -178,23 +178,20 @@ class LeanConnection(asyncio.Protocol):
         self._send_own((int(Op.OPEN_SESSION), _OPEN, self._nonce, SESSION_TTL_MS))
 
 
-_Connection = TypeVar("_Connection", bound=LeanConnection)
-
-
-async def open_all(
+async def open_all[Opened: LeanConnection](
     endpoint: str,
-    make: Callable[[int], _Connection],
+    make: Callable[[int], Opened],
     count: int,
     tls: ssl.SSLContext | None = None,
     access_key: str | None = None,
-) -> list[_Connection]:
+) -> list[Opened]:
     """Open `count` connections and their sessions, a hundred at once. Those that are open are closed if one fails."""
     loop = asyncio.get_running_loop()
     host, port = host_and_port(endpoint)
-    opened: list[_Connection] = []
+    opened: list[Opened] = []
     try:
         for start in range(0, count, OPENING_AT_ONCE):
-            part: list[_Connection] = []
+            part: list[Opened] = []
             for number in range(start, min(start + OPENING_AT_ONCE, count)):
                 connection = make(number)
                 connection.access_key = access_key

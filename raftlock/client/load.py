@@ -45,7 +45,7 @@ class Tally:
     """What a load did: counts, and latencies in seconds (eight bytes each: a minute's are a hundred megabytes)."""
 
     operations: int = 0
-    latencies: "array[float]" = field(default_factory=lambda: array("d"))
+    latencies: array[float] = field(default_factory=lambda: array("d"))
     statuses: dict[str, int] = field(default_factory=dict)
     """Answers other than OK, by their names."""
     token_errors: int = 0
@@ -196,7 +196,7 @@ async def find_leader(
         for endpoint in endpoints:
             try:
                 status = await fetch_status(endpoint, tls=tls)
-            except (OSError, TimeoutError, Unavailable):
+            except OSError, TimeoutError, Unavailable:
                 continue
             if status.role == "leader" and status.healthy:
                 return endpoint

@@ -17,13 +17,13 @@ class Keeper(Protocol):
     def deadline_us(self, handle: Handle) -> int:
         """Return until when a handle may be believed."""
 
-    async def release(self, lock: "Lock") -> None:
+    async def release(self, lock: Lock) -> None:
         """Release a lock."""
 
-    def release_later(self, lock: "Lock") -> None:
+    def release_later(self, lock: Lock) -> None:
         """Release a lock without waiting for the answer."""
 
-    async def change_ttl(self, lock: "Lock", ttl: float) -> None:
+    async def change_ttl(self, lock: Lock, ttl: float) -> None:
         """Give a lock another ttl."""
 
 
@@ -49,7 +49,7 @@ class Lock:
 
     # `async with lock`: as in the block of client.lock(), of a lock that is held already
 
-    async def __aenter__(self) -> "Lock":
+    async def __aenter__(self) -> Lock:
         if self._body is not None:
             raise RuntimeError("a lock has one block: it is released at its end")
         if not self.held:
@@ -139,7 +139,7 @@ class Lock:
                 self._lost.set()
         return self._lost
 
-    def on_lost(self, callback: "Callable[[Lock], None]") -> None:
+    def on_lost(self, callback: Callable[[Lock], None]) -> None:
         """Call `callback` when the lock is lost; at once if it is."""
         if self._is_lost:
             callback(self)

@@ -10,17 +10,16 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raftlock.client.errors import ClientClosed
 from raftlock.client.latch import Latch
 
-Value = TypeVar("Value")
 WAIT_SLICE_S = 0.5
 """On Windows a thread that waits hears Ctrl-C only between two waits; on all systems it sees that the loop is gone."""
 
 
-class _Call(Generic[Value]):
+class _Call[Value]:
     """One coroutine on the loop, and the thread that waits for its end. All but `done` is touched on the loop only."""
 
     def __init__(
@@ -93,7 +92,7 @@ class LoopThread:
         finally:
             self._loop.close()
 
-    def run(
+    def run[Value](
         self,
         work: Callable[[], Coroutine[Any, Any, Value]],
         *,

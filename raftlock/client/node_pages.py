@@ -104,7 +104,7 @@ class NodePages:
         )
         hello = (code, request_id, version_min, version_max, self._cluster_id, *rest)
         self._socket.sendall(framed([hello]))
-        answer = self._answer(hello[1], until)
+        answer = self._answer(request_id, until)
         if answer[1] != Status.OK:
             why = ": ".join(map(str, answer[3:]))
             raise Unavailable(f"{self.address}: it refused the hello: {why}")

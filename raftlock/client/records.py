@@ -12,7 +12,7 @@ from raftlock.client.errors import RaftlockError
 from raftlock_wire import limits
 from raftlock_wire.messages import Op, check_request
 
-Record = dict[str, Any]
+type Record = dict[str, Any]
 
 
 class RecordsMissing(RaftlockError):

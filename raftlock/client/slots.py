@@ -22,7 +22,7 @@ class Slots:
         self._free: list[int] = []
         """A heap of those that were used and are free again."""
 
-    def take(self, acquire: "Acquire") -> tuple[int, int] | None:
+    def take(self, acquire: Acquire) -> tuple[int, int] | None:
         """Put an acquire into a slot. Return the slot and its next n, or None if all are taken."""
         if self._free:
             slot = heappop(self._free)
@@ -35,17 +35,17 @@ class Slots:
         self._open[slot] = acquire
         return slot, self._last_n[slot]
 
-    def give_back(self, slot: int, acquire: "Acquire") -> None:
+    def give_back(self, slot: int, acquire: Acquire) -> None:
         """Free a slot, if this acquire is in it."""
         if self._open.get(slot) is acquire:
             del self._open[slot]
             heappush(self._free, slot)
 
-    def get(self, slot: int) -> "Acquire | None":
+    def get(self, slot: int) -> Acquire | None:
         """Return the acquire in a slot."""
         return self._open.get(slot)
 
     @property
-    def acquires(self) -> "list[Acquire]":
+    def acquires(self) -> list[Acquire]:
         """Return all acquires that are in a slot, in the order in which they began."""
         return list(self._open.values())

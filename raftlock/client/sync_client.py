@@ -9,7 +9,7 @@ import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from raftlock.client import arguments
 from raftlock.client.acquiring import AcquireResult, check_taken
@@ -22,8 +22,6 @@ from raftlock.client.records import AuditPage, AuditQuestion, Record, check_whol
 from raftlock.client.sync_lock import SyncHolding, SyncLock
 from raftlock.client.values import LockInfo, Members
 from raftlock_wire import limits
-
-Value = TypeVar("Value")
 
 
 class _Engine:
@@ -39,7 +37,7 @@ class _Engine:
     async def _start(self) -> None:
         self.client.start()
 
-    def run(
+    def run[Value](
         self,
         work: Callable[[], Coroutine[Any, Any, Value]],
         unwanted: Callable[[Value], None] | None = None,
@@ -102,7 +100,7 @@ class Client:
 
     # life
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         self.start()
         return self
 
@@ -395,13 +393,13 @@ class Client:
         """
         self._ask(lambda client: client.change_setting(setting, value, reason=reason))
 
-    def _ask(self, ask: Callable[[AsyncClient], Coroutine[Any, Any, Value]]) -> Value:
+    def _ask[Value](self, ask: Callable[[AsyncClient], Coroutine[Any, Any, Value]]) -> Value:
         engine = self._running()
         return engine.run(lambda: ask(engine.client))
 
 
 # Fork handlers cannot be taken back, and each would keep its client alive: there is one for all of the process.
-_clients: "weakref.WeakSet[Client]" = weakref.WeakSet()
+_clients: weakref.WeakSet[Client] = weakref.WeakSet()
 
 
 def _after_fork_in_child() -> None:

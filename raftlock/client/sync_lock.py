@@ -44,7 +44,7 @@ class SyncLock:
         self._entered = False
         lock.on_lost(self._on_lost)
 
-    def __enter__(self) -> "SyncLock":
+    def __enter__(self) -> SyncLock:
         if self._entered:
             raise RuntimeError("a lock has one block: it is released at its end")
         if not self.held:
@@ -120,7 +120,7 @@ class SyncLock:
     def _elsewhere(self) -> bool:
         return os.getpid() != self._pid
 
-    def on_lost(self, callback: "Callable[[SyncLock], None]") -> None:
+    def on_lost(self, callback: Callable[[SyncLock], None]) -> None:
         """Call `callback` when the lock is lost, in a thread of the client's; at once, here, if it is lost already."""
         if not self._elsewhere:
             with self._mutex:

@@ -4,15 +4,12 @@ It owns times and an order. It must not know what is due, nor what is done then.
 """
 
 from heapq import heapify, heappop, heappush
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 DEAD_MIN = 64
 """Entries that are true no longer are swept out when they outnumber what is kept by so many."""
 
 
-class Timetable(Generic[T]):
+class Timetable[T]:
     """The times of things, each of which has one or none. What is due at once comes in the order of first keeping.
 
     A heap whose entries are left in place when a time moves, and known by what is kept to be true no longer.

@@ -6,7 +6,7 @@ from raftlock.locks.records import Grant, PlainGrant
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
-Answer = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 NO_GRANT, NOT_BRIEF = -1, -2
 _ACQUIRE, _RELEASE, _OK = int(Op.ACQUIRE), int(Op.RELEASE), int(Status.OK)

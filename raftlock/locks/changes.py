@@ -88,14 +88,14 @@ class Changes:
             yield tuple(self._page)
 
 
-def new_changes(table: "LockTable") -> Changes | None:
+def new_changes(table: LockTable) -> Changes | None:
     """Return no changes as of the table's index; None if the snapshot after the one of that index will be whole."""
     if table.version < INCREMENTS_SINCE or item_count(table) < LARGE_FROM:
         return None
     return Changes(table.applied_index)
 
 
-def increment_pays(table: "LockTable", file_size: int) -> bool:
+def increment_pays(table: LockTable, file_size: int) -> bool:
     """Return whether the changes are worth adding to the last snapshot, whose file has `file_size` bytes by now."""
     changes = table.changes
     if changes is None:
@@ -107,6 +107,6 @@ def increment_pays(table: "LockTable", file_size: int) -> bool:
     return changes.count <= count * share and file_size <= whole_size * (1 + share)
 
 
-def item_count(table: "LockTable") -> int:
+def item_count(table: LockTable) -> int:
     """Return how many locks, waiters and sessions there are."""
     return table.lock_count + table.waiter_count + table.session_count

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from raftlock.locks.applied import Applied
     from raftlock.locks.table import LockTable
 
-Answer = tuple[Any, ...]
-Request = tuple[Any, ...]
+type Answer = tuple[Any, ...]
+type Request = tuple[Any, ...]
 
 NOTHING, WAITER, GRANT = 0, 1, 2
 """What a cancel withdrew."""
@@ -26,13 +26,13 @@ def _expired(request: Request) -> Answer:
     return (request[1], int(Status.SESSION_EXPIRED), True)
 
 
-def _not_held(table: "LockTable", request: Request) -> Answer:
+def _not_held(table: LockTable, request: Request) -> Answer:
     """Say which token holds the resource now, 0 if none."""
     current = table.lookup(request[2])
     return (request[1], int(Status.NOT_HELD), True, current.token if current is not None else 0)
 
 
-def _current(table: "LockTable", resource: str, token: int) -> Grant | None:
+def _current(table: LockTable, resource: str, token: int) -> Grant | None:
     grant = table.lookup(resource)
     return grant if grant is not None and grant.token == token else None
 
@@ -41,7 +41,7 @@ def _current(table: "LockTable", resource: str, token: int) -> Grant | None:
 
 
 def open_session(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Open a session; the same nonce gives the same session."""
     _, request_id, nonce, ttl_ms = request
@@ -82,7 +82,7 @@ def open_session(
 
 
 def close_session(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """End a session at its client's wish."""
     del principal, address
@@ -94,7 +94,7 @@ def close_session(
 
 
 def expire_session(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """End a session whose time has passed, if it is still the one that was meant (L2)."""
     del principal, address
@@ -108,7 +108,7 @@ def expire_session(
 
 
 def acquire(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Grant, refuse or queue an acquire, or repeat the recorded outcome of its key (R1, R2)."""
     _, request_id, session_id, slot, n, resource, owner, ttl_ms, wait_ms, metadata = request
@@ -152,12 +152,12 @@ def acquire(
 
 
 def _grant(
-    table: "LockTable",
+    table: LockTable,
     request: Request,
     session: Session,
     principal: str,
     address: str,
-    applied: "Applied",
+    applied: Applied,
 ) -> Answer:
     _, request_id, session_id, slot, n, resource, owner, ttl_ms, wait_ms, metadata = request
     table.token += 1
@@ -192,12 +192,12 @@ def _grant(
 
 
 def _queue(
-    table: "LockTable",
+    table: LockTable,
     request: Request,
     session: Session,
     principal: str,
     address: str,
-    applied: "Applied",
+    applied: Applied,
 ) -> Answer:
     _, request_id, session_id, slot, n, resource, owner, ttl_ms, wait_ms, metadata = request
     table.bucket_to_change(resource)
@@ -232,7 +232,7 @@ def _queue(
 
 
 def _repeated(
-    table: "LockTable", request_id: int, session: Session, outcome: Outcome, content: Content
+    table: LockTable, request_id: int, session: Session, outcome: Outcome, content: Content
 ) -> Answer:
     """Answer a known n with its recorded outcome, under the count of now (R2, L9)."""
     if not outcome.same_content(content):
@@ -257,7 +257,7 @@ def _repeated(
 
 
 def cancel(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Withdraw an acquire, whether it has arrived or not (R3)."""
     del principal, address
@@ -287,7 +287,7 @@ def cancel(
 
 
 def wait_timeout(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """End a wait, without effect if it was granted or cancelled meanwhile (R5)."""
     del principal, address
@@ -305,7 +305,7 @@ def wait_timeout(
 
 
 def release(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Free a resource and offer it to the next waiter. Repeating it is harmless."""
     del address
@@ -320,7 +320,7 @@ def release(
 
 
 def release_told(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Free a resource as `release` does, and tell a session whose lock another connection has released (L9).
 
@@ -342,7 +342,7 @@ def release_told(
 
 
 def change_ttl(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Set a lease's ttl if its rev is the one that the client knows; it counts from this command."""
     del address
@@ -370,7 +370,7 @@ def change_ttl(
 
 
 def logged_renew(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Take up an offer (L10), or renew a lease of the logged class (L6). The answer is an item of a renew's."""
     del principal, address
@@ -392,7 +392,7 @@ def logged_renew(
 
 
 def expire_lock(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """End a lease if token and rev are those that were due, and otherwise do nothing (L2)."""
     del principal, address
@@ -407,7 +407,7 @@ def expire_lock(
 
 
 def force_release(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """End a grant for an administrator: at once, or by refusing its renewals so that it runs out."""
     del principal, address

@@ -35,7 +35,7 @@ def expires_from(group: tuple[Any, ...], start: int) -> int:
 
 
 def expire_all(
-    table: "LockTable", requests: Sequence[tuple[Any, ...]], first: int, applied: Applied
+    table: LockTable, requests: Sequence[tuple[Any, ...]], first: int, applied: Applied
 ) -> None:
     """Apply these Expire commands in order (L2). `first` is the position of the first one in its group."""
     group, done = len(applied.answers), 0
@@ -49,7 +49,7 @@ def expire_all(
 
 
 def _end_plain(
-    table: "LockTable", requests: Sequence[tuple[Any, ...]], *, group: int, first: int
+    table: LockTable, requests: Sequence[tuple[Any, ...]], *, group: int, first: int
 ) -> tuple[list[Answer], list[int]]:
     """End the leases that take the short way. Return each command's effect, () for the others, and the places of those.
 
@@ -84,7 +84,7 @@ def _end_plain(
     return effects, others
 
 
-def _record(table: "LockTable", effects: list[Answer], applied: Applied) -> None:
+def _record(table: LockTable, effects: list[Answer], applied: Applied) -> None:
     """Tell the audit, a leader and the index of names of leases that have ended."""
     applied.effects += effects
     applied.ended += map(_token_of, effects)

@@ -17,24 +17,24 @@ SWEEP_STEPS_AT_ONCE = 500
 """Steps of the Sweeps that a leader proposes together: all nodes apply them in one go, and other clients wait for that (bench:
 sweeps). Hundreds of small sessions go in one entry, and a large one needs many."""
 
-Answer = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 
-def push(applied: "Applied", session: Session, event: Event, *fields: Any) -> None:
+def push(applied: Applied, session: Session, event: Event, *fields: Any) -> None:
     """Count what others did to a session, and tell it (L9)."""
     session.count += 1
     applied.events.append((0, int(event), session.session_id, session.count, *fields))
 
 
-def note(table: "LockTable", applied: "Applied", effect: Effect, *fields: Any) -> None:
+def note(table: LockTable, applied: Applied, effect: Effect, *fields: Any) -> None:
     """Note what no answer says, for the audit."""
     applied.effects.append((int(effect), *table.command_at, *fields))
 
 
 def end_grant(
-    table: "LockTable",
+    table: LockTable,
     grant: Grant,
-    applied: "Applied",
+    applied: Applied,
     steps: int = STEPS_PER_COMMAND_MAX,
     *,
     released: bool = False,
@@ -46,7 +46,7 @@ def end_grant(
     return hand_on(table, grant.resource, applied, steps - 1)
 
 
-def hand_on(table: "LockTable", resource: str, applied: "Applied", steps: int) -> int:
+def hand_on(table: LockTable, resource: str, applied: Applied, steps: int) -> int:
     """Offer a free resource to its first living waiter, passing over at most `steps` dead ones."""
     queue = table.queues.get(resource)
     if queue is None:
@@ -77,7 +77,7 @@ def hand_on(table: "LockTable", resource: str, applied: "Applied", steps: int) -
     return steps
 
 
-def _offer(table: "LockTable", waiter: Waiter, session: Session, applied: "Applied") -> None:
+def _offer(table: LockTable, waiter: Waiter, session: Session, applied: Applied) -> None:
     table.token += 1
     grant = Grant(
         resource=waiter.resource,
@@ -127,7 +127,7 @@ def _offer(table: "LockTable", waiter: Waiter, session: Session, applied: "Appli
     )
 
 
-def _note_unqueued(table: "LockTable", applied: "Applied", waiter: Waiter) -> None:
+def _note_unqueued(table: LockTable, applied: Applied, waiter: Waiter) -> None:
     note(
         table,
         applied,
@@ -140,9 +140,7 @@ def _note_unqueued(table: "LockTable", applied: "Applied", waiter: Waiter) -> No
     )
 
 
-def drop_waiter(
-    table: "LockTable", session: Session, slot: int, n: int, applied: "Applied"
-) -> bool:
+def drop_waiter(table: LockTable, session: Session, slot: int, n: int, applied: Applied) -> bool:
     """Take a session's waiting acquire out of its queue. Return whether it was there."""
     resource = session.waiting.pop(slot, None)
     if resource is None:
@@ -160,7 +158,7 @@ def drop_waiter(
     return True
 
 
-def end_session(table: "LockTable", session: Session, applied: "Applied") -> None:
+def end_session(table: LockTable, session: Session, applied: Applied) -> None:
     """Mark a session as ended: from here on its locks are nobody's, in one step; Sweeps hand them on (decision 9)."""
     session.ended = True
     table.nonces.pop(session.nonce, None)
@@ -174,13 +172,13 @@ def end_session(table: "LockTable", session: Session, applied: "Applied") -> Non
         _forget_session(table, session)
 
 
-def _forget_session(table: "LockTable", session: Session) -> None:
+def _forget_session(table: LockTable, session: Session) -> None:
     table.ending.pop(session.session_id, None)
     del table.sessions[session.session_id & 255][session.session_id]
 
 
 def sweep_session(
-    table: "LockTable", request: tuple[Any, ...], principal: str, address: str, applied: "Applied"
+    table: LockTable, request: tuple[Any, ...], principal: str, address: str, applied: Applied
 ) -> Answer:
     """Hand on an ended session's locks, in the order of their tokens, and take its waiters out of their queues."""
     del principal, address
@@ -209,7 +207,7 @@ def sweep_session(
 
 
 def sweep_resource(
-    table: "LockTable", request: tuple[Any, ...], principal: str, address: str, applied: "Applied"
+    table: LockTable, request: tuple[Any, ...], principal: str, address: str, applied: Applied
 ) -> Answer:
     """Go on handing on a resource that met too many dead waiters."""
     del principal, address
@@ -218,7 +216,7 @@ def sweep_resource(
     return (0, int(Status.OK), True)
 
 
-def open_sweeps(table: "LockTable") -> list[tuple[Any, ...]]:
+def open_sweeps(table: LockTable) -> list[tuple[Any, ...]]:
     """Return the Sweeps that the state asks for, the oldest first."""
     found: list[tuple[Any, ...]] = []
     steps = 0

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from raftlock.locks.applied import Applied
     from raftlock.locks.table import LockTable
 
-Request = tuple[Any, ...]
-Answer = tuple[Any, ...]
+type Request = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 CHANGEABLE: Mapping[str, range | tuple[str, ...]] = {
     "audit_full": limits.AUDIT_FULL_CHOICES,
@@ -28,7 +28,7 @@ version of the state machine: a member that does not know it could not apply the
 
 
 def genesis(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Start the token counter (T1) and fix what is chosen at bootstrap; a second one does nothing."""
     del principal, address, applied
@@ -41,7 +41,7 @@ def genesis(
 
 
 def new_life(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """End everything after a restore, in one step, and refuse acquires until old grants are over (T2)."""
     del principal, address, applied
@@ -59,7 +59,7 @@ def new_life(
 
 
 def set_settings(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Change replicated limits by their names; logged_renewal_ttl_ms is fixed at bootstrap (L6)."""
     del principal, address, applied
@@ -74,7 +74,7 @@ def set_settings(
 
 
 def change_setting(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Change one setting, for an administrator. The leader has checked the value (`setting_problem`)."""
     del principal, address, applied
@@ -100,7 +100,7 @@ def setting_problem(name: str, text: str) -> tuple[str, str] | None:
 
 
 def for_the_audit(
-    table: "LockTable", request: Request, principal: str, address: str, applied: "Applied"
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
 ) -> Answer:
     """Change nothing: what was counted outside of the log is there for the audit alone."""
     del table, request, principal, address, applied

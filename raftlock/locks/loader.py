@@ -38,7 +38,7 @@ _ARRAY_MAX = 1 << 24
 class SnapshotLoader:
     """Builds a table of a snapshot's chunks, fed in order."""
 
-    def __init__(self, table: "LockTable") -> None:
+    def __init__(self, table: LockTable) -> None:
         self._table = table
         self._begun = False
         self._ended = False
@@ -96,7 +96,7 @@ class SnapshotLoader:
             self._ended = True
             self._whole = self._whole or Whole(self._size, item_count(self._table))
 
-    def finish(self) -> "LockTable":
+    def finish(self) -> LockTable:
         """Return the table. Raise InvariantViolation when the snapshot was not complete."""
         check(self._ended, "a snapshot is complete")
         changes = self._table.changes = new_changes(self._table)

@@ -39,7 +39,7 @@ class NameFilter:
         self._cold = 0
         """Calls until the next one takes names. Those that come earlier it will find in their buckets."""
 
-    def __deepcopy__(self, memo: dict[int, Any]) -> "NameFilter":
+    def __deepcopy__(self, memo: dict[int, Any]) -> NameFilter:
         return NameFilter()
 
     def add(self, resources: Collection[str]) -> None:

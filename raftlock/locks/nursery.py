@@ -6,8 +6,10 @@ they leave at once: they and their buckets are in the processor's cache then, an
 Those that are there already stay until they are old. To pack them all at once would hold up every node at the same entry.
 """
 
+from collections.abc import Callable
 from itertools import islice, takewhile
 from operator import itemgetter
+from typing import Any
 
 from raftlock.locks.applied import Applied
 from raftlock.locks.packing import SETTLE_SLICE
@@ -23,7 +25,7 @@ AGED_SLICE = 1_000
 CENSUS_GRANTS = 4_096
 YOUNG_PERCENT = 25
 """After each so many grants: the nursery pays if at least so many in a hundred ended young meanwhile."""
-_stamp_us = itemgetter(Grant._fields.index("stamp_us"))
+_stamp_us: Callable[[Any], int] = itemgetter(Grant._fields.index("stamp_us"))
 
 
 class Tenuring:

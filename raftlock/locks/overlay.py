@@ -5,12 +5,10 @@ It must not know what the dict holds. A copy would take one step as long as the 
 
 from collections.abc import Iterator, MutableMapping
 from itertools import chain, filterfalse, takewhile, tee
-from typing import Any, TypeVar
-
-V = TypeVar("V")
+from typing import Any
 
 
-class Overlay(MutableMapping[int, V]):
+class Overlay[V](MutableMapping[int, V]):
     """Behaves as a copy of the dict `base`, which must not change until `merged`.
 
     In its order too: Sweeps go by that, and each node has its snapshots at other times.

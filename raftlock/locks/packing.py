@@ -20,8 +20,8 @@ from raftlock_wire.codec import array_header, unpack_own
 from raftlock_wire.messages import GrantState
 from raftlock_wire.own import pack_own
 
-Packed = bytes
-Stored = Grant | PlainGrant | Packed
+type Packed = bytes
+type Stored = Grant | PlainGrant | Packed
 
 _FIELDS = len(Grant._fields)
 _HEAD = array_header(_FIELDS)
@@ -154,7 +154,7 @@ class Young:
         self._grants: dict[int, PlainGrant] = {}
         """By token: nobody looks into a large table for the many that are over before they are old."""
 
-    def __deepcopy__(self, memo: dict[int, Any]) -> "Young":
+    def __deepcopy__(self, memo: dict[int, Any]) -> Young:
         # A copy's grants are other records: they stay young until they change.
         return Young(self._count_max)
 

@@ -18,7 +18,7 @@ from raftlock_wire.status import Status
 if TYPE_CHECKING:
     from raftlock.locks.table import LockTable
 
-Answer = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -30,7 +30,7 @@ class Terms:
     principal: str
 
 
-OwnLease = tuple[str, Terms]
+type OwnLease = tuple[str, Terms]
 """The resource of a lease whose renewal is of the class OWN, and its terms."""
 
 DELTA_MAX = 100_000
@@ -63,7 +63,7 @@ class RenewalClass(Enum):
     """Re-arms the leader's deadline (L4)."""
 
 
-def renewal_class(table: "LockTable", grant: Grant | None, token: int) -> RenewalClass:
+def renewal_class(table: LockTable, grant: Grant | None, token: int) -> RenewalClass:
     """Return the class of a renewal of this token, by what `lookup` says of its resource."""
     if grant is None or grant.token != token:
         return RenewalClass.NOT_HELD
@@ -76,7 +76,7 @@ def renewal_class(table: "LockTable", grant: Grant | None, token: int) -> Renewa
     return RenewalClass.LOGGED if table.is_logged_class(grant) else RenewalClass.OWN
 
 
-def own_leases(table: "LockTable", asked: Sequence[tuple[str, int]]) -> dict[int, OwnLease]:
+def own_leases(table: LockTable, asked: Sequence[tuple[str, int]]) -> dict[int, OwnLease]:
     """Return by token those of these (resource, token) that are held, and renewed without the log (L4)."""
     held, logged_ttl_ms = int(GrantState.HELD), table.settings.logged_renewal_ttl_ms
     grants = fields_of_all(table.stored_all([resource for resource, _ in asked]))
@@ -91,7 +91,7 @@ def own_leases(table: "LockTable", asked: Sequence[tuple[str, int]]) -> dict[int
     }
 
 
-def renewal_answer(table: "LockTable", grant: Grant | None, token: int) -> Answer:
+def renewal_answer(table: LockTable, grant: Grant | None, token: int) -> Answer:
     """Return the item that answers a renewal that needs no log entry, by what `lookup` says of its resource."""
     if grant is None or grant.token != token:
         return (int(Status.NOT_HELD), grant.token if grant is not None else 0)
@@ -101,7 +101,7 @@ def renewal_answer(table: "LockTable", grant: Grant | None, token: int) -> Answe
     return (int(status), count, grant.rev, grant.ttl_ms, -1)
 
 
-def check_answer(table: "LockTable", request_id: int, resource: str, token: int) -> Answer:
+def check_answer(table: LockTable, request_id: int, resource: str, token: int) -> Answer:
     """Return whether a token is the current grant."""
     grant = table.lookup(resource)
     if grant is None or grant.token != token:
@@ -110,7 +110,7 @@ def check_answer(table: "LockTable", request_id: int, resource: str, token: int)
     return (request_id, int(status), True, grant.rev)
 
 
-def info(table: "LockTable", grant: Grant) -> Answer:
+def info(table: LockTable, grant: Grant) -> Answer:
     """Return what people and clients see of a grant."""
     queue = table.queues.get(grant.resource)
     return (
@@ -153,7 +153,7 @@ def _waiting_info(waiter: Waiter) -> Answer:
 
 
 def list_page(
-    table: "LockTable", by: int, what: Any, cursor: str, limit: int
+    table: LockTable, by: int, what: Any, cursor: str, limit: int
 ) -> tuple[list[Answer], str]:
     """Return one page in the order of names, or of a session's tokens, and the cursor of the next."""
     if by == ListBy.SESSION:
@@ -179,7 +179,7 @@ def list_page(
 
 
 def _session_page(
-    table: "LockTable", session: Session, cursor: str, limit: int
+    table: LockTable, session: Session, cursor: str, limit: int
 ) -> tuple[list[Answer], str]:
     """List a session's locks and offers, what was cut out of it, and its waiting acquires (L9).
 
@@ -256,18 +256,18 @@ class NameIndex:
         self._names = None
         self._asked = 0
 
-    def ask(self, table: "LockTable") -> bool:
+    def ask(self, table: LockTable) -> bool:
         """Return whether a list may be answered now. If not, the index is worked on until one may."""
         self._begin(table)
         # Enough to build it and to keep it for a while, as more pages follow; not for ever, as that costs each command.
         self._asked = 2 * (table.lock_count + DELTA_MAX)
         return self._missing(table) <= LIST_MERGE_MAX
 
-    def wants_turn(self, table: "LockTable") -> bool:
+    def wants_turn(self, table: LockTable) -> bool:
         """Return whether a list was refused for what is missing."""
         return self._asked > 0 and self._missing(table) > LIST_MERGE_MAX
 
-    def go_on(self, table: "LockTable") -> None:
+    def go_on(self, table: LockTable) -> None:
         """Do a slice of what lists that were asked for need, and free one of what was dropped."""
         if self._dropped:
             names = self._dropped[-1]
@@ -282,7 +282,7 @@ class NameIndex:
             if self._asked <= 0:
                 self.drop()
 
-    def _merge(self, table: "LockTable", steps: int) -> bool:
+    def _merge(self, table: LockTable, steps: int) -> bool:
         """Bring some `steps` names up to date, the last bucket as a whole. Return whether any are left."""
         assert self._names is not None
         touched = list(islice(self.delta, steps))
@@ -300,7 +300,7 @@ class NameIndex:
             steps -= 1 + len(bucket)
         return bool(self.delta or self._buckets_left)
 
-    def names_from(self, table: "LockTable", start: str, *, after: bool) -> Any:
+    def names_from(self, table: LockTable, start: str, *, after: bool) -> Any:
         """Iterate over names from `start` on (or after it)."""
         self._begin(table)
         while self._merge(table, DELTA_MAX):
@@ -308,12 +308,12 @@ class NameIndex:
         assert self._names is not None
         return self._names.irange(start, None, inclusive=(not after, True))
 
-    def _begin(self, table: "LockTable") -> None:
+    def _begin(self, table: LockTable) -> None:
         if self._names is None:
             self._names = SortedSet()
             table.empty_nursery()
             self._buckets_left = len(table.buckets)
 
-    def _missing(self, table: "LockTable") -> int:
+    def _missing(self, table: LockTable) -> int:
         """Return about how many names are not up to date."""
         return len(self.delta) + table.lock_count * self._buckets_left // len(table.buckets)

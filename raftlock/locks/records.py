@@ -15,7 +15,7 @@ from raftlock_wire.status import Status
 _new = tuple.__new__
 STATES = {int(state): state for state in GrantState}
 
-Content = tuple[str, str, int, int, dict[str, str] | None]
+type Content = tuple[str, str, int, int, dict[str, str] | None]
 """What an acquire asks for: (resource, owner, ttl_ms, wait_ms, metadata)."""
 
 
@@ -50,7 +50,7 @@ class Grant(NamedTuple):
         return (self.resource, self.owner, self.ttl_ms, self.wait_ms, self.metadata)
 
 
-PlainGrant = tuple[Any, ...]
+type PlainGrant = tuple[Any, ...]
 """The fields of a Grant, in order. Its state may be a number."""
 
 
@@ -156,7 +156,7 @@ class Session:
         assert isinstance(waiter, Waiter)
         return waiter
 
-    def copy(self) -> "Session":
+    def copy(self) -> Session:
         """Return a shallow copy: it shares the mappings, whose values are immutable."""
         copied = Session(
             session_id=self.session_id,

@@ -20,7 +20,7 @@ _TOKEN, _OWNER, _SESSION, _ADDRESS, _GRANTED_WALL_US = map(
 )
 
 
-def refuse(table: "LockTable", session: Session, request: tuple[Any, ...]) -> Answer | None:
+def refuse(table: LockTable, session: Session, request: tuple[Any, ...]) -> Answer | None:
     """Record and return HELD for an acquire under a new key, whose slot has no waiter. None: nothing was done."""
     _, request_id, _, slot, n, resource, _, _, wait_ms, _ = request
     stored = None if wait_ms else table.stored(resource)
@@ -35,7 +35,7 @@ def refuse(table: "LockTable", session: Session, request: tuple[Any, ...]) -> An
     return (request_id, _HELD, True, session.count, *holder)
 
 
-def leave_session(table: "LockTable", held: PlainGrant, address: str) -> bool:
+def leave_session(table: LockTable, held: PlainGrant, address: str) -> bool:
     """Take a lock out of the session that it lives with, for a release from `address`. False: nothing was done."""
     # A release over another connection is told to the session (L9), and a dead session's lock is nobody's.
     if held[_ADDRESS] != address:

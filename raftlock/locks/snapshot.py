@@ -57,7 +57,7 @@ class Bucket(NamedTuple):
 class SnapshotStream:
     """The state at the index where it was made, whatever changes meanwhile."""
 
-    def __init__(self, table: "LockTable") -> None:
+    def __init__(self, table: LockTable) -> None:
         self._table = table
         self._head = _head(table)
         self._version = table.version
@@ -171,7 +171,7 @@ class SnapshotStream:
             if self._nursery and not len(self._nursery) % (STEP_WORK * _LOCKS_TO_A_SLOT):
                 yield b""
 
-    def _stream(self) -> Generator[bytes, None, None]:
+    def _stream(self) -> Generator[bytes]:
         yield self._head
         yield from self._note_nursery()
         yield from self._stream_resources()
@@ -244,12 +244,12 @@ class SnapshotStream:
 class IncrementStream(SnapshotStream):
     """Of the state at its index, the resources and sessions that changed since the table's last snapshot began."""
 
-    def __init__(self, table: "LockTable") -> None:
+    def __init__(self, table: LockTable) -> None:
         check(table.changes is not None, "an increment is of changes that were noted")
         super().__init__(table)
         self._filter = table.filter
 
-    def _stream(self) -> Generator[bytes, None, None]:
+    def _stream(self) -> Generator[bytes]:
         yield pack_own((INCREMENT, self._changed.index))
         yield from super()._stream()
 
@@ -312,7 +312,7 @@ class IncrementStream(SnapshotStream):
         yield from super()._stream_session(session_id, session)
 
 
-def encode_state(table: "LockTable") -> Iterator[bytes]:
+def encode_state(table: LockTable) -> Iterator[bytes]:
     """Encode the whole state in an order that does not depend on how it came about, but where order is meaning."""
     table.empty_nursery()
     yield _head(table)
@@ -331,7 +331,7 @@ def _number(name: str) -> int:
     return crc32(name.encode()) & 4_095
 
 
-def _head(table: "LockTable") -> bytes:
+def _head(table: LockTable) -> bytes:
     packs = table.version >= PACKED_SINCE
     return pack_own(
         (

@@ -342,7 +342,8 @@ class LockTable:
         """Pack grants that have been held for a while, and go on with the filter and with the index that a list waits for: a slice a call."""
         if resources := self.tenuring.due(self.stamp_us):
             stored = packing.packed_all(map(self.nursery.pop, resources))
-            deque(map(setitem, self.buckets_to_change(resources), resources, stored), maxlen=0)
+            buckets = self.buckets_to_change(resources)
+            deque(map(setitem, buckets, resources, stored, strict=True), maxlen=0)
             self.filter.add(resources)
         self.filter.settle(self.buckets, held=self.lock_count)
         self.young.settle(self.buckets, _MASK)
@@ -473,7 +474,7 @@ class LockTable:
         """Return what builds a table of a snapshot's chunks."""
         return SnapshotLoader(LockTable(versions))
 
-    def clone(self) -> "LockTable":
+    def clone(self) -> LockTable:
         """Return an independent copy, without a snapshot under way."""
         stream, self.stream = self.stream, None
         try:

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from raftlock.locks.applied import Applied
     from raftlock.locks.table import LockTable
 
-Handler = Callable[["LockTable", tuple[Any, ...], str, str, "Applied"], tuple[Any, ...]]
-Versions = Mapping[int, Mapping[int, Handler]]
+type Handler = Callable[["LockTable", tuple[Any, ...], str, str, "Applied"], tuple[Any, ...]]
+type Versions = Mapping[int, Mapping[int, Handler]]
 """Version to the code of each command that it defines, and what carries it out."""
 
 
@@ -38,11 +38,11 @@ class UnknownVersion(Exception):
 
 
 def set_version(
-    table: "LockTable",
+    table: LockTable,
     request: tuple[Any, ...],
     principal: str,
     address: str,
-    applied: "Applied",
+    applied: Applied,
 ) -> tuple[Any, ...]:
     """Raise the version from the next entry on; one that is not higher does nothing. Raise UnknownVersion."""
     del principal, address, applied

@@ -67,7 +67,7 @@ class WaitQueue:
                 return
         raise KeyError(key)
 
-    def copy(self) -> "WaitQueue":
+    def copy(self) -> WaitQueue:
         """Return a queue that later changes of this one leave as it is. It takes a step a block, and none a waiter."""
         for block in self._blocks:
             block.is_shared = True

@@ -425,7 +425,7 @@ class Raft:
         """Return the state, for checkers. Nobody else may touch it."""
         return self._state
 
-    def clone(self) -> "Raft":
+    def clone(self) -> Raft:
         """Return an independent copy."""
         return copy.deepcopy(self)
 

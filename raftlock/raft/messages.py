@@ -85,7 +85,7 @@ class TimeoutNow(Struct, frozen=True, kw_only=True):
     term: Term
 
 
-Message = (
+type Message = (
     RequestVote
     | RequestVoteResult
     | AppendEntries

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from raftlock_wire.messages import ListBy, Op
 
-Request = tuple[Any, ...]
+type Request = tuple[Any, ...]
 
 EVERYBODY = "*"
 """In a rule: whoever is let in, also without a name."""

@@ -52,7 +52,9 @@ class FillJob(NamedTuple):
     gap_first: int
 
 
-AuditJob = RecordJob | ShowJob | CheckpointJob | InstallAuditJob | FillJob | ShippedJob | AtLimitJob
+type AuditJob = (
+    RecordJob | ShowJob | CheckpointJob | InstallAuditJob | FillJob | ShippedJob | AtLimitJob
+)
 
 
 class AuditRunner:

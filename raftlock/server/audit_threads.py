@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 class AuditThreads:
     """What runs beside a node's driver for the audit. Everything is called on the loop."""
 
-    def __init__(self, node: "Node", driver: Driver) -> None:
+    def __init__(self, node: Node, driver: Driver) -> None:
         self._node = node
         self._driver = driver
         self._asked: deque[Connection] = deque()

@@ -19,7 +19,7 @@ from raftlock_wire.limits import LIGHT_REQUESTS_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.own import pack_own
 
-Request = tuple[Any, ...]
+type Request = tuple[Any, ...]
 
 BATCH_SIZE_MAX = 1 << 20
 """A batch ends after the group that reaches this size; a group is at most a frame."""

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 class ClientListener:
     """Hands the life of client connections to the node."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._closer = Closer()
 

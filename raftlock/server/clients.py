@@ -19,8 +19,8 @@ from raftlock_wire.membership import Membership
 from raftlock_wire.messages import Event, Op, check_request
 from raftlock_wire.status import Status
 
-Request = tuple[Any, ...]
-Answer = tuple[Any, ...]
+type Request = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 RENUMBERED_FROM = 1 << 52
 """The ids of connections are far below."""

@@ -97,7 +97,7 @@ class ServerConfig:
             raise ConfigError(f"audit_{error.option}", error.problem) from error
 
     @property
-    def put_options(self) -> "PutOptions":
+    def put_options(self) -> PutOptions:
         """Return how the shipper writes."""
         from raftlock.audit.put_options import PutOptions
 
@@ -135,7 +135,7 @@ def config_from(values: Mapping[str, Any]) -> ServerConfig:
     return ServerConfig(**{**values, "data_dir": Path(values["data_dir"])})
 
 
-def check_tier(url: str, *, audit: str, put: "PutOptions") -> None:
+def check_tier(url: str, *, audit: str, put: PutOptions) -> None:
     """Accept an address of a tier and how it is written to, where there is something to ship."""
     # Here, so that the client's commands work where only the client is installed.
     from raftlock.audit.put_options import BadPutOption

@@ -7,23 +7,20 @@ import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Generic, Protocol, TypeVar
-
-JobT = TypeVar("JobT")
-RunJobT = TypeVar("RunJobT", contravariant=True)
+from typing import Any, Protocol
 
 GIVE_WAY_S = 0.000_001
 """The shortest sleep. Linux adds 50 us, and in those a thread that waits has woken up."""
 
 
-class Runner(Protocol[RunJobT]):
+class Runner[JobT](Protocol):
     """Does a job and returns its result."""
 
-    def run(self, job: RunJobT) -> Any:
+    def run(self, job: JobT) -> Any:
         """Do one job. What it raises ends the process."""
 
 
-class DiskThread(Generic[JobT]):
+class DiskThread[JobT]:
     """Runs jobs one after the other, off the loop. The number of jobs under way is bounded by the driver."""
 
     def __init__(

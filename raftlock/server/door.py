@@ -15,8 +15,8 @@ from raftlock_wire.errors import BadField, BadFrame
 from raftlock_wire.messages import Op, check_request
 from raftlock_wire.status import Status
 
-Request = tuple[Any, ...]
-Answer = tuple[Any, ...]
+type Request = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 LOGGED = frozenset(
     {
@@ -184,7 +184,7 @@ def _skim(
                 return None
             else:
                 others.append(request)
-    except (TypeError, ValueError, LookupError):
+    except TypeError, ValueError, LookupError:
         # Not an array, or not as long as it should be: LookupError is also the KeyError of a map.
         return None
     return last, acquires, others

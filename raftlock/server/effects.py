@@ -8,7 +8,7 @@ from raftlock.server.jobs import Job
 from raftlock.server.record_jobs import RecordsJob
 from raftlock_wire.ids import NodeId
 
-ClientFrame = tuple[int, bytes]
+type ClientFrame = tuple[int, bytes]
 """(id of a client connection of this node, a payload for it): one for each connection that is answered in a turn."""
 
 
@@ -52,7 +52,7 @@ class Effects:
         """Add something that an operator wants to know."""
         self.notices.append(Notice(event, fields))
 
-    def take(self, wake_us: int) -> "Effects":
+    def take(self, wake_us: int) -> Effects:
         """Return everything so far, and begin anew: who adds to these effects goes on with the same object."""
         taken = Effects(
             self.client_frames,

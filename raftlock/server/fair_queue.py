@@ -6,13 +6,9 @@ others for it. It must not know what an item is.
 
 from collections import deque
 from collections.abc import Hashable
-from typing import Generic, TypeVar
-
-Source = TypeVar("Source", bound=Hashable)
-Item = TypeVar("Item")
 
 
-class _Line(Generic[Source, Item]):
+class _Line[Source: Hashable, Item]:
     __slots__ = ("credit", "items", "source")
 
     def __init__(self, source: Source, credit: int) -> None:
@@ -21,7 +17,7 @@ class _Line(Generic[Source, Item]):
         self.items: deque[Item] = deque()
 
 
-class FairQueue(Generic[Source, Item]):
+class FairQueue[Source: Hashable, Item]:
     """Lines of items. Within a line the order is that of arrival; each line gets the same share of the work."""
 
     def __init__(self) -> None:

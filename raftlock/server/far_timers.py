@@ -10,7 +10,6 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import chain
 from operator import attrgetter, itemgetter
-from typing import Generic, TypeVar
 
 from raftlock.server.column import Column
 
@@ -21,12 +20,11 @@ LOOKS_MAX = 16
 """Blocks of which one call of `take` finds out what is earliest."""
 NEVER_US = 1 << 62
 
-Item = TypeVar("Item")
 _earliest = attrgetter("earliest_us")
 _key, _item, _deadline = map(itemgetter, range(3))
 
 
-class Block(Generic[Item]):
+class Block[Item]:
     """Some keys in their order, with their deadlines and items beside them."""
 
     __slots__ = ("deadlines", "earliest_us", "items", "keys")
@@ -44,7 +42,7 @@ class Block(Generic[Item]):
         return list(zip(self.keys, self.items, self.deadlines, strict=True))
 
 
-class FarTimers(Generic[Item]):
+class FarTimers[Item]:
     """Which keys are due, and when, for many keys that are seldom asked about."""
 
     def __init__(self) -> None:
@@ -126,7 +124,9 @@ class FarTimers(Generic[Item]):
         found = self._find(key)
         if found is not None:
             block, at = found
-            del block.keys[at], block.items[at], block.deadlines[at]
+            del block.keys[at], block.deadlines[at]
+            # After a `del` a list of Python 3.14 keeps the room of all that it had.
+            block.items.pop(at)
             self.count -= 1
             if not block.items:
                 number = bisect_left(self._lasts, key)
@@ -176,7 +176,9 @@ class FarTimers(Generic[Item]):
         return found
 
 
-def _split(entries: Sequence[tuple[int, Item, int]]) -> Iterator[Sequence[tuple[int, Item, int]]]:
+def _split[Item](
+    entries: Sequence[tuple[int, Item, int]],
+) -> Iterator[Sequence[tuple[int, Item, int]]]:
     """Yield entries in parts of like size that leave each block room."""
     count = len(entries) // BLOCK_MAX + 1
     for part in range(count):

@@ -37,8 +37,8 @@ from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
-Answer = tuple[Any, ...]
-Frame = tuple[bytes, int]
+type Answer = tuple[Any, ...]
+type Frame = tuple[bytes, int]
 """A payload, and the stamp of the turn before it came."""
 
 REQUESTS_MAX = limits.ORDINARY_REQUESTS_MAX + limits.RESERVED_REQUESTS_MAX

@@ -46,7 +46,7 @@ ASK_TIMEOUT_S = 2.0
 DISK_FREE_MIN = 256 << 20
 """What a fetched segment leaves free on the disk at least: it must never be what fills it."""
 
-Ask = Callable[[int, int, int, int], Part]
+type Ask = Callable[[int, int, int, int], Part]
 """(node, first, last, offset) to that part. Raises OSError or BadFrame for a node that gives no answer."""
 
 
@@ -168,7 +168,7 @@ class Filler:
                 log, "audit_fetch_refused", level=logging.WARNING, peer=peer, why=str(damage)
             )
             return False
-        except (OSError, BadFrame):
+        except OSError, BadFrame:
             # It is away, or an older build that does not know the question, or this disk is full: later.
             self._spool.drop()
             return False

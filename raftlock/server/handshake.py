@@ -135,7 +135,7 @@ class Callee(NamedTuple):
     """The last members here that are known to be committed."""
 
 
-FirstFrame = (
+type FirstFrame = (
     PeerHello
     | HelloAnswer
     | BootstrapTell

@@ -83,7 +83,7 @@ class InstallJob(NamedTuple):
     meta: SnapshotMeta
 
 
-Job = (
+type Job = (
     WriteJob
     | SealJob
     | PrepareJob
@@ -149,7 +149,7 @@ class JobRunner:
                     chunks = (*chunks, pack((AUDIT_CHUNK, audit_state)))
                 try:
                     return self._save(first, base, chunks, last=last)
-                except (NoRoom, SnapshotGone):
+                except NoRoom, SnapshotGone:
                     # Not an error of the disk (decision 12): the next one begins when the log has grown or the room has changed.
                     self._give_up()
                     return None

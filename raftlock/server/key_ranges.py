@@ -10,7 +10,6 @@ from bisect import bisect_right
 from collections.abc import Collection, Iterable, Iterator
 from itertools import chain, pairwise, repeat
 from statistics import median_high
-from typing import Generic, TypeVar
 
 RANGE_MAX = 32_768
 """Keys from which on a dict is split: that takes some 10 ms."""
@@ -19,10 +18,8 @@ SAMPLE = 256
 SPARSE = 8
 """Dicts are merged when they are less than one part in so many full on average: one that was emptied keeps its room."""
 
-Value = TypeVar("Value")
 
-
-class KeyRanges(Generic[Value]):
+class KeyRanges[Value]:
     """Dicts for consecutive ranges of keys."""
 
     def __init__(self) -> None:

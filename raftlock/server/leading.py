@@ -36,7 +36,7 @@ from raftlock_wire.limits import DUE_STEPS_PER_ENTRY_MAX, TIMEOUTS_PER_ENTRY_MIN
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 
-Request = tuple[Any, ...]
+type Request = tuple[Any, ...]
 
 _ACQUIRE, _KEEP_ALIVE = int(Op.ACQUIRE), int(Op.KEEP_ALIVE)
 OPENING = frozenset({int(Op.OPEN_SESSION), int(Op.ATTACH)})

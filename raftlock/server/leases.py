@@ -24,7 +24,7 @@ from raftlock_wire.limits import (
 )
 from raftlock_wire.messages import GrantState, Op
 
-Command = tuple[Any, ...]
+type Command = tuple[Any, ...]
 
 _EXPIRE_LOCK = int(Op.EXPIRE_LOCK)
 ARM_SLICE = 2_000

@@ -19,8 +19,8 @@ from raftlock_wire.membership import Member, Membership, decode_membership
 from raftlock_wire.messages import Op, reason_of
 from raftlock_wire.status import Status
 
-Request = tuple[Any, ...]
-Answer = tuple[Any, ...]
+type Request = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 
 class Refusal(NamedTuple):

@@ -32,7 +32,7 @@ def open_store(
     incarnation: str | None = None,
     open_audit: Callable[[], AuditDisk] | None = None,
     audit_rule: CutRule | None = None,
-) -> "NodeStore":
+) -> NodeStore:
     """Open a data directory; format it first if it is empty, with a random incarnation if none is given.
 
     `open_audit` opens the directory of the audit, None: it is off. `audit_rule` is for tests: it must be every node's.

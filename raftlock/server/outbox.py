@@ -18,7 +18,7 @@ from raftlock_wire.messages import Event, Op
 from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
-Answer = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 
 class Outbox:

@@ -49,9 +49,9 @@ FORWARD_CLOSED = 18
 REFUSALS = 19
 """[19, [[since_us, [[status, reason, principal, address, count], ...]]]]: what a follower refused, for the audit"""
 
-Forwarded = tuple[int, tuple[Any, ...]]
+type Forwarded = tuple[int, tuple[Any, ...]]
 """(code, items): one of the last four. Of a result each item is (conn_id, messages)."""
-Refused = tuple[int, str, str, str, int]
+type Refused = tuple[int, str, str, str, int]
 """(status, reason, principal, address, count)"""
 
 _ITEMS_MAX = 1 << 20

@@ -27,7 +27,7 @@ CLAIMED_S = 5.0
 class PeerListener:
     """All calls that have come in."""
 
-    def __init__(self, node: "Node", store: NodeStore, peers: Peers) -> None:
+    def __init__(self, node: Node, store: NodeStore, peers: Peers) -> None:
         self._node = node
         self._store = store
         self._peers = peers

@@ -38,7 +38,7 @@ SILENT = f"its host is silent for {limits.PEER_SILENCE_MS} ms"
 class Peers:
     """All links of a node with the other members."""
 
-    def __init__(self, node: "Node", store: NodeStore, *, jitter: Callable[[], float]) -> None:
+    def __init__(self, node: Node, store: NodeStore, *, jitter: Callable[[], float]) -> None:
         self._node = node
         self._store = store
         self._jitter = jitter

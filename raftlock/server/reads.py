@@ -18,8 +18,8 @@ from raftlock_wire.codec import array_header, pack
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
-Request = tuple[Any, ...]
-Item = tuple[Any, ...]
+type Request = tuple[Any, ...]
+type Item = tuple[Any, ...]
 
 _OPEN = frozenset({int(Status.UNKNOWN), int(Status.NO_QUORUM)})
 
@@ -35,7 +35,7 @@ class Renewal:
         self.items: list[Item] = [()] * len(request[2])
         self.missing = len(self.items)
 
-    def lease(self, position: int, receipt_us: int, *, rev: int = 0) -> "RenewItem":
+    def lease(self, position: int, receipt_us: int, *, rev: int = 0) -> RenewItem:
         """Return one lease, to be renewed from `receipt_us`."""
         resource, token = self.request[2][position]
         return RenewItem(self, position, resource, token, receipt_us, rev)
@@ -90,7 +90,7 @@ class Together(NamedTuple):
     cohort: Cohort
     """What they were re-armed in."""
 
-    def only(self, wanted: Sequence[object]) -> "Together":
+    def only(self, wanted: Sequence[object]) -> Together:
         """Return those for which `wanted` has something true."""
         if all(wanted):
             return self
@@ -116,7 +116,7 @@ class Read(NamedTuple):
     receipt_us: int
 
 
-Waiting = Read | RenewItem | Together
+type Waiting = Read | RenewItem | Together
 
 
 class Reads:

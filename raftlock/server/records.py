@@ -17,8 +17,8 @@ from raftlock.telemetry.counters import Counters
 from raftlock_wire.limits import AUDIT_READS_MAX, AUDIT_READS_PER_CONNECTION_MAX
 from raftlock_wire.messages import Op
 
-Request = tuple[Any, ...]
-Answer = tuple[Any, ...]
+type Request = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 
 class Records:

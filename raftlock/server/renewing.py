@@ -27,7 +27,7 @@ from raftlock_wire.messages import Op
 from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
-Answer = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 TOGETHER_MIN = 4
 """Leases of one request and ttl from which on it pays to look at them together."""

@@ -25,10 +25,10 @@ if TYPE_CHECKING:
 _US = 1e-6
 _ONE: tuple[str, ...] = ()
 
-Found = dict[str, dict[tuple[str, ...], Value]]
+type Found = dict[str, dict[tuple[str, ...], Value]]
 
 
-def node_samples(node: "Node") -> Samples:
+def node_samples(node: Node) -> Samples:
     """Return every metric of a node. Before it has a cluster most of them have no value."""
     found: Found = {
         "raftlock_build_info": {(package_version(),): 1},
@@ -101,7 +101,7 @@ def _wiring(found: Found, meter: Meter) -> None:
     found["raftlock_snapshot_size_bytes"] = {_ONE: meter.snapshot_size}
 
 
-def _consensus(found: Found, node: "Node", driver: Driver) -> None:
+def _consensus(found: Found, node: Node, driver: Driver) -> None:
     raft = driver.raft
     found["raftlock_role"] = {(role,): int(driver.standing.role == role) for role in ROLES}
     found["raftlock_members"] = {
@@ -177,7 +177,7 @@ def _core(found: Found, counters: Counters) -> None:
     found["raftlock_entries_applied_total"] = {_ONE: counters.entries_applied}
 
 
-def _disk(found: Found, node: "Node", runner: TimedRunner) -> None:
+def _disk(found: Found, node: Node, runner: TimedRunner) -> None:
     found["raftlock_wal_sync_duration_seconds"] = {_ONE: (runner.syncs, _US)}
     found["raftlock_wal_written_bytes_total"] = {_ONE: runner.written_bytes}
     found["raftlock_wal_size_bytes"] = {_ONE: node.store.store.log_bytes}

@@ -11,7 +11,7 @@ from raftlock.server.config import ServerConfig
 
 SHIPPED = "shipped.json"
 
-Spans = tuple[tuple[int, int], ...]
+type Spans = tuple[tuple[int, int], ...]
 """First and last indexes."""
 
 
@@ -27,7 +27,7 @@ class ShippedFile:
         try:
             said = json.loads(self._path.read_bytes())
             spans = tuple((int(first), int(last)) for first, last in said.pop("spans"))
-        except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        except OSError, ValueError, LookupError, TypeError, AttributeError:
             return None
         return spans if said == self._place else None
 

@@ -139,7 +139,7 @@ class Shipping:
                 self.pid = 0
         return process.returncode
 
-    def _follow(self, process: "subprocess.Popen[bytes]") -> None:
+    def _follow(self, process: subprocess.Popen[bytes]) -> None:
         assert process.stdout is not None
         output, rest = process.stdout.fileno(), b""
         while not self._ending:
@@ -157,7 +157,7 @@ class Shipping:
                 if not data or len(rest) > LINE_SIZE_MAX:
                     return
 
-    def _tell(self, process: "subprocess.Popen[bytes]") -> None:
+    def _tell(self, process: subprocess.Popen[bytes]) -> None:
         leads = self.leads
         if leads == self._told:
             return

@@ -47,7 +47,7 @@ def single(origin: Origin, payload: bytes) -> tuple[Any, ...] | None:
         return None
     try:
         (request,) = decode(payload)
-    except (MsgspecError, UnicodeDecodeError):
+    except MsgspecError, UnicodeDecodeError:
         return None
     if request[0] == _RELEASE:
         return request

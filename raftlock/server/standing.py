@@ -16,7 +16,7 @@ ROLES = (*(role.name.lower() for role in Role), "learner", "removed")
 class Standing:
     """The state of one driver, in words and numbers."""
 
-    def __init__(self, driver: "Driver") -> None:
+    def __init__(self, driver: Driver) -> None:
         self._driver = driver
 
     def status(self) -> dict[str, int | str | bool]:

@@ -21,7 +21,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain, groupby, islice, repeat, starmap
 from math import isqrt
 from sys import getsizeof
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raftlock.server.far_timers import NEVER_US, FarTimers
 from raftlock.server.key_ranges import KeyRanges
@@ -58,10 +58,8 @@ SETTLE_SLICE = 2_000
 SETTLE_EVERY_US = 1_000_000
 """How often `settle` begins to look at all buckets."""
 
-Item = TypeVar("Item")
 
-
-class Timers(Generic[Item]):
+class Timers[Item]:
     """Which keys are due, in order of their deadlines to the bucket.
 
     An item belongs to its key: a key that was extended, disarmed and armed again may come back with its first item.
@@ -214,10 +212,10 @@ class Timers(Generic[Item]):
         """Disarm and return those of a bucket's entries that are due before its end. The other living ones move on."""
         keys = [key for key, _ in entries]
         homes = list(self._near.of_all(keys))
-        deadlines: list[Any] = list(map(dict.get, homes, keys))
+        deadlines: list[Any] = list(map(dict.get, homes, keys, strict=True))
         # In a mass expiry all are due, and none needs a step of the interpreter (bench: expiry).
         if all(deadlines) and max(deadlines) < end_us:
-            deque(map(dict.pop, homes, keys), maxlen=0)
+            deque(map(dict.pop, homes, keys, strict=True), maxlen=0)
             return entries
         found: list[tuple[int, Item]] = []
         for (key, item), near, deadline_us in zip(entries, homes, deadlines, strict=True):

@@ -136,7 +136,7 @@ class VoteFile:
         disk.fsync_dir()
 
     @staticmethod
-    def recover(disk: Disk) -> tuple["VoteFile", HardState]:
+    def recover(disk: Disk) -> tuple[VoteFile, HardState]:
         """Read the newer whole copy, and write it to both: what was read may be in the page cache only (decision 12)."""
         newest, sequence, hard_state = _newest_vote(disk)
         # Neither copy may be written over: the newest may be the only whole one, when a crash tore the other, or be in

@@ -271,7 +271,8 @@ def _read_head(file: _ReadAhead, offset: int) -> _Head:
         raise Damaged(file=file.name, offset=at, problem="the head is damaged")
     try:
         fields: Any = unpack(head)
-        index, term, stamp_us, wall_us, membership, base = fields if offset else (*fields, b"")
+        with_base: Any = fields if offset else (*fields, b"")
+        index, term, stamp_us, wall_us, membership, base = with_base
     except (BadFrame, TypeError, ValueError) as error:
         raise Damaged(file=file.name, offset=at, problem=str(error)) from error
     numbers = (index, term, stamp_us, wall_us)

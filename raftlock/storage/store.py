@@ -132,7 +132,7 @@ class Store:
                 raise DirectoryInUse("another process has this data directory open") from error
 
     @staticmethod
-    def open(disk: Disk, *, node_id: NodeId, config: StoreConfig) -> tuple["Store", Recovered]:
+    def open(disk: Disk, *, node_id: NodeId, config: StoreConfig) -> tuple[Store, Recovered]:
         """Read everything, verify it, and make it durable again before it is used (decision 12).
 
         Raise DiskFailed if the volume is so full that not even that can be done; it says how much room is needed.
@@ -149,7 +149,7 @@ class Store:
             raise DiskFailed(f"{error}: {needed}") from error.__cause__
 
     @staticmethod
-    def _recover(disk: Disk, node_id: NodeId, config: StoreConfig) -> tuple["Store", Recovered]:
+    def _recover(disk: Disk, node_id: NodeId, config: StoreConfig) -> tuple[Store, Recovered]:
         identity = read_identity(disk)
         if identity.node_id != node_id:
             raise NotOurs(f"the data directory is node {identity.node_id}'s, not node {node_id}'s")

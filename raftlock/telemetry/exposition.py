@@ -20,9 +20,9 @@ from prometheus_client.registry import Collector
 from raftlock.telemetry.histogram import Histogram
 from raftlock.telemetry.metrics import BY_NAME, Kind, Metric
 
-Value = float | tuple[Histogram, float]
+type Value = float | tuple[Histogram, float]
 """A number; of a histogram: itself, and its unit in base units (1e-6 for microseconds)."""
-Samples = Mapping[str, Mapping[tuple[str, ...], Value]]
+type Samples = Mapping[str, Mapping[tuple[str, ...], Value]]
 """Metric name to label values to value; () where there are no labels."""
 
 

@@ -164,7 +164,7 @@ class SimDisk:
                 file.durable[at:after] = data[at - offset : after - offset]
             at = after
 
-    def clone(self) -> "SimDisk":
+    def clone(self) -> SimDisk:
         """Return an independent copy."""
         return copy.deepcopy(self)
 
@@ -172,7 +172,7 @@ class SimDisk:
         """Draw what the next faults do anew."""
         self._rng = random.Random(seed)
 
-    def beside(self) -> "SimDisk":
+    def beside(self) -> SimDisk:
         """Return the same directory as another process sees it, until the power is cut."""
         return copy.copy(self)
 

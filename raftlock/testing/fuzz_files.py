@@ -286,9 +286,10 @@ def _mutate_chunk(data: bytes, rng: random.Random) -> bytes:
     try:
         chunks = list(unpack(data))
         at = rng.randrange(len(chunks))
-        chunks[at] = Mutator(rng, tree="msgpack").mutate(chunks[at], _table()[0])
+        if isinstance(chunks[at], bytes):
+            chunks[at] = Mutator(rng, tree="msgpack").mutate(chunks[at], _table()[0])
         return pack(chunks)
-    except (BadFrame, TypeError, ValueError):
+    except BadFrame, TypeError, ValueError:
         return data
 
 
@@ -421,7 +422,7 @@ def _mend_manifest(data: bytes, rng: random.Random) -> bytes:
         objects = values["objects"]
         values |= {"first": objects[0]["first"], "last": objects[-1]["last"]}
         return (json.dumps(values, sort_keys=True, indent=1) + "\n").encode()
-    except (ValueError, TypeError, LookupError, RecursionError):
+    except ValueError, TypeError, LookupError, RecursionError:
         return data
 
 

@@ -68,7 +68,7 @@ class _Steps:
         self.count = 0
         self._steps_max = steps_max
 
-    def traced(self, _frame: FrameType, event: str, _arg: Any) -> "Any":
+    def traced(self, _frame: FrameType, event: str, _arg: Any) -> Any:
         self.count += 1
         if self.count > self._steps_max:
             raise _TooManySteps

@@ -34,7 +34,7 @@ _DIGITS = re.compile(rb"-?\d+")
 _OPENERS = (b"\x91", b"\xdd\x00\x10\x00\x00", b"\xdc\x10\x00", b"\x81\xa1k", b"[", b'{"a":', b"a.")
 _DEEP = (10, 600, 3_000)
 
-Way = Callable[[bytes], bytes]
+type Way = Callable[[bytes], bytes]
 
 
 class Mutator:

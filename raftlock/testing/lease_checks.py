@@ -60,7 +60,7 @@ class LeaseChecks:
 
     # the clients' side
 
-    def counts_on(self, client: "SimClient") -> None:
+    def counts_on(self, client: SimClient) -> None:
         """Check that no handle is believed for longer than the leader in office waits (guarantees 3 and 10).
 
         A lease that is ended under its holder is seen only when it ends, which takes another fault at that very
@@ -91,7 +91,7 @@ class LeaseChecks:
                     f"node {leader.node_id} ends it in {waited_us} us",
                 )
 
-    def holds(self, client: "SimClient", handle: Handle) -> None:
+    def holds(self, client: SimClient, handle: Handle) -> None:
         """Check a handle that was just made."""
         if not client.believes(handle):
             raise Violation(

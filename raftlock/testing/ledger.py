@@ -27,7 +27,7 @@ class Ledger:
                 try:
                     line = json.loads(text)
                     complete = {"source", "profile", "seed", "failure", "situations"} <= set(line)
-                except (ValueError, TypeError):
+                except ValueError, TypeError:
                     complete = False
                 if not complete:
                     raise SystemExit(

@@ -23,16 +23,16 @@ PAUSE_US = 50_000
 VOTERS_MIN = 2
 _HELLO_ID, _ID = 1, 2
 
-Request = tuple[Any, ...]
+type Request = tuple[Any, ...]
 """A code, and the fields after the request id."""
-Wanted = Callable[[Membership], Request | None]
+type Wanted = Callable[[Membership], Request | None]
 """Returns what to ask for, or None when there is nothing to change."""
 
 
 class MemberChanges:
     """Asks the leader for changes, and again while it is busy."""
 
-    def __init__(self, cluster: "SimCluster") -> None:
+    def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
         cluster.members_changes = self
         self.busy = False
@@ -128,7 +128,7 @@ class MemberChanges:
                 stamp_us=max(driver.clock.stamp_us, driver.raft.last_stamp_us),
                 wall_us=max(leader.wall_us(), driver.raft.last_wall_us),
             )
-        except (MembershipBusy, NotLeader):
+        except MembershipBusy, NotLeader:
             return
         self._cluster.links_are_checked = True
         self.shrank = self.shrank or len(new.voters) < 3

@@ -26,7 +26,7 @@ class MemoryDisk:
             raise BlockingIOError(errno.EWOULDBLOCK, "the directory is locked")
         self._holder[:] = [self]
 
-    def beside(self) -> "MemoryDisk":
+    def beside(self) -> MemoryDisk:
         """Return the same directory as another process sees it."""
         other = MemoryDisk()
         other.files, other._holder = self.files, self._holder

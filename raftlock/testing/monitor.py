@@ -66,20 +66,20 @@ class Monitor:
         self.leases.forced.add(token)
         self.history.forced.add(token)
 
-    def counts_on(self, client: "SimClient") -> None:
+    def counts_on(self, client: SimClient) -> None:
         """Check what a client believes."""
         self.leases.counts_on(client)
 
-    def holds(self, client: "SimClient", handle: Handle) -> None:
+    def holds(self, client: SimClient, handle: Handle) -> None:
         """Check a handle that was just made."""
         self.granted += 1
         self.leases.holds(client, handle)
 
-    def refused(self, client: "SimClient", request: tuple[Any, ...], status: str) -> None:
+    def refused(self, client: SimClient, request: tuple[Any, ...], status: str) -> None:
         """Learn that a client was told that one attempt of an acquire was not taken."""
         self.table.refused(request, f"c{client.number}", status)
 
-    def held_by(self, client: "SimClient", resource: str, token: int, low: int) -> None:
+    def held_by(self, client: SimClient, resource: str, token: int, low: int) -> None:
         """Check an acquire that was refused because another grant is in the way: there was one, at some moment."""
         shown = self.table.shown_between(resource, low, self.table.highest, within=True)
         if token not in shown:
@@ -88,7 +88,7 @@ class Monitor:
                 f"c{client.number} is told that {token} has {resource}; from index {low} on it was {sorted(shown)}",
             )
 
-    def reads(self, client: "SimClient", resource: str, token: int, low: int, what: str) -> int:
+    def reads(self, client: SimClient, resource: str, token: int, low: int, what: str) -> int:
         """Check what a get or a check showed: a state between `low` and now. Return its first index."""
         shown = self.table.shown_between(resource, low, self.table.highest)
         if token not in shown:

@@ -28,7 +28,7 @@ def _long(amount: float, low_us: int, high_us: int) -> int:
 class Nemesis:
     """What goes wrong in one run."""
 
-    def __init__(self, cluster: "SimCluster", faults: Sequence[Fault]) -> None:
+    def __init__(self, cluster: SimCluster, faults: Sequence[Fault]) -> None:
         self._cluster = cluster
         self._world = cluster.world
         self._members = MemberChanges(cluster)

@@ -18,7 +18,7 @@ PASS_OVER = 63
 
 
 def _open_session(
-    table: "LockTable", request: tuple[Any, ...], principal: str, address: str, applied: "Applied"
+    table: LockTable, request: tuple[Any, ...], principal: str, address: str, applied: Applied
 ) -> tuple[Any, ...]:
     """The changed rule: after each new session one number of the counter is given to nobody."""
     before = table.session_counter
@@ -28,7 +28,7 @@ def _open_session(
 
 
 def _pass_over(
-    table: "LockTable", request: tuple[Any, ...], principal: str, address: str, applied: "Applied"
+    table: LockTable, request: tuple[Any, ...], principal: str, address: str, applied: Applied
 ) -> tuple[Any, ...]:
     del request, principal, address, applied
     table.token += 1

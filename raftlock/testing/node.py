@@ -48,19 +48,19 @@ class Sizes:
 class Surroundings(Protocol):
     """What a node is part of."""
 
-    def carry_out(self, node: "SimNode", effects: Effects) -> None:
+    def carry_out(self, node: SimNode, effects: Effects) -> None:
         """Do what a turn wants done outside."""
 
-    def crashed(self, node: "SimNode") -> None:
+    def crashed(self, node: SimNode) -> None:
         """Learn that a process is gone."""
 
-    def started(self, node: "SimNode") -> None:
+    def started(self, node: SimNode) -> None:
         """Look at the disk of a node that has read its data and is about to take part."""
 
-    def refused_version(self, node: "SimNode", error: UnknownVersion) -> None:
+    def refused_version(self, node: SimNode, error: UnknownVersion) -> None:
         """Learn that a process ended because it met a later version of the state machine than its build knows."""
 
-    def wrote(self, node: "SimNode") -> None:
+    def wrote(self, node: SimNode) -> None:
         """Look at a disk that says that a write of the log is durable."""
 
 

@@ -42,11 +42,11 @@ from raftlock_wire.status import Status
 if TYPE_CHECKING:
     from raftlock.testing.cluster import SimCluster
 
-Note = Callable[..., None]
+type Note = Callable[..., None]
 
 
 @contextmanager
-def watching(cluster: "SimCluster") -> Iterator[None]:
+def watching(cluster: SimCluster) -> Iterator[None]:
     """Let the monitor see every apply of this cluster, and count rare situations."""
     checks = cluster.monitor.table
     with ExitStack() as stack:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from raftlock.server.leases import Leases
     from raftlock.server.reads import Read, RenewItem
 
-Office = tuple[int, int, int]
+type Office = tuple[int, int, int]
 """(node, life, term)"""
 
 
@@ -31,7 +31,7 @@ class PromiseChecks:
         self._until_us: dict[int, int] = {}
         """Of the newest leadership that promised anything: token, or minus a session, to the lease clock's time."""
 
-    def _enter(self, leases: "Leases") -> bool:
+    def _enter(self, leases: Leases) -> bool:
         """Turn to a leadership. Return False for one that is older than the newest."""
         for node in self._nodes.values():
             driver = node.driver
@@ -43,13 +43,13 @@ class PromiseChecks:
                 return office == self._office
         return False
 
-    def renewed(self, leases: "Leases", item: "RenewItem", answer: tuple[Any, ...]) -> None:
+    def renewed(self, leases: Leases, item: RenewItem, answer: tuple[Any, ...]) -> None:
         """Learn of an answer to one lease of a renewal."""
         if answer[0] == Status.OK and answer[3] and self._enter(leases):
             self._promise(item.token, item.receipt_us + answer[3] * 1_000)
 
     def kept_alive(
-        self, leases: "Leases", table: "LockTable", read: "Read", answer: tuple[Any, ...]
+        self, leases: Leases, table: LockTable, read: Read, answer: tuple[Any, ...]
     ) -> None:
         """Learn of an answer by the state."""
         if read.request[0] == Op.KEEP_ALIVE and answer[1] == Status.OK and self._enter(leases):
@@ -60,7 +60,7 @@ class PromiseChecks:
     def _promise(self, key: int, until_us: int) -> None:
         self._until_us[key] = max(until_us, self._until_us.get(key, 0))
 
-    def _is_in_office(self, table: "LockTable") -> bool:
+    def _is_in_office(self, table: LockTable) -> bool:
         node_id, life, term = self._office
         node = self._nodes.get(node_id)
         if node is None or node.life != life or node.driver is None:
@@ -68,14 +68,12 @@ class PromiseChecks:
         driver = node.driver
         return driver.table is table and driver.serving and driver.raft.term == term
 
-    def changed(
-        self, table: "LockTable", request: tuple[Any, ...], answer: tuple[Any, ...]
-    ) -> None:
+    def changed(self, table: LockTable, request: tuple[Any, ...], answer: tuple[Any, ...]) -> None:
         """Learn of a command that was just applied."""
         if request[0] == Op.CHANGE_TTL and answer[1] == Status.OK and self._is_in_office(table):
             self._until_us[request[3]] = table.stamp_us + request[4] * 1_000
 
-    def applied(self, table: "LockTable", groups: Sequence[Any], applied: "Applied") -> None:
+    def applied(self, table: LockTable, groups: Sequence[Any], applied: Applied) -> None:
         """Check what the Expires of an entry have ended."""
         if not applied.effects or not self._is_in_office(table):
             return

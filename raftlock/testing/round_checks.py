@@ -12,7 +12,7 @@ from raftlock.raft.quorum import majority
 from raftlock.raft.state import RaftState
 from raftlock.testing.invariants import Violation
 
-Office = tuple[int, int]
+type Office = tuple[int, int]
 """(leader, term)"""
 
 

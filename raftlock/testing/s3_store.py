@@ -28,7 +28,7 @@ PORTS = 10
 ANSWER_S = 280.0
 """A first start installs packages."""
 
-Verb = Literal["start", "pause", "resume", "stop"]
+type Verb = Literal["start", "pause", "resume", "stop"]
 
 
 class S3Store:

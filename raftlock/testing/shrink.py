@@ -4,12 +4,9 @@ It owns the search. What fails is asked of a function.
 """
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
-
-Item = TypeVar("Item")
 
 
-def shrink(
+def shrink[Item](
     items: Sequence[Item], fails: Callable[[Sequence[Item]], bool], *, runs_max: int
 ) -> tuple[list[Item], int]:
     """Return a part of `items` that still fails, and how often `fails` was asked.

@@ -24,7 +24,7 @@ LEADERLESS_US = 600_000
 class SimClient:
     """One client process, which acquires, holds, renews, releases, gives up, sleeps and dies."""
 
-    def __init__(self, cluster: "SimCluster", number: int, *, rate: float) -> None:
+    def __init__(self, cluster: SimCluster, number: int, *, rate: float) -> None:
         self._cluster = cluster
         self._world = cluster.world
         self._monitor = cluster.monitor

@@ -63,7 +63,7 @@ class Twin:
             entries=tuple(self.entries),
         )
 
-    def copy(self) -> "Twin":
+    def copy(self) -> Twin:
         """Return an independent copy."""
         return replace(self, entries=list(self.entries))
 

@@ -44,7 +44,7 @@ class Verdict(NamedTuple):
     detail: str = ""
 
 
-Case = tuple[str, Callable[[], Verdict]]
+type Case = tuple[str, Callable[[], Verdict]]
 
 
 class Task(NamedTuple):

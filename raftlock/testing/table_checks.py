@@ -23,10 +23,10 @@ if TYPE_CHECKING:
     from raftlock.locks.records import Grant
     from raftlock.locks.snapshot import SnapshotStream
 
-Key = tuple[int, int, int]
+type Key = tuple[int, int, int]
 """(session, slot, n)"""
 
-Attempt = tuple[int, int, int, int, str]
+type Attempt = tuple[int, int, int, int, str]
 """(session, slot, n, request id, address)"""
 
 DIGEST_EVERY = 16
@@ -74,8 +74,8 @@ class TableChecks:
     # around apply
 
     def apply(
-        self, inner: "Callable[..., Applied]", table: "LockTable", index: int, *rest: Any
-    ) -> "Applied":
+        self, inner: Callable[..., Applied], table: LockTable, index: int, *rest: Any
+    ) -> Applied:
         """Apply an entry, and check what it did if it is the first time."""
         first = index == self.highest + 1 and not (self.mixed and _stops(table, rest[2]))
         if first:
@@ -100,7 +100,7 @@ class TableChecks:
         return applied
 
     def command(
-        self, inner: "Callable[..., Any]", table: "LockTable", request: tuple[Any, ...], *rest: Any
+        self, inner: Callable[..., Any], table: LockTable, request: tuple[Any, ...], *rest: Any
     ) -> Any:
         """Carry out one command that is not on the hot path, and check what it did if it is the first time."""
         if table.stream is not None:
@@ -139,7 +139,7 @@ class TableChecks:
 
     # attempts, and what a command may do to what it names
 
-    def _note_attempts(self, groups: "Sequence[tuple[Any, ...]]") -> None:
+    def _note_attempts(self, groups: Sequence[tuple[Any, ...]]) -> None:
         for _, address, *requests in groups:
             for request in requests:
                 if request[0] == Op.ACQUIRE:
@@ -150,7 +150,8 @@ class TableChecks:
 
     def refused(self, request: tuple[Any, ...], address: str, status: str) -> None:
         """Learn that a client was told that one attempt of an acquire was not taken."""
-        attempt = (*request[2:5], request[1], address)
+        _, request_id, session, slot, n, *_ = request
+        attempt = (session, slot, n, request_id, address)
         self._refused[attempt] = status
         if attempt in self._attempts:
             self._not_refused(attempt)
@@ -162,7 +163,7 @@ class TableChecks:
         )
 
     @staticmethod
-    def _known(table: "LockTable", request: tuple[Any, ...]) -> int:
+    def _known(table: LockTable, request: tuple[Any, ...]) -> int:
         """Return what a command is measured by: the rev of the lease that it changes, the last n of its slot."""
         if request[0] == Op.CHANGE_TTL:
             grant = table.lookup(request[2])
@@ -208,7 +209,7 @@ class TableChecks:
 
     # grants
 
-    def _granted_since(self, table: "LockTable", applied: "Applied") -> None:
+    def _granted_since(self, table: LockTable, applied: Applied) -> None:
         """Check the grants that came since the last look: made in line, or by the command before."""
         made, granted = self._looked_at
         self._looked_at = (len(applied.made), len(applied.granted))
@@ -249,7 +250,7 @@ class TableChecks:
             self._show(grant.resource, grant.token)
         del table
 
-    def _note_ends(self, applied: "Applied") -> None:
+    def _note_ends(self, applied: Applied) -> None:
         for token in applied.ended[self._ends_noted :]:
             self.ended_at[token] = self.highest
             resource = self._owner_of[token][0] if token in self._owner_of else ""
@@ -258,7 +259,7 @@ class TableChecks:
                 self._show(resource, 0)
         self._ends_noted = len(applied.ended)
 
-    def _sessions_ended(self, table: "LockTable", applied: "Applied") -> None:
+    def _sessions_ended(self, table: LockTable, applied: Applied) -> None:
         """From the end of its session on, a lock in it is nobody's, swept or not (decision 9)."""
         for session_id in applied.sessions_ended:
             session = table.session(session_id)
@@ -328,15 +329,15 @@ class TableChecks:
 
     # digests and snapshots
 
-    def same_digest(self, table: "LockTable", index: int) -> None:
+    def same_digest(self, table: LockTable, index: int) -> None:
         """Check that all nodes that applied an index hold the same state."""
         digest = table.digest()
         if self.digests.setdefault(index, digest) != digest:
             raise Violation("same digest", f"another state at index {index}")
 
     def begin_snapshot(
-        self, inner: "Callable[..., SnapshotStream]", table: "LockTable", *, increment: bool = False
-    ) -> "SnapshotStream":
+        self, inner: Callable[..., SnapshotStream], table: LockTable, *, increment: bool = False
+    ) -> SnapshotStream:
         """Remember what a snapshot that begins now must hold."""
         if increment:
             self._world.saw("a snapshot is saved as an increment")
@@ -345,7 +346,7 @@ class TableChecks:
         self.same_digest(table, table.applied_index)
         return stream
 
-    def loaded(self, table: "LockTable") -> None:
+    def loaded(self, table: LockTable) -> None:
         """Check a table that was loaded of a snapshot."""
         known = self.digests.get(table.applied_index)
         if known is not None and table.digest() != known:
@@ -355,13 +356,13 @@ class TableChecks:
             )
 
 
-def all_grants(table: "LockTable") -> "list[Grant]":
+def all_grants(table: LockTable) -> list[Grant]:
     """Return every grant of a table. Nearly all of a run's 4,096 buckets are empty, and a call for each takes a while."""
     homes = filter(None, table.buckets)
     return grants_in(table.nursery) + [grant for bucket in homes for grant in grants_in(bucket)]
 
 
-def _stops(table: "LockTable", groups: "Sequence[tuple[Any, ...]]") -> bool:
+def _stops(table: LockTable, groups: Sequence[tuple[Any, ...]]) -> bool:
     """Return whether a node ends at this entry: then another one is the first that applies it."""
     raises = (request for group in groups for request in group[2:] if request[0] == Op.SET_VERSION)
     return any(request[2] not in table.versions for request in raises)

@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 GRANT_WITHDRAWN, WAITER_WITHDRAWN = 2, 1
 
 
-def note_command(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def note_command(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     """Count what a command is about to meet."""
     note = _NOTES.get(request[0])
     if note is not None:
         note(world, table, request)
 
 
-def _expire_lock(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _expire_lock(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     _, _, resource, token, rev = request
     grant = table.lookup(resource)
     if grant is None or grant.token != token:
@@ -31,7 +31,7 @@ def _expire_lock(world: World, table: "LockTable", request: tuple[Any, ...]) -> 
         world.saw("an offer is not taken up and passes on")
 
 
-def _expire_session(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _expire_session(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     session = table.session(request[2])
     if session is None or session.ended:
         world.saw("an Expire of a session finds it over")
@@ -39,13 +39,13 @@ def _expire_session(world: World, table: "LockTable", request: tuple[Any, ...]) 
         world.saw("a session ends with waiters")
 
 
-def _close_session(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _close_session(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     session = table.session(request[2])
     if session is not None and not session.ended and session.waiting:
         world.saw("a session ends with waiters")
 
 
-def _acquire(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _acquire(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     session_id, slot, n, resource = request[2:6]
     session = table.session(session_id)
     outcome: Outcome | None = session.outcome(slot) if session is not None else None
@@ -58,7 +58,7 @@ def _acquire(world: World, table: "LockTable", request: tuple[Any, ...]) -> None
         world.saw("an acquire meets a lock of an ended session")
 
 
-def _cancel(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _cancel(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     session = table.session(request[2])
     if session is None or session.ended:
         return
@@ -67,7 +67,7 @@ def _cancel(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
         world.saw("a cancel overtakes its acquire")
 
 
-def _wait_timeout(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _wait_timeout(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     _, _, session_id, slot, n = request
     session = table.session(session_id)
     outcome = session.outcome(slot) if session is not None else None
@@ -78,7 +78,7 @@ def _wait_timeout(world: World, table: "LockTable", request: tuple[Any, ...]) ->
         world.saw("a WaitTimeout finds the wait over")
 
 
-def _logged_renew(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _logged_renew(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     grant = table.lookup(request[2])
     if grant is None or grant.token != request[3]:
         return
@@ -88,7 +88,7 @@ def _logged_renew(world: World, table: "LockTable", request: tuple[Any, ...]) ->
         world.saw("a lease of the logged class is renewed")
 
 
-def _change_ttl(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _change_ttl(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     _, _, resource, token, ttl_ms, rev = request
     grant = table.lookup(resource)
     if (
@@ -104,7 +104,7 @@ def _change_ttl(world: World, table: "LockTable", request: tuple[Any, ...]) -> N
         world.saw("a change of ttl moves a lease into the logged class")
 
 
-def _force_release(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _force_release(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     _, _, resource, token, _, now = request
     grant = table.lookup(resource)
     if grant is None or grant.token != token:
@@ -117,25 +117,25 @@ def _force_release(world: World, table: "LockTable", request: tuple[Any, ...]) -
         world.saw("a lock is cut out of its session")
 
 
-def _sweep_resource(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _sweep_resource(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     if request[2] in table.handing_on:
         world.saw("a resource has more dead waiters than one command passes over")
 
 
-def _open_session(world: World, table: "LockTable", request: tuple[Any, ...]) -> None:
+def _open_session(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
     if request[2] in table.nonces:
         world.saw("a session is opened twice with one nonce")
 
 
-def _refusals(world: World, _: "LockTable", __: tuple[Any, ...]) -> None:
+def _refusals(world: World, _: LockTable, __: tuple[Any, ...]) -> None:
     world.saw("a node's refusals come into the log")
 
 
-def _renewals(world: World, _: "LockTable", __: tuple[Any, ...]) -> None:
+def _renewals(world: World, _: LockTable, __: tuple[Any, ...]) -> None:
     world.saw("a count of renewals comes into the log")
 
 
-def _member_change(world: World, _: "LockTable", __: tuple[Any, ...]) -> None:
+def _member_change(world: World, _: LockTable, __: tuple[Any, ...]) -> None:
     world.saw("the log says who asked to change the members")
 
 

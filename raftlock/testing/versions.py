@@ -25,7 +25,7 @@ LOST_US_MAX = 5_000
 class MixedVersions:
     """The builds of one run, where they may differ."""
 
-    def __init__(self, cluster: "SimCluster", new: Iterable[bool]) -> None:
+    def __init__(self, cluster: SimCluster, new: Iterable[bool]) -> None:
         """`new`: for each node, whether it starts with the next release's build."""
         self._cluster = cluster
         self._world = cluster.world

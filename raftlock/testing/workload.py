@@ -21,7 +21,7 @@ class Workload:
     """One client's wishes."""
 
     def __init__(
-        self, client: "SimClient", rng: random.Random, *, resources: int, busy: bool, hoards: bool
+        self, client: SimClient, rng: random.Random, *, resources: int, busy: bool, hoards: bool
     ) -> None:
         self._client = client
         self._rng = rng

@@ -77,19 +77,19 @@ def acknowledged(transport: asyncio.BaseTransport) -> int:
 class ConnectionHandler(Protocol):
     """Who is told of a connection's life."""
 
-    def connected(self, connection: "Connection") -> None:
+    def connected(self, connection: Connection) -> None:
         """Learn of a new connection."""
 
-    def received(self, connection: "Connection", payload: bytes) -> None:
+    def received(self, connection: Connection, payload: bytes) -> None:
         """Take a frame."""
 
-    def refused(self, connection: "Connection", error: FrameTooLarge) -> None:
+    def refused(self, connection: Connection, error: FrameTooLarge) -> None:
         """Learn that the other side announced a frame over the limit; close it with a word."""
 
-    def unread(self, connection: "Connection") -> None:
+    def unread(self, connection: Connection) -> None:
         """Learn that the other side is disconnected because it does not read."""
 
-    def disconnected(self, connection: "Connection") -> None:
+    def disconnected(self, connection: Connection) -> None:
         """Learn that the connection is gone."""
 
 
@@ -432,7 +432,7 @@ class Link:
 class _LinkConnection(Connection):
     """A Link's connection: its loss wakes the Link."""
 
-    def __init__(self, handler: ConnectionHandler, lost: "asyncio.Future[None]") -> None:
+    def __init__(self, handler: ConnectionHandler, lost: asyncio.Future[None]) -> None:
         super().__init__(
             handler,
             frame_size_max=limits.PEER_FRAME_SIZE_MAX,

@@ -66,7 +66,7 @@ class Resolver:
         both = [*seen, *self._known] if self._seen_first else [*self._known, *seen]
         return list(dict.fromkeys(both))
 
-    def _begin(self, host: str) -> "asyncio.Future[list[str]]":
+    def _begin(self, host: str) -> asyncio.Future[list[str]]:
         loop = asyncio.get_running_loop()
         future: asyncio.Future[list[str]] = loop.create_future()
         # One that nobody waits for any more is no news.
@@ -93,7 +93,7 @@ class Resolver:
             future.set_exception(OSError(str(error)))
         return future
 
-    def _settle(self, future: "asyncio.Future[list[str]]", result: list[str] | OSError) -> None:
+    def _settle(self, future: asyncio.Future[list[str]], result: list[str] | OSError) -> None:
         if future.done():
             return
         if isinstance(result, OSError):

@@ -16,7 +16,7 @@ from raftlock.testing.storage_run import Run, Twin
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
 
-Operation = Callable[[Run], object]
+type Operation = Callable[[Run], object]
 
 SIZES = st.lists(st.integers(0, 3_000), min_size=1, max_size=4)
 

@@ -22,7 +22,7 @@ ROOT = Path(__file__).resolve().parents[2]
 EXAMPLES = ROOT / "docs" / "examples"
 
 
-def start(cluster: Cluster, name: str, *arguments: str) -> "subprocess.Popen[str]":
+def start(cluster: Cluster, name: str, *arguments: str) -> subprocess.Popen[str]:
     """Start an example."""
     return subprocess.Popen(
         [sys.executable, str(EXAMPLES / name), *arguments],
@@ -32,7 +32,7 @@ def start(cluster: Cluster, name: str, *arguments: str) -> "subprocess.Popen[str
     )
 
 
-def output(process: "subprocess.Popen[str]") -> list[str]:
+def output(process: subprocess.Popen[str]) -> list[str]:
     """Wait for an example. Return its lines."""
     out, _ = process.communicate(timeout=120)
     assert process.returncode == 0

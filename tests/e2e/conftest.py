@@ -144,7 +144,7 @@ class Cluster:
         """Ask a node how it is."""
         try:
             return asyncio.run(fetch_status(self.endpoint(node_id), timeout=1.0, tls=self.tls))
-        except (OSError, TimeoutError, Unavailable):
+        except OSError, TimeoutError, Unavailable:
             return None
 
     async def leader(self, *, other_than: int = 0) -> int:

@@ -21,7 +21,7 @@ class RawClient:
         if hello:
             self.hello = self.ask(1, 1, 1, None, None, "raw")
 
-    def __enter__(self) -> "RawClient":
+    def __enter__(self) -> RawClient:
         return self
 
     def __exit__(self, *error: object) -> None:

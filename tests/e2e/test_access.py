@@ -147,7 +147,8 @@ def test_http_takes_the_key_as_a_bearer_s_token(guarded: Guarded) -> None:
             ) as answer:
                 return answer.status, ""
         except urllib.error.HTTPError as error:
-            return error.code, json.load(error)["detail"]
+            with error:
+                return error.code, json.load(error)["detail"]
 
     billing = guarded.keys["billing"]
 

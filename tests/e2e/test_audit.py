@@ -38,7 +38,7 @@ def segments(cluster: Cluster, node_id: int) -> dict[str, bytes]:
     return {name: found.read(name) for _, _, name in found.segments()}
 
 
-def cli(*arguments: str | Path) -> "subprocess.CompletedProcess[str]":
+def cli(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     """Run a command."""
     command = [sys.executable, "-m", "raftlock.cli.main", *map(str, arguments)]
     return subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)

@@ -23,7 +23,7 @@ from bench.peers.raftlock import Raftlock
 from bench.peers.skeleton import Skeleton
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bench peers")]
-System = tuple[Any, Running]
+type System = tuple[Any, Running]
 LOOK_S = 0.05
 
 

@@ -32,7 +32,7 @@ class CommandLine:
     def __init__(self, cluster: Cluster) -> None:
         self.environment = {**os.environ, "RAFTLOCK_ENDPOINTS": ",".join(cluster.endpoints)}
 
-    def start(self, *arguments: str) -> "subprocess.Popen[str]":
+    def start(self, *arguments: str) -> subprocess.Popen[str]:
         """Start it."""
         return subprocess.Popen(
             [sys.executable, "-m", "raftlock.cli.main", *arguments],

@@ -31,7 +31,7 @@ def base_port() -> int:
 
 
 @contextlib.contextmanager
-def dev(data: Path, port: int, *flags: str) -> Iterator["subprocess.Popen[str]"]:
+def dev(data: Path, port: int, *flags: str) -> Iterator[subprocess.Popen[str]]:
     """Run a cluster of one node, and end it whatever happens."""
     process = subprocess.Popen(
         [
@@ -49,7 +49,7 @@ def dev(data: Path, port: int, *flags: str) -> Iterator["subprocess.Popen[str]"]
         process.communicate()
 
 
-def lines_until(process: "subprocess.Popen[str]", pattern: str) -> list[str]:
+def lines_until(process: subprocess.Popen[str], pattern: str) -> list[str]:
     """Read lines up to the one that begins so. Fail if the process ends before."""
     assert process.stdout is not None
     found: list[str] = []

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 import schemathesis
-from hypothesis import HealthCheck, Phase, settings
+from hypothesis import HealthCheck, Phase, given, settings
+from hypothesis import strategies as st
 from schemathesis.checks import not_a_server_error
 from schemathesis.specs.openapi.checks import (
     content_type_conformance,
@@ -18,7 +19,7 @@ from tests.e2e.conftest import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("http_schema")]
 
-schema = schemathesis.openapi.from_dict(document())
+OPERATIONS = [one.ok() for one in schemathesis.openapi.from_dict(document()).get_all_operations()]
 
 
 @pytest.fixture(scope="module")
@@ -33,16 +34,21 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         cluster.stop_all()
 
 
-@schema.parametrize()
+# Not schemathesis's own `parametrize`: under pytest 9.2 it gives all operations one test id.
+@pytest.mark.parametrize("operation", OPERATIONS, ids=lambda operation: operation.label)
+@given(data=st.data())
 @settings(
-    max_examples=40,
+    max_examples=80,
     deadline=None,
     derandomize=True,
     phases=[Phase.explicit, Phase.generate],
     suppress_health_check=list(HealthCheck),
 )
-def test_generated_requests_get_documented_answers(case: schemathesis.Case, root: str) -> None:
+def test_generated_requests_get_documented_answers(
+    operation: schemathesis.APIOperation, root: str, data: st.DataObject
+) -> None:
     """Whatever the document allows, and what it does not, is answered with a status and a schema that it lists."""
+    case = data.draw(st.one_of(map(operation.as_strategy, schemathesis.GenerationMode)))
     if isinstance(case.body, dict) and case.body.get("blocking") is True:
         case.body["timeout"] = 0.01
     case.call_and_validate(

@@ -17,7 +17,7 @@ from tests.e2e.test_tls import Secured
 
 ROOT = Path(__file__).parents[2]
 CLIENT = ROOT / "docs" / "clients" / "javascript"
-NODE_MAJOR_MIN = 20
+NODE_MAJOR_MIN = 26
 INSTALL_S_MAX = 120
 FILE_MS_MAX = 120_000
 RUN_S_MAX = 200
@@ -55,7 +55,13 @@ def installed(tmp_path: Path) -> Path:
 def run_tests(installed: Path, environment: dict[str, str]) -> str:
     """Run the client's own tests; return what they printed, or fail with it."""
     done = subprocess.run(
-        ["node", "--test", "--test-reporter=tap", f"--test-timeout={FILE_MS_MAX}", "test/"],
+        [
+            "node",
+            "--test",
+            "--test-reporter=tap",
+            f"--test-timeout={FILE_MS_MAX}",
+            "test/*.test.js",
+        ],
         cwd=installed,
         env={**os.environ, "RAFTLOCK_VECTORS": str(ROOT / "wire" / "vectors"), **environment},
         capture_output=True,

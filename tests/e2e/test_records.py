@@ -29,7 +29,7 @@ from tests.e2e.test_audit import NAMES, directory, fill, segments, wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("records")]
 
-Row = dict[str, Any]
+type Row = dict[str, Any]
 NOTHING = (None,) * 7
 
 
@@ -192,8 +192,9 @@ def refuses(call: Callable[[], Any], code: int) -> Any:
     """Return the problem of an HTTP request that is refused."""
     with pytest.raises(urllib.error.HTTPError) as caught:
         call()
-    assert caught.value.code == code
-    return json.load(caught.value)
+    with caught.value as refusal:
+        assert refusal.code == code
+        return json.load(refusal)
 
 
 async def test_what_is_wrong_is_named(cluster: Cluster, tmp_path: Path) -> None:

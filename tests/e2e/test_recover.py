@@ -17,7 +17,7 @@ from tests.e2e.test_members import change
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("members")]
 
 
-def recover(*arguments: str | Path) -> "subprocess.CompletedProcess[str]":
+def recover(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     """Run the command."""
     command = [sys.executable, "-m", "raftlock.cli.main", "recover", *map(str, arguments)]
     return subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)

@@ -58,7 +58,7 @@ class Place:
         return CliRunner().invoke(main, self.arguments(verb, *more))
 
     @contextmanager
-    def running(self, verb: str, *more: str | Path) -> Iterator["subprocess.Popen[str]"]:
+    def running(self, verb: str, *more: str | Path) -> Iterator[subprocess.Popen[str]]:
         """Run a command beside the test; kill it at the end. pytest shows what it said if the test fails."""
         command = [sys.executable, "-m", "raftlock.cli.main", *self.arguments(verb, *more)]
         with subprocess.Popen(command, text=True) as process:

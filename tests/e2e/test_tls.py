@@ -200,10 +200,8 @@ def test_http_speaks_tls_too(secured: Secured) -> None:
     for operation in ("renew", "release"):
         with pytest.raises(urllib.error.HTTPError) as refused:
             post(operation, "bob", lockToken=granted["lockToken"])
-        assert (refused.value.code, "another principal" in refused.value.read().decode()) == (
-            403,
-            True,
-        )
+        with refused.value as refusal:
+            assert (refusal.code, "another principal" in refusal.read().decode()) == (403, True)
     assert post("renew", "ann", lockToken=granted["lockToken"])["success"]
     url = f"{root}/api/v1/locks/web"
     with urllib.request.urlopen(url, timeout=20, context=secured.client("bob")) as answer:

@@ -7,7 +7,7 @@ from typing import Any
 from raftlock.locks import Applied, LockTable
 from raftlock_wire.messages import Op
 
-Entry = tuple[int, int, int, tuple[tuple[Any, ...], ...]]
+type Entry = tuple[int, int, int, tuple[tuple[Any, ...], ...]]
 """(index, stamp_us, wall_us, groups)"""
 
 FIRST_TOKEN = 1_000

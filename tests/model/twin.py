@@ -7,7 +7,7 @@ in `locks` for other reasons than meaning: buckets, the hot path, snapshots, bou
 from dataclasses import dataclass, field
 from typing import Any
 
-Answer = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 OK, OFFERED, QUEUED, HELD, NOT_HELD, ENDING, SESSION_EXPIRED, TIMEOUT, CANCELLED = range(9)
 BAD_REQUEST = 15

@@ -252,6 +252,11 @@ def _no_except(data: bytes, *, array_count_max: int = 4_096) -> Any:
     return msgpack.unpackb(data, raw=False, use_list=False, max_array_len=array_count_max)
 
 
+def _forget_errors() -> None:
+    """Plant `_no_except` in a worker, which inherits no patch."""
+    patch("raftlock.server.handshake.unpack", _no_except).start()
+
+
 def _quadratic(self: SnapshotFiles, meta: Any) -> Any:
     """Sum up all sizes for each chunk."""
     file = snapshots._ReadAhead(self._disk, snapshots.file_name(meta))
@@ -338,7 +343,10 @@ def test_a_failing_input_is_saved_printed_and_judged_again(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Exit code 1, both times, and the file is the one that is named."""
-    with patch("raftlock.server.handshake.unpack", _no_except):
+    with (
+        patch("raftlock.server.handshake.unpack", _no_except),
+        patch("raftlock.testing.fuzz.limit_process", _forget_errors),
+    ):
         failed = main(["--target", "peer-first", "--inputs", "400", "--failures", str(tmp_path)])
         printed = capsys.readouterr().out
         file = next(tmp_path.iterdir())

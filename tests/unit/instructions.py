@@ -1,34 +1,35 @@
 """What something costs, counted in instructions of Python: no machine makes them more or less."""
 
-import sys
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from types import FrameType
-from typing import Any
+from sys import monitoring
+from types import CodeType
+
+TOOL = 4
+"""An id of `sys.monitoring` that no debugger, profiler or coverage has."""
 
 
 class Instructions:
-    """Counts the instructions of Python that run."""
+    """Counts the instructions of Python that run in the thread that made it."""
 
     def __init__(self) -> None:
         self.count = 0
+        self._thread = threading.get_ident()
 
-    def trace(self, frame: FrameType, event: str, argument: Any) -> Any:
+    def note(self, code: CodeType, offset: int) -> None:
         """Take an event of the interpreter."""
-        del argument
-        frame.f_trace_opcodes = True
-        frame.f_trace_lines = False
-        self.count += event == "opcode"
-        return self.trace
+        self.count += threading.get_ident() == self._thread
 
 
 @contextmanager
 def counted() -> Iterator[Instructions]:
     """Count what runs within."""
     found = Instructions()
-    before = sys.gettrace()
-    sys.settrace(found.trace)
+    monitoring.use_tool_id(TOOL, __name__)
+    monitoring.register_callback(TOOL, monitoring.events.INSTRUCTION, found.note)
+    monitoring.set_events(TOOL, monitoring.events.INSTRUCTION)
     try:
         yield found
     finally:
-        sys.settrace(before)
+        monitoring.free_tool_id(TOOL)

@@ -51,12 +51,12 @@ class Membership(NamedTuple):
         member = self.get(node_id)
         return member is not None and member.incarnation == incarnation
 
-    def with_member(self, member: Member) -> "Membership":
+    def with_member(self, member: Member) -> Membership:
         """Return this membership with a member added, or in the place of the one with its id."""
         others = (m for m in self.members if m.node_id != member.node_id)
         return membership((*others, member), removed=self.removed)
 
-    def without(self, node_id: NodeId) -> "Membership":
+    def without(self, node_id: NodeId) -> Membership:
         """Return this membership without a member, whose incarnation it remembers."""
         gone = tuple(m.incarnation for m in self.members if m.node_id == node_id)
         others = (m for m in self.members if m.node_id != node_id)

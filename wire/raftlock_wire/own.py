@@ -15,6 +15,6 @@ def pack_own(value: Any) -> bytes:
     """Return what `pack` does for a value that this node made or decoded. Any thread may call it."""
     try:
         return encode(value)
-    except (TypeError, RecursionError):
+    except TypeError, RecursionError:
         # A timestamp, or arrays a thousand deep: a member that lies may send them, and must not end this node by that.
         return pack(value)

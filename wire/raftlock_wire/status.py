@@ -35,7 +35,7 @@ class Status(IntEnum):
     """What the cluster is in now does not allow it; the answer says why."""
 
     @classmethod
-    def _missing_(cls, value: object) -> "Status | None":
+    def _missing_(cls, value: object) -> Status | None:
         """Return a status of a later server as one that is not `known`."""
         if not isinstance(value, int):
             return None

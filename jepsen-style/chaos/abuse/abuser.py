@@ -32,7 +32,7 @@ DEAF = 16
 FLOOD_CONNECTIONS = 8
 ACQUIRES_IN_FRAME = 512
 FLOOD_TTL_MS = 10_000
-Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+type Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 def frame(*message: object) -> bytes:
@@ -74,7 +74,7 @@ class Abuse:
                     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
                 await asyncio.get_running_loop().sock_connect(sock, (host, int(port)))
                 streams = await asyncio.open_connection(sock=sock, limit=1 if deaf else 1 << 16)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             self.count["connections not made"] += 1
             return None
         self.count["connections made"] += 1
@@ -185,7 +185,7 @@ async def crowd(abuse: Abuse) -> None:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
                     await reader.readexactly(4)
                 abuse.count["greeted"] += 1
-            except (OSError, TimeoutError, asyncio.IncompleteReadError):
+            except OSError, TimeoutError, asyncio.IncompleteReadError:
                 abuse.count["not greeted"] += 1
 
     await asyncio.gather(*(one() for _ in range(CROWD)))
@@ -243,7 +243,7 @@ async def flood(abuse: Abuse) -> None:
                     await _messages(reader)
         except TimeoutError:
             abuse.count["left open by the node"] += 1
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             abuse.count["closed by the node"] += 1
         writer.transport.abort()
 

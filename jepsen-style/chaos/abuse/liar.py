@@ -40,7 +40,7 @@ from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.messages import Op
 
-Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+type Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 PAUSE_S = 0.05
 HUGE = (1 << 53) - 1
 BEYOND = (1 << 64) - 1
@@ -174,7 +174,7 @@ class Liar:
                 if isinstance(message, AppendEntries):
                     self.leader = message.leader_id
                     self.last_index = message.prev_log_index + len(message.entries)
-        except (OSError, asyncio.IncompleteReadError, BadFrame):
+        except OSError, asyncio.IncompleteReadError, BadFrame:
             writer.transport.abort()
 
     async def _lie_to(self, node_id: NodeId, address: str) -> None:
@@ -182,7 +182,7 @@ class Liar:
             try:
                 async with asyncio.timeout(2):
                     reader, writer = await self._call(node_id, address)
-            except (OSError, TimeoutError, asyncio.IncompleteReadError):
+            except OSError, TimeoutError, asyncio.IncompleteReadError:
                 await asyncio.sleep(0.2)
                 continue
             while time.monotonic() < self._until:

@@ -44,7 +44,7 @@ class Watch:
     _over: threading.Event = field(default_factory=threading.Event)
     _thread: threading.Thread | None = None
 
-    def __enter__(self) -> "Watch":
+    def __enter__(self) -> Watch:
         self.usage = {node_id: Usage() for node_id in self.pids}
         self._thread = threading.Thread(target=self._look, daemon=True)
         self._thread.start()

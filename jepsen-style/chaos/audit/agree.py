@@ -35,7 +35,7 @@ FIRST = {"OK": {"OK"}, "HELD": {"HELD"}, "OFFERED": {"QUEUED"}, "TIMEOUT": {"QUE
 UNSURE = frozenset({UNKNOWN, "SESSION_EXPIRED"})
 """How an operation may end for its client without a record: a session that is over is said from the table, too."""
 
-Key = tuple[Any, ...]
+type Key = tuple[Any, ...]
 
 
 class Seen(NamedTuple):

@@ -82,7 +82,7 @@ class Judge:
 
     # verify
 
-    def _raftlock(self, *arguments: str) -> "subprocess.CompletedProcess[str]":
+    def _raftlock(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         environment = {k: v for k, v in os.environ.items() if not k.startswith("RAFTLOCK_AUDIT_")}
         return subprocess.run(
             [sys.executable, "-m", "raftlock.cli.main", "audit", *arguments],
@@ -158,7 +158,7 @@ class Judge:
         return Check(AGREE, says, _shown(verdict))
 
     def _figures(
-        self, verdict: Verdict, counted: "Counted", objects: list[Shipped]
+        self, verdict: Verdict, counted: Counted, objects: list[Shipped]
     ) -> dict[str, Any]:
         """Return the numbers of the run, and bytes an operation: of what was shipped, in both tiers."""
         whole = {one.first for one in objects}
@@ -224,7 +224,7 @@ def _line(text: str) -> str:
     return "; ".join(text.strip().splitlines())[:200]
 
 
-def _problems(done: "subprocess.CompletedProcess[str]") -> list[str]:
+def _problems(done: subprocess.CompletedProcess[str]) -> list[str]:
     return [] if done.returncode == 0 else [f"exit code {done.returncode}: {(done.stdout + done.stderr)[-2_000:]}"]  # fmt: skip
 
 

@@ -29,7 +29,7 @@ KINDS = ("own", "hot", "wait", "long", "change", "session", "forced", "cancelled
 SHARES = (80, 6, 6, 4, 1, 1, 1, 1)
 END_S = 60.0
 
-Life = Generator[Ask, Ask, None]
+type Life = Generator[Ask, Ask]
 
 
 class Clients:

@@ -288,7 +288,7 @@ def shippers_of(node: int) -> list[int]:
             parent = int((entry / "stat").read_text().rpartition(")")[2].split()[1])
             if parent == node and b"raftlock.audit.worker" in (entry / "cmdline").read_bytes():
                 found.append(int(entry.name))
-        except (OSError, ValueError, IndexError):
+        except OSError, ValueError, IndexError:
             # It ended meanwhile.
             continue
     return found

@@ -99,7 +99,7 @@ class Talker(asyncio.Protocol):
         try:
             async with asyncio.timeout(SILENCE_S):
                 await self._loop.create_connection(lambda: self, host, port)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             await asyncio.sleep(self._rng.uniform(*AGAIN_S))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

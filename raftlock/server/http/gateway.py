@@ -85,7 +85,7 @@ class Gateway:
 
     # operations
 
-    async def acquire(self, order: Order, *, key: str | None, caller: Caller) -> "Acquired":
+    async def acquire(self, order: Order, *, key: str | None, caller: Caller) -> Acquired:
         """Acquire. Raise Problem or NotServed. What the caller gives up on is withdrawn in the background."""
         lane = self._lane(caller)
         nonce = self._nonces() if key is None else self._nonce_of(key, caller)

@@ -39,7 +39,7 @@ class Guards:
         """Make the protocol of a new connection."""
         return Guard(self, self._make_protocol)
 
-    def opened(self, transport: asyncio.BaseTransport, guard: "Guard") -> bool:
+    def opened(self, transport: asyncio.BaseTransport, guard: Guard) -> bool:
         """Know a connection. Return whether it may stay."""
         if len(self._open) >= self._connections_max:
             self.refused("limit")

@@ -21,7 +21,7 @@ CAUGHT_UP_US = 1_000_000
 class NodeHandlers:
     """What is asked of the node itself, whoever leads."""
 
-    def __init__(self, node: "Node", exposition: Exposition | None) -> None:
+    def __init__(self, node: Node, exposition: Exposition | None) -> None:
         self._node = node
         self._exposition = exposition
         self._started_s = time.monotonic()

@@ -15,8 +15,8 @@ from raftlock_wire.limits import FRAME_MESSAGES_MAX, PROTOCOL_VERSION
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 
-Request = tuple[Any, ...]
-Answer = tuple[Any, ...]
+type Request = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 ATTEMPT_S = 2.0
 BACKOFF_MIN_S = 0.01

@@ -54,7 +54,7 @@ class RecordsPage(NamedTuple):
 class RecordsHandler:
     """GET /api/v1/audit."""
 
-    def __init__(self, gateway: "Gateway", caller_of: Any) -> None:
+    def __init__(self, gateway: Gateway, caller_of: Any) -> None:
         self._gateway = gateway
         self._caller_of = caller_of
 
@@ -150,7 +150,7 @@ def _moment(query: Mapping[str, str], name: str, now: datetime) -> int | None:
             moment = moment if moment.tzinfo else moment.replace(tzinfo=UTC)
         # A time beyond every record is one all the same: who asks for all says 9999.
         return min(max(0, (moment - _EPOCH) // timedelta(microseconds=1)), limits.NUMBER_MAX)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         raise bad_field(name, f"{show(text)} is not allowed", MOMENT) from None
 
 

@@ -48,7 +48,7 @@ BUG = "500"
 REQUEST_ID_SIZE_MAX = 128
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
-Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+type Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def clock_s() -> float:
@@ -59,7 +59,7 @@ def clock_s() -> float:
 class HttpServer:
     """Serves HTTP for one node."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._gateway = Gateway(
             node,

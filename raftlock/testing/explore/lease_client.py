@@ -1,6 +1,5 @@
 """One client of a world of leases: the production client core, and an application that follows a script."""
 
-from collections.abc import Hashable
 from typing import Any, NamedTuple
 
 from raftlock.client.acquiring import Acquire, AcquireResult
@@ -148,6 +147,6 @@ class LeaseClient:
             busy=core.busy,
         )
 
-    def picture(self) -> Hashable:
+    def picture(self) -> object:
         """Return everything that its future depends on."""
         return (draw(self._core, WAYS), len(self._wanted))

@@ -5,7 +5,6 @@ term with a log that holds all that was committed, its entries and rounds are ag
 newer leader was elected, and it may hear of that late. Raft itself is searched in worlds of its own.
 """
 
-from collections.abc import Hashable
 from typing import Any, NamedTuple
 
 from raftlock.locks import LockTable
@@ -296,7 +295,7 @@ class LeaseNode:
                 return f"the end of session {session}"
         return ""
 
-    def picture(self) -> Hashable:
+    def picture(self) -> object:
         """Return everything that its future depends on."""
         return (self._now_us, draw(self._driver, WAYS))
 

@@ -9,18 +9,16 @@ input is run once on each state; afterwards the step is looked up.
 import marshal
 from collections.abc import Callable
 from hashlib import blake2b
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from raftlock_wire.invariant import InvariantViolation
 
-Input = tuple[Any, ...]
-Facts = TypeVar("Facts", covariant=True)
-F = TypeVar("F")
+type Input = tuple[Any, ...]
 
 WARM_MAX = 4_096
 
 
-class Core(Protocol[Facts]):
+class Core[Facts](Protocol):
     """One running core, with what stands for its disk and clock."""
 
     def take(self, given: Input) -> tuple[Any, ...]:
@@ -42,7 +40,7 @@ class Step(NamedTuple):
     """The check of the production code that failed; empty when none did."""
 
 
-class Parts(Generic[F]):
+class Parts[F]:
     """All states of one kind of core that a search has met."""
 
     def __init__(self, build: Callable[[Input], Core[F]]) -> None:

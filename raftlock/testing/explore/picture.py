@@ -14,7 +14,7 @@ from functools import cache
 from types import FunctionType, GeneratorType, MethodType
 from typing import Any
 
-Way = Callable[["Painter", Any], Any]
+type Way = Callable[["Painter", Any], Any]
 _PLAIN = frozenset({int, str, bytes, float, bool, type(None)})
 _UNSET = object()
 

@@ -6,7 +6,7 @@ timeout. All other differences of time are left out, and no rule of Raft rests o
 """
 
 from collections import deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftlock.raft import Message, NotLeader, Raft, RaftConfig, Role
@@ -16,7 +16,7 @@ from raftlock_wire.entry import Entry, EntryKind, HardState, Write
 from raftlock_wire.ids import NodeId, Term
 from raftlock_wire.membership import Membership, decode_membership
 
-Rename = Callable[[int], int]
+type Rename = Callable[[int], int]
 
 
 class RaftFacts(NamedTuple):
@@ -98,7 +98,7 @@ class RaftNode:
     def _change(self, membership: Membership) -> None:
         try:
             self._raft.change_membership(membership, stamp_us=0, wall_us=0)
-        except (MembershipBusy, NotLeader):
+        except MembershipBusy, NotLeader:
             return
 
     def _carry_out(self) -> None:
@@ -151,11 +151,11 @@ class RaftNode:
             serves=raft.role is Role.LEADER and state.term_begun,
         )
 
-    def picture(self) -> Hashable:
+    def picture(self) -> object:
         """Return everything that its future depends on."""
         return self.picture_as(lambda node: node)
 
-    def picture_as(self, name: Rename) -> Hashable:
+    def picture_as(self, name: Rename) -> object:
         """Return the picture with the members renamed. Times are told from now."""
         state = self._raft.state
         return (
@@ -176,7 +176,7 @@ class RaftNode:
     def _since(self, time_us: int | None) -> int | None:
         return None if time_us is None else time_us - self._now_us
 
-    def _pictures_of_peers(self, name: Rename) -> Hashable:
+    def _pictures_of_peers(self, name: Rename) -> object:
         return tuple(
             sorted(
                 (
@@ -188,7 +188,7 @@ class RaftNode:
             )
         )
 
-    def _picture_of_disk(self, name: Rename) -> Hashable:
+    def _picture_of_disk(self, name: Rename) -> object:
         state = self._raft.state
         return (
             (self._hard_state.term, name(self._hard_state.voted_for)),
@@ -210,7 +210,7 @@ class RaftNode:
         )
 
 
-def _entries(entries: "list[Entry] | tuple[Entry, ...]", name: Rename) -> Hashable:
+def _entries(entries: list[Entry] | tuple[Entry, ...], name: Rename) -> object:
     return tuple(
         (entry.term, sorted(map(name, decode_membership(entry.data).voters)))
         if entry.kind is EntryKind.MEMBERSHIP
@@ -219,7 +219,7 @@ def _entries(entries: "list[Entry] | tuple[Entry, ...]", name: Rename) -> Hashab
     )
 
 
-def picture_of_message(message: Message, name: Rename) -> Hashable:
+def picture_of_message(message: Message, name: Rename) -> object:
     """Return what a message says, with the members renamed."""
     fields: list[Any] = [type(message).__name__]
     for field in type(message).__struct_fields__:

@@ -4,7 +4,7 @@ The network is a set of messages. Any of them may come next, or never. A crash l
 keep; the member starts again at once from the rest.
 """
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import permutations
 from typing import Any
@@ -19,7 +19,7 @@ from raftlock_wire.entry import Entry, EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.membership import Member, Membership, decode_membership, membership
 
-Sent = tuple[int, int, Message]
+type Sent = tuple[int, int, Message]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,7 +93,7 @@ class RaftWorld:
         ids = range(1, len(nodes) + 1)
         self._renamings = list(permutations(ids)) if symmetric else [tuple(ids)]
         self._orders: dict[tuple[int, ...], list[int]] = {}
-        self._shapes: dict[Hashable, int] = {}
+        self._shapes: dict[str, int] = {}
         self._part_shapes: dict[int, tuple[int, ...]] = {}
         self._message_shapes: dict[int, tuple[tuple[int, int, int], ...]] = {}
 
@@ -331,7 +331,7 @@ class RaftWorld:
             ]
         return known
 
-    def _shape(self, picture: Hashable) -> int:
+    def _shape(self, picture: object) -> int:
         return self._shapes.setdefault(repr(picture), len(self._shapes))
 
     def _shapes_of_part(self, part: int) -> tuple[int, ...]:
@@ -389,7 +389,7 @@ class RaftWorld:
         return str(choice)
 
 
-def _renamer(names: tuple[int, ...]) -> "Any":
+def _renamer(names: tuple[int, ...]) -> Any:
     return lambda node: names[node - 1] if node else 0
 
 

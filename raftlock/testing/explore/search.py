@@ -15,8 +15,8 @@ from typing import Any, Protocol
 from raftlock.testing.invariants import Violation
 from raftlock_wire.invariant import InvariantViolation
 
-State = tuple[Any, ...]
-Choice = tuple[Any, ...]
+type State = tuple[Any, ...]
+type Choice = tuple[Any, ...]
 
 
 class World(Protocol):

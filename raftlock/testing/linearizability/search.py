@@ -7,12 +7,11 @@ import time
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raftlock.testing.linearizability.history import NEVER_NS, Operation
 
-State = TypeVar("State", bound=Hashable)
-Step = Callable[[State, Operation], tuple[State, ...]]
+type Step[State] = Callable[[State, Operation], tuple[State, ...]]
 
 
 class Verdict(Enum):
@@ -45,13 +44,13 @@ class Found:
     """A violation: the operations that were open then, none of which could come next."""
 
 
-class _Frame(NamedTuple, Generic[State]):
+class _Frame[State: Hashable](NamedTuple):
     """A point to come back to: what was placed there, and what may be tried next."""
 
     length: int
-    placed: "_Placed"
+    placed: _Placed
     states: frozenset[State]
-    candidates: "list[tuple[int, frozenset[State]]]"
+    candidates: list[tuple[int, frozenset[State]]]
 
 
 class _Placed(NamedTuple):
@@ -64,7 +63,7 @@ class _Placed(NamedTuple):
     unanswered: int
 
 
-class Search(Generic[State]):
+class Search[State: Hashable]:
     """One search over one history."""
 
     def __init__(

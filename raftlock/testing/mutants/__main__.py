@@ -11,15 +11,11 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from functools import partial
-from typing import TypeVar
 
 from raftlock.testing.mutants.bugs import BUGS, share
 from raftlock.testing.mutants.hunt import Hunted, hunt, plays_sound, sound
 from raftlock.testing.sim import seeds_of
 from raftlock.testing.sources import is_compiled
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 
 def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
@@ -66,7 +62,7 @@ def _without_compiled(names: Sequence[str]) -> list[str]:
     return left
 
 
-def _each(
+def _each[Item, Result](
     do: Callable[[Item], Result], items: Sequence[Item], jobs: int
 ) -> Iterator[tuple[Item, Result]]:
     """Yield each item with what came of it, as it comes."""

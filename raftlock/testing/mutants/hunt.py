@@ -12,7 +12,7 @@ from raftlock.testing.mutants.directed import play
 from raftlock.testing.mutants.planting import DoesNotApply, Mutant, planted
 from raftlock.testing.run import run_seed
 
-Run = tuple[str, int]
+type Run = tuple[str, int]
 """(profile, seed)"""
 DIRECTED = "directed test"
 

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
-from typing import TypeVar
 
 from raftlock.audit import AuditLog, CutRule
 from raftlock.audit.chain import HOUR_US
@@ -14,7 +13,6 @@ from tests.unit.audit.kit import CLUSTER, finished_files, records, sim_disk
 RULE = CutRule(block_size=700, segment_size=3_000)
 START_US = 1_795_600_000_000_000
 """2026-11-25T09:46:40Z."""
-Value = TypeVar("Value")
 STEP_US = 10 * 60_000_000
 """A log of 300 entries, one each ten minutes, goes over three days."""
 
@@ -93,7 +91,7 @@ class ShakyTier:
         self._inner, self._fails = inner, fails
         self.url = inner.url
 
-    def _call(self, call: Callable[[], Value]) -> Value:
+    def _call[Value](self, call: Callable[[], Value]) -> Value:
         how = self._fails()
         if how == "before":
             raise TierUnavailable("it does not answer")

@@ -25,7 +25,7 @@ from tests.unit.audit.test_union import running
 
 START = datetime.fromtimestamp(START_US / 1e6, UTC)
 FILES = sorted(files_of_days().items())
-Row = dict[str, Any]
+type Row = dict[str, Any]
 
 
 @pytest.fixture(scope="module")
@@ -83,7 +83,7 @@ def decoded(page: Page) -> list[Row]:
 
 def asked_of(
     directory: Directory, of: Bounds, applied_index: int
-) -> "Callable[[Question, int, int], Any]":
+) -> Callable[[Question, int, int], Any]:
     """Return what asks this directory as a node is asked that has applied so much."""
     reader = PageReader(directory)
 

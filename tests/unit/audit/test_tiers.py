@@ -1,6 +1,5 @@
 """A directory as a store, addresses of stores, the rules of a bucket, and the metrics' text."""
 
-import errno
 import fcntl
 import os
 import signal
@@ -27,6 +26,7 @@ from raftlock.audit.tiers import (
     parse_place,
     sha256_of,
 )
+from tests.unit.forbidden import forbid
 
 
 def test_a_name_is_written_once(tmp_path: Path) -> None:
@@ -169,16 +169,22 @@ def test_a_folder_that_may_not_be_read_is_not_empty(
     tier = FileTier(tmp_path)
     for key in ("r/d=1/a", "r/d=2/b"):
         tier.put_new(key, b"x")
-    scandir = os.scandir
-
-    def closed(path: Any) -> Any:
-        if str(path).endswith("d=2"):
-            raise PermissionError(errno.EACCES, "Permission denied", str(path))
-        return scandir(path)
-
-    monkeypatch.setattr(os, "scandir", closed)
+    forbid(tmp_path / "r/d=2", monkeypatch)
 
     with pytest.raises(TierUnavailable, match="d=2: Permission denied"):
+        list(tier.list("r/"))
+
+
+@pytest.mark.parametrize("below", ["r", "r/d=1/a"])
+def test_what_may_not_be_looked_at_is_not_missing(
+    below: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Since Python 3.14 `Path.is_dir` and `is_file` answer no to every error."""
+    tier = FileTier(tmp_path)
+    tier.put_new("r/d=1/a", b"x")
+    forbid(tmp_path / below, monkeypatch)
+
+    with pytest.raises(TierUnavailable, match=f"{below}: Permission denied"):
         list(tier.list("r/"))
 
 

@@ -11,7 +11,7 @@ from raftlock_wire.status import Status
 from tests.unit.server.simulated import run
 
 ALL = GROUPS * GROUP_SIZE
-Seen = tuple[int | None, int, int]
+type Seen = tuple[int | None, int, int]
 """How many are out of order, still held, and counted as errors."""
 
 

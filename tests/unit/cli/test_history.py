@@ -24,6 +24,7 @@ from raftlock.cli.main import main
 from tests.e2e.conftest import free_ports
 from tests.unit.audit.ship_kit import files_of_days, node
 from tests.unit.audit.test_union import running
+from tests.unit.forbidden import forbid
 
 AT = "2026-11-25T10:00:{:06.3f}000Z"
 
@@ -150,6 +151,19 @@ def test_a_segment_that_may_not_be_read_is_named(
 
     first = sorted((data / "audit").iterdir())[0]
     assert (result.exit_code, result.stderr) == (1, f"raftlock: {first}: Permission denied\n")
+
+
+@pytest.mark.parametrize("pattern", ["audit", "audit/*.seg"])
+def test_an_audit_that_may_not_be_looked_at_is_not_missing(
+    pattern: str, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node's directory is its user's: who forgets `sudo` is told that."""
+    closed = min(data.glob(pattern))
+    forbid(closed, monkeypatch)
+
+    result = query(data)
+
+    assert (result.exit_code, result.stderr) == (1, f"raftlock: {closed}: Permission denied\n")
 
 
 def test_records_that_are_nowhere_are_named(data: Path) -> None:

@@ -28,7 +28,7 @@ def node() -> Iterator[FakeNode]:
     running.close()
 
 
-def lock(node: FakeNode, script: str, ttl: str = "60s") -> "subprocess.Popen[str]":
+def lock(node: FakeNode, script: str, ttl: str = "60s") -> subprocess.Popen[str]:
     """Start a shell script under a lock."""
     ours = ["lock", "job", "--ttl", ttl, "--endpoints", node.endpoint, "--", "sh", "-c", script]
     return subprocess.Popen(

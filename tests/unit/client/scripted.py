@@ -17,7 +17,7 @@ SESSION_TTL_US = 10 * SECOND
 SESSION_MARGIN_US = 105_000
 """A hundredth of 10 s, and 5 ms."""
 SESSION = 7
-Request = tuple[Any, ...]
+type Request = tuple[Any, ...]
 
 
 class Middle:

@@ -14,7 +14,7 @@ ID = 7
 ADDRESS = "10.0.0.1:5000"
 WALL_US = 5_000_000
 
-Answer = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 
 def wall(index: int) -> int:

@@ -12,7 +12,7 @@ from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
 from tests.unit.locks.kit import ADDRESS, ID, Log, wall
 
-Info = tuple[Any, ...]
+type Info = tuple[Any, ...]
 RESOURCE, STATE, TOKEN, SLOT = 0, 1, 2, 6
 """Positions in an info."""
 

@@ -27,7 +27,7 @@ def order(*, wait_s: int = 0, ttl_ms: int = 10_000) -> Order:
     return Order("r", "me", ttl_ms, wait_s * 1_000, None)
 
 
-async def ends(task: "asyncio.Task[Any]", core: ScriptedCore) -> None:
+async def ends(task: asyncio.Task[Any], core: ScriptedCore) -> None:
     """Let a task and what it leaves in the background come to an end."""
     with pytest.raises((asyncio.CancelledError, Problem, NotServed)):
         await task

@@ -36,7 +36,7 @@ replaces_a_method = pytest.mark.skipif(
 )
 """For tests that look into a core by a method of their own (`make compiled-test`)."""
 
-Message = tuple[Any, ...]
+type Message = tuple[Any, ...]
 
 
 def members_of(count: int) -> Membership:
@@ -78,7 +78,7 @@ def make_driver(
     return Driver(config=config, raft=raft, table=LockTable(versions), applied=None, membership=of)
 
 
-def versions_of(nodes: "Nodes") -> list[int]:
+def versions_of(nodes: Nodes) -> list[int]:
     """Return the state machine's version in force on each node."""
     return [driver.table.version for driver in nodes.drivers.values()]
 

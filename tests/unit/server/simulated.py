@@ -3,16 +3,15 @@
 import asyncio
 import selectors
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from raftlock.server.http.gateway import Gateway
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Op, check_request
 from raftlock_wire.status import Status
 
-Result = TypeVar("Result")
-Request = tuple[Any, ...]
-Answer = tuple[Any, ...]
+type Request = tuple[Any, ...]
+type Answer = tuple[Any, ...]
 
 SESSION, TOKEN = 7, 1_000
 
@@ -43,7 +42,7 @@ class _JumpingSelector(selectors.SelectSelector):
         return ready
 
 
-def run(main: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
+def run[Result](main: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
     """Run a test in simulated time."""
     with asyncio.Runner(loop_factory=JumpingLoop) as runner:
         return runner.run(main())

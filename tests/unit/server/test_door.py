@@ -71,7 +71,7 @@ def decoded(requests: tuple[Any, ...]) -> tuple[bytes, tuple[Any, ...]]:
     try:
         payload = pack(requests)
         return payload, door.decode_frame(payload)
-    except (BadFrame, OverflowError):
+    except BadFrame, OverflowError:
         assume(False)
         raise AssertionError from None
 

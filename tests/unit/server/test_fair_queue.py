@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from raftlock.server.fair_queue import FairQueue
 
 SHARE = 10
-Costs = dict[str, list[int]]
+type Costs = dict[str, list[int]]
 costs_of_lines = st.dictionaries(
     st.sampled_from("abcdef"), st.lists(st.integers(1, 35), min_size=1, max_size=30), min_size=1
 )

@@ -23,7 +23,7 @@ def test_ranges_hold_what_one_dict_does(steps: list[tuple[bool, list[int]]]) -> 
     ranges: KeyRanges[int] = KeyRanges()
     twin: dict[int, int] = {}
     for number, (adds, some) in enumerate(steps):
-        found = list(map(dict.get, ranges.of_all(some), some))
+        found = list(map(dict.get, ranges.of_all(some), some, strict=True))
         assert found == [ranges.of(key).get(key) for key in some] == list(map(twin.get, some))
         if adds:
             ranges.update(dict.fromkeys(some, number))

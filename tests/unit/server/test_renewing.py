@@ -21,7 +21,7 @@ ALIKE = (2, 6)
 """Of one ttl, and of two entries."""
 NEVER_TOGETHER = 10_000
 
-Step = tuple[str, Any]
+type Step = tuple[str, Any]
 locks = st.sampled_from(EVERY)
 steps = st.one_of(
     st.tuples(

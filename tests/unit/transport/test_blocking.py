@@ -33,7 +33,8 @@ def test_who_is_interrupted_reads_nothing_enciphered(tmp_path: Path) -> None:
             assert receive(sock, 5) == b"12345"
             interrupt(sock)
             assert receive(sock, 3) == b"678"
-            with pytest.raises(ConnectionResetError):
+            # A broken pipe where OpenSSL tries to tell the other side of the sudden end.
+            with pytest.raises((ConnectionResetError, BrokenPipeError)):
                 receive(sock, 1)
         read.set()
         server.join()

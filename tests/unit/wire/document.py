@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 PATH = Path(__file__).parents[3] / "wire" / "PROTOCOL.md"
 VECTORS = PATH.parent / "vectors"
 
-Row = dict[str, str]
+type Row = dict[str, str]
 
 
 class Field(NamedTuple):

@@ -14,7 +14,7 @@ class Piece(NamedTuple):
     data: bytes
     kind: str
     value: Any
-    children: "tuple[Piece, ...]" = ()
+    children: tuple[Piece, ...] = ()
 
 
 _SIZED = {

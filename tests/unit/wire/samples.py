@@ -7,7 +7,7 @@ from raftlock_wire.codec import pack
 from raftlock_wire.messages import ListBy, Op
 from tests.unit.wire.document import Document, Field
 
-Message = tuple[Any, ...]
+type Message = tuple[Any, ...]
 
 _MAX = limits.NUMBER_MAX
 _NONCE = bytes(range(16))

@@ -31,7 +31,7 @@ ADDRESS = "192.0.2.7:50000"
 PID = 4_711
 PASSES_MAX = 1_000
 
-Message = tuple[Any, ...]
+type Message = tuple[Any, ...]
 
 
 class Served:

@@ -14,8 +14,8 @@ from tests.unit.wire.dump import frame_lines
 from tests.unit.wire.recorded import recorded
 from tests.unit.wire.served import Served, messages
 
-Vector = dict[str, Any]
-Frame = tuple[str, str, bytes]
+type Vector = dict[str, Any]
+type Frame = tuple[str, str, bytes]
 """What it is, its direction, and its bytes."""
 
 

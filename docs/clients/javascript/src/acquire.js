@@ -56,10 +56,10 @@ export class Acquire {
     const { slot, n } = session.take(this, cluster.current?.slotsMax ?? Number.POSITIVE_INFINITY);
     this.slot = slot;
     this.n = n;
+    const { promise, resolve } = Promise.withResolvers();
     /** Settled when nothing of it can take effect any more. @type {Promise<void>} */
-    this.ended = new Promise((resolve) => {
-      this.setEnded = resolve;
-    });
+    this.ended = promise;
+    this.setEnded = resolve;
   }
 
   get key() {
@@ -284,9 +284,8 @@ export class Acquire {
     while (left() > 0 && !this.stopping.signal.aborted) {
       if (this.offer) return this.offer;
       if (this.again) return AGAIN;
-      const woken = new Promise((resolve) => {
-        this.wake = () => resolve(true);
-      });
+      const { promise: woken, resolve } = Promise.withResolvers();
+      this.wake = resolve;
       await this.clock.within(woken, left(), this.stopping.signal);
     }
     return STOPPED;
@@ -355,6 +354,6 @@ export class Acquire {
 
   #free() {
     if (this.session.acquires.get(this.slot) === this) this.session.acquires.delete(this.slot);
-    this.setEnded?.();
+    this.setEnded();
   }
 }

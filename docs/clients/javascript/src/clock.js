@@ -127,16 +127,14 @@ const waiting = new WeakMap();
  * @param {Promise<any>} promise @param {(value: any) => void} callback @returns {() => void} leaves
  */
 function onSettled(promise, callback) {
-  const known = waiting.get(promise);
-  const callbacks = known ?? new Set();
-  callbacks.add(callback);
-  if (!known) {
-    waiting.set(promise, callbacks);
+  const callbacks = waiting.getOrInsertComputed(promise, () => {
     promise.then((value) => {
       waiting.delete(promise);
       for (const each of callbacks) each(value);
     });
-  }
+    return new Set();
+  });
+  callbacks.add(callback);
   return () => callbacks.delete(callback);
 }
 

@@ -83,8 +83,7 @@ export class Renewer {
 
   /** @param {Lease} lease @param {number} least */
   #soon(lease, least) {
-    const pauses = this.pauses.get(lease) ?? new Backoff(this.cluster.random);
-    this.pauses.set(lease, pauses);
+    const pauses = this.pauses.getOrInsertComputed(lease, () => new Backoff(this.cluster.random));
     this.#plan(lease, this.clock.now() + Math.max(pauses.next(), least));
   }
 }
