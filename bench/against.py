@@ -1,7 +1,7 @@
 """`python -m bench against COMMIT`: what a change gives. The files as they are, beside the server of another commit.
 
-Only the nodes differ: the load is this tree's for both, and so are the libraries. `against HEAD` without a change shows
-what the method itself gives.
+Only the nodes differ: the load is this tree's for both, and without `--python` so are the interpreter and the libraries.
+`against HEAD` without a change shows what the method itself gives.
 """
 
 import argparse
@@ -27,6 +27,14 @@ def commit_of(text: str) -> str:
     return done.stdout.strip()
 
 
+def version_of(python: str) -> str:
+    """Return what an interpreter calls itself, such as "Python 3.14.8". End with a message if it is none."""
+    try:
+        return subprocess.check_output([python, "--version"], text=True).strip()
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise SystemExit(f"--python takes a venv's bin/python: {error}") from error
+
+
 @contextlib.contextmanager
 def source_of(commit: str) -> Iterator[Path]:
     """Give a folder with the server's source as a commit has it."""
@@ -43,11 +51,18 @@ def running(source: Path) -> dict[str, str]:
 
 def run(options: argparse.Namespace) -> int:
     """Measure, print the table, and write JSON. Return 1 if an answer was refused or wrong."""
+    name, interpreter = options.commit, {}
+    if options.python:
+        interpreter = {"PYTHON": options.python}
+        # The result says which one it was, and not where it lay.
+        options.python = version_of(options.python)
+        name += f" on {options.python}"
     with source_of(options.commit) as source:
-        return pairs.report({"here": running(ROOT), options.commit: running(source)}, options)
+        return pairs.report({"here": running(ROOT), name: running(source) | interpreter}, options)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Declare the command's options."""
     parser.add_argument("commit", type=commit_of, metavar="COMMIT", help="such as HEAD or main~3")
+    parser.add_argument("--python", help="another venv's bin/python, for the commit's nodes")
     pairs.add_options(parser, rounds=4, slices=10)

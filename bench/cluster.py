@@ -85,11 +85,12 @@ def free_base_port() -> int:
 def own_cluster(
     settings: Mapping[str, str] | None = None, *, count_heaps: bool = False
 ) -> Iterator[OwnCluster]:
-    """Run a three-node cluster in a temporary folder. `settings` are RAFTLOCK_… variables for its nodes."""
+    """Run a three-node cluster in a temporary folder. `settings` are variables for its nodes; PYTHON names their interpreter."""
+    python = (settings or {}).get("PYTHON", sys.executable)
     base = free_base_port()
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftlock-bench-"))
-        command = [*DYING, sys.executable, "-m", "raftlock.cli.main", "dev"]
+        command = [*DYING, python, "-m", "raftlock.cli.main", "dev"]
         command += ["--data", folder, "--base-port", str(base)]
         heaps = Heaps(Path(folder)) if count_heaps else None
         variables = {**os.environ, **(settings or {}), **(heaps.environment if heaps else {})}

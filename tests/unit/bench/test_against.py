@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import contextlib
 import os
 import subprocess
 import sys
@@ -13,6 +14,7 @@ import pytest
 
 from bench import against, compiled, pairs
 from bench.__main__ import main
+from bench.cluster import own_cluster
 from bench.open_loop import OpenTally
 
 
@@ -49,6 +51,24 @@ def test_nodes_run_the_commit_and_not_what_is_installed_or_changed_since(
         ]
 
     assert said == [["then", "then"], ["now", "now"]]
+
+
+def test_another_python_runs_the_other_side_alone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Else two interpreters would seem equally fast."""
+    python = tmp_path / "python"
+    python.write_text('#!/bin/sh\n[ "$1" = --version ] && echo Python 9 || echo "$3" >"$0.ran"\n')
+    python.chmod(0o755)
+    sides: dict[str, dict[str, str]] = {}
+    monkeypatch.setattr(against, "source_of", lambda _: contextlib.nullcontext(tmp_path))
+    monkeypatch.setattr(pairs, "report", lambda given, _: sides.update(given))
+
+    against.run(argparse.Namespace(commit="then", python=str(python)))
+    with pytest.raises(RuntimeError), own_cluster(sides["then on Python 9"]):
+        pass
+
+    assert ("PYTHON" in sides["here"], (tmp_path / "python.ran").read_text()) == (False, "dev\n")
 
 
 def test_what_names_no_commit_is_refused_before_anything_starts(
