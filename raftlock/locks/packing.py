@@ -74,17 +74,6 @@ _decode_heads = Decoder(list[Head]).decode
 _decode_leases = Decoder(list[Lease]).decode
 
 
-def new_bucket() -> dict[str, Stored]:
-    """Return an empty bucket that Python's collector knows from now on.
-
-    It learns of a dict when the first container is put in, and then looks through all of it as if it were young. Buckets of
-    nothing but bytes would be large by then: with ten million locks, 2,000 leases that ended were a stall of 130 ms.
-    """
-    bucket: dict[str, Any] = {"": []}
-    bucket.clear()
-    return bucket
-
-
 def packed(grant: Sequence[Any]) -> Packed:
     """Return what an old snapshot holds of a grant as a bucket keeps it. Raise ValueError if it is none."""
     if len(grant) != _FIELDS or grant[3] not in STATES:

@@ -26,7 +26,6 @@ from raftlock.locks.packing import (
     fields_of_all,
     grant_of,
     grants_in,
-    new_bucket,
 )
 from raftlock.locks.reads import NameIndex, RenewalClass
 from raftlock.locks.records import Grant, PlainGrant, Session, Settings
@@ -71,7 +70,7 @@ class LockTable:
         self.session_counter = 0
         self.refuse_until_us = 0
         self.settings = Settings()
-        self.buckets: list[dict[str, Stored]] = [new_bucket() for _ in range(self.bucket_count)]
+        self.buckets: list[dict[str, Stored]] = [{} for _ in range(self.bucket_count)]
         self.nursery: dict[str, PlainGrant] = {}
         """The latest grants that the hot path made and nothing changed since, the oldest first. They are in no bucket."""
         self.tenuring = Tenuring(self.nursery)
