@@ -30,7 +30,8 @@ PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check --constra
 
 $(RUN_STAMP): pyproject.toml requirements.lock
 	@$(call make_venv,$(VENV),half a minute or so)
-	@$(PIP) hatchling editables
+	@# lz4 here: for Python 3.15 pip must compile it, with tools that the next line would not fetch.
+	@$(PIP) hatchling editables lz4
 	@$(PIP) --no-build-isolation --editable '.[server]'
 	@touch $@
 
