@@ -7,6 +7,7 @@ what they do is in `pysyncobj_node`.
 import asyncio
 import contextlib
 import json
+import os
 import sys
 from collections.abc import Collection, Iterator, Sequence
 from importlib.metadata import PackageNotFoundError, version
@@ -90,8 +91,8 @@ class PySyncObj:
             assert process.stdin is not None
             assert process.stdout is not None
             try:
-                process.stdin.write(json.dumps(question).encode() + b"\n")
-                process.stdin.flush()
+                # Past the buffer: a question to a killed node would stay there, and fail again when the pipe is closed.
+                os.write(process.stdin.fileno(), json.dumps(question).encode() + b"\n")
                 line = await asyncio.to_thread(process.stdout.readline)
             except OSError:
                 line = b""
