@@ -150,6 +150,7 @@ def test_a_stopped_cluster_loses_the_lock_by_its_deadline(cluster: Cluster) -> N
         client.close(timeout=0.1)
 
 
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 def test_a_forked_child_locks_for_itself(empty: Cluster) -> None:
     """The child's handle is lost, the parent's is not; the child's client is another owner to the cluster."""
     with Client(empty.endpoints) as client, client.lock("r", ttl=30) as lock:

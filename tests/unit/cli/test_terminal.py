@@ -17,9 +17,15 @@ class Terminal:
     """A shell script on a terminal of its own."""
 
     def __init__(self, script: str) -> None:
-        self.pid, self._file = pty.fork()
-        if self.pid == 0:
-            os.execvp("sh", ["sh", "-c", script])
+        self._file, line = pty.openpty()
+        # No fork, since this process has threads. The first terminal that a new session opens is its own.
+        actions = [
+            (os.POSIX_SPAWN_OPEN, 0, os.ttyname(line), os.O_RDWR, 0),
+            *((os.POSIX_SPAWN_DUP2, 0, number) for number in (1, 2)),
+        ]
+        command = ["sh", "-c", script]
+        self.pid = os.posix_spawnp("sh", command, os.environ, file_actions=actions, setsid=True)
+        os.close(line)
         self.shown = ""
 
     def type(self, text: str) -> None:

@@ -64,6 +64,10 @@ def in_thread(function: Callable[[], object]) -> tuple[threading.Thread, list[ob
     return thread, got
 
 
+forks = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+"""Python warns of a fork beside threads. Programs do it all the same, and the client must bear it."""
+
+
 def in_fork(function: Callable[[], object]) -> str:
     """Run a function in a forked child. Return what it returns, as text."""
     reader, writer = os.pipe()
@@ -321,6 +325,7 @@ def test_wrong_arguments_are_refused_at_once() -> None:
 
 
 @forks
+@forks
 def test_a_forked_child_has_no_lock_of_its_parent(client: Client, node: FakeNode) -> None:
     """In the child every handle is lost, its block raises LockLost, and releasing it does nothing to the parent's lock."""
 
@@ -339,6 +344,7 @@ def test_a_forked_child_has_no_lock_of_its_parent(client: Client, node: FakeNode
         )
 
 
+@forks
 @forks
 def test_a_forked_child_opens_its_own_session(client: Client, node: FakeNode) -> None:
     """The child's client uses a connection and session of its own; the parent's go on, untouched."""
@@ -360,6 +366,7 @@ def test_a_forked_child_opens_its_own_session(client: Client, node: FakeNode) ->
 
 @forks
 @pytest.mark.parametrize("answered", [True, False], ids=["connected", "connecting"])
+@forks
 def test_a_child_does_not_keep_its_parents_connection(node: FakeNode, answered: bool) -> None:
     """When the parent is done the node sees its connection end, though a forked child lives on."""
     node.silent = not answered
@@ -382,6 +389,7 @@ def test_a_child_does_not_keep_its_parents_connection(node: FakeNode, answered: 
     os.close(hold)
 
 
+@forks
 @forks
 def test_a_fork_amid_calls_of_other_threads_does_not_block_the_child(
     client: Client, node: FakeNode
