@@ -1,7 +1,7 @@
 """`raftlock lock` on a terminal: who may read it, what Ctrl-Z does, and who has it afterwards."""
 
 import os
-import signal
+import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -18,13 +18,13 @@ class Terminal:
 
     def __init__(self, script: str) -> None:
         self._file, line = pty.openpty()
-        # No fork, since this process has threads. The first terminal that a new session opens is its own.
-        actions = [
-            (os.POSIX_SPAWN_OPEN, 0, os.ttyname(line), os.O_RDWR, 0),
-            *((os.POSIX_SPAWN_DUP2, 0, number) for number in (1, 2)),
-        ]
-        command = ["sh", "-c", script]
-        self.pid = os.posix_spawnp("sh", command, os.environ, file_actions=actions, setsid=True)
+        # Not `pty.fork`: this process has threads. The first terminal that a new session opens is its own.
+        self.shell = subprocess.Popen(
+            ["sh", "-c", f"exec <>{os.ttyname(line)}; {script}"],
+            stdout=line,
+            stderr=line,
+            start_new_session=True,
+        )
         os.close(line)
         self.shown = ""
 
@@ -40,8 +40,8 @@ class Terminal:
     def close(self) -> None:
         """Hang up: the kernel tells everybody on the terminal."""
         os.close(self._file)
-        os.kill(self.pid, signal.SIGKILL)
-        os.waitpid(self.pid, 0)
+        self.shell.kill()
+        self.shell.wait()
 
 
 @pytest.fixture
