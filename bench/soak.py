@@ -145,9 +145,10 @@ def half_load(carried: Callable[[int], bool]) -> int:
 
 
 async def footprint(pids: list[int], seconds: float) -> dict[str, int]:
-    """Watch the nodes for so long. Return the median memory of the largest and smallest, and the sum of each one's fewest descriptors.
+    """Watch the nodes for so long. Return the median memory of the largest and smallest, and the sum of each one's usual descriptors.
 
-    A single look says whether a snapshot happens to be under way. What has leaked is there at every look.
+    A single look says whether a snapshot happens to be under way, and the fewest whether any look fell between two segments.
+    So the lower quartile counts. What has leaked is there at every look.
     """
     memory, opened = [], []
     for _ in range(LOOKS_A_MINUTE):
@@ -157,7 +158,7 @@ async def footprint(pids: list[int], seconds: float) -> dict[str, int]:
     return {
         "rss_bytes": statistics.median_low(map(max, memory)),
         "smallest_rss_bytes": statistics.median_low(map(min, memory)),
-        "descriptors": sum(map(min, zip(*opened, strict=True))),
+        "descriptors": sum(sorted(of)[len(of) // 4] for of in zip(*opened, strict=True)),
     }
 
 

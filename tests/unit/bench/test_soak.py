@@ -245,8 +245,14 @@ def test_a_new_cluster_counts_when_its_locks_expire_too(monkeypatch: pytest.Monk
 def test_a_minute_counts_what_stays_and_not_what_comes_and_goes(
     leaked: int, monkeypatch: Any
 ) -> None:
-    """At each look one of two nodes has a snapshot's file open. The one that leaks is not the one with the clients."""
-    opened = {1: itertools.cycle([80, 81]), 2: itertools.cycle([31 + leaked, 30 + leaked])}
+    """At each look one of two nodes has a snapshot's file open, and once one is between two segments of its audit.
+
+    The one that leaks is not the one with the clients.
+    """
+    opened = {
+        1: itertools.chain([79], itertools.cycle([81, 80])),
+        2: itertools.cycle([31 + leaked, 30 + leaked]),
+    }
     memory = {1: itertools.cycle([190, 200, 250]), 2: itertools.repeat(150 + leaked)}
     monkeypatch.setattr(soak, "descriptors", lambda pid: next(opened[pid]))
     monkeypatch.setattr(soak, "anonymous", lambda pid: next(memory[pid]))
