@@ -30,11 +30,19 @@ class FirstRevs:
         if len(tokens) < GRANTS_MIN:
             return
         if len(self._revs) >= RANGES_MAX:
-            for column in (self._firsts, self._ends, self._revs):
-                del column[: RANGES_MAX // 2]
+            self._drop(RANGES_MAX // 2)
         self._firsts.append(tokens.start)
         self._ends.append(tokens.stop)
         self._revs.append(rev)
+
+    def tidy(self, *, armed: int) -> None:
+        """Forget the oldest ranges where there are more of them than leases: short locks would fill all the room (bench: soak)."""
+        if len(self._revs) > armed:
+            self._drop(len(self._revs) - armed // 2)
+
+    def _drop(self, count: int) -> None:
+        for column in (self._firsts, self._ends, self._revs):
+            del column[:count]
 
     def forget(self, tokens: Iterable[int]) -> None:
         """Forget grants that were changed, each with the rest of its range."""

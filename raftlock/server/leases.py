@@ -475,6 +475,7 @@ class Leases:
     def tidy(self, now_us: int) -> None:
         """Keep the dead entries below the living, and what is due late small."""
         self.locks.settle(now_us)
+        self._revs.tidy(armed=len(self.locks))
         for timers in self._timers:
             timers.tidy()
 

@@ -57,7 +57,7 @@ def test_leases_that_were_granted_together_end_without_a_look_into_the_table() -
 
 
 def test_the_oldest_ranges_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing else bounds them. Tokens before, between and behind the ranges are not known."""
+    """Beyond their bound. Tokens before, between and behind the ranges are not known."""
     monkeypatch.setattr(first_revs, "RANGES_MAX", 4)
     revs = FirstRevs()
 
@@ -65,3 +65,17 @@ def test_the_oldest_ranges_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> Non
         revs.add(range(100 * rev, 100 * rev + 10), rev)
 
     assert revs.get_all([100, 209, 300, 309, 310, 299, 509, 510]) == [0, 0, 3, 3, 0, 0, 5, 0]
+
+
+@pytest.mark.parametrize(
+    ("armed", "known"), [(5, [1, 2, 3, 4, 5]), (4, [0, 0, 0, 4, 5]), (0, [0, 0, 0, 0, 0])]
+)
+def test_there_are_no_more_ranges_than_leases(armed: int, known: list[int]) -> None:
+    """As long as each may have a lease, all stay. Else the newest do, with room for more."""
+    revs = FirstRevs()
+    for rev in range(1, 6):
+        revs.add(range(100 * rev, 100 * rev + 10), rev)
+
+    revs.tidy(armed=armed)
+
+    assert revs.get_all([100, 200, 300, 400, 500]) == known

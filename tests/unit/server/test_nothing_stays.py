@@ -28,7 +28,6 @@ AS_IF_LARGE = (
     (far_timers, "BLOCK_MAX", 2),
     (key_ranges, "RANGE_MAX", 2),
     (first_revs, "GRANTS_MIN", 1),
-    (first_revs, "RANGES_MAX", 2),
     (renewing, "ENCODED_MIN", 1),
     (repeats, "REQUEST_SIZE_MIN", 1),
 )
