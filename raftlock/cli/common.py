@@ -1,6 +1,7 @@
 """What the commands share: durations, output for people and for programs, exit codes. It imports no client."""
 
 import json
+import os
 import re
 import sys
 from collections.abc import Callable
@@ -23,11 +24,12 @@ EXIT_PIPE_CLOSED = 141
 
 TOKEN_MAX = 2**53 - 1
 
-_UNITS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "": 1.0}
+_UNITS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0, "w": 604_800.0}
+_TERM = re.compile(r"(\d+(?:\.\d+)?|\.\d+) *(ms|[smhdw]) *", re.ASCII)
 
 
 class Duration(click.ParamType[float]):
-    """A time such as 10s, 500ms, 2m or 1h; a bare number is seconds. The value is seconds."""
+    """A time such as 10s, 500ms, 2m, 1h30m or 1d; a bare number is seconds. The value is seconds."""
 
     name = "duration"
 
@@ -44,14 +46,35 @@ class Duration(click.ParamType[float]):
         seconds = _seconds(value)
         if seconds is None:
             self.fail(f"{value!r} is not a duration: use 500ms, 10s, 2m or 1h", param, ctx)
-        if not (_seconds(self._low) or 0.0) <= seconds <= (_seconds(self._high) or 0.0):
-            self.fail(f"{value} is not within {self._low} to {self._high}", param, ctx)
+        allowed = f"use {self._low} to {self._high}"
+        if seconds < (_seconds(self._low) or 0.0):
+            self.fail(f"{value} is under the minimum: {allowed}", param, ctx)
+        if seconds > (_seconds(self._high) or 0.0):
+            self.fail(f"{value} is over the limit: {allowed}", param, ctx)
         return seconds
 
 
-def _seconds(text: Any) -> float | None:
-    match = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m|h|)", str(text).strip())
-    return None if match is None else float(match[1]) * _UNITS[match[2]]
+def _seconds(text: str) -> float | None:
+    # A capital M could be months as well as minutes.
+    text = text.strip().translate(str.maketrans("SHDW", "shdw"))
+    if re.fullmatch(r"[\d.]+", text):
+        text += "s"
+    if not re.fullmatch(f"(?:{_TERM.pattern})+", text, re.ASCII):
+        return None
+    return sum(float(number) * _UNITS[unit] for number, unit in _TERM.findall(text))
+
+
+class UserPath(click.Path):
+    """A path as people write it. `~` is expanded, which no shell does in `--flag=~/x` or in an environment file."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Expand and check it. An empty path, as from an unset variable, would mean the current directory."""
+        if isinstance(value, str):
+            # A variable keeps the line ending of the file that it was read from.
+            value = os.path.expanduser(value.rstrip("\r\n"))  # noqa: PTH111 - Path raises for an unknown user
+            if not value:
+                self.fail("the path is empty", param, ctx)
+        return super().convert(value, param, ctx)
 
 
 class Whole(click.IntRange):
@@ -127,10 +150,20 @@ def counted(count: int, one: str, many: str = "") -> str:
 
 
 def printable(text: str) -> str:
-    """Return a name for people: what would move the cursor, colour or hide something is shown as its escape."""
+    """Return text that is safe on a terminal: control characters, line breaks and invisible characters are escaped."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+
+
+def printable_lines(message: str) -> str:
+    """Return a message that is safe on a terminal and keeps its line breaks."""
+    return "\n".join(map(printable, message.split("\n")))
+
+
+def warn(message: str) -> None:
+    """Write a message to stderr. It may quote anything that a user or a node supplied."""
+    click.echo(f"raftlock: {printable_lines(message)}", err=True)
 
 
 def fail(
@@ -140,5 +173,5 @@ def fail(
     context = click.get_current_context(silent=True)
     if not answered and context is not None and context.params.get("as_json"):
         click.echo(json.dumps({"status": "ERROR", "error": message, **values}))
-    click.echo(f"raftlock: {message}", err=True)
+    warn(message)
     sys.exit(code)

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from raftlock.cli.asking import asking, connect, endpoints_option, run
-from raftlock.cli.common import EXIT_NOT_HELD, Whole, emit, fail, json_option, printable
+from raftlock.cli.common import EXIT_NOT_HELD, Whole, emit, fail, json_option, printable, warn
 from raftlock.cli.locks import token_option
 from raftlock.client import AsyncClient, LockInfo, OutcomeUnknown, Unavailable, arguments
 
@@ -133,7 +133,7 @@ def list_locks(
                 except (Unavailable, OutcomeUnknown) as error:
                     if not watch:
                         raise
-                    click.echo(f"raftlock: {error}", err=True)
+                    warn(str(error))
                 else:
                     show(found)
                 if not watch:

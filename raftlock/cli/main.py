@@ -13,7 +13,7 @@ import click
 from click.core import ParameterSource
 
 from raftlock.cli.commands import Commands, Group
-from raftlock.cli.common import EXIT_INTERRUPTED, EXIT_PIPE_CLOSED, fail
+from raftlock.cli.common import EXIT_INTERRUPTED, EXIT_PIPE_CLOSED, fail, printable_lines
 
 SECTIONS = {
     "Locks": {
@@ -99,8 +99,11 @@ def failures_in_words() -> Iterator[None]:
     """End without a word when the reader of stdout went away; a full disk and the like get a line, no traceback."""
     try:
         yield
-    except click.BadParameter as error:
-        name_variable(error)
+    except click.ClickException as error:
+        if isinstance(error, click.BadParameter):
+            name_variable(error)
+        # click repeats some arguments as they were given.
+        error.message = printable_lines(error.message)  # type: ignore[misc]
         raise
     except ModuleNotFoundError as error:
         if error.name not in OF_THE_SERVER:

@@ -8,7 +8,7 @@ import click
 
 from raftlock.cli.asking import asking, connect, endpoints_option, run
 from raftlock.cli.commands import Group
-from raftlock.cli.common import Duration, Whole, emit, fail, json_option
+from raftlock.cli.common import Duration, Whole, emit, fail, json_option, printable
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
 from raftlock.client import AsyncClient, ChangeRefused, MemberInfo, Members
@@ -64,15 +64,16 @@ def members_list(as_json: bool, endpoints: str, timeout: float) -> None:
 
 def table(found: Members) -> str:
     """Return the members as aligned lines, however long an address is."""
-    peer = max(22, *(len(m.peer_address) + 2 for m in found.members))
-    client = max(22, *(len(m.client_address) + 2 for m in found.members))
+    rows = [(m, printable(m.peer_address), printable(m.client_address)) for m in found.members]
+    peer = max(22, *(len(address) + 2 for _, address, _ in rows))
+    client = max(22, *(len(address) + 2 for _, _, address in rows))
     lines = [
         f"{'node':>5}  {'role':<8}  {'peer':<{peer}}{'client':<{client}}{'behind':>8}{'heard':>10}"
     ]
-    for m in found.members:
+    for m, peer_address, client_address in rows:
         heard = "never" if m.heard is None else f"{m.heard * 1_000:.0f} ms"
         lines.append(
-            f"{m.node_id:>5}  {_role(m):<8}  {m.peer_address:<{peer}}{m.client_address:<{client}}{m.behind:>8}{heard:>10}"
+            f"{m.node_id:>5}  {_role(m):<8}  {peer_address:<{peer}}{client_address:<{client}}{m.behind:>8}{heard:>10}"
         )
     if not found.settled:
         lines.append("a change is under way, and may be undone until it is committed")

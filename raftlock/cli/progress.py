@@ -6,6 +6,8 @@ import threading
 import time
 from types import TracebackType
 
+from raftlock.cli.common import printable
+
 SHOW_AFTER_S = 1.0
 DRAW_EVERY_S = 0.2
 
@@ -45,7 +47,7 @@ class Progress:
         """Return the line at a moment. Beyond what it was to take, only the time is shown."""
         open_end = self._of_s is None or took_s > self._of_s
         took = f"{took_s:.0f} s" if open_end else f"{took_s:.0f} of {self._of_s:g} s"
-        return f"{self._what} ({took}{'; ' if self.detail else ''}{self.detail})"
+        return printable(f"{self._what} ({took}{'; ' if self.detail else ''}{self.detail})")
 
     def _draw(self) -> None:
         began = time.monotonic()

@@ -70,12 +70,16 @@ def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [
-        (("lock", "x", "--ttl", "50ms", "--", "true"), "'--ttl': 50ms is not within 100ms to 24h"),
+        (("lock", "x", "--ttl", "50ms", "--", "true"), "'--ttl': 50ms is under the minimum: use 100ms to 24h"),
         (("lock", "x", "--tll", "1s", "--", "true"), "No such option '--tll'. Did you mean '--ttl'?"),
         (("lock", "x", "sh", "-c", "true"), "COMMAND and its flags go behind a --"),
         (("lock", "x"), "Missing argument 'COMMAND...'"),
         (("acquire", "x", "--ttl", "soon"), "'soon' is not a duration: use 500ms, 10s, 2m or 1h"),
-        (("acquire", "x", "--wait", "25h"), "'--wait': 25h is not within 0 to 24h"),
+        (("acquire", "x", "--wait", "25h"), "'--wait': 25h is over the limit: use 0 to 24h"),
+        (("acquire", "x", "--ttl", "7d"), "'--ttl': 7d is over the limit: use 100ms to 24h"),
+        (("acquire", "x", "--ttl", "1M"), "'1M' is not a duration"),
+        (("acquire", "x", "--ttl", "1h30"), "'1h30' is not a duration"),
+        (("acquire", "x", "--ttl", "1.2.3s"), "'1.2.3s' is not a duration"),
         (("acquire", "x", "--metadata", "job"), "'--metadata': 'job' is not KEY=VALUE"),
         (("acquire", "x", "--metadata", "k=" + "v" * 1_025), "metadata"),
         (("acquire", ""), "resource: 0 bytes of UTF-8 are not within 1 to 512"),
@@ -96,12 +100,12 @@ def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
         (("audit", "query", "--operation", "expire_lock"), "'expire_lock' is not one of 'acquire'"),
         (("audit", "tail", "--operation", "aquire"), "'--operation': 'aquire' is not one of 'acquire', 'add_member'"),
         (("audit", "tail", "--operation", "expire_lock"), "--operation expire_lock: its records need --data and --all"),
-        (("get", "x", "--timeout", "1h"), "1h is not within 100ms to 10m"),
+        (("get", "x", "--timeout", "1h"), "1h is over the limit: use 100ms to 10m"),
         (("list", "--session", "abc"), "'abc' is not a whole number from 1 on"),
         (("force-release", "x", "--reason", ""), "reason: 1 to 1024 bytes"),
         (("bench", "--connections", "0"), "'0' is not a whole number from 1 to 1000"),
         (("bench", "--connections", "1000", "--depth", "4096"), "4096000 is more than 32768"),
-        (("bench", "--seconds", "2m"), "2m is not within 100ms to 1m"),
+        (("bench", "--seconds", "2m"), "2m is over the limit: use 100ms to 1m"),
         (("bootstrap",), "Missing option '--nodes'"),
         (("dev", "--nodes", "9"), "'9' is not a whole number from 1 to 7"),
         (("completion", "tcsh"), "'tcsh' is not one of 'bash', 'zsh', 'fish'"),
@@ -122,10 +126,11 @@ def test_a_wrong_value_says_what_is_allowed(
 
 @pytest.mark.parametrize(
     ("text", "seconds"),
-    [("500ms", 0.5), ("10s", 10.0), ("2m", 120.0), ("1h", 3600.0), ("7", 7.0), ("0.5s", 0.5)],
-)
+    [("500ms", 0.5), ("10s", 10.0), ("2m", 120.0), ("1h", 3600.0), ("7", 7.0), ("0.5s", 0.5),
+     (".5", 0.5), ("1d", 86_400.0), ("1h30m", 5_400.0), ("1H", 3_600.0), (" 10 s\r\n", 10.0)],
+)  # fmt: skip
 def test_a_duration_has_a_unit_or_is_seconds(text: str, seconds: float) -> None:
-    """ms, s, m and h; a bare number is seconds."""
+    """Units may be combined; a bare number is seconds."""
     assert Duration().convert(text, None, None) == seconds
 
 
@@ -267,6 +272,21 @@ def test_a_command_whose_stdout_is_closed_does_its_work() -> None:
 def test_names_cannot_write_to_the_terminal(name: str, shown: str) -> None:
     """Letters of any script are shown as they are; what moves, colours or reverses is shown as its escape."""
     assert printable(name) == shown
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ("get", "x", "\x1b]0;title\x07"),
+        ("--access-key-file", "\x1b]0;title\x07", "get", "x"),
+        ("--tls-ca", "\x1b]0;title\x07", "get", "x"),
+    ],
+)
+def test_an_error_escapes_what_it_quotes(arguments: tuple[str, ...], nobody: str) -> None:
+    """Usage errors repeat arguments, which a script may have taken from anywhere."""
+    result = raftlock(*arguments, env={"RAFTLOCK_ENDPOINTS": nobody})
+
+    assert (result.exit_code, r"\x1b]0;title\x07" in result.stderr) == (2, True)
 
 
 @pytest.mark.parametrize(
