@@ -2,10 +2,10 @@
 
 It makes the golden data directories, and opens them again:
 
-    python -m tests.storage.golden_run v0.2
+    python -m tests.storage.golden_run version-8
 
-writes tests/storage/golden/v0.2, and refuses where one is. A golden directory is made once, when a release is tagged,
-and is never made again: what it is for is to have been written by that release.
+writes tests/storage/golden/version-8, and refuses where one is. A golden directory is made once for each format
+version and never again: its purpose is to have been written by that build.
 """
 
 import argparse
@@ -18,10 +18,11 @@ import tempfile
 from collections import deque
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 from raftlock.audit import AUDIT_DIRECTORY, CutRule
 from raftlock.audit.verify import verify
-from raftlock.locks import LockTable
+from raftlock.locks import LockTable, changes
 from raftlock.server.audit_jobs import AuditJob, AuditRunner
 from raftlock.server.config import ServerConfig
 from raftlock.server.driver import Driver
@@ -70,7 +71,9 @@ class Opened(NamedTuple):
 class LoneNode:
     """A node that is a majority by itself."""
 
-    def __init__(self, path: Path, *, now_us: int = 1_000_000) -> None:
+    def __init__(
+        self, path: Path, *, now_us: int = 1_000_000, snapshot_log_size: int = SNAPSHOT_LOG_SIZE
+    ) -> None:
         self.now_us = now_us
         self.path = path
         self.config = ServerConfig(
@@ -78,7 +81,7 @@ class LoneNode:
             data_dir=path,
             client_address="192.0.2.1:7401",
             peer_address="192.0.2.1:7411",
-            snapshot_log_size=SNAPSHOT_LOG_SIZE,
+            snapshot_log_size=snapshot_log_size,
         )
         self.store: NodeStore = open_store(
             OsDisk(path),
@@ -102,6 +105,8 @@ class LoneNode:
         self._audit_jobs: deque[AuditJob] = deque()
         self._frames: list[bytes] = []
         self._request_id = 1
+        self.increments = 0
+        """Snapshots saved as increments since the last whole one."""
 
     def _open_audit(self) -> OsDisk:
         path = self.path / AUDIT_DIRECTORY
@@ -115,6 +120,9 @@ class LoneNode:
         self.now_us += STEP_US
         effects = self.driver.turn(self.now_us, WALL_US + self.now_us)
         self._frames += [payload for _, payload in effects.client_frames]
+        for event, fields in effects.notices:
+            if event == "snapshot_saved":
+                self.increments = self.increments + 1 if fields["written"] != fields["size"] else 0
         for job in effects.jobs:
             self.driver.job_done(job, self._runner.run(job))
         for audit_job in effects.audit_jobs:
@@ -145,6 +153,17 @@ class LoneNode:
                 if message[0] == self._request_id:
                     return message  # type: ignore[no-any-return]
         raise AssertionError(f"{op.name} is not answered")
+
+    def locks(self) -> list[str]:
+        """Return what a client is shown of each lock, in the order of their names."""
+        found, cursor = [], ""
+        while True:
+            _, status, _, _, infos, cursor = self.ask(Op.LIST, 0, "", cursor, 1_000, False)
+            assert status == Status.OK
+            # The last field is the time left, which depends on how long the start took.
+            found += [repr(info[:-1]) for info in infos]
+            if not cursor:
+                return found
 
     def close(self) -> None:
         """Stop in good order: nothing that was applied is missing from the audit."""
@@ -212,17 +231,27 @@ def copy_of(data: Path, to: Path) -> Path:
     return Path(shutil.copytree(data, to / "data"))
 
 
-def write(path: Path) -> None:
-    """Write a data directory by a run of everything that a log and a snapshot can hold."""
+def locks_of(path: Path) -> list[str]:
+    """Start a node on a data directory, and return its locks as a client sees them."""
     node = LoneNode(path)
     node.lead()
-    sessions = [node.ask(Op.OPEN_SESSION, bytes([i]) * 16, 300_000)[3] for i in range(4)]
+    found = node.locks()
+    node.close()
+    return found
+
+
+def _work(node: LoneNode, prefix: str) -> int:
+    """Send every kind of command about locks. Return a session that is still open."""
+    nonces = [(prefix.encode() + bytes([i])).ljust(16) for i in range(4)]
+    sessions = [node.ask(Op.OPEN_SESSION, nonce, 300_000)[3] for nonce in nonces]
     for i in range(200):
-        resource = f"order:{i % 40}"
+        resource, session, slot = f"{prefix}:{i % 41}", sessions[i % 4], i % 64
         answer = node.ask(
-            Op.ACQUIRE, sessions[i % 4], i % 16, i + 1, resource, f"owner-{i % 7}", (0, 5_000, 3_600_000)[i % 3],
-            60_000 if i % 5 == 0 else 0, {"job": str(i)} if i % 2 else None,
+            Op.ACQUIRE, session, slot, i + 1, resource, f"owner-{i % 7}", (0, 5_000, 3_600_000)[i % 3],
+            (0, 0, 0, 1_000, 600_000)[i % 5], {"job": str(i)} if i % 2 else None,
         )  # fmt: skip
+        if i % 11 == 4:
+            node.ask(Op.CANCEL, session, slot, i + 1)
         if answer[1] == Status.OK and i % 4 == 1:
             node.ask(Op.RELEASE, resource, answer[4])
         if answer[1] == Status.OK and i % 6 == 2:
@@ -230,31 +259,52 @@ def write(path: Path) -> None:
             node.ask(Op.CHANGE_TTL, resource, answer[4], 90_000, answer[5])
         if answer[1] == Status.OK and i % 9 == 3:
             node.ask(Op.FORCE_RELEASE, resource, answer[4], "it is stuck", i % 2 == 0)
-    node.driver.leading.batcher.command((int(Op.SET_SETTINGS), 0, {"waiters_per_resource_max": 7}))
+    node.ask(Op.CHANGE_SETTING, "slots_max", "500", prefix)
+    node.ask(Op.CANCEL, sessions[2], 900, 1)
     node.ask(Op.CLOSE_SESSION, sessions[0])
-    learner = Member(NodeId(2), "2" * 32, "192.0.2.2:7411", "192.0.2.2:7401", learner=True)
+    node.run(700)
+    return sessions[1]
+
+
+def write(path: Path) -> LoneNode:
+    """Write a data directory with every kind of command both in its snapshot and in the log after it."""
+    node = LoneNode(path)
+    node.lead()
+    session = node.ask(Op.OPEN_SESSION, bytes(16), 300_000)[3]
+    for i in range(400):
+        node.ask(Op.ACQUIRE, session, 0, i + 1, f"idle:{i}", "owner", 86_400_000, 0, None)
+    _work(node, "order")
+    node.driver.leading.batcher.command((int(Op.SET_SETTINGS), 0, {"waiters_per_resource_max": 7}))
+    learner = Member(NodeId(3), "3" * 32, "192.0.2.3:7411", "192.0.2.3:7401", learner=True)
     driver = node.driver
     driver.raft.change_membership(
         membership([*driver.raft.membership.members, learner]),
         stamp_us=driver.clock.stamp_us,
         wall_us=max(WALL_US + node.now_us, driver.raft.last_wall_us),
     )
-    node.run(700)
+    # Until the newest snapshot has increments. Versions before 6 never write one.
+    for i in range(1, 400):
+        if node.increments >= 2:
+            break
+        resource = f"idle:{i % 20}"
+        node.ask(Op.RELEASE, resource, node.ask(Op.GET, resource, False)[4][2])
+        node.ask(Op.ACQUIRE, session, 1, i, resource, "next", 86_400_000, 0, None)
     node.close()
-    # A second life: another term, a vote of its own, entries behind the snapshot.
-    node = LoneNode(path, now_us=node.now_us)
-    node.lead()
-    node.driver.clients.local[CONN].attached.update(sessions)
-    for i in range(60):
-        node.ask(Op.ACQUIRE, sessions[1], 20 + i, 1, f"late:{i}", "owner", 86_400_000, 0, None)
-    node.close()
+    # A second start: another term and vote, and whole audit segments that a replay of the log must reproduce.
+    again = LoneNode(path, now_us=node.now_us, snapshot_log_size=64 << 20)
+    again.lead()
+    session = _work(again, "job")
+    for i in range(120):
+        again.ask(Op.ACQUIRE, session, 100 + i, 1, f"late:{i}", "owner", 86_400_000, 0, None)
+    again.close()
     (path / LOCK_NAME).unlink(missing_ok=True)
+    return node
 
 
 def main() -> int:
     """Write a golden directory and what it must open to. Return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("tag", help="the release's tag: v0.2")
+    parser.add_argument("tag", help="its name: version-8")
     parser.add_argument("--below", type=Path, default=GOLDEN, help="where (default: %(default)s)")
     options = parser.parse_args()
     folder = options.below / options.tag
@@ -265,11 +315,16 @@ def main() -> int:
         return 1
     data = folder / "data"
     data.mkdir()
-    write(data)
+    # Increments begin with 20,000 locks, which would be megabytes in the repository. The format is the same.
+    with patch.object(changes, "LARGE_FROM", 100):
+        increments = write(data).increments
     with tempfile.TemporaryDirectory() as temporary:
         # A start changes what it opens: the golden directory stays as the run left it.
-        expected = read(copy_of(data, Path(temporary)))._asdict()
-    text = json.dumps({"opens_to": expected, "files": files(data)}, indent=1)
+        expected = read(copy_of(data, Path(temporary, "read")))._asdict()
+        locks = locks_of(copy_of(data, Path(temporary, "list")))
+    found = {"opens_to": expected, "increments": increments, "files": files(data)}
+    text = json.dumps(found, indent=1)
+    (folder / "locks.txt").write_text("\n".join(locks) + "\n")
     (folder / "expected.json").write_text(text + "\n")
     return 0
 

@@ -1,7 +1,7 @@
 """Data directories that releases wrote go on opening, to the state that they held.
 
 When one fails, the code is wrong and not the directory: a cluster that was stopped before an upgrade has this on its
-disks. `python -m tests.storage.golden_run` makes the next one, when a release is tagged.
+disks. `python -m tests.storage.golden_run` makes the next one, for each new format version.
 """
 
 import json
@@ -13,13 +13,24 @@ from typing import Any
 
 import pytest
 
+from raftlock.audit.format import parse_name
 from raftlock.audit.verify import verify
 from raftlock.client import Client
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.e2e.conftest import free_ports
 from tests.e2e.node import server_command
-from tests.storage.golden_run import GOLDEN, Directory, LoneNode, Opened, copy_of, files, main, read
+from tests.storage.golden_run import (
+    GOLDEN,
+    Directory,
+    LoneNode,
+    Opened,
+    copy_of,
+    files,
+    locks_of,
+    main,
+    read,
+)
 
 RELEASES = sorted(path.name for path in GOLDEN.iterdir())
 
@@ -32,7 +43,8 @@ def expected(release: str) -> dict[str, Any]:
 
 def test_each_release_has_one() -> None:
     """From the first one on; what follows would pass for want of directories."""
-    assert RELEASES[:1] == ["v0.1"]
+    assert {"v0.1", "version-1", "version-6"} <= set(RELEASES)
+    assert expected("version-6")["increments"] > 0
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -47,6 +59,33 @@ def test_it_opens_to_the_state_that_it_held(release: str, tmp_path: Path) -> Non
     opened = read(copy_of(GOLDEN / release / "data", tmp_path))
 
     assert opened == Opened(**expected(release)["opens_to"])
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_client_sees_the_same_locks(release: str, tmp_path: Path) -> None:
+    """Names, tokens, owners, TTLs and metadata, as the build that wrote the directory listed them."""
+    listed = locks_of(copy_of(GOLDEN / release / "data", tmp_path))
+
+    assert listed == (GOLDEN / release / "locks.txt").read_text().splitlines()
+
+
+@pytest.mark.parametrize("release", [name for name in RELEASES if name.startswith("version-")])
+def test_replaying_the_log_reproduces_the_audit(release: str, tmp_path: Path) -> None:
+    """Audit segments after the snapshot are deleted, and come back byte for byte: old entries have their old results."""
+    audit = copy_of(GOLDEN / release / "data", tmp_path) / "audit"
+    snapshot_index = expected(release)["opens_to"]["snapshot_index"]
+    replayed = {
+        name: digest
+        for name, digest in files(audit).items()
+        if name.endswith(".seg") and parse_name(name)[0] > snapshot_index
+    }
+    for name in replayed:
+        (audit / name).unlink()
+
+    locks_of(audit.parent)
+
+    assert replayed
+    assert {name: files(audit).get(name) for name in replayed} == replayed
 
 
 @pytest.mark.parametrize("release", RELEASES)
