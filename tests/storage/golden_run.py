@@ -316,7 +316,7 @@ def main() -> int:
     data = folder / "data"
     data.mkdir()
     # Increments begin with 20,000 locks, which would be megabytes in the repository. The format is the same.
-    with patch.object(changes, "LARGE_FROM", 100):
+    with patch.multiple(changes, LARGE_FROM=100, INCREMENTS_PERCENT=300):
         increments = write(data).increments
     with tempfile.TemporaryDirectory() as temporary:
         # A start changes what it opens: the golden directory stays as the run left it.
