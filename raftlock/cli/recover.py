@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from raftlock.cli.audit_times import FORMS, moment
-from raftlock.cli.common import Duration, Whole, emit, fail, json_option
+from raftlock.cli.common import Duration, UserPath, Whole, emit, fail, json_option
 from raftlock.cli.progress import Progress
 from raftlock.server.settings import ConfigError, check_address
 
@@ -17,13 +17,13 @@ from raftlock.server.settings import ConfigError, check_address
     "--from",
     "old_dir",
     required=True,
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    type=UserPath(exists=True, file_okay=False, path_type=Path),
     help="The data directory of a node that does not run, or a copy of one. The one that was written last, if there are several.",
 )
 @click.option(
     "--data-dir",
     required=True,
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False, path_type=Path),
     help="The new one, empty or not there yet.",
 )
 @click.option(
