@@ -1,27 +1,39 @@
-"""How the commands say who they are, where the nodes have an access file."""
+"""The access key that commands authenticate with, from a file or the environment."""
 
 import os
 from pathlib import Path
 
 import click
 
+from raftlock.cli.connection_flags import file_of, source_of
 from raftlock.client import arguments
+from raftlock_wire.limits import AUTH_SIZE_MAX
 
 VARIABLE = "RAFTLOCK_ACCESS_KEY"
+_READ_SIZE_MAX = 2 * AUTH_SIZE_MAX
 
 
 def access_key() -> str | None:
-    """Return the access key to show: of the file that the flag names, or the variable's. Raise UsageError."""
-    context = click.get_current_context(silent=True)
-    path = None if context is None else context.find_root().params.get("access_key_file")
+    """Return the key in the file that the flag names, or else in the variable. Raise UsageError."""
+    path = file_of("access_key_file")
     if not path:
-        # A container's secret that was made from a file has the end of its line, as the file has.
-        return os.environ.get(VARIABLE, "").strip() or None
+        text = os.environ.get(VARIABLE, "")
+        return _checked(text, VARIABLE) if text.strip() else None
+    where = f"{source_of('access_key_file')}: {path}"
     try:
-        key = Path(path).read_text("ascii").strip()
-        arguments.access_key(key)
+        with Path(path).open(encoding="utf-8") as file:
+            return _checked(file.read(_READ_SIZE_MAX), where)
     except OSError as error:
-        raise click.UsageError(f"--access-key-file: {path}: {error.strerror}") from error
+        raise click.UsageError(f"{where}: {error.strerror}") from error
+    except UnicodeDecodeError as error:
+        raise click.UsageError(f"{where}: it holds no access key: save it as UTF-8") from error
+
+
+def _checked(text: str, where: str) -> str:
+    # A variable that was filled from a file keeps that file's byte order mark and line ending too.
+    key = text.removeprefix("\ufeff").strip()
+    try:
+        arguments.access_key(key)
     except ValueError as error:
-        raise click.UsageError(f"--access-key-file: {path}: it holds no access key") from error
+        raise click.UsageError(f"{where}: it holds no access key") from error
     return key

@@ -17,6 +17,7 @@ from raftlock.cli.common import (
     fail,
     origin,
 )
+from raftlock.cli.connection_flags import Inherited, credential_options, help_of
 from raftlock.cli.progress import Progress
 from raftlock.cli.signals import Stopped
 from raftlock.cli.tls import tls
@@ -33,37 +34,33 @@ from raftlock.client.arguments import DEFAULT_ENDPOINTS
 
 
 def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --endpoints and --timeout."""
+    """Add --endpoints and --timeout, which the command receives, and the flags for TLS and the access key."""
+    command = credential_options(command)
     command = click.option(
         "--timeout",
+        cls=Inherited,
         type=Duration("100ms", "10m"),
         envvar="RAFTLOCK_TIMEOUT",
         default="10s",
         show_default=True,
-        help="How long to try when no node answers (also RAFTLOCK_TIMEOUT).",
+        help=help_of("timeout"),
     )(command)
     return click.option(
         "--endpoints",
+        cls=Inherited,
         envvar="RAFTLOCK_ENDPOINTS",
         default=",".join(DEFAULT_ENDPOINTS),
         show_default=True,
         metavar="HOST:PORT,…",
-        help="The nodes' client addresses (also RAFTLOCK_ENDPOINTS).",
+        help=help_of("endpoints"),
     )(command)
 
 
 def parse_endpoints(text: str, where: str = "") -> list[str]:
     """Split a list of addresses. Raise UsageError, which says where they stand, for one that is none."""
     where = where or origin("endpoints", "--endpoints", "RAFTLOCK_ENDPOINTS")
-    found = [part.strip() for part in text.split(",") if part.strip()]
-    if not found:
-        raise click.UsageError(f"{where}: at least one HOST:PORT is needed")
-    for one in found:
-        if "/" in one:
-            what = "HOST:PORT without http://, the client port (7401 by default)"
-            raise click.UsageError(f"{where}: {one!r} is not {what}")
     try:
-        return [arguments.endpoint(one) for one in found]
+        return arguments.endpoints(text)
     except ValueError as error:
         problem = str(error).removeprefix("endpoints: ")
         raise click.UsageError(f"{where}: {problem}") from error

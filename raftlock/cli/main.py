@@ -14,6 +14,7 @@ from click.core import ParameterSource
 
 from raftlock.cli.commands import Commands, Group
 from raftlock.cli.common import EXIT_INTERRUPTED, EXIT_PIPE_CLOSED, fail, printable_lines
+from raftlock.cli.connection_flags import group_options
 
 SECTIONS = {
     "Locks": {
@@ -166,36 +167,9 @@ def name_variable(error: click.BadParameter) -> None:
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.version_option(package_name="raftlock")
-@click.option(
-    "--tls-ca",
-    envvar="RAFTLOCK_TLS_CA",
-    type=click.Path(),
-    metavar="FILE",
-    help="Speak TLS with the nodes, whose certificates one in this file has signed (also RAFTLOCK_TLS_CA).",
-)
-@click.option(
-    "--tls-cert",
-    envvar="RAFTLOCK_TLS_CERT",
-    type=click.Path(),
-    metavar="FILE",
-    help="The certificate to show them, where they ask for one (also RAFTLOCK_TLS_CERT).",
-)
-@click.option(
-    "--tls-key",
-    envvar="RAFTLOCK_TLS_KEY",
-    type=click.Path(),
-    metavar="FILE",
-    help="Its private key (also RAFTLOCK_TLS_KEY).",
-)
-@click.option(
-    "--access-key-file",
-    envvar="RAFTLOCK_ACCESS_KEY_FILE",
-    type=click.Path(),
-    metavar="FILE",
-    help="The access key to show them, where they have an access file (also RAFTLOCK_ACCESS_KEY_FILE, or the key itself as RAFTLOCK_ACCESS_KEY).",
-)
+@group_options
 @click.pass_context
-def main(ctx: click.Context, /, **shown: str | None) -> None:
+def main(ctx: click.Context, /, **_flags: str | None) -> None:
     """A replicated lock service: fenced, fair, fail-closed locks.
 
     \b
@@ -206,9 +180,6 @@ def main(ctx: click.Context, /, **shown: str | None) -> None:
     acquired in time; 130 Ctrl-C; 141 the reader of the output went away. `raftlock lock` passes its command's own, and 70 when the lock was lost. Colours are for
     terminals only; NO_COLOR takes them away.
     """
-    del (
-        shown
-    )  # `raftlock.cli.tls` and `raftlock.cli.access_key` read them, for commands that ask nodes.
     if os.environ.get("NO_COLOR"):
         ctx.color = False
 

@@ -9,6 +9,7 @@ import click
 from raftlock.cli.asking import asking, connect, endpoints_option, run
 from raftlock.cli.commands import Group
 from raftlock.cli.common import Duration, Whole, emit, fail, json_option, printable
+from raftlock.cli.connection_flags import group_options
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
 from raftlock.client import AsyncClient, ChangeRefused, MemberInfo, Members
@@ -29,7 +30,8 @@ reason_option = click.option("--reason", required=True, help="Why; it is kept in
 
 
 @click.group(name="members", cls=Group)
-def members_group() -> None:
+@group_options
+def members_group(**_flags: str | None) -> None:
     """Look at the members of the cluster, and change them one at a time.
 
     A new node comes in as a learner: it gets the log and counts in no majority. Promoted, it is a voter. A leader that is

@@ -1,22 +1,19 @@
-"""How the commands speak TLS with nodes: by the flags before the command. It imports no client."""
+"""The TLS context for connections to nodes, from the --tls-* flags. It imports no client."""
 
 import ssl
 
 import click
 
+from raftlock.cli.connection_flags import file_of
 from raftlock.transport.tls import BadPem, calling
 
 
 def tls() -> ssl.SSLContext | None:
-    """Return the context of calls to nodes, None without TLS. Raise UsageError for a file that will not do."""
-    context = click.get_current_context(silent=True)
-    flags = {} if context is None else context.find_root().params
-    ca, cert, key = (flags.get(name) or "" for name in ("tls_ca", "tls_cert", "tls_key"))
+    """Return the context, or None without TLS. Raise UsageError for a file that cannot be used."""
+    ca, cert, key = map(file_of, ("tls_ca", "tls_cert", "tls_key"))
     if not ca:
         if cert or key:
-            raise click.UsageError(
-                "--tls-cert and --tls-key need --tls-ca: who signs the nodes' own"
-            )
+            raise click.UsageError("--tls-cert and --tls-key need --tls-ca to verify the nodes")
         return None
     if bool(cert) != bool(key):
         raise click.UsageError("--tls-cert and --tls-key go together")

@@ -71,7 +71,7 @@ def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
     ("arguments", "says"),
     [
         (("lock", "x", "--ttl", "50ms", "--", "true"), "'--ttl': 50ms is under the minimum: use 100ms to 24h"),
-        (("lock", "x", "--tll", "1s", "--", "true"), "No such option '--tll'. Did you mean '--ttl'?"),
+        (("lock", "x", "--tll", "1s", "--", "true"), "No such option '--tll'. (Did you mean one of: '--tls-ca', '--ttl'?)"),
         (("lock", "x", "sh", "-c", "true"), "COMMAND and its flags go behind a --"),
         (("lock", "x"), "Missing argument 'COMMAND...'"),
         (("acquire", "x", "--ttl", "soon"), "'soon' is not a duration: use 500ms, 10s, 2m or 1h"),
@@ -95,7 +95,7 @@ def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
         (("list", "--prefix", "\udcff"), r"--prefix: '\udcff' is not UTF-8"),
         (("get", "x", "--endpoints", "here"), "--endpoints: 'here' is not host:port"),
         (("get", "x", "--endpoints", "h:70000"), "--endpoints: 'h:70000' is not host:port with a port from 1 to 65535"),
-        (("get", "x", "--endpoints", ","), "at least one HOST:PORT is needed"),
+        (("get", "x", "--endpoints", ","), "at least one host:port is needed"),
         (("audit", "query", "--operation", "aquire"), "'--operation': 'aquire' is not one of 'acquire', 'add_member'"),
         (("audit", "query", "--operation", "expire_lock"), "'expire_lock' is not one of 'acquire'"),
         (("audit", "tail", "--operation", "aquire"), "'--operation': 'aquire' is not one of 'acquire', 'add_member'"),

@@ -234,4 +234,4 @@ def test_a_url_is_not_an_address(
 
     assert result.exit_code == 2
     assert f"Error: {where}: 'http" in result.stderr
-    assert "is not HOST:PORT without http://, the client port (7401 by default)" in result.stderr
+    assert "without http://" in result.stderr

@@ -1,0 +1,116 @@
+"""The flags that say how to reach the nodes. They are accepted before and after a subcommand.
+
+The last one on the command line wins, and any flag wins over its environment variable. This module imports no client, so
+that `raftlock --help` starts quickly.
+"""
+
+import os
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from raftlock.cli.common import UserPath
+
+_TLS_FILES = {
+    "tls_ca": "Use TLS, and verify the nodes with the CA certificates in this file",
+    "tls_cert": "The client certificate, if the nodes ask for one",
+    "tls_key": "The private key of the client certificate",
+}
+_KEY_FILE = {"access_key_file": "Read the access key from this file, not from RAFTLOCK_ACCESS_KEY"}
+_FOR_COMMANDS = {
+    "endpoints": ("HOST:PORT,…", "The nodes' client addresses"),
+    "timeout": ("DURATION", "How long to try when no node answers"),
+}
+
+
+def flag_of(name: str) -> str:
+    """Return the flag that sets a value, such as --tls-ca."""
+    return "--" + name.replace("_", "-")
+
+
+def variable_of(name: str) -> str:
+    """Return the environment variable that sets a value, such as RAFTLOCK_TLS_CA."""
+    return f"RAFTLOCK_{name.upper()}"
+
+
+def help_of(name: str) -> str:
+    """Return the help text of --endpoints or --timeout."""
+    return f"{_FOR_COMMANDS[name][1]} (also {variable_of(name)})."
+
+
+def given(context: click.Context | None = None) -> dict[str, str]:
+    """Return the connection flags read so far, by name. Nested commands share them."""
+    context = context or click.get_current_context(silent=True)
+    flags: dict[str, str] = {} if context is None else context.meta.setdefault(__name__, {})
+    return flags
+
+
+def file_of(name: str) -> str:
+    """Return the path that a flag or its variable names, or "" if neither does."""
+    if name in given():
+        return given()[name]
+    value = os.environ.get(variable_of(name), "").strip()
+    return value and UserPath(readable=False).convert(value, None, None)
+
+
+def source_of(name: str) -> str:
+    """Return the flag or the variable that `file_of` read, for error messages."""
+    return flag_of(name) if name in given() else variable_of(name)
+
+
+class Inherited(click.Option):
+    """An option of a command that may also be given before the command's name."""
+
+    def consume_value(
+        self, ctx: click.Context, opts: Mapping[str, Any]
+    ) -> tuple[Any, ParameterSource]:
+        """Return the command's own flag, else the earlier one, else the variable or the default."""
+        value, source = super().consume_value(ctx, opts)
+        if source is not ParameterSource.COMMANDLINE and self.name in given(ctx):
+            return given(ctx)[self.name], ParameterSource.COMMANDLINE
+        return value, source
+
+
+def _remember(context: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    if value is not None:
+        given(context)[param.name] = value
+    return value
+
+
+def _file_options(
+    command: Callable[..., Any], files: Mapping[str, str], *, expose_value: bool = False
+) -> Callable[..., Any]:
+    for name, text in reversed(list(files.items())):
+        command = click.option(
+            flag_of(name),
+            type=UserPath(readable=False),
+            metavar="FILE",
+            expose_value=expose_value,
+            callback=_remember,
+            help=f"{text} (also {variable_of(name)}).",
+        )(command)
+    return command
+
+
+def tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --tls-ca, --tls-cert and --tls-key, which `raftlock.cli.tls.tls` reads."""
+    return _file_options(command, _TLS_FILES)
+
+
+def credential_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the TLS flags and --access-key-file, which `raftlock.cli.access_key.access_key` reads."""
+    return _file_options(command, _TLS_FILES | _KEY_FILE)
+
+
+def group_options(group: Callable[..., Any]) -> Callable[..., Any]:
+    """Add every connection flag to a group, whose function takes them as `**flags`. The command that uses one checks it."""
+    for name, (metavar, _) in _FOR_COMMANDS.items():
+        group = click.option(
+            flag_of(name),
+            metavar=metavar,
+            callback=_remember,
+            help=help_of(name),
+        )(group)
+    return _file_options(group, _TLS_FILES | _KEY_FILE, expose_value=True)
