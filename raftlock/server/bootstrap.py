@@ -14,12 +14,14 @@ from raftlock.transport.frames import frame
 from raftlock.transport.tls import why_of
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NodeId
-from raftlock_wire.limits import AUDIT_FULL_DEFAULT, LOGGED_RENEWAL_TTL_MS_DEFAULT
+from raftlock_wire.limits import AUDIT_FULL_CHOICES, LOGGED_RENEWAL_TTL_MS_DEFAULT
 from raftlock_wire.membership import Member, cluster_id_of, membership
 
 ANSWER_TIMEOUT_S = 5.0
 RETRY_S = 0.05
 PEER_PORT = "the peer port of a node, 7411 by default"
+AUDIT_FULL_OF_NEW_CLUSTERS = "refuse_acquires"
+"""Unless the operator chooses otherwise, audit segments are never deleted before the store has them."""
 
 
 class BootstrapError(Exception):
@@ -31,12 +33,13 @@ def bootstrap(
     *,
     wait_s: float = 10.0,
     logged_renewal_ttl_ms: int = LOGGED_RENEWAL_TTL_MS_DEFAULT,
-    audit_full: str = AUDIT_FULL_DEFAULT,
+    audit_full: str | None = None,
     tls: ssl.SSLContext | None = None,
 ) -> str:
     """Make the nodes (id to peer address) one cluster and return its id. Nodes that are not up are waited for.
 
-    With `tls` they are asked as one of them, by a certificate that their `tls_ca` has signed.
+    With `tls` they are asked as one of them, by a certificate that their `tls_ca` has signed. Without `audit_full`, a
+    cluster that already exists keeps its own choice.
     """
     until = time.monotonic() + wait_s
     told = [_tell(node_id, address, until, tls) for node_id, address in sorted(nodes.items())]
@@ -52,17 +55,35 @@ def bootstrap(
             )
     if not any(t.cluster_id for t in told):
         _check_client_addresses(told)
-    command = handshake.BootstrapSet(cluster_id, first.encode(), logged_renewal_ttl_ms, audit_full)
-    for t in told:
-        done = _ask(nodes[t.node_id], command, until, tls)
-        if not isinstance(done, handshake.BootstrapDone) or not done.accepted:
-            why = (
-                done.why
-                if isinstance(done, handshake.BootstrapDone)
-                else "it did not answer as a node does"
-            )
+    command = handshake.BootstrapSet(
+        cluster_id, first.encode(), logged_renewal_ttl_ms, audit_full or AUDIT_FULL_OF_NEW_CLUSTERS
+    )
+    member = next((t for t in told if t.cluster_id), None)
+    if member is not None and audit_full is None:
+        command = _as_chosen_before(nodes[member.node_id], command, until, tls)
+    # Members first: if they refuse, no empty node has been given a choice that differs from theirs.
+    for t in sorted(told, key=lambda t: not t.cluster_id):
+        if why := _refusal(nodes[t.node_id], command, until, tls):
             raise BootstrapError(f"node {t.node_id} at {nodes[t.node_id]} refused: {why}")
     return cluster_id
+
+
+def _as_chosen_before(
+    address: str, command: handshake.BootstrapSet, until: float, tls: ssl.SSLContext | None
+) -> handshake.BootstrapSet:
+    """Return the command with the `audit_full` of the member at `address`, which accepts its own choice and no other."""
+    commands = (command._replace(audit_full=choice) for choice in AUDIT_FULL_CHOICES)
+    return next((one for one in commands if not _refusal(address, one, until, tls)), command)
+
+
+def _refusal(
+    address: str, command: handshake.BootstrapSet, until: float, tls: ssl.SSLContext | None
+) -> str:
+    """Send the command to a node. Return why it refused, or empty text."""
+    done = _ask(address, command, until, tls)
+    if not isinstance(done, handshake.BootstrapDone):
+        return "it did not answer as a node does"
+    return "" if done.accepted else done.why
 
 
 def _check_client_addresses(told: list[handshake.BootstrapTell]) -> None:

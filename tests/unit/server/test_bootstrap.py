@@ -2,6 +2,7 @@
 
 import socket
 import threading
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -37,7 +38,45 @@ def test_nodes_that_send_clients_to_one_address_make_no_cluster(
         with pytest.raises(BootstrapError, match=r"nodes 1 and 2 both say .* at 127\.0\.0\.1:7401"):
             bootstrap({1: "n1:7411", 2: "n2:7411"})
 
-    assert len(sent) == (2 if known else 0)
+    assert bool(sent) == known
+
+
+@pytest.mark.parametrize(
+    ("before", "asked", "after"),
+    [
+        ((None, None), None, ("refuse_acquires", "refuse_acquires")),
+        ((None, None), "drop_oldest", ("drop_oldest", "drop_oldest")),
+        (("drop_oldest", "drop_oldest"), None, ("drop_oldest", "drop_oldest")),
+        ((None, "drop_oldest"), None, ("drop_oldest", "drop_oldest")),
+        ((None, "refuse_acquires"), None, ("refuse_acquires", "refuse_acquires")),
+        ((None, "drop_oldest"), "refuse_acquires", (None, "drop_oldest")),
+    ],
+)
+def test_a_new_cluster_keeps_unshipped_records_and_an_existing_one_keeps_its_choice(
+    monkeypatch: pytest.MonkeyPatch,
+    before: tuple[str | None, ...],
+    asked: str | None,
+    after: tuple[str | None, ...],
+) -> None:
+    """A repeated or half-finished bootstrap follows the members; one that contradicts them changes no node."""
+    chosen = dict(enumerate(before, 1))
+    cluster_id = cluster_id_of(membership(Member(NodeId(i), f"{i}" * 32, "", "") for i in chosen))
+
+    def ask(address: str, message: handshake.FirstFrame, *_: object) -> handshake.FirstFrame:
+        node_id = NodeId(int(address[1]))
+        command = handshake.decode(handshake.encode(message))
+        if isinstance(command, handshake.BootstrapSet):
+            chosen[node_id] = chosen[node_id] or command.audit_full
+            accepted = chosen[node_id] == command.audit_full
+            return handshake.BootstrapDone(accepted, "" if accepted else "audit_full differs")
+        known = cluster_id if chosen[node_id] else ""
+        return handshake.BootstrapTell(node_id, f"{node_id}" * 32, known, address, address)
+
+    monkeypatch.setattr(module, "_ask", ask)
+    with pytest.raises(BootstrapError, match="differs") if None in after else nullcontext():
+        bootstrap({1: "n1:7411", 2: "n2:7411"}, audit_full=asked)
+
+    assert tuple(chosen.values()) == after
 
 
 @pytest.mark.parametrize("answer", [b"\x00\x00\x00\x02\x91\x01", b""])
