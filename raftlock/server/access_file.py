@@ -44,6 +44,11 @@ class AccessFile:
         self._watched = WatchedFiles([path], clock=clock)
         self.access = read_access(path)
 
+    @property
+    def reload_failed(self) -> bool:
+        """Return whether the file has changed and cannot be used, so that the previous rules are still in force."""
+        return self._watched.is_stale
+
     def read_again(self) -> bool:
         """Read it if it has changed. Return whether `access` is another one now."""
         if not self._watched.changed():

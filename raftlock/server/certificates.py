@@ -61,6 +61,16 @@ class Certificates:
         return self._fresh().to_members
 
     def _fresh(self) -> Contexts:
+        self.read_again()
+        return self._contexts
+
+    @property
+    def reload_failed(self) -> bool:
+        """Return whether the files have changed and cannot be used, so that the previous ones still are."""
+        return self._watched.is_stale
+
+    def read_again(self) -> None:
+        """Reload the files if they have changed, and warn once a day of certificates that expire soon."""
         if self._watched.changed():
             try:
                 self._contexts = self._read()
@@ -72,7 +82,6 @@ class Certificates:
                 logs.event(log, "tls_read_again", files=" ".join(self._files.values()))
                 self._warn_at_s = self._clock()
         self._warn()
-        return self._contexts
 
     def soon(self) -> dict[str, int]:
         """Return the fields whose certificates end soon, and in how many days. Not above 0: they have ended."""

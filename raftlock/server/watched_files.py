@@ -27,6 +27,11 @@ class WatchedFiles:
             return False
         self._looked_s = now_s
         self._seen = self._stamps()
+        return self.is_stale
+
+    @property
+    def is_stale(self) -> bool:
+        """Return whether the last check found other files than those in use."""
         return self._seen != self._taken
 
     def take(self) -> None:
