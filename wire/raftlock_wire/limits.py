@@ -119,9 +119,11 @@ RENEWALS_COUNTED_MAX = 1 << 17
 """Leases whose renewals outside of the log a leader counts at one time, at less than 100 bytes each."""
 AUDIT_UNDER_WAY_SIZE_MAX = 64 << 20
 """Bytes that were applied and not yet recorded; beyond it apply waits for the audit."""
-AUDIT_FULL_DEFAULT = "drop_oldest"
-AUDIT_FULL_CHOICES = (AUDIT_FULL_DEFAULT, "refuse_acquires")
-"""What happens at the audit's size limit while the store lacks what would have to go: chosen at bootstrap."""
+AUDIT_FULL_UNSTATED = "drop_oldest"
+"""What an identity, a hello or a bootstrap means when it does not state `audit_full`. Stored data depends on it."""
+AUDIT_FULL_DEFAULT = AUDIT_FULL_UNSTATED
+AUDIT_FULL_CHOICES = (AUDIT_FULL_UNSTATED, "refuse_acquires")
+"""What happens when audit segments that the store lacks run out of room: chosen at bootstrap."""
 AUDIT_PART_SIZE_MAX = 256 << 10
 """Bytes of an audit segment's file that a member gives another one at a time."""
 AUDIT_PARTS_MAX = 16
