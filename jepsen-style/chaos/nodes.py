@@ -120,7 +120,8 @@ class Nodes:
 
     def start(self, node_id: int) -> None:
         """Start a node."""
-        environment = dict(os.environ) | self._settings
+        # In a namespace a node listens beyond loopback, on a network that only the rig reaches.
+        environment = dict(os.environ) | {"RAFTLOCK_INSECURE": "on"} | self._settings
         if self._faults is not None:
             environment |= {
                 "LD_PRELOAD": str(self._faults),
