@@ -15,6 +15,7 @@ from raftlock.client.errors import (
     RaftlockError,
     Refused,
     TooManyRequests,
+    Unauthenticated,
     Unavailable,
 )
 from raftlock.client.guard import FencingGuard, StaleToken
@@ -51,5 +52,6 @@ __all__ = [
     "StaleToken",
     "SyncLock",
     "TooManyRequests",
+    "Unauthenticated",
     "Unavailable",
 ]

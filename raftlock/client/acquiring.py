@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
 
-from raftlock.client.asking import NOT_ALLOWED, Answer, Ask, failure
+from raftlock.client.asking import NOT_ALLOWED, Answer, Ask, failure, rejection
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable, refusal
 from raftlock.client.handles import Handle, margin_us
 from raftlock_wire.messages import Event, GrantState, Op
@@ -31,6 +31,10 @@ class AcquireResult:
     held_since_wall_us: int = 0
     why: str = ""
     """TIMEOUT: why the cluster did not take the last attempt, if it did not."""
+    overloaded: str = ""
+    """TIMEOUT: the reason, such as `disk` or `restore`, if the last attempt was answered OVERLOADED."""
+    retry_after: float = 0.0
+    """With `overloaded`: the seconds after which the cluster suggests trying again."""
 
 
 def check_taken(result: AcquireResult) -> None:
@@ -86,6 +90,8 @@ class Acquire:
         self._ask: Ask | None = None
         self._report: AcquireResult | RaftlockError | None = None
         self._not_taken = ""
+        self._overloaded = ("", 0.0)
+        """The reason and the suggested pause of the last answer, if that was OVERLOADED."""
 
     @property
     def begun(self) -> bool:
@@ -171,16 +177,19 @@ class Acquire:
         if self._ask is not None and not self._ask.over:
             self.client.asking.finish(self._ask)
         self._ask = ask
+        ask.on_rejected = self._rejected
         self.client.asking.start(ask, now_us)
 
     def _answered(self, ask: Ask, answer: Answer, sent_us: int) -> bool:
         del sent_us
         status = Status(answer[1])
+        overloaded = status is Status.OVERLOADED
+        self._overloaded = (answer[4], answer[3] / 1_000) if overloaded else ("", 0.0)
         if not (status.known or answer[2]):
             self._not_taken = status.name
             return False
         if status in _RETRY:
-            of_what = f" ({answer[4]})" if status is Status.OVERLOADED else ""
+            of_what = f" ({answer[4]})" if overloaded else ""
             self._not_taken = f"{status.name}{of_what}"
             return False
         self._not_taken = ""
@@ -258,8 +267,23 @@ class Acquire:
                 self._finish(error)
                 return
         unanswered = "" if self._state is _State.QUEUED else "not answered in time"
-        report = AcquireResult(status=Status.TIMEOUT, why=self._not_taken or unanswered)
+        overloaded, retry_after = self._overloaded
+        report = AcquireResult(
+            status=Status.TIMEOUT,
+            why=self._not_taken or unanswered,
+            overloaded=overloaded,
+            retry_after=retry_after,
+        )
         self._cancel(report, self.client.now_us)
+
+    def _rejected(self, ask: Ask, error: RaftlockError) -> None:
+        """Tell the caller now, and withdraw in the background: no cancel is answered while the key is rejected."""
+        on_done, self._on_done = self._on_done, lambda _: None
+        if self._state is _State.ASKING:
+            on_done(rejection(ask, error))
+        else:
+            on_done(OutcomeUnknown(f"the acquire of {self.resource!r} is being withdrawn: {error}"))
+        self.give_up(self.client.now_us)
 
     # an offer
 

@@ -1,9 +1,15 @@
-"""What a caller may pass to a client. A wrong value raises ValueError that names it and what is allowed."""
+"""What a caller may pass to a client. A wrong value raises ValueError that names it and what is allowed.
 
+A check that returns a value returns the one to use: see `plain`.
+"""
+
+import ipaddress
+import operator
+import re
 import ssl
-from collections.abc import Callable, Iterable
-from numbers import Real
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from numbers import Integral, Real
+from typing import Any, cast
 
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
@@ -11,36 +17,78 @@ from raftlock_wire.errors import BadField
 from raftlock_wire.messages import Op, check_metadata, check_owner, check_request, check_resource
 
 DEFAULT_ENDPOINTS = ("127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403")
+_BOM = "\N{BYTE ORDER MARK}"
 
 
-def endpoint(value: str) -> str:
-    """Check a node's address."""
-    host, colon, port = value.rpartition(":") if isinstance(value, str) else ("", "", "")
-    numbered = port.isascii() and port.isdigit() and len(port) <= 5 and 1 <= int(port) <= 65_535
-    if not (colon and host and numbered) or any(c == "/" or c.isspace() for c in host):
-        raise ValueError(
-            f"endpoints: {value!r} is not host:port with a port from 1 to 65535;"
-            " it is written without http://, and with the client port (7401 by default)"
-        )
-    return value
+def plain[Value](value: Value) -> Value:
+    """Return text or an integer as the built-in type, which is all that the protocol knows; anything else as it is.
+
+    Enum members, Django's SafeString and NumPy's integers stand for their values.
+    """
+    if isinstance(value, str):
+        # Not str(value): for a member of `class Job(str, Enum)` that is "Job.REPORT".
+        return cast("Value", str.__str__(value))
+    if isinstance(value, bool) or not isinstance(value, Integral):
+        return value
+    return cast("Value", operator.index(value))
 
 
 def endpoints(value: str | Iterable[str]) -> list[str]:
-    """Return the addresses of a list, or of a string with commas in between, as RAFTLOCK_ENDPOINTS is."""
-    if isinstance(value, str):
-        value = [part.strip() for part in value.split(",") if part.strip()]
-    if not isinstance(value, Iterable):
+    """Return the distinct addresses in a string, or in several. Commas or white space separate them."""
+    if isinstance(value, bytes) or not isinstance(value, Iterable):
         raise ValueError(f"endpoints: {value!r} is neither a list of host:port nor such a string")
-    found = [endpoint(one) for one in value]
+    found: list[str] = []
+    for text in [value] if isinstance(value, str) else value:
+        parts = (
+            text.removeprefix(_BOM).replace(",", " ").split() if isinstance(text, str) else [text]
+        )
+        found += map(endpoint, parts)
     if not found:
         raise ValueError("endpoints: at least one host:port is needed")
-    return found
+    return list(dict.fromkeys(found))
+
+
+def endpoint(value: str) -> str:
+    """Return one node's address as host:port, with an IPv6 address in brackets."""
+    host, port = host_and_port(value)
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def host_and_port(value: str) -> tuple[str, int]:
     """Split an address; brackets around an IPv6 address are taken off."""
-    host, _, port = endpoint(value).rpartition(":")
-    return host.strip("[]"), int(port)
+
+    def refused(hint: str) -> ValueError:
+        return ValueError(
+            f"endpoints: {value!r} is not host:port with a port from 1 to 65535; {hint}"
+        )
+
+    if not isinstance(value, str):
+        raise refused("write it as a string, such as 'node1:7401'")
+    if "://" in value:
+        scheme = value.partition("://")[0]
+        raise refused(f"write it without {scheme}://, and with the client port (7401 by default)")
+    host, colon, port = value.rpartition(":")
+    if not colon or value.endswith("]"):
+        raise refused("add the client port (7401 by default)")
+    if ":" in host and (bare := _ipv6(host)):
+        host = bare
+    elif _ipv6(value):
+        raise refused("write an IPv6 address in brackets, such as [::1]:7401")
+    elif not re.fullmatch(r"[\w.-]+", host):
+        raise refused(f"{host!r} is neither a host name nor an IP address")
+    if not (re.fullmatch(r"[0-9]{1,5}", port) and 1 <= int(port) <= 65_535):
+        raise refused(f"{port!r} is not such a port")
+    return host, int(port)
+
+
+def _ipv6(text: str) -> str | None:
+    """Return an IPv6 address without its brackets, or None if the text is not one."""
+    bare = text[1:-1] if text.startswith("[") and text.endswith("]") else text
+    try:
+        ipaddress.IPv6Address(bare)
+    except ValueError:
+        return None
+    return bare
 
 
 def milliseconds(name: str, seconds: float, low_ms: int, high_ms: int) -> int:
@@ -50,7 +98,7 @@ def milliseconds(name: str, seconds: float, low_ms: int, high_ms: int) -> int:
             f"{name}: {seconds!r} is not a number of seconds"
             f" from {low_ms / 1_000:g} to {high_ms / 1_000:g}"
         )
-    value_ms = round(seconds * 1_000) if seconds == seconds and abs(seconds) < 1e12 else -1
+    value_ms = round(float(seconds) * 1_000) if seconds == seconds and abs(seconds) < 1e12 else -1
     if not low_ms <= value_ms <= high_ms:
         raise ValueError(
             f"{name}: {seconds} is not within {low_ms / 1_000:g} to {high_ms / 1_000:g} seconds"
@@ -77,33 +125,43 @@ def flag(name: str, value: bool) -> None:
         raise ValueError(f"{name}: {value!r} is neither True nor False")
 
 
-def resource(value: str) -> None:
-    """Check a resource's name."""
+def resource(value: str) -> str:
+    """Return a resource's name."""
+    value = plain(value)
     checked(lambda: check_resource(value))
     utf8("resource", value)
+    return value
 
 
-def grant(name: str, token: int) -> None:
-    """Check a resource's name and a token."""
-    resource(name)
+def grant(name: str, token: int) -> tuple[str, int]:
+    """Return a resource's name and a token."""
+    name, token = resource(name), plain(token)
     checked(lambda: check_request((int(Op.CHECK), 1, name, token)))
+    return name, token
 
 
-def owner(value: str) -> None:
-    """Check an owner's name."""
+def owner(value: str) -> str:
+    """Return an owner's name."""
+    value = plain(value)
     checked(lambda: check_owner(value))
     utf8("owner", value)
+    return value
 
 
-def metadata(value: dict[str, str] | None) -> None:
-    """Check metadata."""
+def metadata(value: Mapping[str, str] | None) -> dict[str, str] | None:
+    """Return a copy of metadata: every attempt must send the same, whatever the caller does with the original."""
+    if isinstance(value, Mapping):
+        value = {plain(key): plain(item) for key, item in value.items()}
     checked(lambda: check_metadata(value))
+    return cast("dict[str, str] | None", value or None)
 
 
-def request(value: tuple[Any, ...]) -> None:
-    """Check a whole request, and that it can be encoded: one that cannot would hold up all others behind it."""
+def request(value: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return a whole request. It must be encodable: one that is not would hold up all others behind it."""
+    value = tuple(map(plain, value))
     checked(lambda: check_request(value))
     checked(lambda: pack(value))
+    return value
 
 
 def reason(value: str) -> None:
@@ -115,14 +173,15 @@ def reason(value: str) -> None:
         raise ValueError(f"reason: 1 to {limits.REASON_SIZE_MAX} bytes of UTF-8 are needed")
 
 
-def access_key(value: str | None) -> None:
-    """Check an access key. What is said of a wrong one does not have it."""
+def access_key(value: str | None) -> str | None:
+    """Return an access key without what a file adds around it. The error for a wrong one does not quote it."""
     if value is None:
-        return
-    fits = isinstance(value, str) and 1 <= len(value) <= limits.AUTH_SIZE_MAX
-    if not (fits and value.isascii() and value.isprintable() and " " not in value):
+        return None
+    key = value.removeprefix(_BOM).strip() if isinstance(value, str) else ""
+    if not re.fullmatch(r"[!-~]+", key) or len(key) > limits.AUTH_SIZE_MAX:
         most = limits.AUTH_SIZE_MAX
         raise ValueError(f"access_key: 1 to {most} characters of ASCII without spaces are needed")
+    return plain(key)
 
 
 def tls(value: ssl.SSLContext | None) -> None:
@@ -142,7 +201,8 @@ def utf8(name: str, value: str) -> None:
 
 
 def node_id(value: int) -> int:
-    """Check a node's id."""
+    """Return a node's id."""
+    value = plain(value)
     if type(value) is not int or not 1 <= value <= limits.NODE_ID_MAX:
         raise ValueError(f"node_id: {value!r} is not an integer from 1 to {limits.NODE_ID_MAX}")
     return value

@@ -53,6 +53,8 @@ class Ask:
     """The session that must be attached on the connection; 0: none."""
     once: bool = False
     """It has expired when its one attempt got no answer: whoever asked looks first at what is still worth asking."""
+    on_rejected: Callable[[Ask, RaftlockError], None] | None = None
+    """Tells a waiting caller that the nodes reject this client's access key."""
     first_us: int = 0
     """When the first attempt was sent."""
     attempts: int = 0
@@ -76,6 +78,13 @@ def failure(ask: Ask, unknown: str) -> RaftlockError:
     if ask.attempts > ask.not_taken:
         return OutcomeUnknown(unknown)
     return Unavailable(ask.why)
+
+
+def rejection(ask: Ask, error: RaftlockError) -> RaftlockError:
+    """Return how an ask ends when the access key is rejected. An attempt sent before that may have taken effect."""
+    if ask.attempts > ask.not_taken:
+        return OutcomeUnknown(f"no final answer came before the access key was rejected: {error}")
+    return error
 
 
 class Asking:
@@ -129,7 +138,11 @@ class Asking:
         def given_up(ask: Ask) -> None:
             done(failure(ask, "no final answer came in time"))
 
-        self.start(Ask(build, answered, given_up, until_us=until_us), now_us)
+        def rejected(ask: Ask, error: RaftlockError) -> None:
+            self.finish(ask)
+            done(rejection(ask, error))
+
+        self.start(Ask(build, answered, given_up, until_us, on_rejected=rejected), now_us)
 
     def finish(self, ask: Ask) -> None:
         """Stop asking."""
@@ -277,6 +290,12 @@ class Asking:
         for ask in self._asks:
             self._unanswered(ask, now_us)
             self._look_again(ask)
+
+    def rejected(self, error: RaftlockError) -> None:
+        """Learn that the nodes reject the access key. Renewals and releases go on: the key may become valid again."""
+        for ask in list(self._asks):
+            if ask.on_rejected is not None and not ask.over:
+                ask.on_rejected(ask, error)
 
     # time
 

@@ -9,7 +9,7 @@ import contextlib
 import os
 import random
 import ssl
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from types import TracebackType
 from typing import Any, cast
@@ -78,10 +78,9 @@ class AsyncClient(Questions):
         self._timeout_ms = arguments.milliseconds(
             "request_timeout", request_timeout, REQUEST_TIMEOUT_MS_MIN, REQUEST_TIMEOUT_MS_MAX
         )
-        self._owner = default_owner() if owner is None else owner
-        arguments.owner(self._owner)
+        self._owner = arguments.owner(default_owner() if owner is None else owner)
         arguments.tls(tls)
-        arguments.access_key(access_key)
+        access_key = arguments.access_key(access_key)
         rng = random.SystemRandom()
         self._core = ClientSession(
             rng=rng,
@@ -145,7 +144,7 @@ class AsyncClient(Questions):
         ttl: float | None = None,
         wait: float = 0.0,
         owner: str | None = None,
-        metadata: dict[str, str] | None = None,
+        metadata: Mapping[str, str] | None = None,
     ) -> Holding:
         """Hold a lock for the body. Raise NotAcquired if it is not to be had within `wait` seconds.
 
@@ -172,7 +171,7 @@ class AsyncClient(Questions):
         ttl: float | None = None,
         wait: float = 0.0,
         owner: str | None = None,
-        metadata: dict[str, str] | None = None,
+        metadata: Mapping[str, str] | None = None,
         renew: bool = True,
     ) -> Lock | None:
         """Acquire a lock and return its handle, or None if somebody else has it for the next `wait` seconds.
@@ -196,7 +195,7 @@ class AsyncClient(Questions):
         ttl: float | None = None,
         wait: float = 0.0,
         owner: str | None = None,
-        metadata: dict[str, str] | None = None,
+        metadata: Mapping[str, str] | None = None,
         renew: bool = True,
     ) -> Lock | AcquireResult:
         """Acquire like `acquire`, but say why it was not to be had: the status, and who holds it."""
@@ -226,16 +225,15 @@ class AsyncClient(Questions):
         ttl: float | None,
         wait: float,
         owner: str | None,
-        metadata: dict[str, str] | None,
+        metadata: Mapping[str, str] | None,
         renew: bool = True,
     ) -> Lock | AcquireResult:
         self._check_process()
         ttl_ms = arguments.ttl_milliseconds(ttl)
         wait_ms = arguments.wait_milliseconds(wait)
-        name = self._owner if owner is None else owner
-        arguments.resource(resource)
-        arguments.owner(name)
-        arguments.metadata(metadata)
+        resource = arguments.resource(resource)
+        name = self._owner if owner is None else arguments.owner(owner)
+        metadata = arguments.metadata(metadata)
         arguments.flag("renew", renew)
         if ttl is None and not renew:
             raise ValueError(
@@ -249,8 +247,7 @@ class AsyncClient(Questions):
             owner=name,
             ttl_ms=ttl_ms,
             wait_ms=wait_ms,
-            # A copy: every attempt must say the same, whatever the caller does with his own.
-            metadata=dict(metadata) if metadata else None,
+            metadata=metadata,
             # A lock that is not wanted any more when it is granted helps nobody: a little longer than the wait.
             limit_us=now_us + (wait_ms + self._timeout_ms) * 1_000,
             on_done=resolver(future),
@@ -260,10 +257,7 @@ class AsyncClient(Questions):
         self._waiting.add(future)
         self._link.flush_soon()
         try:
-            await asyncio.wait({future}, timeout=self._timeout_ms / 1_000)
-            # A key that is not known by then is a wrong one: with it there is nothing to wait for.
-            if not future.done() and (wanted.begun or not self._link.stranger):
-                await asyncio.wait({future}, timeout=wait_ms / 1_000)
+            await asyncio.wait({future}, timeout=(self._timeout_ms + wait_ms) / 1_000)
             if not future.done() and wanted.begun:
                 await asyncio.wait({future}, timeout=GIVE_UP_S)
         except asyncio.CancelledError:
@@ -342,7 +336,7 @@ class AsyncClient(Questions):
 
         Who acquired it goes on until he hears of it: a token is its holder's own. Others use `force_release`.
         """
-        arguments.grant(resource, token)
+        resource, token = arguments.grant(resource, token)
         if (handle := self._core.held_under(resource, token)) is not None:
             answer = await self._release(handle)
         else:
@@ -363,10 +357,12 @@ class AsyncClient(Questions):
     # requests
 
     async def _request(self, build: Callable[[int], tuple[Any, ...]]) -> tuple[Any, ...]:
-        arguments.request(build(1))
+        code, _, *fields = arguments.request(build(1))
         until_us = client_now_us() + self._timeout_ms * 1_000
         answer = await self._call(
-            lambda done: self._core.request(build, client_now_us(), until_us, done)
+            lambda done: self._core.request(
+                lambda i: (code, i, *fields), client_now_us(), until_us, done
+            )
         )
         status = Status(answer[1])
         if status in (Status.OK, Status.OFFERED, Status.NOT_HELD, Status.HELD, Status.ENDING):

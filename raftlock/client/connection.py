@@ -1,13 +1,14 @@
 """One connection to a node: frames in and out, on asyncio. It owns bytes. It must not know what they are about."""
 
 import asyncio
+import contextlib
 import socket
 import ssl
 from collections.abc import Callable, Iterator
 from typing import Any, cast
 
 from raftlock.client.arguments import host_and_port
-from raftlock.client.errors import Unavailable
+from raftlock.client.errors import Unavailable, refusal
 from raftlock.client.session import ClientSession
 from raftlock.client.values import NodeStatus, node_status
 from raftlock.transport.dialer import Dialer
@@ -33,13 +34,27 @@ def why_unreached(error: OSError) -> str:
     return CLOSED if isinstance(error, ConnectionResetError | BrokenPipeError) else why_of(error)
 
 
+def check_hello(answer: tuple[Any, ...]) -> None:
+    """Raise Unauthenticated if a node rejects the access key, and Unavailable if it refuses the hello otherwise."""
+    if answer[1] == Status.UNAUTHENTICATED:
+        raise refusal(Status.UNAUTHENTICATED, tuple(answer[3:]))
+    if answer[1] != Status.OK:
+        raise Unavailable(f"it refused the hello: {': '.join(map(str, answer[3:]))}")
+
+
 class Connection(asyncio.Protocol):
     """A connection. The first answer is the hello's; every later frame goes to `received`."""
 
-    def __init__(self, received: Callable[[bytes], None], access_key: str | None = None) -> None:
+    def __init__(
+        self,
+        received: Callable[[bytes], None],
+        access_key: str | None = None,
+        cluster_id: str | None = None,
+    ) -> None:
+        """With `cluster_id`, a node of another cluster refuses the hello."""
         loop = asyncio.get_running_loop()
         self._received = received
-        self._access_key = access_key
+        self._greeting = ClientSession.hello("raftlock-python", access_key, cluster_id)
         self._buffer = bytearray()
         self._transport: asyncio.Transport | None = None
         self.hello: asyncio.Future[tuple[Any, ...]] = loop.create_future()
@@ -51,7 +66,7 @@ class Connection(asyncio.Protocol):
         sock = transport.get_extra_info("socket")
         if sock is not None:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.send([ClientSession.hello("raftlock-python", self._access_key)])
+        self.send([self._greeting])
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Tell who waits."""
@@ -145,35 +160,48 @@ async def fetch_status(
     timeout: float = CONNECT_TIMEOUT_S,  # noqa: ASYNC109 - its own connection
     tls: ssl.SSLContext | None = None,
 ) -> NodeStatus:
-    """Ask one node, on a connection of its own, how it is. Raise OSError, TimeoutError or Unavailable if it is not."""
+    """Ask one node, on a connection of its own, how it is. Raise OSError, TimeoutError or Unavailable if it is not.
+
+    The addresses of a name share the time: one that accepts the connection and stays silent does not hide the others.
+    """
     host_and_port(address)
+    dialer = Dialer()
     async with asyncio.timeout(timeout):
-        loop = asyncio.get_running_loop()
-        reader = asyncio.StreamReader()
-        protocol = asyncio.StreamReaderProtocol(reader)
-        transport = await Dialer().connect(lambda: protocol, address, tls)
-        writer = asyncio.StreamWriter(cast("asyncio.Transport", transport), protocol, reader, loop)
-        try:
-            for request in (ClientSession.hello("raftlock-status"), (int(Op.NODE_STATUS), 2)):
-                writer.write(framed([request]))
-            while True:
-                size = int.from_bytes(await reader.readexactly(limits.FRAME_HEADER_SIZE), "big")
-                if size > ANSWER_SIZE_MAX:
-                    raise Unavailable(NO_CLIENT_PORT)
-                for message in _messages(await reader.readexactly(size)):
-                    if message[0] == 0:
-                        raise Unavailable(str(message[3]))
-                    if message[0] == 2 and message[1] != Status.OK:
-                        raise Unavailable(f"it did not give its status: {Status(message[1]).name}")
-                    if message[0] == 2:
-                        return node_status(message[3])
-        except (asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError) as error:
-            raise Unavailable(f"{address}: {CLOSED}") from error
-        except Unavailable as error:
-            raise Unavailable(f"{address}: {error}") from error
-        finally:
-            # No goodbyes: the caller's loop may end with this answer.
-            cast("asyncio.Transport", transport).abort()
+        count = len(await dialer.addresses(address))
+        for _ in range(count - 1):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(CONNECT_TIMEOUT_S, timeout / count)):
+                    return await _status(dialer, address, tls)
+        return await _status(dialer, address, tls)
+
+
+async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> NodeStatus:
+    loop = asyncio.get_running_loop()
+    reader = asyncio.StreamReader()
+    protocol = asyncio.StreamReaderProtocol(reader)
+    transport = await dialer.connect(lambda: protocol, address, tls)
+    writer = asyncio.StreamWriter(cast("asyncio.Transport", transport), protocol, reader, loop)
+    try:
+        for request in (ClientSession.hello("raftlock-status"), (int(Op.NODE_STATUS), 2)):
+            writer.write(framed([request]))
+        while True:
+            size = int.from_bytes(await reader.readexactly(limits.FRAME_HEADER_SIZE), "big")
+            if size > ANSWER_SIZE_MAX:
+                raise Unavailable(NO_CLIENT_PORT)
+            for message in _messages(await reader.readexactly(size)):
+                if message[0] == 0:
+                    raise Unavailable(str(message[3]))
+                if message[0] == 2 and message[1] != Status.OK:
+                    raise Unavailable(f"it did not give its status: {Status(message[1]).name}")
+                if message[0] == 2:
+                    return node_status(message[3])
+    except (asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError) as error:
+        raise Unavailable(f"{address}: {CLOSED}") from error
+    except Unavailable as error:
+        raise Unavailable(f"{address}: {error}") from error
+    finally:
+        # No goodbyes: the caller's loop may end with this answer.
+        cast("asyncio.Transport", transport).abort()
 
 
 def frames(messages: list[tuple[Any, ...]]) -> Iterator[bytes]:

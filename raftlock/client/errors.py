@@ -61,6 +61,10 @@ class Forbidden(Refused):
     """The principal may not do this."""
 
 
+class Unauthenticated(Forbidden):
+    """The nodes do not know the access key, or the request needs one and none was given."""
+
+
 class QuotaExceeded(Refused):
     """A limit of the cluster is reached."""
 
@@ -102,7 +106,7 @@ _TYPES = {
     Status.BAD_REQUEST: BadRequest,
     Status.TOO_LARGE: BadRequest,
     Status.FORBIDDEN: Forbidden,
-    Status.UNAUTHENTICATED: Forbidden,
+    Status.UNAUTHENTICATED: Unauthenticated,
     Status.QUOTA_EXCEEDED: QuotaExceeded,
     Status.OVERLOADED: Overloaded,
     Status.REFUSED: ChangeRefused,

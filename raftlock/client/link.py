@@ -8,10 +8,11 @@ import contextlib
 import random
 import ssl
 from collections.abc import Sequence
+from typing import Any
 
 from raftlock.client.clock import client_now_us
-from raftlock.client.connection import CONNECT_TIMEOUT_S, Connection, why_unreached
-from raftlock.client.errors import Unavailable
+from raftlock.client.connection import CONNECT_TIMEOUT_S, Connection, check_hello, why_unreached
+from raftlock.client.errors import Unauthenticated, Unavailable
 from raftlock.client.session import ClientSession
 from raftlock.transport.dialer import Dialer
 from raftlock_wire.codec import unpack
@@ -67,8 +68,10 @@ class Link:
         self.wire: Connection | None = None
         self.trouble = ""
         """Why the last attempt to connect failed."""
-        self.stranger = False
-        """Whether the last node that answered does not know the access key."""
+        self._rejection: tuple[Any, ...] = ()
+        """Why a node rejected the access key, if one did since the last hello that was accepted."""
+        self._failed_count = 0
+        """The attempts that failed since the first such rejection, that one included."""
 
     @property
     def started(self) -> bool:
@@ -111,28 +114,37 @@ class Link:
         while True:
             # The members may be others by now than when this client was configured: where none of its own endpoints
             # is of use, those that a node named last are tried too.
-            known = self._endpoints if tried < len(self._endpoints) else self._all_known()
+            known = (
+                self._endpoints
+                if tried < self._address_count(self._endpoints)
+                else self._all_known()
+            )
             if wanted is None and known[position % len(known)] == left:
                 # Not the one again that was just left: a stopped node takes calls and answers none.
                 position += 1
             endpoint = wanted or known[position % len(known)]
             position += wanted is None
-            rounds = tried // len(known)
-            patience_s = PATIENCES_S[min(rounds, 2)] if len(known) > 1 else CONNECT_TIMEOUT_S
-            tried += 1
+            earlier, tried = tried, tried + 1
+            patience_s = self._patience_s(known, earlier)
             # It is passed over once: where no other node can be reached it is the one to come back to.
             follows, came_from, wanted, left = wanted is not None, left, None, ""
-            wire = Connection(self._received, self._access_key)
-            began = loop.time()
+            # An address that a node named may belong to another cluster: a restored copy names those of its original.
+            # Only the configured endpoints may lead to a new cluster, as they do after a restore in place.
+            learnt = follows or endpoint not in self._endpoints
+            cluster_id = self._core.cluster_id if learnt else None
+            wire = Connection(self._received, self._access_key, cluster_id)
+            began, rejected = loop.time(), False
             try:
-                async with asyncio.timeout(patience_s):
+                async with asyncio.timeout(patience_s) as limit:
                     await self._dialer.connect(lambda wire=wire: wire, endpoint, self._tls)  # type: ignore[misc]
+                    # Only now is it known whether the name has other addresses to try.
+                    patience_s = self._patience_s(known, earlier)
+                    limit.reschedule(began + patience_s)
                     asked = loop.time()
                     answer = await wire.hello
                     hello_s = loop.time() - asked
-                self.stranger = answer[1] == Status.UNAUTHENTICATED
-                if answer[1] != Status.OK:
-                    raise Unavailable(f"it refused the hello: {': '.join(map(str, answer[3:]))}")
+                check_hello(answer)
+                self._failed_count, self._rejection = 0, ()
                 self.wire = wire
                 self._core.connected(answer, client_now_us())
                 self.flush()
@@ -147,6 +159,9 @@ class Link:
                 self.trouble = f"{endpoint}: {why_unreached(error)}"
             except (WireError, Unavailable) as error:
                 self.trouble = f"{endpoint}: {error}"
+            except Unauthenticated as error:
+                self.trouble = f"{endpoint}: {error}"
+                self._rejection, rejected = error.details, True
             finally:
                 wire.close()
                 if self.wire is wire:
@@ -155,6 +170,8 @@ class Link:
                 else:
                     # It was of no use: TLS would wait for half a minute for a goodbye of one that says nothing.
                     wire.abort()
+            if not follows and not left:
+                self._attempt_failed(rejected=rejected)
             if follows and not left:
                 # The leader cannot be reached from here: the node that was left for it passes requests on.
                 wanted = came_from
@@ -162,6 +179,24 @@ class Link:
             if loop.time() - began < FOLLOW_LEADER_S:
                 await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
                 pause_s = min(pause_s * 2, RECONNECT_MAX_S)
+
+    def _address_count(self, endpoints: Sequence[str]) -> int:
+        return sum(map(self._dialer.address_count, endpoints))
+
+    def _patience_s(self, known: Sequence[str], tried: int) -> float:
+        count = self._address_count(known)
+        return PATIENCES_S[min(tried // count, 2)] if count > 1 else CONNECT_TIMEOUT_S
+
+    def _attempt_failed(self, *, rejected: bool) -> None:
+        """Report a rejected key once every configured address has been tried: one node's access file may lag behind."""
+        if not self._rejection:
+            return
+        self._failed_count += 1
+        untried = self._address_count(self._endpoints) - self._failed_count
+        if untried == 0 or (untried < 0 and rejected):
+            error = Unauthenticated(Status.UNAUTHENTICATED, self._rejection)
+            self._core.rejected(error, client_now_us())
+            self.flush()
 
     def _all_known(self) -> list[str]:
         return list(dict.fromkeys([*self._endpoints, *self._core.nodes.values()]))

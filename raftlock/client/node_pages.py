@@ -12,11 +12,11 @@ from typing import Any
 
 from raftlock.client.arguments import host_and_port
 from raftlock.client.asking import BACKOFF_MAX_US, BACKOFF_MIN_US
-from raftlock.client.connection import ANSWER_SIZE_MAX, CONNECT_TIMEOUT_S, framed
-from raftlock.client.errors import Unavailable, refusal
+from raftlock.client.connection import ANSWER_SIZE_MAX, CONNECT_TIMEOUT_S, check_hello, framed
+from raftlock.client.errors import Unauthenticated, Unavailable, refusal
 from raftlock.client.records import AuditPage, AuditQuestion, audit_page, audit_request
 from raftlock.client.session import ClientSession
-from raftlock.transport.blocking import connect
+from raftlock.transport.blocking import addresses_of, connect
 from raftlock_wire import limits
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
@@ -80,10 +80,10 @@ class NodePages:
                 # Jitter, so that those who were refused together do not come back together.
                 time.sleep(backoff_s * (0.5 + random.random()))
                 backoff_s = min(2 * backoff_s, BACKOFF_MAX_US / 1e6)
-        except (OSError, BadFrame) as error:
+        except (OSError, BadFrame, Unavailable) as error:
             self.close()
             raise Unavailable(f"{self.address}: {error}") from error
-        except Unavailable:
+        except Unauthenticated:
             self.close()
             raise
 
@@ -95,26 +95,31 @@ class NodePages:
         return self._answer(request[1], until)
 
     def _connected(self, until: float) -> socket.socket:
+        """Connect to the first of the name's addresses that answers a hello. They share the time."""
+        *others, last = addresses = addresses_of(host_and_port(self.address)[0])
+        share_s = min(CONNECT_TIMEOUT_S, self._left_s(until) / len(addresses))
+        for address in others:
+            try:
+                return self._greeted(address, time.monotonic() + share_s)
+            except OSError:
+                self.close()
+        return self._greeted(last, until)
+
+    def _greeted(self, address: str, until: float) -> socket.socket:
         patience_s = min(CONNECT_TIMEOUT_S, self._left_s(until))
-        self._socket = connect(self.address, timeout_s=patience_s, tls=self._tls)
+        self._socket = connect(self.address, timeout_s=patience_s, tls=self._tls, at=address)
         with contextlib.suppress(OSError):
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        code, request_id, version_min, version_max, _, *rest = ClientSession.hello(
-            "raftlock-records", self._access_key
-        )
-        hello = (code, request_id, version_min, version_max, self._cluster_id, *rest)
+        hello = ClientSession.hello("raftlock-records", self._access_key, self._cluster_id)
         self._socket.sendall(framed([hello]))
-        answer = self._answer(request_id, until)
-        if answer[1] != Status.OK:
-            why = ": ".join(map(str, answer[3:]))
-            raise Unavailable(f"{self.address}: it refused the hello: {why}")
+        check_hello(self._answer(hello[1], until))
         return self._socket
 
     def _answer(self, request_id: int, until: float) -> tuple[Any, ...]:
         while True:
             size = int.from_bytes(self._receive(limits.FRAME_HEADER_SIZE, until), "big")
             if size > ANSWER_SIZE_MAX:
-                raise Unavailable(f"{self.address}: what answered is not a raftlock node")
+                raise Unavailable("what answered is not a raftlock node")
             frame = unpack(
                 self._receive(size, until), array_count_max=limits.FRAME_MESSAGES_MAX + 1
             )
@@ -123,7 +128,7 @@ class NodePages:
                     answer: tuple[Any, ...] = message
                     return answer
                 if message[0] == 0 and len(message) == 4:
-                    raise Unavailable(f"{self.address}: {message[3]}")
+                    raise Unavailable(str(message[3]))
 
     def _receive(self, size: int, until: float) -> bytes:
         assert self._socket is not None

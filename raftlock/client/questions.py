@@ -3,6 +3,7 @@
 It owns the requests and what their answers mean. It must not know how a request gets its answer.
 """
 
+import builtins
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable
 from typing import Any
@@ -35,7 +36,7 @@ class Questions(ABC):
 
         It is not if the token does not hold it, or if an administrator lets it run out: `check` tells these apart.
         """
-        arguments.grant(resource, token)
+        resource, token = arguments.grant(resource, token)
         answer = await self._request(lambda i: (int(Op.RENEW), i, ((resource, token),)))
         status = Status(answer[3][0][0])
         # Leases are answered one by one: an outcome that is not known is no "not held" (guarantee 9).
@@ -72,6 +73,18 @@ class Questions(ABC):
 
         Each page is one picture; several pages are not.
         """
+        pages = self.list_pages(prefix=prefix, owner=owner, session=session, stale=stale)
+        return [info async for page in pages for info in page]
+
+    async def list_pages(
+        self,
+        *,
+        prefix: str = "",
+        owner: str | None = None,
+        session: int | None = None,
+        stale: bool = False,
+    ) -> AsyncIterator[builtins.list[LockInfo]]:
+        """Yield what `list` returns, one page at a time. A page may be empty."""
         if (prefix != "") + (owner is not None) + (session is not None) > 1:
             raise ValueError("list: one of prefix, owner and session, not several")
         by: ListBy = ListBy.PREFIX
@@ -80,11 +93,10 @@ class Questions(ABC):
             by, what = ListBy.OWNER, owner
         elif session is not None:
             by, what = ListBy.SESSION, session
-        if type(what) is not (int if by is ListBy.SESSION else str):
+        if type(arguments.plain(what)) is not (int if by is ListBy.SESSION else str):
             raise ValueError(
                 f"{by.name.lower()}: {what!r} is not {'a number' if by is ListBy.SESSION else 'text'}"
             )
-        found: list[LockInfo] = []
         cursor = ""
         while True:
             page = cursor
@@ -93,10 +105,10 @@ class Questions(ABC):
                 return (int(Op.LIST), i, int(by), what, page, limits.LIST_PAGE_MAX, stale)
 
             answer = await self._request(build)
-            found += [lock_info(info) for info in answer[4]]
+            yield [lock_info(info) for info in answer[4]]
             cursor = answer[5]
             if not cursor:
-                return found
+                return
 
     async def force_release(
         self, resource: str, token: int, *, reason: str, now: bool = False
@@ -203,4 +215,5 @@ class Questions(ABC):
         Raise ChangeRefused while a member's build does not know how.
         """
         arguments.reason(reason)
-        await self._request(lambda i: (int(Op.CHANGE_SETTING), i, setting, str(value), reason))
+        text = str(arguments.plain(value))
+        await self._request(lambda i: (int(Op.CHANGE_SETTING), i, setting, text, reason))

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from raftlock.client import arguments
 from raftlock.client.errors import RaftlockError
 from raftlock_wire import limits
 from raftlock_wire.messages import Op, check_request
@@ -67,10 +68,11 @@ def audit_request(
     question: AuditQuestion, *, from_index: int = 1, from_position: int = 0, limit: int
 ) -> Callable[[int], tuple[Any, ...]]:
     """Return what makes the request with a request id. Raise ValueError or BadField for what is not allowed."""
-    rest = (
+    rest: tuple[Any, ...] = (
         from_index, from_position, question.resource, question.prefix, question.owner, question.token,
         question.operation, _microseconds("since", question.since), _microseconds("until", question.until), limit,
     )  # fmt: skip
+    rest = tuple(map(arguments.plain, rest))
     check_request((int(Op.AUDIT_READ), 1, *rest))
     since, until = question.since, question.until
     if since is not None and until is not None and until.timestamp() <= since.timestamp():

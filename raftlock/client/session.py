@@ -35,7 +35,7 @@ class ClientSession:
         """Those that wait for a session."""
         self.leader_id = 0
         self.node_id = 0
-        self._cluster_id = ""
+        self.cluster_id = ""
         self.nodes: dict[int, str] = {}
         self.closing = False
 
@@ -47,21 +47,30 @@ class ClientSession:
     # the connection
 
     @staticmethod
-    def hello(client_name: str, access_key: str | None = None) -> tuple[Any, ...]:
-        """Return the first request of a connection."""
-        return (int(Op.HELLO), 1, PROTOCOL_VERSION, PROTOCOL_VERSION, None, access_key, client_name)
+    def hello(
+        client_name: str, access_key: str | None = None, cluster_id: str | None = None
+    ) -> tuple[Any, ...]:
+        """Return the first request of a connection. With `cluster_id`, a node of another cluster refuses it."""
+        versions = (PROTOCOL_VERSION, PROTOCOL_VERSION)
+        return (int(Op.HELLO), 1, *versions, cluster_id, access_key, client_name)
 
     def connected(self, hello_answer: Answer, now_us: int) -> None:
         """Begin on a connection whose hello was answered OK."""
         self.asking.now_us = now_us
         self.node_id = hello_answer[5]
         self.nodes = dict(hello_answer[6])
-        before, self._cluster_id = self._cluster_id, hello_answer[4]
-        if before not in ("", self._cluster_id):
+        before, self.cluster_id = self.cluster_id, hello_answer[4]
+        if before not in ("", self.cluster_id):
             self._sessions.cluster_gone()
         self.asking.got_connection()
         self._sessions.connected(now_us)
         self.tick(now_us)
+
+    def rejected(self, error: RaftlockError, now_us: int) -> None:
+        """Learn that no node accepts the access key: callers are told at once, rather than at their timeouts."""
+        self.asking.now_us = now_us
+        self._session_refused(error)
+        self.asking.rejected(error)
 
     def disconnected(self, now_us: int) -> None:
         """Learn that the connection is gone. That alone ends no lock."""

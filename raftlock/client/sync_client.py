@@ -7,7 +7,7 @@ import os
 import ssl
 import threading
 import weakref
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from types import TracebackType
 from typing import Any
 
@@ -157,7 +157,7 @@ class Client:
         ttl: float | None = None,
         wait: float = 0.0,
         owner: str | None = None,
-        metadata: dict[str, str] | None = None,
+        metadata: Mapping[str, str] | None = None,
     ) -> SyncHolding:
         """Hold a lock for the body of `with`. Raise NotAcquired if it is not to be had within `wait` seconds.
 
@@ -185,7 +185,7 @@ class Client:
         ttl: float | None = None,
         wait: float = 0.0,
         owner: str | None = None,
-        metadata: dict[str, str] | None = None,
+        metadata: Mapping[str, str] | None = None,
         renew: bool = True,
     ) -> SyncLock | None:
         """Acquire a lock and return its handle, or None if somebody else has it for the next `wait` seconds.
@@ -209,7 +209,7 @@ class Client:
         ttl: float | None = None,
         wait: float = 0.0,
         owner: str | None = None,
-        metadata: dict[str, str] | None = None,
+        metadata: Mapping[str, str] | None = None,
         renew: bool = True,
     ) -> SyncLock | AcquireResult:
         """Acquire like `acquire`, but say why it was not to be had: the status, and who holds it."""
@@ -224,7 +224,7 @@ class Client:
         ttl: float | None,
         wait: float,
         owner: str | None,
-        metadata: dict[str, str] | None,
+        metadata: Mapping[str, str] | None,
         renew: bool,
     ) -> SyncLock | AcquireResult:
         engine = self._running()

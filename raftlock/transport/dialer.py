@@ -13,11 +13,20 @@ class Dialer:
     def __init__(self) -> None:
         self._resolvers: dict[str, Resolver] = {}
         self._tried: dict[str, str] = {}
-        """For each host the address at which the last attempt ended."""
+        """For each endpoint the address at which the last attempt ended."""
 
     def seen(self, endpoint: str, address: str) -> None:
         """Learn from which address who listens at `endpoint` has called."""
         self._resolver(endpoint.rpartition(":")[0]).seen(address)
+
+    async def addresses(self, endpoint: str) -> list[str]:
+        """Resolve an endpoint's host. Raise OSError."""
+        host = endpoint.rpartition(":")[0]
+        return await self._resolver(host).addresses(host)
+
+    def address_count(self, endpoint: str) -> int:
+        """Return how many addresses the endpoint had when it was last resolved; 1 before that."""
+        return max(1, len(self._resolver(endpoint.rpartition(":")[0]).known))
 
     def _resolver(self, host: str) -> Resolver:
         return self._resolvers.setdefault(host, Resolver())
@@ -32,17 +41,18 @@ class Dialer:
 
         With `tls` who is called shows a certificate for the host that `endpoint` names, whatever its address is.
 
-        One that is silent takes all the time that the caller has: the next attempt begins behind it.
+        Each call begins with the address after the last one used, even if that one accepted the connection: the kernel
+        accepts connections for a frozen process, and only the caller sees that nobody answers.
         """
         host, _, port = endpoint.rpartition(":")
-        addresses = await self._resolver(host).addresses(host)
-        tried = self._tried.pop(host, None)
+        addresses = await self.addresses(endpoint)
+        tried = self._tried.get(endpoint)
         behind = addresses.index(tried) + 1 if tried in addresses else 0
         loop = asyncio.get_running_loop()
         name = host.strip("[]") if tls is not None else None
         in_order = (*addresses[behind:], *addresses[:behind])
         for address in in_order:
-            self._tried[host] = address
+            self._tried[endpoint] = address
             try:
                 transport, _ = await loop.create_connection(
                     factory, address, int(port), ssl=tls, server_hostname=name
@@ -52,6 +62,5 @@ class Dialer:
                 if address == in_order[-1]:
                     raise
                 continue
-            self._tried.pop(host, None)
             return transport
         raise OSError(f"{host} has no address")

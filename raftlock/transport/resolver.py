@@ -37,6 +37,11 @@ class Resolver:
         self._seen = ""
         self._seen_first = False
 
+    @property
+    def known(self) -> list[str]:
+        """Return the addresses of the last lookup that succeeded."""
+        return self._known
+
     def seen(self, address: str) -> None:
         """Learn from where whoever bears the name has called: it is tried while the name cannot be resolved."""
         self._seen = address

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftlock.client import AsyncClient, Client, Forbidden, Unavailable
+from raftlock.client import AsyncClient, Client, Forbidden, Unauthenticated
 from tests.e2e.conftest import Cluster
 from tests.e2e.node import events
 from tests.e2e.scrape import grows
@@ -102,7 +102,7 @@ def test_an_unknown_key_is_named(guarded: Guarded) -> None:
     with (
         grows(root, series),
         Client([endpoint], access_key="raftlock_wrong", request_timeout=1) as client,
-        pytest.raises(Unavailable, match="does not know this access key"),
+        pytest.raises(Unauthenticated, match="does not know this access key"),
     ):
         client.get("billing/1")
 
@@ -173,5 +173,5 @@ def test_a_key_that_is_taken_out_is_no_good_any_more(guarded: Guarded) -> None:
             "the file is not read again",
         )
         wait_for(lambda: not lock.held, "the lock is held on")
-        with pytest.raises(Unavailable, match="does not know this access key"):
+        with pytest.raises(Unauthenticated, match="does not know this access key"):
             client.get("billing/3")

@@ -21,6 +21,9 @@ class Granting:
 
     def __init__(self, endpoint: str) -> None:
         self.endpoint = endpoint
+        self.cluster_id = "cluster"
+        self.advertised: str | None = None
+        """The address that it gives as its own, if not the true one."""
         self.renewals = Status.OK
         """The answer to each lease of a renewal."""
         self.queues = False
@@ -47,11 +50,21 @@ class Granting:
         match Op(request[0]):
             case Op.HELLO if self.refuses_hello:
                 return self.refuses_hello
+            case Op.HELLO if request[4] not in (None, self.cluster_id):
+                return (int(Status.BAD_REQUEST), False, "cluster_id", "another cluster")
             case Op.HELLO:
                 if self.leader is not None:
                     nodes = ((1, self.leader.endpoint), (2, self.endpoint))
-                    return (ok, True, 1, "cluster", 2, nodes, {})
-                return (ok, True, 1, "cluster", 1, ((1, self.endpoint),), {})
+                    return (ok, True, 1, self.cluster_id, 2, nodes, {})
+                return (
+                    ok,
+                    True,
+                    1,
+                    self.cluster_id,
+                    1,
+                    ((1, self.advertised or self.endpoint),),
+                    {},
+                )
             case Op.OPEN_SESSION if self.refuses_sessions:
                 return self.refuses_sessions
             case Op.OPEN_SESSION:
@@ -78,6 +91,10 @@ class Granting:
                 return (ok, True, self.rev, request[4])
             case Op.GET:
                 return (int(Status.NOT_HELD), True, 0, None)
+            case Op.LIST:
+                return (ok, True, 0, (), "")
+            case Op.AUDIT_READ:
+                return (ok, True, 0, (), 1, 0, True, ())
             case Op.CANCEL:
                 return (ok, True, None)
             case _:
@@ -186,8 +203,10 @@ class FakeNode(Granting):
 class FarNode(Granting):
     """A node in the simulated time of the test's loop, whose answers take `way_s` seconds to come."""
 
-    def __init__(self, way_s: float) -> None:
-        super().__init__("far:7401")
+    def __init__(self, way_s: float, endpoint: str = "far:7401") -> None:
+        super().__init__(endpoint)
+        self.up = True
+        self._lines: list[_Line] = []
         self.way_s = way_s
         self.asked: list[int] = []
         """The code of each request."""
@@ -196,22 +215,45 @@ class FarNode(Granting):
         self.called_at: list[float] = []
         """When each connection was made."""
 
-    async def connect(
-        self, factory: Callable[[], asyncio.BaseProtocol], endpoint: str, tls: None
-    ) -> asyncio.BaseTransport:
-        """Be the client's Dialer."""
-        assert endpoint == self.endpoint
+    def accept(self, protocol: asyncio.BaseProtocol) -> asyncio.BaseTransport:
+        """Take a connection."""
+        if not self.up:
+            raise ConnectionRefusedError("the node is down")
         self.called_at.append(asyncio.get_running_loop().time())
-        protocol = factory()
-        line = _Line(self, protocol)
+        self._lines.append(line := _Line(self, protocol))
         protocol.connection_made(line)
         return line
 
+    def hang_up(self) -> None:
+        """End every connection."""
+        for line in self._lines:
+            line.close()
 
-def client_of(node: FarNode) -> AsyncClient:
-    """Return a client that calls this node. With the fixture `loop_time` it lives in simulated time, too."""
-    client = AsyncClient([node.endpoint])
-    client._link._dialer = node  # type: ignore[assignment]
+
+class _Network:
+    """A Dialer to far nodes."""
+
+    def __init__(self, nodes: Iterable[FarNode]) -> None:
+        self._nodes = {node.endpoint: node for node in nodes}
+
+    def address_count(self, endpoint: str) -> int:
+        return 1
+
+    async def connect(
+        self, factory: Callable[[], asyncio.BaseProtocol], endpoint: str, tls: None
+    ) -> asyncio.BaseTransport:
+        return self._nodes[endpoint].accept(factory())
+
+
+def client_of(*nodes: FarNode, others: Iterable[FarNode] = ()) -> AsyncClient:
+    """Return a client that tries these nodes in this order, and can reach `others` too.
+
+    With the fixture `loop_time` it lives in simulated time.
+    """
+    endpoints = [node.endpoint for node in nodes]
+    client = AsyncClient(endpoints)
+    client._link._endpoints = endpoints
+    client._link._dialer = _Network([*nodes, *others])  # type: ignore[assignment]
     return client
 
 

@@ -1,6 +1,7 @@
 """What a client refuses by itself: each error names the argument, what was given and what is allowed. Nothing is sent."""
 
 import asyncio
+import enum
 import getpass
 import os
 import re
@@ -8,18 +9,21 @@ import socket
 import struct
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from datetime import UTC, datetime
+from types import MappingProxyType
 from typing import Any
 
+import numpy as np
 import pytest
 
-from raftlock.client import AsyncClient, AuditQuestion, Client, Unavailable
+from raftlock.client import AsyncClient, AuditQuestion, Client, Unavailable, arguments
 from raftlock.client.connection import fetch_status, framed
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode
 
-PORT = "is not host:port with a port from 1 to 65535; it is written without http://, and with the client port (7401 by"
+PORT = "is not host:port with a port from 1 to 65535; "
 WAIT = "is not a number of seconds from 0 to 86400; 0 does not wait, and nothing waits for ever"
 TTL = "is not a number of seconds from 0.1 to 86400"
 TOKEN = "is not an integer from 1 to 9007199254740991"
@@ -118,9 +122,16 @@ def test_a_ttl_is_changed_to_seconds_only(client: Client, node: FakeNode) -> Non
 @pytest.mark.parametrize(
     ("endpoints", "problem"),
     [
-        (["http://127.0.0.1:7401"], "'http://127.0.0.1:7401' " + PORT),
+        (["http://127.0.0.1:7401"], "'http://127.0.0.1:7401' " + PORT + "write it without http://"),
         ("http://127.0.0.1:7401/,h:7401", "'http://127.0.0.1:7401/' " + PORT),
-        ("127.0.0.1", "'127.0.0.1' " + PORT),
+        ("127.0.0.1", "'127.0.0.1' " + PORT + "add the client port"),
+        ("[::1]", "'[::1]' " + PORT + "add the client port"),
+        ("::1", "'::1' " + PORT + "write an IPv6 address in brackets"),
+        ("a:1;b:2", "'a:1;b:2' " + PORT + "'a:1;b' is neither a host name nor an IP address"),
+        ("ann@h:1", "'ann@h:1' " + PORT + "'ann@h' is neither a host name"),
+        ("h:7401/", "'h:7401/' " + PORT + "'7401/' is not such a port"),
+        ([("h", 1)], "('h', 1) " + PORT + "write it as a string"),
+        (b"h:1", "b'h:1' is neither a list of host:port nor such a string"),
         ([5], "5 " + PORT),
         (5, "5 is neither a list of host:port nor such a string"),
         (" , ", "at least one host:port is needed"),
@@ -133,6 +144,74 @@ def test_wrong_endpoints_are_refused_at_once(kind: Any, endpoints: Any, problem:
         kind(endpoints)
 
 
+@pytest.mark.parametrize(
+    "given",
+    [
+        "a:1,[::1]:2",
+        " a:1 , [::1]:2, ",
+        "\ufeffa:1\r\n[::1]:2\r\n",
+        "a:1\t[::1]:2\N{NO-BREAK SPACE}a:1",
+        "a:01,::1:2",
+        ["a:1", " [::1]:2\n", ""],
+        ["a:1,[::1]:2"],
+    ],
+)
+def test_endpoints_are_read_as_people_write_them(given: Any) -> None:
+    """From a file, a variable, or a variable that the program has split at commas."""
+    assert arguments.endpoints(given) == ["a:1", "[::1]:2"]
+
+
+def test_an_access_key_may_be_the_text_of_its_file(node: FakeNode) -> None:
+    """What an editor adds around a key is not part of it."""
+    with Client([node.endpoint], access_key="\ufeffraftlock_abc\r\n") as client:
+        client.check("a", 1)
+
+    assert node.seen(Op.HELLO)[-1][5] == "raftlock_abc"
+
+
+class Name(enum.StrEnum):
+    REPORT = "report"
+
+
+class OlderName(str, enum.Enum):  # noqa: UP042 - its str() is "OlderName.REPORT"
+    REPORT = "report"
+
+
+class Number(enum.IntEnum):
+    SEVEN = 7
+
+
+class Seconds(float):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("name", "number"), [(Name.REPORT, Number.SEVEN), (OlderName.REPORT, np.int64(7))]
+)
+def test_subclasses_of_text_and_numbers_stand_for_their_values(name: Any, number: Any) -> None:
+    """Every call sends what it sends for the built-in types."""
+
+    def sent(name: Any, number: Any, seconds: Any, mapping: Any) -> list[tuple[Any, ...]]:
+        with closing(FakeNode()) as node, Client([node.endpoint], owner=name, access_key=name) as c:
+            lock = c.acquire(name, ttl=seconds, wait=number, metadata=mapping({name: name}))
+            assert lock is not None
+            assert type(lock.resource) is str
+            c.release_token(name, type(number + 0)(lock.token))
+            c.check(name, number)
+            c.get(name)
+            c.renew_token(name, number)
+            c.list(prefix=name)
+            c.list(session=number)
+            c.force_release(name, number, reason=name)
+            c.audit_page(AuditQuestion(resource=name, token=number), limit=number)
+            c.remove_member(number, incarnation=name, reason=name)
+            c.change_setting(name, name, reason=name)
+            own = (Op.OPEN_SESSION, Op.NODE_STATUS, Op.KEEP_ALIVE)
+            return [(r[0], *r[2:]) for _, r in node.asked if r[0] not in own]
+
+    assert sent(name, number, Seconds(600), MappingProxyType) == sent("report", 7, 600.0, dict)
+
+
 def test_endpoints_may_be_one_string(node: FakeNode) -> None:
     """The form of RAFTLOCK_ENDPOINTS, with or without spaces after the commas."""
     with Client(f"{node.endpoint}, {node.endpoint}") as client:
@@ -140,7 +219,7 @@ def test_endpoints_may_be_one_string(node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "problem"),
+    ("options", "problem"),
     [
         ({"session_ttl": "5"}, "session_ttl: '5' is not a number of seconds from 1 to 300"),
         ({"request_timeout": None}, "request_timeout: None is not a number of seconds from 0.1 to"),
@@ -148,10 +227,10 @@ def test_endpoints_may_be_one_string(node: FakeNode) -> None:
         ({"tls": "ca.pem"}, "tls: 'ca.pem' is not an ssl.SSLContext"),
     ],
 )
-def test_a_client_is_not_made_of_wrong_values(arguments: Any, problem: str) -> None:
+def test_a_client_is_not_made_of_wrong_values(options: Any, problem: str) -> None:
     """Nor is an empty owner taken for none."""
     with pytest.raises(ValueError, match=re.escape(problem)):
-        Client(["h:1"], **arguments)
+        Client(["h:1"], **options)
 
 
 def test_a_client_is_called_by_user_host_and_process(

@@ -147,25 +147,17 @@ def test_a_new_client_is_told_why_it_gets_no_session() -> None:
         run(main)
 
 
-@pytest.mark.usefixtures("loop_time")
-def test_who_shows_a_wrong_key_does_not_wait_for_a_lock() -> None:
-    """It is said after the time for a request, and not after a wait of a day."""
-    far = FarNode(way_s=0.001)
-    far.refuses_hello = (int(Status.UNAUTHENTICATED), False, "who is that")
-    took_s = 0.0
+def test_an_acquire_that_timed_out_says_why_the_cluster_was_overloaded() -> None:
+    """A caller can tell the wait after a restore from a lock that somebody holds."""
+    client = Scripted()
+    client.queue()
+    wanted = client.want(limit_us=client.now_us + SECOND)
+    client.answer(client.take(Op.ACQUIRE), Status.OVERLOADED, 1_500, "restore", final=False)
+    client.wait(SECOND)
+    client.answer(client.take(Op.CANCEL), Status.CANCELLED, 0, 0, 0)
 
-    async def main() -> None:
-        nonlocal took_s
-        async with client_of(far) as client:
-            began = asyncio.get_running_loop().time()
-            try:
-                await client.acquire("r", wait=86_400)
-            finally:
-                took_s = asyncio.get_running_loop().time() - began
-
-    with pytest.raises(Unavailable, match="who is that"):
-        run(main)
-    assert took_s == pytest.approx(REQUEST_TIMEOUT_S, abs=0.1)
+    assert isinstance(wanted.result, AcquireResult)
+    assert (wanted.result.overloaded, wanted.result.retry_after) == ("restore", 1.5)
 
 
 def test_an_acquire_that_nobody_answered_is_no_holder() -> None:
