@@ -5,6 +5,7 @@
 #   docker build --build-arg EXTRAS=server,audit -t raftlock .     # nodes that ship their audit to S3
 #   docker build --build-arg BUILD=compiled -t raftlock .          # quicker nodes: docs/compiled.md
 #
+# A node in it listens on all interfaces, so it needs authentication or RAFTLOCK_INSECURE=true.
 # docs/containers.md says how a cluster is run with it.
 ARG BASE=python:3.14-slim-bookworm
 

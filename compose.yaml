@@ -10,9 +10,14 @@
 # Three nodes on one machine survive the loss of a process, not of the machine: docs/containers.md.
 name: raftlock
 
+# No authentication: whoever reaches a node may do everything. That is acceptable only because the ports below are
+# published on 127.0.0.1. Before you publish them elsewhere, replace this with TLS and an access file (docs/access.md).
+x-insecure: &insecure
+  RAFTLOCK_INSECURE: "true"
+
 x-node: &node
   image: raftlock
-  build: .
+  pull_policy: never
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
@@ -24,7 +29,10 @@ x-node: &node
 services:
   n1:
     <<: *node
+    # Builds the image for all services: several builds of one tag at the same time fail.
+    build: .
     environment:
+      <<: *insecure
       RAFTLOCK_NODE_ID: "1"
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n1}:7401"
       RAFTLOCK_PEER_ADDRESS: n1:7411
@@ -33,6 +41,7 @@ services:
   n2:
     <<: *node
     environment:
+      <<: *insecure
       RAFTLOCK_NODE_ID: "2"
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n2}:7402"
       RAFTLOCK_PEER_ADDRESS: n2:7411
@@ -41,6 +50,7 @@ services:
   n3:
     <<: *node
     environment:
+      <<: *insecure
       RAFTLOCK_NODE_ID: "3"
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n3}:7403"
       RAFTLOCK_PEER_ADDRESS: n3:7411
@@ -50,6 +60,7 @@ services:
   # Makes the three one cluster, once. Repeating it is harmless: it ends at once when it is done already.
   bootstrap:
     image: raftlock
+    pull_policy: never
     command: ["bootstrap", "--wait", "60", "--nodes", "1=n1:7411,2=n2:7411,3=n3:7411"]
     restart: "no"
     read_only: true

@@ -97,6 +97,8 @@ class Cluster:
             f"--env=RAFTLOCK_NODE_ID={node_id}",
             f"--env=RAFTLOCK_CLIENT_ADDRESS={address}",
             f"--env=RAFTLOCK_PEER_ADDRESS={self.container(node_id)}:{PEER_PORT}",
+            # The network is this cluster's own, and ports are published on loopback only.
+            "--env=RAFTLOCK_INSECURE=true",
             self._image,
         )  # fmt: skip
 

@@ -86,6 +86,7 @@ class Raftlock:
                 *places[i].prefix, sys.executable, "-m", "raftlock.cli.main", "server",
                 "--node-id", str(i + 1), "--data-dir", str(folder / f"node-{i + 1}"),
                 "--client", client[i], "--peer", peer[i], "--http", http[i],
+                "--insecure",  # a place may be a network namespace of the benchmark's own
             ]
             for i in range(NODES)
         ]  # fmt: skip

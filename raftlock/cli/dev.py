@@ -23,6 +23,7 @@ from raftlock.client.async_client import fetch_status
 from raftlock.server.config import config_from
 from raftlock.server.elections import WINDOW_S, Elections
 from raftlock.server.settings import SETTINGS, ConfigError
+from raftlock.server.user_paths import data_directory
 
 POLL_S = 0.2
 READY_TIMEOUT_S = 60.0
@@ -66,12 +67,21 @@ def timing_flags(timing: Mapping[str, int | None]) -> list[str]:
     return [part for name, value in given.items() for part in (options[name], str(value))]
 
 
+def data_option(context: click.Context, option: click.Parameter, text: str) -> Path:
+    """Read --data as a node reads its data_dir."""
+    try:
+        return data_directory(text)
+    except ValueError as error:
+        raise click.BadParameter(f"{text!r} {error}", context, option) from error
+
+
 @click.command()
 @click.option("--nodes", type=Whole(1, 7), default=3, show_default=True)
 @click.option(
     "--data",
-    type=click.Path(file_okay=False, path_type=Path),
-    default=Path(".raftlock"),
+    callback=data_option,
+    metavar="DIRECTORY",
+    default=".raftlock",
     show_default=True,
 )
 @click.option(
@@ -123,7 +133,10 @@ def dev(
     cluster = DevCluster(
         nodes, data, base_port, restart=not no_restart, as_json=as_json, flags=flags, tls=tls()
     )
-    data.mkdir(parents=True, exist_ok=True)
+    try:
+        data.mkdir(parents=True, exist_ok=True)
+    except FileExistsError, NotADirectoryError:
+        raise click.UsageError(f"--data: {data} is not a directory") from None
     with claim(data, nodes, base_port, cluster.ports()):
         sys.exit(asyncio.run(cluster.run()))
 

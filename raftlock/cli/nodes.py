@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -9,16 +10,18 @@ from typing import Any
 import click
 
 from raftlock.cli.commands import Group
-from raftlock.cli.common import EXIT_ERROR, Duration, emit, fail, json_option
+from raftlock.cli.common import EXIT_ERROR, Duration, emit, fail, json_option, warn
 from raftlock.cli.progress import Progress
 from raftlock.cli.settings import read_config, settings_options, with_those_before
 from raftlock.cli.tls import tls
 from raftlock.server.access_file import read_access
+from raftlock.server.addresses import split_advertised
 from raftlock.server.certificates import Certificates
 from raftlock.server.config import ServerConfig
+from raftlock.server.exposure import check_exposure
 from raftlock.server.settings import SETTINGS, ConfigError, example
 from raftlock.server.variables import unread
-from raftlock_wire.limits import AUDIT_FULL_CHOICES, AUDIT_FULL_DEFAULT
+from raftlock_wire.limits import AUDIT_FULL_CHOICES, MEMBERS_MAX, NODE_ID_MAX
 
 
 @click.command()
@@ -30,14 +33,17 @@ def server(config_file: Path | None, **flags: Any) -> None:
     `raftlock members add`, makes it part of a cluster. Each field may stand in the file, in its
     RAFTLOCK_ variable, or as a flag.
 
+    Beyond loopback a node needs authentication: TLS between members, and an access file or client
+    certificates. --insecure starts it without them, on a network where you trust every host.
+
     \b
     Example: raftlock server --node-id 1 --data-dir /var/lib/raftlock \\
-                 --client 10.0.0.1:7401 --peer 10.0.0.1:7411
+                 --client 10.0.0.1:7401 --peer 10.0.0.1:7411 --insecure
     Exit codes: 0 stopped; 1 the disk or the network failed;
     2 the configuration is wrong.
     """
     config = read_config(config_file, with_those_before(flags))
-    check_files(config)
+    check_start(config)
     # Here, so that the other commands work where only the client is installed.
     from raftlock.cli.audit_place import need_extra
     from raftlock.server.run import log_end, serve
@@ -53,8 +59,8 @@ def server(config_file: Path | None, **flags: Any) -> None:
         fail(str(error))
 
 
-def check_files(config: ServerConfig) -> None:
-    """Read the files that the configuration names. Raise UsageError, which names the field whose file will not do."""
+def check_start(config: ServerConfig) -> None:
+    """Raise UsageError if a file that the configuration names will not do, or if a port would let anybody in."""
     try:
         if config.tls_cert:
             Certificates(config)
@@ -62,6 +68,10 @@ def check_files(config: ServerConfig) -> None:
             read_access(config.access)
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
+    try:
+        check_exposure(config)
+    except ConfigError as error:
+        raise click.UsageError(error.problem) from error
 
 
 @click.group(name="config", cls=Group)
@@ -99,13 +109,13 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
     Exit codes: 0 it is fine; 2 it is not.
     """
     config = read_config(config_file, with_those_before(flags))
-    check_files(config)
+    check_start(config)
     for name, days in Certificates(config).soon().items():
         ends = f"ends in {days} days" if days > 0 else "has ended"
-        click.echo(f"raftlock: {name}: a certificate {ends}", err=True)
+        warn(f"{name}: a certificate {ends}")
     for name, near in unread(os.environ):
         meant = f"; {near} was meant, perhaps" if near else ""
-        click.echo(f"raftlock: nothing reads {name}{meant}", err=True)
+        warn(f"nothing reads {name}{meant}")
     values = {setting.name: getattr(config, setting.name) for setting in SETTINGS}
     values["data_dir"] = str(values["data_dir"])
     emit(as_json, values, "\n".join(f"{name} = {value!r}" for name, value in values.items()))
@@ -133,14 +143,12 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
 )
 @click.option(
     "--audit-full",
-    type=click.Choice(AUDIT_FULL_CHOICES),
-    default=AUDIT_FULL_DEFAULT,
-    show_default=True,
-    help="What happens when a node's audit is at its size limit and audit_tier lacks what would have to go. `raftlock settings set` changes it later.",
+    type=click.Choice(AUDIT_FULL_CHOICES, case_sensitive=False),
+    help="What happens when audit segments that audit_tier lacks run out of room. A new cluster gets refuse_acquires, an existing one keeps its choice. `raftlock settings set` changes it later.",
 )
 @json_option
 def bootstrap(
-    nodes: str, wait_s: float, logged_ttl_s: float, audit_full: str, as_json: bool
+    nodes: str, wait_s: float, logged_ttl_s: float, audit_full: str | None, as_json: bool
 ) -> None:
     """Make new, empty nodes one cluster. Repeating it is harmless.
 
@@ -150,7 +158,7 @@ def bootstrap(
     Exit codes: 0; 1 a node does not answer, or belongs to another cluster;
     2 a wrong flag.
     """
-    from raftlock.server.bootstrap import BootstrapError, parse_nodes
+    from raftlock.server.bootstrap import BootstrapError
     from raftlock.server.bootstrap import bootstrap as make_cluster
 
     try:
@@ -160,7 +168,7 @@ def bootstrap(
     try:
         with Progress("waiting for the nodes", of_s=wait_s):
             cluster_id = make_cluster(
-                {int(i): a for i, a in listed.items()},
+                listed,
                 wait_s=wait_s,
                 logged_renewal_ttl_ms=round(logged_ttl_s * 1_000),
                 audit_full=audit_full,
@@ -173,3 +181,28 @@ def bootstrap(
         {"cluster_id": cluster_id, "nodes": list(listed)},
         f"cluster {cluster_id} of nodes {', '.join(map(str, listed))}",
     )
+
+
+def parse_nodes(text: str) -> dict[int, str]:
+    """Read ID=HOST:PORT entries, separated by commas or white space. Raise ValueError that names the wrong one."""
+    nodes: dict[int, str] = {}
+    entries = "=".join(part.strip() for part in text.split("=")).replace(",", " ").split()
+    if not 1 <= len(entries) <= MEMBERS_MAX:
+        raise ValueError(f"list 1 to {MEMBERS_MAX} nodes as ID=HOST:PORT")
+    for entry in entries:
+        match = re.fullmatch("([0-9]{1,20})=(.*)", entry)
+        if match is None:
+            raise ValueError(f"{entry!r} is not ID=HOST:PORT")
+        node_id, address = int(match[1]), match[2]
+        if not 1 <= node_id <= NODE_ID_MAX:
+            raise ValueError(f"{entry!r}: an id is a number from 1 to {NODE_ID_MAX}")
+        try:
+            split_advertised(address)
+        except ValueError as error:
+            raise ValueError(f"{address!r} {error}") from error
+        if node_id in nodes:
+            raise ValueError(f"node {node_id} is listed twice")
+        if address in nodes.values():
+            raise ValueError(f"{address} is listed twice")
+        nodes[node_id] = address
+    return nodes

@@ -8,9 +8,9 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from raftlock.cli.common import Whole, origin
+from raftlock.cli.common import UserPath, Whole, origin
 from raftlock.server.config import ServerConfig, config_from
-from raftlock.server.settings import SETTINGS, ConfigError
+from raftlock.server.settings import SETTINGS, ConfigError, Setting
 from raftlock.server.toml_file import read_file
 
 
@@ -19,25 +19,33 @@ def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for setting in reversed(SETTINGS):
         nothing = "none" if setting.default == "" else setting.default
         default = "required" if setting.default is None else f"default: {nothing}"
+        bare: dict[str, Any] = {"is_flag": False, "flag_value": "on"} if setting.switch else {}
         command = click.option(
             setting.option,
             setting.name,
             type=Whole(setting.low, setting.high) if setting.kind is int else str,
             envvar=setting.variable,
-            metavar=setting.allowed.upper()
-            if setting.address
-            else "INTEGER"
-            if setting.kind is int
-            else None,
+            **bare,
+            metavar=_metavar(setting),
             help=f"{setting.doc} {setting.allowed_first}; {default}.",
         )(command)
     return click.option(
         "--config",
         "config_file",
-        type=click.Path(exists=True, dir_okay=False, path_type=Path),
+        type=UserPath(exists=True, dir_okay=False, path_type=Path),
         envvar="RAFTLOCK_CONFIG",
         help="A TOML file (`raftlock config example`). Flags win over variables, variables over it.",
     )(command)
+
+
+def _metavar(setting: Setting) -> str | None:
+    if setting.switch:
+        return "[on|off]"
+    if setting.address:
+        return "HOST:PORT"
+    if setting.path:
+        return "PATH"
+    return "INTEGER" if setting.kind is int else None
 
 
 def with_those_before(flags: dict[str, Any]) -> dict[str, Any]:

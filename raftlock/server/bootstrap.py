@@ -9,6 +9,7 @@ import time
 from collections.abc import Mapping
 
 from raftlock.server import handshake
+from raftlock.server.addresses import split_advertised
 from raftlock.transport.blocking import connect, receive
 from raftlock.transport.frames import frame
 from raftlock.transport.tls import why_of
@@ -102,9 +103,10 @@ def ask_node(
     address: str, *, wait_s: float = 10.0, tls: ssl.SSLContext | None = None
 ) -> handshake.BootstrapTell:
     """Ask the node with this peer address who it is. Raise ValueError for an address that is none, BootstrapError."""
-    host, colon, port = address.rpartition(":")
-    if not (colon and host and port.isdecimal()):
-        raise ValueError(f"{address!r} is not HOST:PORT")
+    try:
+        split_advertised(address)
+    except ValueError as error:
+        raise ValueError(f"{address!r} {error}") from error
     return _told(address, time.monotonic() + wait_s, tls)
 
 
@@ -145,17 +147,3 @@ def _ask(
             time.sleep(RETRY_S)
         except BadFrame as error:
             raise BootstrapError(f"what answers at {address} is not {PEER_PORT}") from error
-
-
-def parse_nodes(text: str) -> dict[NodeId, str]:
-    """Read ID=HOST:PORT,... Raise ValueError that names the part that is wrong."""
-    nodes: dict[NodeId, str] = {}
-    for part in text.split(","):
-        node_id, equals, address = part.strip().partition("=")
-        host, colon, port = address.rpartition(":")
-        if not (equals and node_id.isdecimal() and colon and host and port.isdecimal()):
-            raise ValueError(f"{part!r} is not ID=HOST:PORT")
-        if NodeId(int(node_id)) in nodes:
-            raise ValueError(f"node {node_id} is listed twice")
-        nodes[NodeId(int(node_id))] = address
-    return nodes

@@ -3,9 +3,11 @@
 import difflib
 from collections.abc import Mapping
 from dataclasses import dataclass
+from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from raftlock.server.addresses import canonical, is_host, split_address
 from raftlock.server.settings import SETTINGS, ConfigError, check_host
 
 if TYPE_CHECKING:
@@ -22,6 +24,7 @@ class ServerConfig:
     peer_address: str = "127.0.0.1:7411"
     http_address: str = "127.0.0.1:7421"
     http: str = "on"
+    http_hosts: str = ""
     metrics: str = "on"
     listen_host: str = ""
     tls_cert: str = ""
@@ -29,6 +32,7 @@ class ServerConfig:
     tls_ca: str = ""
     tls_client_ca: str = ""
     access: str = ""
+    insecure: str = "off"
     heartbeat_ms: int = 30
     election_min_ms: int = 250
     election_max_ms: int = 500
@@ -56,14 +60,13 @@ class ServerConfig:
         for setting in SETTINGS:
             value = getattr(self, setting.name)
             setting.check(str(value) if setting.name == "data_dir" else value)
-        check_host("listen_host", self.listen_host)
-        addresses = {"client_address": self.client_address, "peer_address": self.peer_address}
-        if self.http == "on":
-            addresses["http_address"] = self.http_address
-        for name, address in addresses.items():
-            first = next(other for other, it in addresses.items() if it == address)
-            if first != name:
-                raise ConfigError(name, f"{address} is {first}, too: each needs a port of its own")
+        if self.listen_host:
+            check_host("listen_host", self.listen_host)
+        for pattern in self.http_host_patterns:
+            if not is_host(pattern.replace("*", "x")):
+                problem = f"{pattern!r:.60} is not a host name without a scheme or a port"
+                raise ConfigError("http_hosts", problem)
+        self._check_ports()
         if self.tls_cert or self.tls_key or self.tls_ca or self.tls_client_ca:
             for name in ("tls_cert", "tls_key", "tls_ca"):
                 if not getattr(self, name):
@@ -81,6 +84,13 @@ class ServerConfig:
         if self.audit_tier:
             check_tier(self.audit_tier, audit=self.audit, put=self.put_options)
             self._check_ages()
+
+    def _check_ports(self) -> None:
+        for (first, one), (name, other) in combinations(self.listeners.items(), 2):
+            hosts = {canonical(one[0]), canonical(other[0])}
+            if one[1] == other[1] and (len(hosts) == 1 or "0.0.0.0" in hosts):
+                problem = f"{getattr(self, name)} is {first}, too: each needs a port of its own"
+                raise ConfigError(name, problem)
 
     def _check_ages(self) -> None:
         from raftlock.audit.ages import BadAge, parse_ages
@@ -109,10 +119,21 @@ class ServerConfig:
             part_size=self.audit_part_size,
         )
 
-    def listen(self, address: str) -> tuple[str, int]:
-        """Return the host and port to listen on for an address that others are told."""
-        host, _, port = address.rpartition(":")
-        return (self.listen_host or host).strip("[]"), int(port)
+    @property
+    def listeners(self) -> dict[str, tuple[str, int]]:
+        """Return the host and port that each open port binds to, by the name of its setting."""
+        found = {}
+        for name in ("client_address", "peer_address"):
+            host, port = split_address(getattr(self, name))
+            found[name] = (self.listen_host.strip("[]") or host, port)
+        if self.http == "on":
+            found["http_address"] = split_address(self.http_address)
+        return found
+
+    @property
+    def http_host_patterns(self) -> list[str]:
+        """Return the entries of http_hosts."""
+        return self.http_hosts.replace(",", " ").split()
 
 
 def config_from(values: Mapping[str, Any]) -> ServerConfig:
@@ -120,7 +141,7 @@ def config_from(values: Mapping[str, Any]) -> ServerConfig:
     known = {setting.name: setting for setting in SETTINGS}
     for name in values:
         if name not in known:
-            near = difflib.get_close_matches(name, known, 1)
+            near = difflib.get_close_matches(name.lower(), known, 1)
             hint = (
                 f"did you mean {near[0]}" if near else f"the fields are {', '.join(sorted(known))}"
             )
@@ -131,6 +152,7 @@ def config_from(values: Mapping[str, Any]) -> ServerConfig:
                 setting.name,
                 f"is required: in the file, as {setting.option} or as {setting.variable}",
             )
+    values = {name: known[name].parse(value) for name, value in values.items()}
     known["data_dir"].check(values["data_dir"])
     return ServerConfig(**{**values, "data_dir": Path(values["data_dir"])})
 

@@ -22,6 +22,7 @@ from raftlock.server.disk_thread import DiskThread
 from raftlock.server.driver import Driver
 from raftlock.server.effects import Effects
 from raftlock.server.elections import WINDOW_S, Elections
+from raftlock.server.exposure import mismatches, open_ports
 from raftlock.server.files import connections_max
 from raftlock.server.http.server import HttpServer
 from raftlock.server.jobs import Job
@@ -36,6 +37,7 @@ from raftlock.telemetry import logs
 from raftlock.transport.connections import Connection
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
+from raftlock_wire.membership import Member, Membership
 
 log = logging.getLogger("raftlock.node")
 
@@ -95,6 +97,9 @@ class Node:
         self._client_listener = ClientListener(self)
         self.meter = Meter()
         self._elections = Elections()
+        self._membership: Membership | None = None
+        self._member: Member | None = None
+        """The membership, and this node's entry in it, when its addresses were last checked."""
         self.runner: TimedRunner | None = None
         self._http = HttpServer(self) if config.http == "on" else None
         self.shipping: Shipping | None = None
@@ -107,14 +112,14 @@ class Node:
         """Serve until `stop` is called or the disk fails. Raise what ended it, if that was an error."""
         peer_server = await listen(
             "peer_address",
-            *self._config.listen(self._config.peer_address),
+            *self._config.listeners["peer_address"],
             self._peer_listener.incoming,
             tls=self.certificates.for_members,
             refused=self._peer_listener.without_tls,
         )
         client_server = await listen(
             "client_address",
-            *self._config.listen(self._config.client_address),
+            *self._config.listeners["client_address"],
             self._client_listener.incoming,
             tls=self.certificates.for_clients,
             refused=self._client_listener.without_tls,
@@ -130,6 +135,8 @@ class Node:
                 http=self._config.http_address if self._http is not None else "off",
                 tls="on" if self._config.tls_cert else "off",
             )
+            if ports := open_ports(self._config):
+                logs.event(log, "insecure", level=logging.WARNING, ports=",".join(ports))
             if self._store.cluster_id is None:
                 logs.event(log, "waiting", why="no_cluster", incarnation=self._store.incarnation)
             elif self._driver is None:
@@ -247,6 +254,8 @@ class Node:
             self.complaints.say("bad_peer_frame", peer=liar, why=why)
             self._peers.hang_up(liar)
         self._peers.follow()
+        if self._driver.raft.membership is not self._membership:
+            self._check_advertised(self._driver.raft.membership)
         if self._driver.raft.leader_id == NO_NODE and not self._driver.removal.known:
             self._say_none_leads()
         if self.shipping is not None:
@@ -298,6 +307,15 @@ class Node:
             logs.notice(log, event, fields)
             if event == "leader":
                 self._count_elections(int(fields["term"]), int(fields["leader"]))
+
+    def _check_advertised(self, membership: Membership) -> None:
+        """Warn if the cluster sends clients or members elsewhere, as a copy of a data directory does."""
+        self._membership = membership
+        member = membership.get(NodeId(self._config.node_id))
+        if member and member != self._member and member.incarnation == self._store.incarnation:
+            self._member = member
+            for mismatch in mismatches(self._config, member):
+                logs.event(log, "address_differs", level=logging.WARNING, **mismatch._asdict())
 
     def _count_elections(self, term: int, leader: int) -> None:
         times = self._elections.led(time.monotonic(), term=term, leader=leader)

@@ -3,14 +3,22 @@
 `SETTINGS` is the one list: the TOML file, the flags, the RAFTLOCK_… variables and the printed example are made of it.
 """
 
-import contextlib
-import ipaddress
+import re
 from dataclasses import dataclass
 from typing import Any
+
+from raftlock.server.addresses import is_host, split_address, split_advertised
+from raftlock.server.user_paths import data_directory, expand
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("auto", "text", "json")
 ON_OFF = ("on", "off")
+SYNONYMS = {
+    **dict.fromkeys(("true", "yes", "1"), "on"),
+    **dict.fromkeys(("false", "no", "0"), "off"),
+    "warn": "warning",
+}
+"""Other common spellings of a choice."""
 # As in raftlock.audit.put_options, which is not here where only the client is installed.
 AUDIT_ENCRYPTIONS = ("default", "AES256", "aws:kms", "aws:kms:dsse")
 AUDIT_CLASSES = ("STANDARD", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR")
@@ -39,7 +47,10 @@ class Setting:
     address: bool = False
     told: bool = False
     """Whether others are told this address, to connect there."""
+    path: bool = False
     flag: str = ""
+    switch: bool = False
+    """Whether the flag without a value means on."""
 
     @property
     def option(self) -> str:
@@ -65,27 +76,35 @@ class Setting:
         """Return the same for the beginning of a sentence. The rest is as it must be written: AES256."""
         return self.allowed[0].upper() + self.allowed[1:]
 
+    def parse(self, value: Any) -> Any:
+        """Return what a value from a file, flag or variable means. One that means nothing is left for `check`."""
+        if self.choices and isinstance(value, str | int) and value not in self.choices:
+            word = (value if isinstance(value, str) else _show(value)).strip().lower()
+            word = SYNONYMS.get(word, word)
+            return next((choice for choice in self.choices if choice.lower() == word), value)
+        if not isinstance(value, str):
+            return value
+        if self.kind is int:
+            return int(value) if re.fullmatch("[0-9]{1,20}", value.strip()) else value
+        if not self.path:
+            return value.strip()
+        try:
+            return str(data_directory(value)) if self.name == "data_dir" else expand(value)
+        except ValueError as error:
+            raise ConfigError(self.name, f"{_show(value)} {error}") from error
+
     def check(self, value: Any) -> None:
         """Raise ConfigError unless `value` is allowed."""
         if self.kind is int:
             if type(value) is not int or not self.low <= value <= self.high:
                 raise ConfigError(self.name, f"{_show(value)} is not {self.allowed}")
-        elif isinstance(value, bool) and self.choices == ("on", "off"):
-            said = f'write "{self.choices[not value]}", with the quotes'
-            raise ConfigError(self.name, f"{str(value).lower()} is not {self.allowed}: {said}")
-        elif not isinstance(value, str):
-            raise ConfigError(self.name, f"{_show(value)} is not text")
         elif self.choices and value not in self.choices:
             raise ConfigError(self.name, f"{_show(value)} is not {self.allowed}")
+        elif not isinstance(value, str):
+            raise ConfigError(self.name, f"{_show(value)} is not text")
         elif self.address:
-            check_address(self.name, value)
-            if self.told and value.rpartition(":")[0] in EVERYWHERE:
-                problem = f'{value} is no address to connect to: name this host, and set listen_host = "0.0.0.0"'
-                raise ConfigError(self.name, problem)
+            check_address(self.name, value, advertised=self.told)
 
-
-EVERYWHERE = ("0.0.0.0", "[::]", "::")
-"""Hosts to listen at, which nobody can connect to from elsewhere."""
 
 SETTINGS = (
     Setting(
@@ -93,6 +112,7 @@ SETTINGS = (
     ),
     Setting(
         name="data_dir",
+        path=True,
         kind=str,
         doc="The folder where this node keeps its state. It is set up at the first start. No other process may use it.",
     ),
@@ -131,6 +151,12 @@ SETTINGS = (
         doc="Whether HTTP is served.",
     ),
     Setting(
+        name="http_hosts",
+        kind=str,
+        default="",
+        doc="More domain names under which HTTP is served without TLS or an access key, separated by commas: locks.example.com, *.example.com.",
+    ),
+    Setting(
         name="metrics",
         kind=str,
         choices=ON_OFF,
@@ -145,30 +171,46 @@ SETTINGS = (
     ),
     Setting(
         name="tls_cert",
+        path=True,
         kind=str,
         default="",
         doc="The node's certificate and the intermediate ones: a PEM file. With it all ports speak TLS; if empty, none does.",
     ),
     Setting(
-        name="tls_key", kind=str, default="", doc="Its private key, a PEM file without a password."
+        name="tls_key",
+        path=True,
+        kind=str,
+        default="",
+        doc="Its private key, a PEM file without a password.",
     ),
     Setting(
         name="tls_ca",
+        path=True,
         kind=str,
         default="",
         doc="The CA that signs the nodes' certificates: a PEM file. Only nodes with such a certificate can be members.",
     ),
     Setting(
         name="tls_client_ca",
+        path=True,
         kind=str,
         default="",
         doc="The CA that signs the clients' certificates: a PEM file. If empty, clients need no certificate.",
     ),
     Setting(
         name="access",
+        path=True,
         kind=str,
         default="",
         doc="Who may do what: a TOML file with keys and rules. Empty: whoever is let in may do everything. The same on every node.",
+    ),
+    Setting(
+        name="insecure",
+        kind=str,
+        choices=ON_OFF,
+        switch=True,
+        default="off",
+        doc="Start although a port beyond loopback has no authentication, so that anybody who reaches it may do everything.",
     ),
     Setting(
         name="heartbeat_ms",
@@ -225,7 +267,7 @@ SETTINGS = (
         low=1 << 20,
         high=1 << 50,
         default=10 << 30,
-        doc="Bytes of finished audit segments on this node; beyond it the oldest are deleted.",
+        doc="Bytes of finished audit segments on this node; beyond it, or when the disk runs short, the oldest are deleted. Segments that audit_tier lacks stay, unless audit_full is drop_oldest.",
     ),
     Setting(
         name="audit_hours",
@@ -233,7 +275,7 @@ SETTINGS = (
         low=1,
         high=876_000,
         default=168,
-        doc="Hours after which a finished audit segment is deleted. 168 is seven days.",
+        doc="Hours after which a finished audit segment is deleted. Under load audit_size is reached much sooner.",
     ),
     Setting(
         name="audit_tier",
@@ -345,21 +387,17 @@ def example() -> str:
     return "\n".join(lines)
 
 
-def check_address(name: str, value: Any) -> None:
-    """Accept host:port with a port from 1 to 65,535."""
-    host, colon, port = str(value).rpartition(":")
-    digits = port.isascii() and port.isdigit() and len(port) <= 5
-    if not (colon and host and digits and 1 <= int(port) <= 65_535):
-        raise ConfigError(name, f"{_show(value)} is not host:port with a port from 1 to 65535")
+def check_address(name: str, value: str, *, advertised: bool = True) -> None:
+    """Accept host:port. An address that is `advertised` must be one that others can connect to."""
+    try:
+        split_advertised(value) if advertised else split_address(value)
+    except ValueError as error:
+        raise ConfigError(name, f"{_show(value)} {error}") from error
 
 
 def check_host(name: str, value: str) -> None:
     """Accept a name or an IP address, with brackets or without."""
-    host = value.removeprefix("[").removesuffix("]")
-    with contextlib.suppress(ValueError):
-        ipaddress.ip_address(host)
-        return
-    if ":" in host or "/" in host:
+    if not is_host(value):
         raise ConfigError(name, f"{_show(value)} is not a host without a port")
 
 

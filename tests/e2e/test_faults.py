@@ -175,7 +175,7 @@ def test_a_node_of_another_cluster_takes_no_part(cluster: Cluster, tmp_path: Pat
         ),
         (
             'node_id = 1\ndata_dir = "d"\npeer_address = "0.0.0.0:7411"\n',
-            "{path}, line 3: peer_address: 0.0.0.0:7411 is no address to connect to: name this host, and set "
+            "{path}, line 3: peer_address: '0.0.0.0:7411' is no address to connect to: name this host, and set "
             'listen_host = "0.0.0.0"',
         ),
         (

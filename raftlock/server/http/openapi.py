@@ -331,9 +331,9 @@ def document() -> dict[str, Any]:
             ),
             "/healthz": _get("Healthz: the process lives", _answers("Health")),
             "/readyz": _get("Readyz: requests are served", _answers("Health", 503)),
-            "/statusz": _get("Statusz: this node in one object", _answers("Status")),
+            "/statusz": _get("Statusz: this node in one object", _answers("Status", 403)),
             "/metrics": _get("Metrics", plain | {k: v for k, v in _answers("Health", 404).items() if k != "200"}),
-            "/api/v1/openapi.json": _get("Document", _answers("Health")),
+            "/api/v1/openapi.json": _get("Document", _answers("Health", 403)),
         },
         "components": {
             "schemas": SCHEMAS,

@@ -15,9 +15,11 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from raftlock.server.files import http_connections_max
+from raftlock.server.http.bodies import show
 from raftlock.server.http.gateway import Gateway
 from raftlock.server.http.guard import Guards
 from raftlock.server.http.health import NodeHandlers
+from raftlock.server.http.hosts import HostCheck
 from raftlock.server.http.lane import NotServed
 from raftlock.server.http.locks import CALLER, LockHandlers, caller_of, not_served
 from raftlock.server.http.problems import Problem
@@ -28,6 +30,7 @@ from raftlock.server.samples import node_samples
 from raftlock.telemetry import logs
 from raftlock.telemetry.exposition import Exposition, Samples
 from raftlock.telemetry.histogram import DURATION_US, Histogram
+from raftlock.transport.connections import address_text
 from raftlock_wire.limits import (
     HTTP_BODY_SIZE_MAX,
     HTTP_IDLE_TIMEOUT_S,
@@ -79,6 +82,7 @@ class HttpServer:
             handler_cancellation=True,
             shutdown_timeout=STOP_TIMEOUT_S,
         )
+        self._hosts = HostCheck(node.config)
         self._guards: Guards | None = None
         self._socket: Listener | None = None
         self._in_progress = 0
@@ -102,11 +106,9 @@ class HttpServer:
             refused,
             http_connections_max(tls=bool(self._node.config.tls_cert)),
         )
-        host, _, port = self._node.config.http_address.rpartition(":")
         self._socket = await listen(
             "http_address",
-            host.strip("[]"),
-            int(port),
+            *self._node.config.listeners["http_address"],
             self._guards.incoming,
             tls=self._node.certificates.for_clients,
             refused=self._without_tls,
@@ -158,6 +160,7 @@ class HttpServer:
 
     async def _answer(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
+            self._check_host(request)
             # Health and metrics answer also then.
             busy = self._in_progress + self._gateway.withdrawals
             if busy > HTTP_REQUESTS_MAX and request.path.startswith("/api/"):
@@ -173,6 +176,15 @@ class HttpServer:
             return as_response(not_served(error), request[REQUEST_ID])
         except web.HTTPException as error:
             return as_response(_problem_of(error, request), request[REQUEST_ID])
+
+    def _check_host(self, request: web.Request) -> None:
+        host = request.headers.get("Host", "")
+        if self._hosts.allows(host, request.path, has_key="Authorization" in request.headers):
+            return
+        why = f"Host: this node does not answer to {show(host)}; add the name to its http_hosts"
+        address = "unknown" if request.transport is None else address_text(request.transport)
+        self._node.complaints.say("http_refused", address=address, reason="host", why=why)
+        raise Problem("forbidden", why, field="Host")
 
     # what is counted
 

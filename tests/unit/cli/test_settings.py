@@ -19,12 +19,9 @@ def check(*flags: str, env: dict[str, str] | None = None) -> str:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        (
-            "audit = true\n",
-            'line 1: audit: true is not one of on, off: write "on", with the quotes',
-        ),
-        ("# audit\n\nhttp = false\n", 'line 3: http: false is not one of on, off: write "off"'),
-        ("log_level = true\n", "line 1: log_level: True is not text"),
+        ("# audit\n\nhttp = 2\n", "line 3: http: 2 is not one of on, off"),
+        ("log_level = true\n", "line 1: log_level: True is not one of debug, info"),
+        ("LOG_LEVEL = 'info'\n", "line 1: LOG_LEVEL: is not a field; did you mean log_level?"),
         (
             "data_directory = 'x'\n",
             "line 1: data_directory: is not a field; did you mean data_dir?",
@@ -120,3 +117,57 @@ def test_the_help_says_that_a_number_s_default_is_0() -> None:
 
     assert "from 0 to 36500; default: 0." in shown
     assert "may do everything. The same on every node. Text; default: none." in shown
+
+
+@pytest.mark.parametrize("command", ["server", "config check"])
+def test_a_node_that_would_let_anybody_in_does_not_start(tmp_path: Path, command: str) -> None:
+    """It exits with 2, which systemd does not restart, names the remedies, and creates nothing."""
+    node = ["--node-id", "1", "--data-dir", str(tmp_path / "data"), "--client", "192.0.2.1:7401"]
+
+    result = CliRunner().invoke(main, [*command.split(), *node])
+
+    assert (result.exit_code, list(tmp_path.iterdir())) == (2, [])
+    assert "without authentication (client port 192.0.2.1:7401)" in result.stderr
+    assert "Set access or tls_client_ca to authenticate clients. If you trust" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("flags", "variable", "line", "code"),
+    [
+        (["--insecure"], "", "", 0),
+        ([], "1", "", 0),
+        ([], "", "insecure = true", 0),
+        ([], "", "insecure = false", 2),
+        ([], "false", "insecure = true", 2),
+        (["--insecure=off"], "true", "", 2),
+        ([], "maybe", "", 2),
+    ],
+)
+def test_insecure_is_a_flag_a_variable_or_a_field(
+    tmp_path: Path, flags: list[str], variable: str, line: str, code: int
+) -> None:
+    """With the usual precedence, and only a yes counts."""
+    path = tmp_path / "a.toml"
+    path.write_text(f"node_id = 1\ndata_dir = 'x'\nlisten_host = '0.0.0.0'\n{line}\n")
+    command = ["config", "check", *flags, "--config", str(path)]
+
+    result = CliRunner().invoke(main, command, env={"RAFTLOCK_INSECURE": variable})
+
+    assert result.exit_code == code, result.output
+
+
+@pytest.mark.parametrize(
+    ("data", "says"),
+    [("", "is empty"), ("~/dev", "there is data in"), ("file", "is not a directory")],
+)
+def test_dev_reads_its_directory_as_a_node_does(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, data: str, says: str
+) -> None:
+    """It starts no cluster in the current directory by accident, nor a second one beside the data of the first."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "~/dev/node-1").mkdir(parents=True)
+    (tmp_path / "file").touch()
+
+    result = CliRunner().invoke(main, ["dev", f"--data={data}"], env={"HOME": str(tmp_path)})
+
+    assert (result.exit_code, says in result.stderr) == (2, True)

@@ -7,6 +7,7 @@ import yaml
 from deploy.engine import ROOT
 
 DATA = "/var/lib/raftlock"
+SERVICES = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
 
 
 def places(service: dict[str, Any]) -> list[str]:
@@ -18,6 +19,20 @@ def places(service: dict[str, Any]) -> list[str]:
 
 def test_no_service_leaves_a_nameless_volume_behind() -> None:
     """The image declares a volume: an engine makes one for each container that mounts nothing there, and `down` keeps it."""
-    services = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
+    assert {name for name, service in SERVICES.items() if places(service) != [DATA]} == set()
 
-    assert {name for name, service in services.items() if places(service) != [DATA]} == set()
+
+def test_one_service_builds_the_image_and_none_pulls_it() -> None:
+    """Parallel builds of one tag fail, and a pull would fetch whatever a registry has under that name."""
+    builders = [name for name, service in SERVICES.items() if "build" in service]
+    sources = {(service["image"], service["pull_policy"]) for service in SERVICES.values()}
+
+    assert (builders, sources) == (["n1"], {("raftlock", "never")})
+
+
+def test_the_nodes_are_insecure_explicitly_and_published_on_loopback() -> None:
+    """The image listens on all interfaces, so they would not start otherwise."""
+    nodes = [service for service in SERVICES.values() if "ports" in service]
+
+    assert [node["environment"]["RAFTLOCK_INSECURE"] for node in nodes] == ["true"] * 3
+    assert {port.split(":")[0] for node in nodes for port in node["ports"]} == {"127.0.0.1"}

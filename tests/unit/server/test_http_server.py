@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
+from raftlock.server.complaints import Complaints
+from raftlock.server.config import ServerConfig, config_from
 from raftlock.server.http import guard
 from raftlock.server.http.server import HttpServer
 from raftlock.server.meter import Meter
@@ -28,10 +30,9 @@ class BrokenNode:
     runner = None
     shipping = None
 
-    def __init__(self, port: int, metrics: str) -> None:
-        self.config = SimpleNamespace(
-            metrics=metrics, http_address=f"127.0.0.1:{port}", node_id=1, tls_cert=""
-        )
+    def __init__(self, config: ServerConfig) -> None:
+        self.config = config
+        self.complaints = Complaints()
         self.store = SimpleNamespace(cluster_id="c")
         self.certificates = SimpleNamespace(for_clients=lambda: None, ends_s={})
         self.driver = None
@@ -45,9 +46,10 @@ class BrokenNode:
 class Server:
     """A server, and a client of a few lines."""
 
-    def __init__(self, metrics: str = "on", kind: type[BrokenNode] = BrokenNode) -> None:
+    def __init__(self, kind: type[BrokenNode] = BrokenNode, **settings: str) -> None:
         (self._port,) = free_ports(1)
-        self.node = kind(self._port, metrics)
+        own = {"node_id": 1, "data_dir": "unused", "http_address": f"127.0.0.1:{self._port}"}
+        self.node = kind(config_from({**own, **settings}))
         self.http = HttpServer(self.node)  # type: ignore[arg-type]
 
     async def send(self, data: str) -> tuple[int, dict[str, str], Any]:
@@ -58,17 +60,19 @@ class Server:
             head = (await reader.readuntil(b"\r\n\r\n")).decode().splitlines()
             headers = dict(line.lower().split(": ", 1) for line in head[1:] if line)
             body = await reader.readexactly(int(headers["content-length"]))
-            if int(head[0].split()[1]) == 500 or "host: x" not in data:
+            if int(head[0].split()[1]) == 500 or "host: " not in data:
                 headers["closed"] = str(await reader.read() == b"")
         writer.close()
         is_json = "json" in headers["content-type"]
         return int(head[0].split()[1]), headers, json.loads(body) if is_json else body.decode()
 
-    async def ask(self, method: str, path: str, body: str = "", **more: str) -> Any:
+    async def ask(
+        self, method: str, path: str, body: str = "", host: str = "x", **more: str
+    ) -> Any:
         """Send a request."""
         headers = {"content-type": "application/json", **more, "content-length": str(len(body))}
         lines = "".join(f"{name.replace('_', '-')}: {value}\r\n" for name, value in headers.items())
-        return await self.send(f"{method} {path} HTTP/1.1\r\nhost: x\r\n{lines}\r\n{body}")
+        return await self.send(f"{method} {path} HTTP/1.1\r\nhost: {host}\r\n{lines}\r\n{body}")
 
 
 @pytest_asyncio.fixture
@@ -134,7 +138,7 @@ async def test_what_is_refused_is_a_problem(
 
 async def test_metrics_that_are_off_are_not_found() -> None:
     """`metrics = "off"`: the path is a 404 that says why."""
-    off = Server("off")
+    off = Server(metrics="off")
     await off.http.start()
     status, _, problem = await off.ask("GET", "/metrics")
     await off.http.stop()
@@ -177,11 +181,24 @@ async def test_a_page_in_a_browser_changes_no_lock(server: Server) -> None:
     assert (status, problem["outcome"]) == (403, "refused")
 
 
+@pytest.mark.parametrize("path", ["/statusz", "/api/v1/locks", "/api/v1/locks/r", "/api/v1/audit"])
+async def test_a_rebound_page_reads_nothing(
+    server: Server, caplog: pytest.LogCaptureFixture, path: str
+) -> None:
+    """Its Host gives it away, and a made-up key does not help it. The refusal is logged."""
+    status, _, problem = await server.ask(
+        "GET", path, host="evil.example.com:7421", authorization="Bearer x"
+    )
+
+    assert (status, problem["field"]) == (403, "Host")
+    assert [vars(record)["fields"]["reason"] for record in caplog.records] == ["host"]
+
+
 class Listening(BrokenNode):
     """A node that keeps what a lane says, and ends the conversation then."""
 
-    def __init__(self, port: int, metrics: str) -> None:
-        super().__init__(port, metrics)
+    def __init__(self, config: ServerConfig) -> None:
+        super().__init__(config)
         self.heard: list[Any] = []
 
     def attach(self, port: Any) -> str:

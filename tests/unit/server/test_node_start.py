@@ -114,6 +114,28 @@ async def test_a_bootstrap_that_fails_halfway_ends_the_node(
 
 
 @pytest.mark.usefixtures("_collector")
+async def test_a_node_warns_once_of_addresses_that_it_does_not_listen_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A node on a copied directory has the membership of the original, and would send clients there."""
+    node, command = a_node(tmp_path)
+
+    async def bootstrapped(_: HttpServer) -> None:
+        assert node.bootstrap(command) == ""
+        await asyncio.sleep(0)
+        await node.stop()
+
+    monkeypatch.setattr(HttpServer, "start", bootstrapped)
+    await node.run()
+
+    logged = [vars(record) for record in caplog.records]
+    assert [line["fields"] for line in logged if line["event"] == "address_differs"] == [
+        {"port": "client", "advertised": "127.0.0.1:2", "listening": node.config.client_address},
+        {"port": "peer", "advertised": "127.0.0.1:1", "listening": node.config.peer_address},
+    ]
+
+
+@pytest.mark.usefixtures("_collector")
 def test_a_damaged_audit_is_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What keeps a node from starting names the directory, as for the log."""
     damaged = AuditDamaged(file="audit/1.seg", offset=3, problem="torn")
