@@ -4,7 +4,7 @@ It owns the fields' names on HTTP and what each may be. Raises Problem with the 
 """
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote_to_bytes
 
@@ -20,12 +20,23 @@ NAME = f"text of 1 to {limits.RESOURCE_SIZE_MAX} bytes of UTF-8"
 OWNER = f"text of 1 to {limits.OWNER_SIZE_MAX} bytes of UTF-8"
 REASON = f"text of 1 to {limits.REASON_SIZE_MAX} bytes of UTF-8; the audit keeps it"
 TTL = f"seconds, a number from {limits.TTL_MS_MIN / 1_000} to {limits.TTL_MS_MAX // 1_000}"
-WAIT = f"seconds, a number from 0 to {limits.HTTP_WAIT_S_MAX}; only with blocking"
+WAIT = f"seconds, a number from 0 to {limits.HTTP_WAIT_S_MAX}"
 TOKEN = f"a whole number from 1 to {limits.NUMBER_MAX}"
 METADATA = f"an object of at most {limits.METADATA_KEYS_MAX} texts, {limits.METADATA_SIZE_MAX} bytes in all"
 LIMIT = f"a whole number from 1 to {limits.LIST_PAGE_MAX}"
 IDEMPOTENCY_KEY = f"1 to {limits.HTTP_IDEMPOTENCY_KEY_SIZE_MAX} printable ASCII characters"
 BOOLEAN = "true or false"
+
+ACQUIRE_FIELDS = ("resourceId", "ttl", "clientId", "blocking", "timeout", "metadata")
+GRANT_FIELDS = ("resourceId", "lockToken")
+ENDING_FIELDS = ("resourceId", "lockToken", "reason", "now")
+ANSWER_FIELDS = (
+    "success", "lockId", "expiresAt", "expiresInMs", "state", "session", "acquiredAt", "principal",
+    "clientAddress", "waiters", "ageMs",
+)  # fmt: skip
+"""What only the answers that describe a lock have."""
+KNOWN_FIELDS = frozenset((*ACQUIRE_FIELDS, *ENDING_FIELDS, *ANSWER_FIELDS))
+"""Any body may have these: callers use one record for all requests, or send an answer back."""
 
 
 class Order(NamedTuple):
@@ -92,7 +103,7 @@ def _no_constant(name: str) -> Any:
 
 def acquire_order(body: Mapping[str, Any]) -> Order:
     """Read the body of an acquire."""
-    only(body, ("resourceId", "ttl", "clientId", "blocking", "timeout", "metadata"))
+    body = _given(body, ACQUIRE_FIELDS)
     resource = _text(body, "resourceId", limits.RESOURCE_SIZE_MAX, NAME)
     owner = _text(body, "clientId", limits.OWNER_SIZE_MAX, OWNER)
     ttl_ms = _milliseconds(body, "ttl", limits.TTL_MS_MIN, limits.TTL_MS_MAX, TTL)
@@ -100,10 +111,8 @@ def acquire_order(body: Mapping[str, Any]) -> Order:
     if type(blocking) is not bool:
         raise bad_field("blocking", f"{show(blocking)} is neither", BOOLEAN)
     wait_ms = 0
-    if "timeout" in body:
+    if blocking and "timeout" in body:
         wait_ms = _milliseconds(body, "timeout", 0, limits.HTTP_WAIT_S_MAX * 1_000, WAIT)
-        if not blocking and wait_ms:
-            raise bad_field("timeout", "it says how long to wait, and blocking is not true", WAIT)
     elif blocking:
         wait_ms = WAIT_S_DEFAULT * 1_000
     return Order(resource, owner, ttl_ms, wait_ms, _metadata(body))
@@ -111,14 +120,17 @@ def acquire_order(body: Mapping[str, Any]) -> Order:
 
 def grant(body: Mapping[str, Any]) -> Grant:
     """Read the body of a renew, a release or a check."""
-    only(body, ("resourceId", "lockToken"))
+    body = _given(body, GRANT_FIELDS)
     token = _token(body)
     return Grant(_text(body, "resourceId", limits.RESOURCE_SIZE_MAX, NAME), token)
 
 
 def ending(body: Mapping[str, Any]) -> Ending:
     """Read the body of a force-release."""
-    only(body, ("resourceId", "lockToken", "reason", "now"))
+    body = _given(body, ENDING_FIELDS)
+    if "lockId" in body and "lockToken" not in body:
+        # The caller means one grant. Ignoring lockId would end whichever grant holds the lock now.
+        raise bad_field("lockToken", "it is missing, and lockId does not replace it", TOKEN)
     token = _token(body) if "lockToken" in body else None
     resource = _text(body, "resourceId", limits.RESOURCE_SIZE_MAX, NAME)
     reason = _text(body, "reason", limits.REASON_SIZE_MAX, REASON)
@@ -150,6 +162,9 @@ def page(query: Mapping[str, str]) -> Page:
     """Read the query of a list."""
     only(query, ("prefix", "owner", "cursor", "limit", "stale"))
     if "prefix" in query and "owner" in query:
+        # A form or a template sends its unused parameters empty.
+        query = {name: text for name, text in query.items() if text}
+    if "prefix" in query and "owner" in query:
         raise bad_field("owner", "a list is by prefix or by owner, not by both", OWNER)
     by = ListBy.OWNER if "owner" in query else ListBy.PREFIX
     what = query.get("owner", query.get("prefix", ""))
@@ -157,7 +172,7 @@ def page(query: Mapping[str, str]) -> Page:
     check_text(what, name, limits.RESOURCE_SIZE_MAX, NAME, low=0)
     cursor = query.get("cursor", "")
     check_text(cursor, "cursor", limits.CURSOR_SIZE_MAX, "the cursor of the page before", low=0)
-    text = query.get("limit", str(LIST_LIMIT_DEFAULT))
+    text = query.get("limit") or str(LIST_LIMIT_DEFAULT)
     if not (text.isascii() and text.isdigit() and len(text) <= 4):
         raise bad_field("limit", f"{show(text)} is not allowed", LIMIT)
     if not 1 <= int(text) <= limits.LIST_PAGE_MAX:
@@ -168,9 +183,9 @@ def page(query: Mapping[str, str]) -> Page:
 def stale(query: Mapping[str, str]) -> bool:
     """Return whether a query allows an answer of this node's own state."""
     text = query.get("stale", "false")
-    if text not in ("true", "false"):
+    if text.lower() not in ("true", "false"):
         raise bad_field("stale", f"{show(text)} is neither", BOOLEAN)
-    return text == "true"
+    return text.lower() == "true"
 
 
 def idempotency_key(header: str | None) -> str | None:
@@ -200,11 +215,18 @@ def bearer(header: str | None) -> str | None:
 # fields
 
 
-def only(body: Mapping[str, Any], known: tuple[str, ...]) -> None:
+def only(names: Iterable[str], known: tuple[str, ...]) -> None:
     """Refuse fields that are not known."""
-    for name in body:
+    for name in names:
         if name not in known:
             raise bad_field(_show_name(name), "it is not a field here", ", ".join(known))
+
+
+def _given(body: Mapping[str, Any], applicable: tuple[str, ...]) -> dict[str, Any]:
+    """Return the fields that are not null. Refuse a name that the API does not have: it is probably misspelt."""
+    given = {name: value for name, value in body.items() if value is not None}
+    only([name for name in given if name not in KNOWN_FIELDS], applicable)
+    return given
 
 
 def _present(body: Mapping[str, Any], field: str, allowed: str) -> Any:
@@ -259,6 +281,7 @@ def _metadata(body: Mapping[str, Any]) -> dict[str, str] | None:
         return None
     if type(value) is not dict or len(value) > limits.METADATA_KEYS_MAX:
         raise bad_field("metadata", f"{show(value)} is not allowed", METADATA)
+    value = {key: text for key, text in value.items() if text is not None}
     for key, text in value.items():
         if type(text) is not str or _size(key) is None or _size(text) is None:
             raise bad_field("metadata", f"{show(key)}: {show(text)} is not allowed", METADATA)

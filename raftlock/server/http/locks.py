@@ -38,7 +38,8 @@ class LockHandlers:
         router.add_post(f"{PREFIX}/check", self.check)
         router.add_post(f"{PREFIX}/force-release", self.force_release)
         router.add_get(PREFIX, self.list)
-        router.add_get(f"{PREFIX}/{{resource:.+}}", self.get)
+        # Not `.+`, which matches no line break.
+        router.add_get(PREFIX + r"/{resource:[\s\S]+}", self.get)
 
     async def acquire(self, request: web.Request) -> web.Response:
         """POST …/acquire."""

@@ -3,6 +3,7 @@
 from typing import Any
 
 from raftlock.audit.names import OPERATIONS
+from raftlock.server.http.bodies import KNOWN_FIELDS
 from raftlock.server.http.problems import KINDS, URN
 from raftlock.server.samples import package_version
 from raftlock_wire import limits
@@ -38,6 +39,20 @@ def _object(properties: dict[str, Any], *, optional: tuple[str, ...] = ()) -> di
         "properties": properties,
         "required": [name for name in properties if name not in optional],
         "additionalProperties": False,
+    }
+
+
+def _body(properties: dict[str, Any], *, optional: tuple[str, ...] = ()) -> dict[str, Any]:
+    """Describe a request body, in which null means absent and the API's other fields are ignored."""
+    nullable = {
+        name: {**schema, "type": [schema["type"], "null"]} if name in optional else schema
+        for name, schema in properties.items()
+    }
+    ignored = "|".join(sorted(KNOWN_FIELDS - properties.keys()))
+    return {
+        **_object(nullable, optional=optional),
+        "patternProperties": {f"^({ignored})$": {"description": "Ignored here."}},
+        "additionalProperties": {"type": "null"},
     }
 
 
@@ -79,7 +94,7 @@ _RECORD = {
 }
 
 SCHEMAS: dict[str, Any] = {
-    "Acquire": _object(
+    "Acquire": _body(
         {
             "resourceId": _NAME,
             "clientId": _OWNER,
@@ -89,13 +104,17 @@ SCHEMAS: dict[str, Any] = {
                 "type": "number",
                 "minimum": 0,
                 "maximum": limits.HTTP_WAIT_S_MAX,
-                "description": "Seconds to wait; only with blocking, then 30 if left out.",
+                "description": "Seconds to wait, 30 if left out. Ignored unless blocking is true.",
             },
-            "metadata": _METADATA,
+            "metadata": {
+                **_METADATA,
+                "type": "object",
+                "additionalProperties": {"type": ["string", "null"]},
+            },
         },
         optional=("blocking", "timeout", "metadata"),
     ),
-    "Grant": _object({"resourceId": _NAME, "lockToken": _TOKEN}),
+    "Grant": _body({"resourceId": _NAME, "lockToken": _TOKEN}),
     "Granted": _object(
         {
             "success": {"const": True},
@@ -107,7 +126,7 @@ SCHEMAS: dict[str, Any] = {
         }
     ),
     "Released": _object({"success": {"const": True}, "released": {"type": "boolean"}}),
-    "Ending": _object(
+    "Ending": _body(
         {
             "resourceId": _NAME,
             "lockToken": {
@@ -293,7 +312,7 @@ _RESOURCE = {
     "in": "path",
     "required": True,
     "schema": _NAME,
-    "description": "Percent-encoded.",
+    "description": "Percent-encoded. Most HTTP clients drop the names . and .. from a path: list those by prefix.",
 }
 
 

@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+import jsonschema
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -10,6 +11,7 @@ from hypothesis import strategies as st
 from raftlock.server.http import bodies
 from raftlock.server.http.bodies import Ending, Grant, Order, Page
 from raftlock.server.http.locks import answer
+from raftlock.server.http.openapi import SCHEMAS
 from raftlock.server.http.problems import Problem, bad_field
 from raftlock_wire.messages import ListBy, Op, check_request
 
@@ -61,7 +63,6 @@ def test_an_acquire_as_people_write_it() -> None:
         ("ttl", float("inf")),
         ("ttl", float("nan")),
         ("blocking", 1),
-        ("timeout", 5),
         ("metadata", {"a": 1}),
         ("metadata", {"\udfff": "x"}),
         ("metadata", {"a": "x" * 1_025}),
@@ -73,6 +74,50 @@ def test_an_acquire_as_people_write_it() -> None:
 def test_a_wrong_field_is_named(field: str, value: Any) -> None:
     """The refusal names the field that is wrong, and what is allowed."""
     assert field_refused({**ACQUIRE, field: value}) == field
+
+
+PLAIN = Order("order:1", "me", 30_000, 0, None)
+NULLS = dict.fromkeys(("blocking", "timeout", "metadata", "lockToken", "now", "comment"))
+GRANTED = {"success": True, "lockToken": 7, "lockId": "order:1#7", "ttl": 30.0, "expiresAt": 1, "expiresInMs": 1}  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("schema", "more", "meant"),
+    [
+        ("Acquire", {"blocking": False, "timeout": 10}, PLAIN),
+        ("Acquire", {"timeout": 10, "lockToken": 0, "reason": ""}, PLAIN),
+        ("Acquire", NULLS, PLAIN),
+        ("Acquire", {"blocking": True, "timeout": None}, PLAIN._replace(wait_ms=30_000)),
+        ("Acquire", {"metadata": {"a": "b", "c": None}}, PLAIN._replace(metadata={"a": "b"})),
+        ("Grant", {**NULLS, **GRANTED}, Grant("order:1", 7)),
+        ("Ending", {**NULLS, "reason": "why"}, Ending("order:1", None, "why", False)),
+        ("Ending", {**GRANTED, "reason": "why"}, Ending("order:1", 7, "why", False)),
+    ],
+)
+def test_null_is_absent_and_what_does_not_apply_is_ignored(
+    schema: str, more: dict[str, Any], meant: object
+) -> None:
+    """In every body, and the OpenAPI document allows the same."""
+    read = {"Acquire": bodies.acquire_order, "Grant": bodies.grant, "Ending": bodies.ending}[schema]
+    body = {**ACQUIRE, **more}
+
+    assert read(body) == meant
+    jsonschema.validate(body, SCHEMAS[schema])
+
+
+@pytest.mark.parametrize("schema", ["Granted", "Lock"])
+def test_an_answer_may_be_sent_back(schema: str) -> None:
+    """Every field that the document lists for a lock is taken in a request."""
+    body = {**dict.fromkeys(SCHEMAS[schema]["properties"], 7), "resourceId": "r"}
+
+    assert bodies.grant(body) == Grant("r", 7)
+
+
+def test_unused_parameters_of_a_list_may_be_empty() -> None:
+    """As a form sends them; `True` is how Python's HTTP clients write a boolean."""
+    query = bodies.query_of("prefix=&owner=me&cursor=&limit=&stale=True")
+
+    assert bodies.page(query) == Page(ListBy.OWNER, "me", "", 100, True)
 
 
 @pytest.mark.parametrize("field", ["resourceId", "ttl", "clientId"])
@@ -184,7 +229,6 @@ def test_a_page_of_a_list() -> None:
         ({"limit": "0"}, "limit"),
         ({"limit": "1001"}, "limit"),
         ({"limit": "\u0661"}, "limit"),
-        ({"limit": ""}, "limit"),
         ({"stale": "yes"}, "stale"),
         ({"prefix": "a", "owner": "b"}, "owner"),
         ({"cursor": "x" * 1_025}, "cursor"),
@@ -241,7 +285,8 @@ def test_a_force_release_as_people_write_it() -> None:
         ({"reason": "x" * 1_025}, "reason"),
         ({"reason": 7}, "reason"),
         ({"lockToken": 0}, "lockToken"),
-        ({"lockToken": None}, "lockToken"),
+        ({"lockId": "a#7"}, "lockToken"),
+        ({"token": 7}, "token"),
         ({"now": "yes"}, "now"),
         ({"mode": "now"}, "mode"),
         ({"resourceId": ""}, "resourceId"),

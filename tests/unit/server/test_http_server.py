@@ -3,10 +3,12 @@
 import asyncio
 import json
 import logging
+import string
 import time
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 import pytest_asyncio
@@ -272,6 +274,22 @@ async def test_the_resource_is_what_follows_the_path(path: str) -> None:
     await server.http.stop()
 
     assert server.node.heard[1][2] == "a/b/c"  # type: ignore[attr-defined]
+
+
+async def test_every_name_works_in_a_path() -> None:
+    """Punctuation alone, all of ASCII in one name, the operations' names, and what URLs give a meaning to."""
+    names = [*string.punctuation, *string.whitespace, "a\n", "".join(map(chr, range(128)))]
+    names += ["acquire", "force-release", "..", "../x", "a/./b", "//", "%2F", "\u2028", "😀" * 128]
+    server = Server(kind=Listening)
+    await server.http.start()
+    asked = []
+    for name in names:
+        server.node.heard.clear()  # type: ignore[attr-defined]
+        await server.ask("GET", "/api/v1/locks/" + quote(name, safe=""))
+        asked += [request[2] for request in server.node.heard[1:]]  # type: ignore[attr-defined]
+    await server.http.stop()
+
+    assert asked == names
 
 
 async def test_a_body_behind_its_answer_is_no_new_request(
