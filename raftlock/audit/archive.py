@@ -1,6 +1,6 @@
 """Whether what was shipped is whole: each object's hash, each manifest, the chain of both, nothing missing or added.
 
-It reads everything through a Tier. It must not write.
+It reads through a Tier, and reports what it left unread. It must not write.
 """
 
 from bisect import bisect_right
@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from raftlock.audit.compare import difference
 from raftlock.audit.format import HEADER_SIZE, AuditDamaged, decode_header
 from raftlock.audit.manifest import (
     CLUSTER_KEY,
@@ -22,12 +23,13 @@ from raftlock.audit.manifest import (
     key_of,
     manifest_day,
     manifest_key,
+    parse_key,
     shipped,
 )
 from raftlock.audit.parquet import Origin, encode_segment, hours_of, origin_of, read_schema
 from raftlock.audit.reader import Directory
-from raftlock.audit.store_gaps import Gap, decode_gap, noted_gaps
-from raftlock.audit.tiers import Tier, sha256_of
+from raftlock.audit.store_gaps import GAPS, Gap, decode_gap, noted_gaps, parse_gap_key
+from raftlock.audit.tiers import HIDDEN, NO_CHANGES, Frozen, Listed, Tier, sha256_of
 
 
 @dataclass(slots=True)
@@ -48,7 +50,16 @@ class ArchiveReport:
     late: int = 0
     """Objects of what a manifest says is lost, or from before the first: they came while it was written. No damage."""
     compared: int = 0
-    """Segments of a node that were compared byte by byte."""
+    """Segments of a node whose objects hold the same records."""
+    not_compared: int = 0
+    """Segments of a node whose objects are frozen or not in the store."""
+    cold: int = 0
+    """Objects in a cold storage class that were not downloaded: checked by name and size only."""
+    cold_size: int = 0
+    frozen: int = 0
+    """Objects that were to be read, but need a restore first: checked by name and size only."""
+    versions_listed: bool = True
+    """False if the store denied that: objects behind delete markers may have gone unnoticed."""
     gaps: list[Gap] = field(default_factory=list)
     """What is missing and was given up, each with the indexes of its hole: no damage."""
     problems: list[tuple[str, str]] = field(default_factory=list)
@@ -60,21 +71,32 @@ def verify_archive(
     *,
     since: str = "",
     anchor: str = "",
+    cold: bool = False,
     look: Callable[[str], None] = lambda _: None,
 ) -> ArchiveReport:
     """Verify everything, the oldest first; go on behind damage, so that all of it is named.
 
     `since`: objects of days before it are not looked for (they expired). `anchor`: a digest noted earlier, which must
-    be one of the chain's. `look` is told each key. Raise TierUnavailable or TierRefused.
+    be one of the chain's. `cold`: download objects in cold storage classes too. `look` is told each key. Raise TierUnavailable or TierRefused.
     """
     report = ArchiveReport()
-    manifests = _manifests(tier, report, anchor)
-    objects = [one for one in shipped(tier.list(RECORDS)) if one.day >= since]
+    after = f"{RECORDS}day={since}" if since else ""
+    manifests, unread = _manifests(tier, report, anchor)
+    objects = shipped(tier.list(RECORDS, after=after))
+    hidden, overwritten = _versions(tier, after, report)
     named = {item.key: item for m in manifests if m.day >= since for item in m.objects}
-    late = _compare_names(objects, named, report, manifests)
+    late = _compare_names(objects, named, report, manifests, unread)
     notes = _gaps(tier, manifests, report)
+    # A hidden object is also missing from the listing: name it once, with the cause.
+    others = [problem for problem in report.problems if problem[0] not in hidden]
+    report.problems = [*((key, HIDDEN) for key in sorted(hidden)), *others]
+    report.objects, report.size = len(objects), sum(one.size for one in objects)
     origins: dict[str, Origin] = {}
     for one in objects:
+        if one.cold and not cold and one.key not in overwritten:
+            report.cold += 1
+            report.cold_size += one.size
+            continue
         look(one.key)
         origin = _object(tier, one, named.get(one.key), report)
         if origin is not None:
@@ -87,12 +109,10 @@ def verify_archive(
 
 
 def compare_with_node(tier: Tier, directory: Directory, report: ArchiveReport) -> None:
-    """Compare what was shipped with a node's segments: made again from each, an object must be the same bytes.
-
-    Objects by another version of the writer must say that they are of the same segment.
-    """
+    """Compare a node's segments with their objects, in whatever storage class: both must hold the same records."""
     there = shipped(tier.list(RECORDS))
     keys = {one.key for one in there}
+    wrong = {key for key, _ in report.problems}
     for first, last, name in directory.segments():
         key = ""
         try:
@@ -104,54 +124,100 @@ def compare_with_node(tier: Tier, directory: Directory, report: ArchiveReport) -
                 if at and there[at - 1].last >= first:
                     problem = f"this node has {key} of these indexes"
                     report.problems.append((there[at - 1].key, problem))
+                else:
+                    report.not_compared += 1
                 continue
-            _, ours = encode_segment(data, file=name)
             theirs = tier.read(key)
-            report.compared += 1
-            if theirs != ours and _writer(theirs, key) == _writer(ours, key):
-                report.problems.append((key, "it is not what this node's segment gives"))
+            _, ours = encode_segment(data, file=name)
+        except Frozen:
+            report.not_compared += 1
+            continue
         except FileNotFoundError:
             # Deleted meanwhile: on the node by its limits, or in the store by its rules.
             continue
         except AuditDamaged as damage:
             report.problems.append((key or name, damage.problem))
+            continue
+        if key in wrong and theirs != ours:
+            # Reported already, and not parsed: pyarrow ends the process on some damaged footers.
+            continue
+        if differs := difference(theirs, ours, key=key):
+            report.problems.append((key, f"it is not what this node's segment gives: {differs}"))
+        else:
+            report.compared += 1
 
 
-def _writer(data: bytes, key: str) -> str:
-    return origin_of(read_schema(data, file=key), file=key).writer
+def _versions(tier: Tier, after: str, report: ArchiveReport) -> tuple[set[str], set[str]]:
+    """Return the keys behind delete markers and the overwritten records, and report overwritten manifests.
+
+    Object Lock protects versions, not names: anybody who may write can cover an object with a marker or a new version.
+    """
+    listings = [tier.changes(RECORDS, after=after), tier.changes(MANIFESTS), tier.changes(GAPS)]
+    report.versions_listed = None not in listings
+    records, manifests, gaps = (listing or NO_CHANGES for listing in listings)
+    for key, read_first in manifests.overwritten.items():
+        if key in manifests.hidden:
+            continue
+        try:
+            if read_first() != tier.read(key):
+                report.problems.append((key, "it was overwritten: its first version differs"))
+        except Frozen:
+            report.problems.append((key, "it was overwritten, and a version of it is frozen"))
+    hidden = {key for key in records.hidden if parse_key(Listed(key, 0))}
+    hidden |= {key for key in manifests.hidden if manifest_day(key)}
+    hidden |= {key for key in gaps.hidden if parse_gap_key(Listed(key, 0))}
+    return hidden, set(records.overwritten)
 
 
-def _manifests(tier: Tier, report: ArchiveReport, anchor: str) -> list[Manifest]:
-    """Return the manifests, having checked that each follows the one before."""
+def _read_json(tier: Tier, key: str, report: ArchiveReport) -> bytes | None:
+    """Read a manifest or a note. A frozen one is a problem: other objects cannot be checked without it."""
+    try:
+        return tier.read(key)
+    except Frozen:
+        problem = "it is frozen: restore it, and keep lifecycle rules to records/"
+        report.problems.append((key, problem))
+        return None
+
+
+def _manifests(tier: Tier, report: ArchiveReport, anchor: str) -> tuple[list[Manifest], set[str]]:
+    """Return the manifests, having checked that each follows the one before, and the keys of frozen ones."""
     found: list[Manifest] = []
+    unread: set[str] = set()
     digests: set[str] = set()
+    previous: str | None = NO_MANIFEST
     last: int | None = None
     for listed in tier.list(MANIFESTS):
         if manifest_day(listed.key) is None:
             report.problems.append((listed.key, "it is no manifest"))
             continue
-        data = tier.read(listed.key)
+        data = _read_json(tier, listed.key, report)
+        if data is None:
+            unread.add(listed.key)
+            previous = last = None
+            continue
+        report.digest = sha256_of(data)
         try:
             manifest = decode_manifest(data, file=listed.key)
         except AuditDamaged as damage:
             report.problems.append((listed.key, damage.problem))
-            report.digest = sha256_of(data)
-            last = None
+            previous, last = report.digest, None
             continue
-        if manifest.previous != report.digest:
-            problem = f"it follows {manifest.previous[:16]}..., and the one before is {report.digest[:16]}..."
+        if previous is not None and manifest.previous != previous:
+            problem = (
+                f"it follows {manifest.previous[:16]}..., and the one before is {previous[:16]}..."
+            )
             report.problems.append((listed.key, problem))
         elif last is not None and manifest.first != last + 1:
             problem = f"it begins at {manifest.first}, and the one before ends at {last}"
             report.problems.append((listed.key, problem))
-        report.digest, last = sha256_of(data), manifest.last
+        previous, last = report.digest, manifest.last
         digests.add(report.digest)
         found.append(manifest)
     report.manifests = len(found)
     report.closed_until = found[-1].day if found else ""
     if anchor and anchor not in digests:
         report.problems.append((MANIFESTS, f"none has the digest {anchor[:16]}... that was noted"))
-    return found
+    return found, unread
 
 
 def _compare_names(
@@ -159,6 +225,7 @@ def _compare_names(
     named: dict[str, Item],
     report: ArchiveReport,
     manifests: Sequence[Manifest],
+    unread: set[str],
 ) -> set[str]:
     """Compare what is there with what manifests name. Return the keys that came too late for theirs."""
     late = set()
@@ -173,6 +240,8 @@ def _compare_names(
                 report.problems.append(
                     (one.key, "it is not of the range and size that its manifest says")
                 )
+            continue
+        if manifest_key(one.day) in unread:
             continue
         if _is_late(one, manifests):
             late.add(one.key)
@@ -207,7 +276,9 @@ def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> l
     for key in sorted({item.key for item in named} - there):
         report.problems.append((key, "a manifest names it, and it is not there"))
     for key in sorted(there):
-        data = tier.read(key)
+        data = _read_json(tier, key, report)
+        if data is None:
+            continue
         # One note may stand for several holes: some of what was given up may have turned up in time.
         items = [item for item in named if item.key == key]
         if any(item.sha256 != sha256_of(data) for item in items):
@@ -223,10 +294,11 @@ def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> l
 
 def _object(tier: Tier, one: Shipped, item: Item | None, report: ArchiveReport) -> Origin | None:
     """Check one object. Return what it says of itself, if its content is what was written."""
-    report.objects += 1
-    report.size += one.size
     try:
         data = tier.read(one.key)
+    except Frozen:
+        report.frozen += 1
+        return None
     except FileNotFoundError:
         report.problems.append((one.key, "it went away while this was read"))
         return None

@@ -37,6 +37,8 @@ class Shipped(NamedTuple):
     hour: int
     key: str
     size: int
+    cold: bool = False
+    """See `Listed`."""
 
 
 class Item(NamedTuple):
@@ -121,7 +123,7 @@ def parse_key(listed: Listed) -> Shipped | None:
     if match is None:
         return None
     day, hour, first, last, segment = match.groups()
-    return Shipped(int(first), int(last), segment, day, int(hour), listed.key, listed.size)
+    return Shipped(int(first), int(last), segment, day, int(hour), *listed)
 
 
 def shipped(listing: Iterable[Listed]) -> list[Shipped]:

@@ -25,8 +25,8 @@ from raftlock.audit.plain import PlainRows
 from raftlock.audit.verify import check_content
 
 SCHEMA_VERSION = 5
-"""Raised when the rows of a segment change: 2 says what an acquire ended before its own outcome, and why each wait ended;
-3 has the counts of what was refused before the log."""
+"""Part of the writer's label. The rows of an existing segment must never change: objects that earlier builds shipped
+are compared with them. New operations, and entries of a new state machine version, may bring new fields."""
 WRITER = f"raftlock-audit-{SCHEMA_VERSION} pyarrow-{pa.__version__}"
 """Who made a file. Another version of pyarrow may make other bytes of the same records."""
 META_PREFIX = "raftlock."

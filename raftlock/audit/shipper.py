@@ -12,6 +12,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from raftlock.audit.backoff import Backoff
+from raftlock.audit.compare import difference
 from raftlock.audit.format import AuditDamaged, Header, decode_header
 from raftlock.audit.manifest import (
     CLUSTER_KEY,
@@ -35,7 +36,7 @@ from raftlock.audit.manifest import (
     shipped,
     whole_days,
 )
-from raftlock.audit.parquet import encode_segment, origin_of, read_schema
+from raftlock.audit.parquet import encode_segment
 from raftlock.audit.reader import Directory
 from raftlock.audit.store_gaps import noted_gaps
 from raftlock.audit.tiers import Listed, Tier, TierUnavailable, sha256_of
@@ -411,24 +412,20 @@ def put(tier: Tier, key: str, data: bytes) -> bool:
     hashes = tier.hashes(key)
     if not hashes:
         raise TierUnavailable(f"{tier.url}{key} is not there after it was written")
-    if hashes != {sha256} and not (len(hashes) == 1 and _is_of_the_same(tier, key, data)):
-        raise AuditConflict(f"{tier.url}{key} is there with other content; it was left as it is")
+    if hashes == {sha256}:
+        return created
+    if len(hashes) > 1:
+        problem: str | None = "its versions differ"
+    elif key.startswith(RECORDS):
+        # It may be ours without its hash in the metadata, or the same records from another writer.
+        problem = difference(tier.read(key), data, key=key)
+    else:
+        problem = None if tier.read(key) == data else "its bytes differ"
+    if problem is not None:
+        raise AuditConflict(
+            f"{tier.url}{key} is there with other content ({problem}); it was left as it is"
+        )
     return created
-
-
-def _is_of_the_same(tier: Tier, key: str, data: bytes) -> bool:
-    """Return whether what is there is ours without its note, or of the same segment by another version of the writer."""
-    there = tier.read(key)
-    if there == data:
-        return True
-    if not key.startswith(RECORDS):
-        return False
-    try:
-        theirs = origin_of(read_schema(there, file=key), file=key)
-    except AuditDamaged:
-        return False
-    ours = origin_of(read_schema(data, file=key), file=key)
-    return theirs.writer != ours.writer and theirs._replace(writer="") == ours._replace(writer="")
 
 
 def run_with_patience(

@@ -1,6 +1,7 @@
 """An S3 bucket as a tier, by boto3. Credentials are found as boto3 finds them."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,10 @@ from raftlock.audit.pace import begin_pacing
 from raftlock.audit.put_options import PutOptions
 from raftlock.audit.s3_writer import Writer, code_of
 from raftlock.audit.tiers import (
+    NO_CHANGES,
+    Changes,
     FileTier,
+    Frozen,
     Listed,
     Tier,
     TierRefused,
@@ -48,6 +52,10 @@ _AGAIN = frozenset(
 )
 """Answers after which the same request may work."""
 _MISSING = frozenset({"404", "NoSuchKey", "NotFound"})
+_NO_VERSIONS = frozenset({"NotImplemented", "MethodNotAllowed"})
+_WARM = frozenset({"STANDARD", "REDUCED_REDUNDANCY", "EXPRESS_ONEZONE", "OUTPOSTS", "SNOW"})
+"""Every other class counts as cold, those of other stores included. So does INTELLIGENT_TIERING, where a read moves the
+object back to the most expensive tier."""
 _HASH = "raftlock-sha256"
 _NO_OPTIONS = PutOptions()
 
@@ -136,7 +144,7 @@ class S3Tier:
         try:
             page = self._call("list_object_versions", Prefix=self._prefix + key)
         except ClientError as error:
-            if code_of(error) not in ("NotImplemented", "MethodNotAllowed", "AccessDenied"):
+            if code_of(error) not in {*_NO_VERSIONS, "AccessDenied"}:
                 raise self._refused(error, key) from error
             self._versions = False
             return [None]
@@ -154,7 +162,8 @@ class S3Tier:
             except ClientError as error:
                 raise self._refused(error, prefix) from error
             for one in page.get("Contents", ()):
-                yield Listed(one["Key"].removeprefix(self._prefix), one["Size"])
+                cold = (one.get("StorageClass") or "STANDARD") not in _WARM
+                yield Listed(one["Key"].removeprefix(self._prefix), one["Size"], cold)
             if not page.get("IsTruncated"):
                 return
             arguments["ContinuationToken"] = page["NextContinuationToken"]
@@ -162,8 +171,48 @@ class S3Tier:
     def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
         """See Tier."""
         part = {} if size is None else {"Range": f"bytes={start}-{start + size - 1}"}
+        return self._get(key, **part)
+
+    def changes(self, prefix: str, *, after: str = "") -> Changes | None:
+        """See Tier. Equal ETags mean equal content; different ones prove nothing, as with KMS they always differ."""
+        hidden: set[str] = set()
+        overwritten: dict[str, Callable[[], bytes]] = {}
+        newest: dict[str, Any] = {}
         try:
-            answer = self._call("get_object", Key=self._prefix + key, **part)
+            for page in self._version_pages(prefix, after):
+                markers = (one for one in page.get("DeleteMarkers", ()) if one["IsLatest"])
+                hidden.update(one["Key"].removeprefix(self._prefix) for one in markers)
+                # The versions of a key come newest first, and may continue on the next page.
+                for one in page.get("Versions", ()):
+                    key = one["Key"].removeprefix(self._prefix)
+                    if one["Key"] != newest.get("Key"):
+                        newest = one
+                    elif one["ETag"] != newest["ETag"]:
+                        overwritten[key] = partial(self._get, key, VersionId=one["VersionId"])
+                    else:
+                        overwritten.pop(key, None)
+        except ClientError as error:
+            if code_of(error) in _NO_VERSIONS:
+                return NO_CHANGES
+            if code_of(error) == "AccessDenied":
+                return None
+            raise self._refused(error, prefix) from error
+        return Changes(frozenset(hidden), overwritten)
+
+    def _version_pages(self, prefix: str, after: str) -> Iterator[Any]:
+        start = {"KeyMarker": self._prefix + after} if after else {}
+        while True:
+            page = self._call("list_object_versions", Prefix=self._prefix + prefix, **start)
+            yield page
+            if not page.get("IsTruncated"):
+                return
+            start = {"KeyMarker": page["NextKeyMarker"]}
+            if version := page.get("NextVersionIdMarker"):
+                start["VersionIdMarker"] = version
+
+    def _get(self, key: str, **which: str) -> bytes:
+        try:
+            answer = self._call("get_object", Key=self._prefix + key, **which)
             data: bytes = answer["Body"].read()
         except ClientError as error:
             if code_of(error) in _MISSING:
@@ -187,7 +236,7 @@ class S3Tier:
     def _refused(self, error: ClientError, key: str) -> TierRefused:
         if code_of(error) == "InvalidObjectState":
             problem = "its class has to be restored before it can be read: see raftlock audit thaw"
-            return TierRefused(f"{self.url}{key}: {problem}")
+            return Frozen(f"{self.url}{key}: {problem}")
         return TierRefused(f"{self.url}{key}: {error}")
 
 

@@ -5,7 +5,7 @@ An object is written once and never changed. It must not know what is in it.
 
 import hashlib
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -22,6 +22,10 @@ class TierRefused(Exception):
     """The store answered, and will answer the same again: no such bucket, no permission, a request it does not know."""
 
 
+class Frozen(TierRefused):
+    """The object is archived, and must be restored before it can be read."""
+
+
 class BadTier(ValueError):
     """An address that names no tier."""
 
@@ -31,6 +35,21 @@ class Listed(NamedTuple):
 
     key: str
     size: int
+    cold: bool = False
+    """Whether its storage class is one for rarely read data: a read costs a fee, or needs a restore first."""
+
+
+class Changes(NamedTuple):
+    """What was done to objects after they were written, as the versions of a bucket show it."""
+
+    hidden: frozenset[str]
+    """Keys whose current version is a delete marker."""
+    overwritten: Mapping[str, Callable[[], bytes]]
+    """Keys whose current content may not be their first, each with a function that reads the first."""
+
+
+NO_CHANGES = Changes(frozenset(), {})
+HIDDEN = "a delete marker hides it: remove the marker to bring it back"
 
 
 class Place(NamedTuple):
@@ -60,7 +79,10 @@ class Tier(Protocol):
         """Return the objects whose keys begin with `prefix` and come behind `after`, in the order of their keys."""
 
     def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
-        """Return an object's bytes, or a part of them. Raise FileNotFoundError if there is none."""
+        """Return an object's bytes, or a part of them. Raise FileNotFoundError if there is none, or Frozen."""
+
+    def changes(self, prefix: str, *, after: str = "") -> Changes | None:
+        """Return what was hidden or overwritten among the keys that `list` covers; None: listing versions is denied."""
 
 
 def sha256_of(data: bytes) -> str:
@@ -145,6 +167,10 @@ class FileTier:
             raise
         except OSError as error:
             raise TierUnavailable(f"{self.root / key}: {error.strerror or error}") from error
+
+    def changes(self, prefix: str, *, after: str = "") -> Changes:  # noqa: ARG002 - the protocol's
+        """See Tier. A directory keeps no versions."""
+        return NO_CHANGES
 
     def _make_directory(self, path: Path) -> None:
         missing = [p for p in (path, *path.parents) if not p.exists()]

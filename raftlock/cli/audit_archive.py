@@ -15,6 +15,12 @@ if TYPE_CHECKING:
     from raftlock.audit.archive import ArchiveReport
 
 
+def parse_digest(text: str) -> str | None:
+    """Return a SHA-256 in lower-case hex, or None if the text is not one."""
+    digest = text.strip().lower()
+    return digest if re.fullmatch(r"[0-9a-f]{64}", digest) else None
+
+
 class AnchorFile:
     """The digest of the newest manifest, kept where those who can write to the store cannot."""
 
@@ -24,14 +30,19 @@ class AnchorFile:
     def read(self) -> str | None:
         """Return what was noted last; None: nothing yet. End if the file holds something else."""
         try:
-            text = self._path.read_text(encoding="ascii")
+            text = self._path.read_text(encoding="utf-8-sig")
         except FileNotFoundError:
             return None
-        except (OSError, UnicodeDecodeError) as error:
-            fail(f"--anchor-file: {self._path}: {error}", EXIT_USAGE)
-        if re.fullmatch(r"[0-9a-f]{64} \d{4}-\d\d-\d\d\n", text) is None:
-            fail(f"--anchor-file: {self._path} holds no digest that was noted by this", EXIT_USAGE)
-        return text.split()[0]
+        except OSError as error:
+            fail(f"--anchor-file: {self._path}: {error.strerror or error}", EXIT_USAGE)
+        except UnicodeDecodeError:
+            fail(f"--anchor-file: {self._path} is not UTF-8 text", EXIT_USAGE)
+        digest = parse_digest(re.sub(r"\s\d{4}-\d\d-\d\d\s*\Z", "", text))
+        if digest is None:
+            # An empty file too: one that was truncated must not pass for a first run.
+            problem = "holds no digest: write one into it, or name a file that does not exist yet"
+            fail(f"--anchor-file: {self._path} {problem}", EXIT_USAGE)
+        return digest
 
     def write(self, digest: str, day: str) -> None:
         """Note a digest and the day up to which it stands, whole or not at all."""
@@ -49,20 +60,21 @@ def verify_shipped(
     since: str | None,
     anchor: str | None,
     note: AnchorFile | None,
+    cold: bool,
     as_json: bool,
 ) -> None:
     """Check what was shipped, and print it. End with a message if it is not whole, else note the newest digest."""
     from raftlock.audit.archive import compare_with_node, verify_archive
 
-    if since is not None and re.fullmatch(r"\d{4}-\d\d-\d\d", since) is None:
-        fail(f"--since: {since!r} is no day: use 2026-11-25", EXIT_USAGE)
     try:
         with Progress("verifying") as progress:
 
             def look(key: str) -> None:
                 progress.detail = key
 
-            report = verify_archive(tier, since=since or "", anchor=anchor or "", look=look)
+            report = verify_archive(
+                tier, since=since or "", anchor=anchor or "", cold=cold, look=look
+            )
             if directory is not None:
                 compare_with_node(tier, directory, report)
     except TierUnavailable as error:
@@ -71,6 +83,7 @@ def verify_shipped(
         fail(str(error))
     values = asdict(report) | {
         "ok": not report.problems,
+        "complete": not _not_checked(report),
         "gaps": [gap._asdict() for gap in report.gaps],
         "problems": [{"key": key, "problem": problem} for key, problem in report.problems],
     }
@@ -99,9 +112,26 @@ def _report_text(report: ArchiveReport, since: str) -> str:
         lines.append(f"{counted(report.late, 'object')} came too late for a manifest")
     if report.compared:
         lines.append(f"the same as {counted(report.compared, 'segment')} of this node")
+    lines += [f"NOT CHECKED {what}" for what in _not_checked(report)]
     lines += [
-        f"gap {gap.first} to {gap.last}: {printable(gap.reason)} ({gap.by}, {gap.at})"
-        for gap in report.gaps
+        f"gap {gap.first} to {gap.last}: {gap.reason} ({gap.by}, {gap.at})" for gap in report.gaps
     ]
     lines += [f"WRONG {key}: {problem}" for key, problem in report.problems]
-    return "\n".join(lines)
+    return "\n".join(map(printable, lines))
+
+
+def _not_checked(report: ArchiveReport) -> list[str]:
+    """Return what the verdict does not cover, each with the way to cover it."""
+    lines = []
+    if report.cold:
+        objects = f"{counted(report.cold, 'object')} in cold storage, {report.cold_size} bytes"
+        lines.append(f"the content of {objects}: --cold downloads them, at the store's fees")
+    if report.frozen:
+        objects = counted(report.frozen, "frozen object")
+        lines.append(f"the content of {objects}: `raftlock audit thaw` restores them")
+    if report.not_compared:
+        segments = counted(report.not_compared, "segment")
+        lines.append(f"{segments} of this node: not in the store, or frozen there")
+    if not report.versions_listed:
+        lines.append("delete markers and overwritten objects: s3:ListBucketVersions is denied")
+    return lines

@@ -20,7 +20,15 @@ from raftlock.audit.put_options import (
     BadPutOption,
     PutOptions,
 )
-from raftlock.audit.tiers import BadTier, Place, Tier, TierRefused, TierUnavailable, parse_place
+from raftlock.audit.tiers import (
+    HIDDEN,
+    BadTier,
+    Place,
+    Tier,
+    TierRefused,
+    TierUnavailable,
+    parse_place,
+)
 from raftlock.cli.common import EXIT_UNAVAILABLE, EXIT_USAGE, fail
 
 _NO_OPTIONS = PutOptions()
@@ -140,14 +148,22 @@ def open_archive(
     """Return a tier that something was shipped to, or end: a wrong prefix is not an empty audit."""
     tier = open_place(url, endpoint, region, put)
     try:
-        tier.read(CLUSTER_KEY)
-    except FileNotFoundError:
-        fail(f"{url} holds no shipped audit")
+        _check_shipped(tier, url)
     except TierUnavailable as error:
         fail(str(error), EXIT_UNAVAILABLE)
     except TierRefused as error:
         fail(str(error))
     return tier
+
+
+def _check_shipped(tier: Tier, url: str) -> None:
+    try:
+        tier.read(CLUSTER_KEY)
+    except FileNotFoundError:
+        changes = tier.changes(CLUSTER_KEY)
+        if changes is not None and CLUSTER_KEY in changes.hidden:
+            fail(f"{tier.url}{CLUSTER_KEY}: {HIDDEN}; other objects may be hidden too")
+        fail(f"{url} holds no shipped audit")
 
 
 def cluster_of(tier: Tier) -> str:

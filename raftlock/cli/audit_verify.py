@@ -1,6 +1,5 @@
 """`raftlock audit verify`: is what a node recorded, or what was shipped, whole?"""
 
-import re
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -13,11 +12,11 @@ from raftlock.audit.format import AuditDamaged, decode_header
 from raftlock.audit.question import Question
 from raftlock.audit.reader import Directory, missing_text
 from raftlock.audit.verify import Report, verify
-from raftlock.cli.audit_archive import AnchorFile, verify_shipped
+from raftlock.cli.audit_archive import AnchorFile, parse_digest, verify_shipped
 from raftlock.cli.audit_data import data_option, find
 from raftlock.cli.audit_place import open_archive, tier_options
 from raftlock.cli.audit_times import FORMS, moment_or_none
-from raftlock.cli.common import EXIT_USAGE, counted, emit, fail, json_option
+from raftlock.cli.common import EXIT_USAGE, UserPath, counted, emit, fail, json_option
 from raftlock.cli.progress import Progress
 
 
@@ -28,6 +27,11 @@ from raftlock.cli.progress import Progress
     "--compare", is_flag=True, help="With --from: compare with the segments in --data too."
 )
 @click.option(
+    "--cold",
+    is_flag=True,
+    help="With --from: also download objects in cold storage classes. The store charges for that.",
+)
+@click.option(
     "--since",
     metavar="TIME",
     help=f"Only from this moment's segment on; with --from, from its day on (UTC): {FORMS}.",
@@ -35,7 +39,7 @@ from raftlock.cli.progress import Progress
 @click.option("--anchor", help="With --from: a digest that was printed before and noted elsewhere.")
 @click.option(
     "--anchor-file",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=UserPath(dir_okay=False, path_type=Path),
     help="With --from: the same, from this file; when all is whole, the newest digest is noted there.",
 )
 @json_option
@@ -45,6 +49,7 @@ def verify_command(
     endpoint: str | None,
     region: str | None,
     compare: bool,
+    cold: bool,
     since: str | None,
     anchor: str | None,
     anchor_file: Path | None,
@@ -53,7 +58,8 @@ def verify_command(
     """Check every hash, and that each segment follows the one before; with --from, of what was shipped.
 
     The digest that it prints stands for everything up to that index: it is the same on every node of the cluster. With
-    --from it is that of the newest day's manifest.
+    --from it is that of the newest day's manifest. Objects in cold storage classes are checked by name and size only,
+    unless --cold is given; lines that begin with NOT CHECKED say what was left out.
 
     \b
     Example: raftlock audit verify --data /var/lib/raftlock
@@ -69,8 +75,9 @@ def verify_command(
     if url is not None:
         if anchor is not None and anchor_file:
             fail("--anchor and --anchor-file are two ways to say the same: use one", EXIT_USAGE)
+        digest = parse_digest(anchor or "")
         # An empty one, of a variable that was not set, must not pass for one that was found.
-        if anchor is not None and re.fullmatch(r"[0-9a-f]{64}", anchor) is None:
+        if anchor is not None and digest is None:
             fail(
                 f"--anchor: {anchor!r} is no digest: 64 digits, as `verify` printed it", EXIT_USAGE
             )
@@ -85,13 +92,14 @@ def verify_command(
             open_archive(url, endpoint, region),
             find(data) if compare else None,
             since=None if moment is None else f"{moment.astimezone(UTC):%Y-%m-%d}",
-            anchor=anchor if note is None else note.read(),
+            anchor=digest if note is None else note.read(),
             note=note,
+            cold=cold,
             as_json=as_json,
         )
         return
-    if compare or anchor is not None or anchor_file:
-        problem = "--compare, --anchor and --anchor-file are about what was shipped"
+    if compare or cold or anchor is not None or anchor_file:
+        problem = "--compare, --cold, --anchor and --anchor-file are about what was shipped"
         fail(f"{problem}: add --from", EXIT_USAGE)
     directory = find(data)
     after = 0 if moment is None else last_before(directory, moment)

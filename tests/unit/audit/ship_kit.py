@@ -7,7 +7,7 @@ from pathlib import Path
 from raftlock.audit import AuditLog, CutRule
 from raftlock.audit.chain import HOUR_US
 from raftlock.audit.reader import Directory
-from raftlock.audit.tiers import Listed, Tier, TierUnavailable, sha256_of
+from raftlock.audit.tiers import NO_CHANGES, Changes, Listed, Tier, TierUnavailable, sha256_of
 from tests.unit.audit.kit import CLUSTER, finished_files, records, sim_disk
 
 RULE = CutRule(block_size=700, segment_size=3_000)
@@ -83,6 +83,10 @@ class MemoryTier:
             raise FileNotFoundError(key)
         return self.objects[key][-1][start : None if size is None else start + size]
 
+    def changes(self, prefix: str, *, after: str = "") -> Changes:
+        """See Tier."""
+        return NO_CHANGES
+
 
 class ShakyTier:
     """A store of which each call may fail, before it has an effect or behind it, as `fails` says."""
@@ -115,3 +119,7 @@ class ShakyTier:
     def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
         """See Tier."""
         return self._call(lambda: self._inner.read(key, start=start, size=size))
+
+    def changes(self, prefix: str, *, after: str = "") -> Changes | None:
+        """See Tier."""
+        return self._call(lambda: self._inner.changes(prefix, after=after))
