@@ -8,7 +8,7 @@ from raftlock.audit.chain import CutRule
 from raftlock.audit.format import AuditDamaged, Recorded
 from raftlock.audit.log import AUDIT_DIRECTORY, AuditLog
 from raftlock.audit.results import encode_results
-from raftlock.audit.shelf import DROPPED, AuditDisk, Finished, Held, Keep
+from raftlock.audit.shelf import DROPPED, AuditDisk, Finished, Held, Keep, Oldest
 
 __all__ = [
     "AUDIT_DIRECTORY",
@@ -20,6 +20,7 @@ __all__ = [
     "Finished",
     "Held",
     "Keep",
+    "Oldest",
     "Recorded",
     "encode_results",
 ]

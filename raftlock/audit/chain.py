@@ -51,6 +51,11 @@ class Chain:
         self._pending_size = 0
 
     @property
+    def first_wall_us(self) -> int:
+        """Return the time of the segment's first record; 0 if it has none yet."""
+        return self._first_wall_us
+
+    @property
     def pending(self) -> bytes:
         """Return the content of the block that is not full yet."""
         if len(self._pending) > 1:

@@ -29,6 +29,7 @@ from raftlock.audit.format import (
     segment_name,
 )
 from raftlock.audit.shelf import (
+    DISK_FULL,
     FETCHED,
     GAP_SIZE_MAX,
     TEMPORARY,
@@ -37,15 +38,20 @@ from raftlock.audit.shelf import (
     Held,
     Keep,
     Kept,
+    Oldest,
     Shelf,
 )
 
 AUDIT_DIRECTORY = "audit"
 """In a node's data directory."""
 PENDING = "audit.pending"
-DISK_FULL = "the disk was full"
 SYNC_SIZE = 4 << 20
 """Bytes after which the segment under way is synced, so that its end is no burst of writing beside the log's."""
+MARGIN_PART = 16
+"""The audit leaves this part of its own size unused on the disk, and at least one segment's size: room to record the
+renewals and releases that go on while acquires are refused."""
+FLOOR_PART = 4
+"""An audit of up to this part of one segment's size is not what fills a disk, and is not deleted to make room for the log."""
 
 
 class AuditLog:
@@ -68,6 +74,10 @@ class AuditLog:
         self._left_size: int | None = None
         """Since a start, until something is recorded: how many bytes of blocks the state knows of the segment under way."""
         self._finished: list[Finished] = []
+        self._crowds_log = False
+        """Whether the audit occupied room that the log needs, when the disk was last measured."""
+        self._may_hold_grants = True
+        """False if this node has been full ever since the segment under way began."""
 
     @property
     def keep(self) -> Keep:
@@ -83,6 +93,13 @@ class AuditLog:
     def last_index(self) -> int:
         """Return the index of the last record taken."""
         return self._chain.last
+
+    def oldest(self) -> Oldest | None:
+        """Return the oldest record on this node; None if it has none."""
+        chain, oldest = self._chain, self._shelf.oldest()
+        if oldest is None and self._missing is None and chain.last >= chain.first:
+            return Oldest(chain.first, chain.first_wall_us)
+        return oldest
 
     # life
 
@@ -353,6 +370,7 @@ class AuditLog:
         offset, source = self._offset, open_name(chain.first)
         header = chain.cut()
         self._offset = self._unsynced = 0
+        self._may_hold_grants = not self._is_full()
         if self._missing is not None:
             first, reason = self._missing
             self._missing = None
@@ -388,11 +406,40 @@ class AuditLog:
         self._shelf.at_limit(refuse=refuse)
         return self._held()
 
-    def _held(self) -> Held:
+    def fit(self, spare_size: int) -> Held:
+        """Make room for the log, which leaves the audit `spare_size` more bytes of the disk (negative: fewer).
+
+        Old segments go early, by a margin. If they may not, the node is full. Only when the margin is used up as well
+        are the newest records given up: a node whose log has no room could not even renew a lease.
+        """
+        shelf, segment_size = self._shelf, self._rule.segment_size
+        margin = max(segment_size, shelf.kept.size // MARGIN_PART)
+        room, floor = self._size + spare_size, segment_size // FLOOR_PART
+        size_wanted, size_max = max(room - margin, floor), max(room, floor)
+        shelf.shrink_to(size_wanted - self._offset, urgent=False)
+        shelf.shrink_to(size_max - self._offset, urgent=True)
+        is_protected = shelf.keep.protects and self._may_hold_grants
+        if self._size > size_max and self._offset and not is_protected:
+            self._give_up_segment()
+        shelf.is_short, self._crowds_log = self._size > size_wanted, self._size > size_max
+        return self._held()
+
+    @property
+    def _size(self) -> int:
+        """Return the bytes of all segments, the one under way included."""
+        return self._shelf.kept.size + self._offset
+
+    def _is_full(self) -> bool:
         shelf = self._shelf
-        lacks_room = self._missing is not None and self._missing[1] == DISK_FULL
-        protects = shelf.keep.ships and shelf.keep.refuse
-        return Held(shelf.take_dropped(), shelf.full or (protects and lacks_room))
+        gave_up = self._missing is not None and self._missing[1] == DISK_FULL
+        return shelf.keep.protects and (
+            gave_up or self._crowds_log or (shelf.is_short and shelf.has_unshipped)
+        )
+
+    def _held(self) -> Held:
+        full = self._is_full()
+        self._may_hold_grants |= not full
+        return Held(self._shelf.take_dropped(), full)
 
     def fill(self, gap_first: int) -> Finished | None:
         """See Shelf: a segment came from another node."""
@@ -412,7 +459,11 @@ class AuditLog:
                     raise
                 if self._shelf.make_room():
                     continue
-                self._drop_open()
-                self._missing = self._missing or (self._chain.first, DISK_FULL)
+                self._give_up_segment()
                 return False
             return True
+
+    def _give_up_segment(self) -> None:
+        """Delete the segment under way, and keep only its hash until it ends."""
+        self._drop_open()
+        self._missing = self._missing or (self._chain.first, DISK_FULL)

@@ -6,12 +6,14 @@ segment or in a note, but for the oldest, which go together with all before them
 
 import errno
 from collections.abc import Container, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import NamedTuple, Protocol
 
 from raftlock.audit.format import (
     HEADER_SIZE,
+    AuditDamaged,
     Gap,
     decode_gap,
     decode_header,
@@ -26,6 +28,7 @@ FETCHED = "audit.fetched"
 """A segment on its way from another node."""
 GAP_SIZE_MAX = 1 << 16
 DROPPED = "deleted before it was shipped"
+DISK_FULL = "the disk was full"
 NOTES_MAX = 1_000
 """So many notes of segments that were dropped stand before the first segment; then the oldest note goes."""
 UNSEEN_PART = 8
@@ -79,9 +82,14 @@ class Keep:
     size: int = 10 << 30
     age_us: int = 7 * 86_400_000_000
     ships: bool = False
-    """Whether segments go to a store: those that it lacks go by their size only, ..."""
+    """Whether segments go to a store. Those that it lacks are never deleted for their age."""
     refuse: bool = False
-    """... or not at all: the node is full then (audit_full = refuse_acquires)."""
+    """Whether they are never deleted at all, and may fill the disk (audit_full = refuse_acquires)."""
+
+    @property
+    def protects(self) -> bool:
+        """Return whether unshipped records matter more than new locks. Without a store they never do."""
+        return self.ships and self.refuse
 
 
 class Finished(NamedTuple):
@@ -97,9 +105,16 @@ class Held(NamedTuple):
     """What a look at the limits came to."""
 
     dropped: list[Finished]
-    """Segments that were deleted before they were shipped."""
+    """Segments that were deleted with a note in their place."""
     full: bool
-    """Whether no more should come until the store has some of them."""
+    """Whether acquires must wait until the store has more segments, or the disk more room."""
+
+
+class Oldest(NamedTuple):
+    """The oldest record that is kept."""
+
+    entry_index: int
+    wall_us: int
 
 
 class Kept(NamedTuple):
@@ -128,6 +143,9 @@ class Shelf:
         self._dropped: list[Finished] = []
         self.kept = Kept()
         """Finished segments, gaps, and their bytes."""
+        self.is_short = False
+        """Whether the disk had less room than the audit wants to leave, when it was last measured."""
+        self._oldest: tuple[str, Oldest] | None = None
 
     def recover(self) -> None:
         """Find what is there, and end what a crash cut off. The directory is not synced."""
@@ -159,6 +177,19 @@ class Shelf:
     def newest(self) -> str | None:
         """Return the name of the newest file."""
         return self._files[-1] if self._files else None
+
+    def oldest(self) -> Oldest | None:
+        """Return where the oldest readable segment begins; None if there is none."""
+        for name in self._files:
+            if self._oldest is not None and self._oldest[0] == name:
+                return self._oldest[1]
+            if name.endswith(".seg"):
+                # `verify` and queries report the damage. It is no reason to stop serving locks.
+                with suppress(AuditDamaged, FileNotFoundError):
+                    header = decode_header(self._disk.pread(name, 0, HEADER_SIZE), file=name)
+                    self._oldest = (name, Oldest(header.first, header.first_wall_us))
+                    return self._oldest[1]
+        return None
 
     def add(self, name: str, size: int) -> None:
         """Take a file that is complete and durable."""
@@ -195,7 +226,7 @@ class Shelf:
         header = decode_header(disk.pread(FETCHED, 0, HEADER_SIZE), file=FETCHED)
         note, size = gap_name(gap_first, header.last), disk.size(FETCHED)
         gap: Gap | None = None
-        if note in self._sizes and self._held(note) + size <= self.keep.size:
+        if note in self._sizes and not self.is_short and self._held(note) + size <= self.keep.size:
             gap = decode_gap(disk.pread(note, 0, GAP_SIZE_MAX), file=note)
         if gap is None or gap.digest != header.digest or header.first < gap.first:
             disk.unlink(FETCHED)
@@ -261,18 +292,15 @@ class Shelf:
         return dropped
 
     @property
-    def full(self) -> bool:
-        """Return whether the limit is reached and what is over it may not go."""
-        protects = self.keep.ships and self.keep.refuse
-        return (
-            protects and self.kept.size > self._size_max and not all(map(self._goes, self._files))
-        )
+    def has_unshipped(self) -> bool:
+        """Return whether there is a segment that the store is not known to have."""
+        return not all(map(self._goes, self._files))
 
     @property
     def _size_max(self) -> int:
         """Return how much stays where segments are shipped.
 
-        A node that starts at its limit would else drop, or refuse acquires for, what the store has. It is bounded, since a
+        A node that starts at its limit would else count as lost what the store has. It is bounded, since a
         shipper may never see its store: beyond it, what is not known to be shipped counts as not shipped.
         """
         size = self.keep.size
@@ -331,11 +359,11 @@ class Shelf:
         """Return the oldest segment that is not the newest file."""
         return next((name for name in self._files[:-1] if name.endswith(".seg")), None)
 
-    def _drop(self, name: str) -> None:
-        """Delete a segment that the store lacks, and note it in its place."""
+    def _drop(self, name: str, reason: str = DROPPED) -> None:
+        """Delete a segment, and leave a note with its digest in its place."""
         header = decode_header(self._disk.pread(name, 0, HEADER_SIZE), file=name)
-        note = Gap(header.first, header.last, header.digest, DROPPED)
-        self._dropped.append(Finished(note.first, note.last, note.digest, DROPPED))
+        note = Gap(header.first, header.last, header.digest, reason)
+        self._dropped.append(Finished(note.first, note.last, note.digest, reason))
         try:
             # Before the segment goes. A start that finds both takes the segment.
             size = self._write_gap(note)
@@ -351,8 +379,29 @@ class Shelf:
         del self._sizes[name]
         self._walls_us.pop(name, None)
         self.add(gap_name(note.first, note.last), size)
-        if all(file.endswith(".gap") for file in self._files[: NOTES_MAX + 1]):
+        first = self._files[: NOTES_MAX + 1]
+        if len(first) > NOTES_MAX and all(file.endswith(".gap") for file in first):
             self._delete_oldest()
+
+    def shrink_to(self, size: int, *, urgent: bool) -> None:
+        """Delete the oldest segments that may go, until at most `size` bytes are left.
+
+        Only if it is `urgent` does the newest go too, or one of which nobody knows yet whether it was shipped.
+        """
+        may_drop = not self.keep.refuse and (urgent or self._shipped is not None)
+        while self.kept.size > size:
+            name = next((name for name in self._files if name.endswith(".seg")), None)
+            if name is None or (name == self.newest and not urgent):
+                return
+            if self.keep.ships and not self._goes(name):
+                if not may_drop:
+                    return
+                self._drop(name)
+            elif name == self.newest:
+                # The chain continues from the newest file's digest, so a note must keep it.
+                self._drop(name, DISK_FULL)
+            else:
+                self._delete_to(name)
 
     def make_room(self) -> bool:
         """Delete the oldest for a disk that is full. Return whether there was one."""

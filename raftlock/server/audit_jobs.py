@@ -4,9 +4,10 @@ Production runs the jobs on a thread of their own beside the log's; the simulato
 them is kept; there is none between them and the jobs of the log, but what the driver waits for.
 """
 
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftlock.audit import AuditLog, Recorded
+from raftlock.audit import AuditLog, Held, Oldest, Recorded
 
 
 class RecordJob(NamedTuple):
@@ -41,9 +42,23 @@ class ShippedJob(NamedTuple):
 
 
 class AtLimitJob(NamedTuple):
-    """Learn whether the cluster refuses acquires at the size limit, and look at the limits. Result: Held."""
+    """Learn whether the cluster keeps unshipped segments at any cost, and look at the limits. Result: Held."""
 
     refuse: bool
+
+
+class FitJob(NamedTuple):
+    """Measure the disk, and make room on it for the log. Result: Fitted."""
+
+    spare_size: Callable[[], int]
+    """Returns how many more bytes the audit may use. It asks the disk, so it is called where the job runs."""
+
+
+class Fitted(NamedTuple):
+    """The result of a FitJob."""
+
+    held: Held
+    oldest: Oldest | None
 
 
 class FillJob(NamedTuple):
@@ -53,7 +68,14 @@ class FillJob(NamedTuple):
 
 
 type AuditJob = (
-    RecordJob | ShowJob | CheckpointJob | InstallAuditJob | FillJob | ShippedJob | AtLimitJob
+    RecordJob
+    | ShowJob
+    | CheckpointJob
+    | InstallAuditJob
+    | FillJob
+    | ShippedJob
+    | AtLimitJob
+    | FitJob
 )
 
 
@@ -78,5 +100,7 @@ class AuditRunner:
                 return self._log.ship(spans)
             case AtLimitJob(refuse):
                 return self._log.at_limit(refuse=refuse)
+            case FitJob(spare_size):
+                return Fitted(self._log.fit(spare_size()), self._log.oldest())
             case FillJob(gap_first):
                 return self._log.fill(gap_first)

@@ -3,13 +3,16 @@
 It owns the threads and who is told of what they did. It must not know what they do.
 """
 
+import asyncio
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.audit.fetched import Part
 from raftlock.server import handshake
-from raftlock.server.audit_jobs import AuditJob, AuditRunner, FillJob
+from raftlock.server.audit_jobs import AuditJob, AuditRunner, FillJob, FitJob
+from raftlock.server.disk_budget import spare_size
 from raftlock.server.disk_thread import DiskThread
 from raftlock.server.driver import Driver
 from raftlock.server.effects import Effects
@@ -23,6 +26,9 @@ from raftlock_wire.ids import NO_NODE
 if TYPE_CHECKING:
     from raftlock.server.node import Node
 
+FIT_EVERY_S = 0.25
+"""The disk is measured this often, also while nothing is recorded: others may fill it, or free it."""
+
 
 class AuditThreads:
     """What runs beside a node's driver for the audit. Everything is called on the loop."""
@@ -33,6 +39,7 @@ class AuditThreads:
         self._asked: deque[Connection] = deque()
         """Members that wait for a part, in the order of the jobs."""
         store, config = node.store, node.config
+        self._stopped = False
         self._audit: DiskThread[AuditJob] | None = None
         self.gaps: GapFilling | None = None
         directory = None
@@ -63,8 +70,13 @@ class AuditThreads:
         """Start what does not run yet."""
         if self._audit is not None:
             self._audit.start()
+            self._fit()
         if self.gaps is not None:
             self.gaps.start()
+
+    def _fit(self) -> None:
+        if self._audit is not None and not self._stopped:
+            self._audit.submit(FitJob(partial(spare_size, self._node.config)))
 
     def submit(self, effects: Effects) -> None:
         """Have done what a turn wants."""
@@ -76,6 +88,7 @@ class AuditThreads:
 
     def stop(self, *, finish: bool) -> None:
         """End the threads. `finish`: after what was given to them."""
+        self._stopped = True
         if self.gaps is not None:
             self.gaps.stop()
         for thread in (self._audit, self._records):
@@ -95,6 +108,9 @@ class AuditThreads:
             assert self.gaps is not None
             self.gaps.done(result)
             return
+        if isinstance(job, FitJob):
+            # Only once this one is done, so that they do not pile up behind a slow disk.
+            asyncio.get_running_loop().call_later(FIT_EVERY_S, self._fit)
         self._driver.audit_job_done(job, result)
         # Nearly all of them change nothing that a turn would act on, and the next turn takes them.
         if self._driver.wants_audit_jobs:

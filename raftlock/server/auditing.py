@@ -5,12 +5,13 @@ It owns the records of a turn and the bound on those under way. It must not know
 
 from typing import Any
 
-from raftlock.audit import DROPPED, CutRule, Finished, Held, Recorded, encode_results
+from raftlock.audit import DROPPED, CutRule, Finished, Held, Oldest, Recorded, encode_results
 from raftlock.locks import Applied
 from raftlock.server.audit_jobs import (
     AtLimitJob,
     AuditJob,
     CheckpointJob,
+    FitJob,
     InstallAuditJob,
     RecordJob,
     ShippedJob,
@@ -18,7 +19,7 @@ from raftlock.server.audit_jobs import (
 )
 from raftlock.server.effects import Notice
 from raftlock_wire.entry import Entry, EntryKind
-from raftlock_wire.limits import AUDIT_FULL_DEFAULT, AUDIT_UNDER_WAY_SIZE_MAX
+from raftlock_wire.limits import AUDIT_UNDER_WAY_SIZE_MAX
 
 SHOW_AFTER_US = 500_000
 """What was applied is on the disk for readers at the latest so long afterwards, and the time of one job."""
@@ -30,11 +31,9 @@ _BLOCK_SIZE = CutRule().block_size
 class Auditing:
     """Records what is applied, in order, without doing any of it itself."""
 
-    def __init__(
-        self, *, on: bool, ships: bool = False, at_limit: str = AUDIT_FULL_DEFAULT
-    ) -> None:
+    def __init__(self, *, on: bool, ships: bool = False, at_limit: str = "") -> None:
         """`ships`: finished segments go to a store, and what it lacks is kept for it. `at_limit`: what was chosen at the
-        bootstrap for the time when that reaches the size limit.
+        bootstrap for the time when that runs out of room.
         """
         self.on = on
         self._chosen = at_limit
@@ -47,6 +46,8 @@ class Auditing:
         """What the store has, as the shipper last said; None: it has not seen the store yet."""
         self.full = False
         """Whether acquires are refused until the store has more of the audit (audit_full)."""
+        self.oldest: Oldest | None = None
+        """How far back this node's records reach; None: it has none."""
         self._records: list[Recorded] = []
         self._size = 0
         self._under_way_size = 0
@@ -126,16 +127,21 @@ class Auditing:
                     self._jobs.append(ShippedJob(self._shipped))
                 return self._count(finished)
             case ShippedJob() | AtLimitJob():
-                held: Held = result
                 self._limit_known = self._limit_known or isinstance(job, AtLimitJob)
-                self.full = held.full and self._limit_known
-                return self._count(held.dropped)
+                return self._take_held(result)
+            case FitJob():
+                self.oldest = result.oldest
+                return self._take_held(result.held)
             case CheckpointJob(index):
                 if index == self._checkpoint:
                     self._checkpoint, self._state = None, result
             case _:
                 pass
         return []
+
+    def _take_held(self, held: Held) -> list[Finished]:
+        self.full = held.full and self._limit_known
+        return self._count(held.dropped)
 
     def take_back(self, job: AuditJob, result: Any) -> list[Notice]:
         """Take a job back, done. Return what an operator wants to know of it."""
@@ -167,11 +173,11 @@ class Auditing:
             self._jobs.append(ShippedJob(spans))
 
     def at_limit(self, audit_full: str) -> None:
-        """Learn what the cluster wants at the size limit; empty: nobody has changed that since the bootstrap."""
+        """Learn what the cluster wants when unshipped segments run out of room; empty: nobody has changed that since the bootstrap."""
         wanted = audit_full or self._chosen
         if self._ships and wanted != self._at_limit:
             self._at_limit = wanted
-            self._jobs.append(AtLimitJob(refuse=wanted != AUDIT_FULL_DEFAULT))
+            self._jobs.append(AtLimitJob(refuse=wanted == "refuse_acquires"))
 
     def show(self) -> None:
         """Let readers see everything now: the node is being stopped."""

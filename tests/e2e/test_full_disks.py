@@ -20,20 +20,18 @@ from tests.e2e.scrape import becomes, scrape
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("full_disks")]
 
 
-@pytest.fixture
-def small_disks(tmp_path: Path) -> Iterator[Cluster]:
-    """Three nodes with a disk of 24 MiB each, and a log that soon wants its next segment."""
+@contextlib.contextmanager
+def on_small_disks(cluster: Cluster, *, size_mib: int) -> Iterator[Cluster]:
+    """Run a cluster whose nodes have a disk of this size each."""
     if os.geteuid() != 0:
         pytest.skip("mounting a small tmpfs needs root")
-    cluster = Cluster(tmp_path)
-    cluster.segment_size = 1 << 20
-    folders = [tmp_path / f"node-{i}" for i in cluster.ids]
+    folders = [cluster.folder / f"node-{i}" for i in cluster.ids]
     mounted: list[Path] = []
     try:
         for folder in folders:
             folder.mkdir()
             done = subprocess.run(
-                ["mount", "-t", "tmpfs", "-o", "size=24m", "tmpfs", str(folder)],
+                ["mount", "-t", "tmpfs", "-o", f"size={size_mib}m", "tmpfs", str(folder)],
                 capture_output=True,
                 check=False,
             )
@@ -46,6 +44,15 @@ def small_disks(tmp_path: Path) -> Iterator[Cluster]:
         cluster.stop_all()
         for folder in mounted:
             subprocess.run(["umount", str(folder)], check=False)
+
+
+@pytest.fixture
+def small_disks(tmp_path: Path) -> Iterator[Cluster]:
+    """Three nodes with a disk of 24 MiB each, and a log that soon wants its next segment."""
+    cluster = Cluster(tmp_path)
+    cluster.segment_size = 1 << 20
+    with on_small_disks(cluster, size_mib=24):
+        yield cluster
 
 
 def fill(folder: Path) -> Path:

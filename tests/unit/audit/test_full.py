@@ -71,18 +71,16 @@ def test_what_the_store_has_goes_first_and_leaves_no_note() -> None:
     assert report.first > 1
 
 
-def test_under_refuse_nothing_goes_and_the_node_is_full_until_the_store_has_it() -> None:
-    """Every segment stays; as soon as enough of them are shipped they go, and there is room again."""
+def test_under_refuse_unshipped_segments_stay_beyond_the_size_limit() -> None:
+    """They may use the disk, and no acquire waits while it has room. Once they are shipped the limit holds again."""
     disk, log = node(refuse=True)
-    full = log.ship(()).full
-    kept = log.kept
+    log.ship(())
+    away, kept = log.fit(1 << 40), log.kept
 
-    little = log.ship([SPANS[0]])
-    enough = log.ship([(1, SPANS[len(SPANS) * 2 // 3][1])])
+    back = log.ship([(1, SPANS[len(SPANS) * 2 // 3][1])])
 
-    assert (full, kept[:3], kept.held) == (True, (len(SPANS), 0, sum(SIZES)), sum(SIZES))
-    assert (little.full, enough.full) == (True, False)
-    assert (little.dropped, enough.dropped, report_of(disk).gaps) == ([], [], [])
+    assert (kept[:3], kept.held) == ((len(SPANS), 0, sum(SIZES)), sum(SIZES))
+    assert (away, back, report_of(disk).gaps) == (Held([], full=False), Held([], full=False), [])
     assert log.kept.size <= HALF
     assert problems(report_of(disk)) == []
 
@@ -90,10 +88,11 @@ def test_under_refuse_nothing_goes_and_the_node_is_full_until_the_store_has_it()
 def test_the_cluster_may_think_again_at_the_limit() -> None:
     """The store stays away, and an administrator lets locks go on without their audit; or the other way round."""
     disk, log = node(refuse=True)
-    full = log.ship(()).full
+    full = log.fit(0).full
 
     gives_up = log.at_limit(refuse=False)
     size = log.kept.size
+    log.fit(sum(SIZES) - size)
     refuses = log.at_limit(refuse=True)
 
     assert (full, gives_up.full, refuses.full) == (True, False, False)
@@ -116,27 +115,15 @@ def test_a_start_at_the_limit_waits_for_what_the_store_has(refuse: bool) -> None
 
 
 def test_a_shipper_that_never_sees_the_store_leaves_the_disk_bounded() -> None:
-    """An eighth beyond the limit, what is not known to be shipped counts as not shipped, under either setting."""
-    logs = []
-    for refuse in (False, True):
-        disk = sim_disk()
-        audit_on(disk).append(records())
-        logs.append(audit_on(disk, keep=Keep(size=HALF, ships=True, refuse=refuse)))
+    """An eighth beyond the limit, what is not known to be shipped counts as not shipped."""
+    disk = sim_disk()
+    audit_on(disk).append(records())
+    log = audit_on(disk, keep=Keep(size=HALF, ships=True))
 
-    dropped, refused = (log.ship(None) for log in logs)
+    held = log.ship(None)
 
-    assert (dropped.full, refused) == (False, Held([], full=True))
-    assert HALF < logs[0].kept.size <= HALF + HALF // 8
-    assert [one.reason for one in dropped.dropped] == [DROPPED] * logs[0].kept.gaps
-
-
-def test_the_newest_alone_may_fill_the_node() -> None:
-    """It is never deleted, so until it is shipped nothing more is let in; then it may be over the limit."""
-    _, log = node(refuse=True, size=1)
-    full = log.ship([(1, SPANS[-2][1])]).full
-    shipped = log.ship([(1, SPANS[-1][1])]).full
-
-    assert (full, shipped, log.kept.segments) == (True, False, 1)
+    assert HALF < log.kept.size <= HALF + HALF // 8
+    assert (held.full, [one.reason for one in held.dropped]) == (False, [DROPPED] * log.kept.gaps)
 
 
 @pytest.mark.parametrize("refuse", [False, True])

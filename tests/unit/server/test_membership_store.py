@@ -211,6 +211,6 @@ def test_a_start_deletes_nothing_of_the_audit_before_it_knows_the_settings() -> 
             if isinstance(audit_job, ShippedJob | AtLimitJob):
                 looks.append(result)
 
-    assert (driver.table.settings.audit_full, driver.auditing.full) == ("refuse_acquires", True)
+    assert (driver.table.settings.audit_full, bool(looks)) == ("refuse_acquires", True)
     assert [held.dropped for held in looks] == [[]] * len(looks)
     assert again.audit.kept[:3] == before.kept[:3]

@@ -1,0 +1,106 @@
+"""A node with default audit settings on a disk far smaller than `audit_size`, with and without a store."""
+
+import asyncio
+import base64
+import random
+import struct
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgpack
+import pytest
+
+from raftlock.audit.reader import Directory
+from raftlock.audit.verify import verify
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
+from tests.e2e.conftest import Cluster
+from tests.e2e.node import events, log_of
+from tests.e2e.raw import RawClient
+from tests.e2e.scrape import becomes
+from tests.e2e.test_full_disks import on_small_disks
+
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("full_disks")]
+
+DISK_MIB = 224
+PER_FRAME = 500
+FRAMES = 2 * DISK_MIB + 50
+"""A frame has half a MiB that cannot be compressed: together they are more than the disk holds."""
+
+
+def one_node(folder: Path) -> Cluster:
+    """Return a cluster of one node that is not started yet."""
+    cluster = Cluster(folder)
+    cluster.ids, cluster.segment_size = (1,), 16 << 20
+    return cluster
+
+
+def refusals(client: RawClient, session: int) -> Iterator[set[str]]:
+    """Send frames of acquires of a lock that is held. Yield for each why any were refused before the log."""
+    rng = random.Random(1)
+    for n in range(2, FRAMES + 2):
+        requests = [
+            (Op.ACQUIRE, 10_000 + slot, session, slot, n, "held", "o", 30_000, 0, {"k": noise(rng)})
+            for slot in range(1, PER_FRAME + 1)
+        ]
+        payload = msgpack.packb(requests)
+        client.send_bytes(struct.pack(">I", len(payload)) + payload)
+        answers = []
+        while len(answers) < PER_FRAME:
+            frame = client.frame()
+            assert frame is not None
+            answers += frame[1:]
+        yield {answer[4] for answer in answers if answer[1] == Status.OVERLOADED}
+
+
+def noise(rng: random.Random) -> str:
+    """Return 1,000 random characters."""
+    return base64.b64encode(rng.randbytes(750)).decode()
+
+
+def hold(client: RawClient) -> tuple[int, int]:
+    """Take a lock whose renewals go through the log. Return the session and the token."""
+    session = client.ask_until_final(Op.OPEN_SESSION, b"d" * 16, 300_000)[2]
+    token = client.ask_until_final(Op.ACQUIRE, session, 0, 1, "held", "o", 600_000, 0, None)[3]
+    return session, token
+
+
+def test_without_a_store_old_segments_make_room_and_no_acquire_is_refused(tmp_path: Path) -> None:
+    """The log never finds the disk full, and what is left of the audit has no gap."""
+    with on_small_disks(one_node(tmp_path), size_mib=DISK_MIB) as cluster:
+        with RawClient(cluster.endpoint(asyncio.run(cluster.leader()))) as client:
+            reasons = set().union(*refusals(client, hold(client)[0]))
+        cluster.kill(1)
+        report = verify(Directory(tmp_path / "node-1" / "audit"))
+
+    assert (reasons, events(log_of(cluster, 1), "disk_full")) == (set(), [])
+    assert (report.first > 1, report.gaps) == (True, [])
+
+
+def test_with_a_store_that_is_away_nothing_is_deleted_and_only_acquires_wait(
+    tmp_path: Path,
+) -> None:
+    """Unshipped segments outgrow `audit_size` until the disk is short. Holders go on, and room ends the refusal."""
+    cluster = one_node(tmp_path)
+    (tmp_path / "store").write_text("not a directory")
+    cluster.environment[1] = {
+        "RAFTLOCK_AUDIT_TIER": (tmp_path / "store" / "audit").as_uri(),
+        "RAFTLOCK_AUDIT_SIZE": str(1 << 20),
+    }
+    with (
+        on_small_disks(cluster, size_mib=DISK_MIB),
+        RawClient(cluster.endpoint(asyncio.run(cluster.leader()))) as client,
+    ):
+        session, token = hold(client)
+        reasons = next(filter(None, refusals(client, session)))
+        renewed = client.ask_until_final(Op.RENEW, [["held", token]])
+        released = client.ask_until_final(Op.RELEASE, "held", token)
+        report = verify(Directory(tmp_path / "node-1" / "audit"))
+        subprocess.run(["mount", "-o", "remount,size=1g", tmp_path / "node-1"], check=True)
+        becomes(cluster.http(1), "raftlock_audit_full", 0)
+        again = client.ask_until_final(Op.ACQUIRE, session, 0, 2, "held", "o", 30_000, 0, None)
+
+    assert (reasons, events(log_of(cluster, 1), "disk_full")) == ({"audit"}, [])
+    assert (renewed[2][0][0], released[0], again[0]) == (Status.OK, Status.OK, Status.OK)
+    assert (report.first, report.gaps, report.segments > 0) == (1, [], True)
