@@ -8,7 +8,7 @@ a time have little of the log together, so that the others' entries do not wait 
 Where nobody else has asked for a while, they have all of it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -20,6 +20,8 @@ from raftlock_wire.messages import Op
 from raftlock_wire.own import pack_own
 
 type Request = tuple[Any, ...]
+type Affects = Callable[[str, Request], bool]
+"""Whether a principal's command can affect the lease whose token it names."""
 
 BATCH_SIZE_MAX = 1 << 20
 """A batch ends after the group that reaches this size; a group is at most a frame."""
@@ -54,7 +56,7 @@ class Group:
     ordinary: int
     plain: bool
     hooks: tuple[Any, ...]
-    """For the leader's own commands, one each: what to do with the answer."""
+    """What the leader does once the group is applied. Its own commands have one each."""
 
 
 class Batch(NamedTuple):
@@ -106,11 +108,12 @@ class Batcher:
         *,
         ordinary: int,
         plain: bool,
+        hooks: tuple[Any, ...] = (),
     ) -> None:
         """Add requests of a client, with their own bytes (decision 2)."""
         encoded = array_header(2 + len(requests)) + origin.envelope + body
         content = (origin.principal, origin.address, *requests)
-        group = Group(origin, content, encoded, ordinary, plain, ())
+        group = Group(origin, content, encoded, ordinary, plain, hooks)
         # One whose earlier requests still wait there must not overtake itself.
         if origin.in_flight > LIGHT_REQUESTS_MAX or (self._heavy.count and origin in self._heavy):
             self._heavy.add(origin, group, BATCH_SHARE)
@@ -128,11 +131,13 @@ class Batcher:
         self._own += requests
         self._hooks += [hook] * len(requests)
 
-    def take(self, renewals: dict[int, int] | None = None) -> Batch:
+    def take(
+        self, renewals: dict[int, int] | None = None, affects: Affects = lambda _, __: True
+    ) -> Batch:
         """Remove and return what fits into one entry.
 
-        `renewals` are counts by token: of leases that a command of this entry names they leave with it, in a command of
-        the leader's own before it. A client's own bytes stay as they are (decision 2).
+        `renewals` are counts by token: of leases that a command of this entry `affects` they leave with it, in a command
+        of the leader's own before it. A client's own bytes stay as they are (decision 2).
         """
         groups: list[Group] = []
         size = commands = 0
@@ -160,7 +165,7 @@ class Batcher:
         else:
             self._take_shares(groups, size, commands)
         if renewals:
-            counts = _counts_of(groups, renewals)
+            counts = _counts_of(groups, renewals, affects)
             if counts:
                 groups[: bool(own)] = [_own_group([(_RENEWALS, 0, counts), *own], [None, *hooks])]
         data = array_header(len(groups)) + b"".join([group.encoded for group in groups])
@@ -218,13 +223,14 @@ def _own_group(requests: list[Request], hooks: list[Any]) -> Group:
     return Group(None, content, pack_own(content), 0, False, tuple(hooks))
 
 
-def _counts_of(groups: list[Group], renewals: dict[int, int]) -> list[tuple[int, int]]:
+def _counts_of(
+    groups: list[Group], renewals: dict[int, int], affects: Affects
+) -> list[tuple[int, int]]:
     """Remove and return the counts of the tokens that commands name which end or change a lease."""
     tokens: dict[int, None] = {}
     for group in groups:
         # One look a command, in a comprehension: 0.03 us.
-        for token in [
-            r[3] for r in group.requests[2:] if r[0] in _NAMES_TOKEN and r[3] in renewals
-        ]:
-            tokens[token] = None
+        for command in [r for r in group.requests[2:] if r[0] in _NAMES_TOKEN and r[3] in renewals]:
+            if group.origin is None or affects(group.requests[0], command):
+                tokens[command[3]] = None
     return [(token, renewals.pop(token)) for token in tokens]

@@ -42,6 +42,7 @@ type Frame = tuple[bytes, int]
 """A payload, and the stamp of the turn before it came."""
 
 REQUESTS_MAX = limits.ORDINARY_REQUESTS_MAX + limits.RESERVED_REQUESTS_MAX
+_RENEW = int(Op.RENEW)
 
 
 class Front:
@@ -312,7 +313,7 @@ class Front:
             self._greet(origin, requests)
             return door.work(requests, [])
         origin.in_flight += len(requests)
-        if self._leading.requests + len(requests) > REQUESTS_MAX:
+        if self._exceeds_share(origin, 0):
             self._refuse(origin, [door.overloaded(r, "queue") for r in requests])
             return door.work(requests, [])
         room, reason = self._room(origin)
@@ -325,6 +326,7 @@ class Front:
         if sorted_.others:
             work = door.work(requests, sorted_.others)
             sorted_ = self._without_pages(table, origin, sorted_)
+            sorted_ = self._without_excess_renewals(origin, sorted_)
         if origin.local and not sorted_.plain:
             sorted_ = self._without_excess(table, origin, sorted_)
         if sorted_.refused:
@@ -340,6 +342,14 @@ class Front:
             else:
                 self._let_in(table, origin, sorted_, receipt_us)
         return work
+
+    def _exceeds_share(self, origin: Origin, leases: int) -> bool:
+        """Return whether a connection would hold more of the leader's budget than is free, with `leases` more to renew.
+
+        So one that floods gets half of it, and n of them leave a share of 1 / (n + 1) to the others (dynamic thresholds:
+        Choudhury and Hahne, 1998).
+        """
+        return origin.in_flight + origin.renewing + leases > REQUESTS_MAX - self._leading.requests
 
     def _room(self, origin: Origin) -> tuple[int, str]:
         """Return how many ordinary requests are let in, and why no more: the last quarter is for who asks for little."""
@@ -394,6 +404,14 @@ class Front:
         requests = (*sorted_.logged, *sorted_.others)
         refused = self._clients.note_opening(origin, requests, lambda: origin.forget_ended(table))
         return door.without(sorted_, {a[0] for a in refused}, refused) if refused else sorted_
+
+    def _without_excess_renewals(self, origin: Origin, sorted_: door.Sorted) -> door.Sorted:
+        """Refuse a frame's renewals if their leases are more than the connection's share: one request names a thousand."""
+        renewals = [request for request in sorted_.others if request[0] == _RENEW]
+        if not renewals or not self._exceeds_share(origin, sum([len(r[2]) for r in renewals])):
+            return sorted_
+        refused = [door.overloaded(request, "queue") for request in renewals]
+        return door.without(sorted_, {answer[0] for answer in refused}, refused)
 
     def _without_pages(self, table: LockTable, origin: Origin, sorted_: door.Sorted) -> door.Sorted:
         """Refuse pages beyond what one turn may answer: 20 bytes ask for a megabyte."""

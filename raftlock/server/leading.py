@@ -5,12 +5,14 @@ about the disk, the network or elections: the driver tells it when leadership be
 """
 
 from enum import Enum, auto
+from functools import partial
 from itertools import takewhile
 from typing import Any
 
 from raftlock.locks import Applied, LockTable
 from raftlock.server.batcher import Batch, Batcher, Group
 from raftlock.server.door import Sorted, no_quorum, overloaded, unknown
+from raftlock.server.in_flight import can_affect_lease
 from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
 from raftlock.server.outbox import Outbox
@@ -124,7 +126,12 @@ class Leading:
             if self._counters is not None:
                 self._counters.request_came()
             self.batcher.add(
-                origin, sorted_.logged, sorted_.body, ordinary=sorted_.ordinary, plain=sorted_.plain
+                origin,
+                sorted_.logged,
+                sorted_.body,
+                ordinary=sorted_.ordinary,
+                plain=sorted_.plain,
+                hooks=() if sorted_.plain else self._note(table, origin, sorted_, receipt_us),
             )
             self.ordinary += sorted_.ordinary
             if sorted_.session > 0:
@@ -132,12 +139,19 @@ class Leading:
             elif sorted_.session < 0:
                 for session in {r[2]: None for r in sorted_.logged if r[0] == Op.ACQUIRE}:
                     self._touch(table, origin, session, receipt_us)
-            if not sorted_.plain:
-                for request in sorted_.logged:
-                    if request[0] in _ON_LEASE:
-                        self.leases.command_begins(request[3])
         for request in sorted_.others:
             self._other(table, origin, request, receipt_us)
+
+    def _note(
+        self, table: LockTable, origin: Origin, sorted_: Sorted, receipt_us: int
+    ) -> tuple[tuple[int, int], ...]:
+        """Note the commands that later renewals must wait for (L3). Return the token and receipt of each."""
+        noted = []
+        for request in sorted_.logged:
+            if request[0] in _ON_LEASE and can_affect_lease(table, origin.principal, request):
+                self.leases.command_begins(request[3], receipt_us)
+                noted.append((request[3], receipt_us))
+        return tuple(noted)
 
     def admit_single(
         self, table: LockTable, origin: Origin, payload: bytes, receipt_us: int
@@ -172,6 +186,7 @@ class Leading:
         code = request[0]
         if code == Op.RENEW:
             self.requests += len(request[2]) - 1
+            origin.renewing += len(request[2])
             self.renewing.admit(table, Renewal(origin, request), receipt_us)
         elif code == Op.KEEP_ALIVE:
             self._keep_alive(table, Read(origin, request, receipt_us))
@@ -228,6 +243,7 @@ class Leading:
 
     def _renewal_done(self, renewal: Renewal, encoded: bytes | None) -> None:
         self.requests -= len(renewal.items)
+        renewal.origin.renewing -= len(renewal.items)
         if encoded is None:
             self._outbox.answers(renewal.origin, [renewal.result()])
         else:
@@ -315,10 +331,10 @@ class Leading:
             self._counters.group(group.requests, answers)
         if not group.plain:
             for request, answer in zip(group.requests[2:], answers, strict=True):
-                if request[0] in _ON_LEASE:
-                    self.renewing.command_ended(table, request[3])
-                elif request[0] == Op.OPEN_SESSION and answer[1] == Status.OK:
+                if request[0] == Op.OPEN_SESSION and answer[1] == Status.OK:
                     self.routes.lead(answer[3], origin)
+            for token, receipt_us in group.hooks:
+                self.renewing.command_ended(table, token, receipt_us)
         self.requests -= len(answers)
         self._outbox.answers(origin, answers)
 
@@ -352,6 +368,10 @@ class Leading:
                 self._counters.events[event[1]] += 1
             self._outbox.event(origin, event)
 
+    def take_batch(self, table: LockTable) -> Batch:
+        """Return the next entry's commands. A lease's count of renewals leaves with the first that can affect it."""
+        return self.batcher.take(self.leases.renewals, partial(can_affect_lease, table))
+
     # the leader's own commands
 
     def propose_due(self, table: LockTable, now_us: int, handled_until_us: int) -> None:
@@ -361,7 +381,7 @@ class Leading:
         waits for its turn is not overtaken by the Expire.
         """
         handled_until_us = self.renewing.handled_until_us(handled_until_us)
-        due = self.leases.due(table, min(now_us, handled_until_us))
+        due = self.leases.due(table, min(now_us, handled_until_us), self.renewing.blocked_tokens)
         room = max(DUE_STEPS_PER_ENTRY_MAX - len(due), TIMEOUTS_PER_ENTRY_MIN)
         waits = self.leases.waits_due(now_us, room)
         if due:

@@ -5,7 +5,7 @@ means: only an applied command ends one (L2).
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import filterfalse
 from typing import Any, NamedTuple
 
@@ -14,7 +14,8 @@ from raftlock.server.cohorts import Cohort, LockTimers
 from raftlock.server.due_window import DueWindow
 from raftlock.server.far_timers import NEVER_US
 from raftlock.server.first_revs import FirstRevs
-from raftlock.server.timers import Timers
+from raftlock.server.in_flight import InFlight
+from raftlock.server.timers import BUCKET_US, Timers
 from raftlock_wire.limits import (
     DUE_STEPS_PER_ENTRY_MAX,
     EXPIRIES_PER_ENTRY_MAX,
@@ -53,7 +54,7 @@ class Leases:
         self.waits: Timers[Wait] = Timers()
         self._timers: list[Timers[Any]] = [self.locks, self.sessions, self.waits]
         self._revs = FirstRevs()
-        self._in_flight: dict[int, int] = {}
+        self._in_flight = InFlight()
         self._expiring: set[int] = set()
         """Keys whose Expire is in flight: arming them again would lead to a second one of the same rev (L3).
 
@@ -304,37 +305,33 @@ class Leases:
 
     # commands in flight (L3)
 
-    def command_begins(self, key: int) -> None:
-        """Note a logged command on a lease (its token) or on a session (minus its id)."""
-        self._in_flight[key] = self._in_flight.get(key, 0) + 1
+    def command_begins(self, token: int, receipt_us: int) -> None:
+        """Note a logged command that can affect a lease, other than an Expire."""
+        self._in_flight.add(token, receipt_us)
 
-    def command_ends(self, key: int) -> bool:
-        """Note that it was applied. Return whether no other command on the lease is in flight."""
-        return bool(self._commands_end([key]))
+    def command_ends(self, token: int, receipt_us: int) -> None:
+        """Note that it was applied."""
+        self._in_flight.remove(token, receipt_us)
 
-    def _commands_end(self, keys: list[int]) -> list[int]:
-        """Note that a command on each was applied. Return those that have no other one in flight."""
-        in_flight, free = self._in_flight, []
-        for key in keys:
-            count = in_flight.pop(key, 0)
-            if count > 1:
-                in_flight[key] = count - 1
-            else:
-                free.append(key)
-        return free
+    def holds_back(self, token: int, receipt_us: int) -> bool:
+        """Return whether a renewal received at `receipt_us` must wait for a command on its lease (L3)."""
+        return self._in_flight.holds_back(token, receipt_us)
 
     def in_flight(self, key: int) -> bool:
-        """Return whether an unlogged renewal of this lease, or keep-alive of this session, must wait (L3)."""
+        """Return whether a lease (its token) or a session (minus its id) has a command in flight."""
         return key in self._in_flight
 
-    def in_flight_among(self, tokens: Iterable[int]) -> set[int]:
+    def in_flight_among(self, tokens: Collection[int]) -> set[int]:
         """Return those of these tokens that are `in_flight`."""
-        return self._in_flight.keys() & tokens if self._in_flight else set()
+        return self._in_flight.among(tokens)
 
     # expiry
 
-    def due(self, table: LockTable, now_us: int) -> list[Command]:
-        """Return the Expires for what is due, as many as one entry may hold, sessions first. Note them as in flight."""
+    def due(self, table: LockTable, now_us: int, renewing: Collection[int] = ()) -> list[Command]:
+        """Return the Expires for what is due, as many as one entry may hold, sessions first. Note them as in flight.
+
+        `renewing`: tokens of leases with a renewal that waits. These get no Expire, and come due again shortly (L3).
+        """
         self._window.tick(now_us)
         if not self._window.has_room(len(self._expiring)):
             return []
@@ -345,14 +342,18 @@ class Leases:
             if view is not None and not view.ended:
                 found.append((int(Op.EXPIRE_SESSION), 0, session, view.rev))
         locks = self.locks.due(now_us, EXPIRIES_PER_ENTRY_MAX - len(found))
+        if renewing:
+            spared = {token: resource for token, resource in locks if token in renewing}
+            for token, resource in spared.items():
+                self.locks.arm(token, resource, now_us + BUCKET_US)
+            locks = [lock for lock in locks if lock[0] not in spared]
         if locks:
             self._expire_locks(table, locks, found)
         if found:
             self._window.proposed(len(found), now_us)
-            keys, in_flight = _keys_of(found), self._in_flight
+            keys = _keys_of(found)
             self._expiring.update(keys)
-            for key in keys:
-                in_flight[key] = in_flight.get(key, 0) + 1
+            self._in_flight.add_expires(keys)
         return found
 
     def _expire_locks(
@@ -394,7 +395,8 @@ class Leases:
             for key, command in zip(keys, commands, strict=True):
                 if key not in over:
                     self._leave_due(table, command, now_us)
-        return self._commands_end(keys)
+        self._in_flight.remove_expires(keys)
+        return keys
 
     def _leave_due(self, table: LockTable, command: Command, now_us: int) -> None:
         """Arm what an Expire has not ended, so that it is proposed again (L3)."""

@@ -29,6 +29,7 @@ class Origin:
         "opening",
         "outstanding",
         "principal",
+        "renewing",
         "rights",
         "routed",
         "waiting_size",
@@ -61,6 +62,8 @@ class Origin:
         """Forwarded requests without an answer (R7): the ids, in order."""
         self.in_flight = 0
         """Requests without an answer."""
+        self.renewing = 0
+        """On the leader: leases in its renew requests that have no answer yet."""
         self.waiting_size = 0
         """Bytes of frames that came and are not looked at yet."""
         self.looked_index = 0

@@ -74,7 +74,7 @@ class Proposals:
             return
         self.on_trial, self._trial_wanted = self._writing.since_us is not None, False
         if leading.batcher:
-            self._propose_batches(stamp_us, wall_us)
+            self._propose_batches(table, stamp_us, wall_us)
         elif self.on_trial or (
             table.needs_clock and stamp_us - self._raft.last_stamp_us >= STAMP_EVERY_US
         ):
@@ -103,11 +103,11 @@ class Proposals:
         if self._counters is not None:
             self._counters.round_began(number)
 
-    def _propose_batches(self, stamp_us: int, wall_us: int) -> None:
+    def _propose_batches(self, table: LockTable, stamp_us: int, wall_us: int) -> None:
         """Propose as much as one write of the log takes: nearly always that is one entry."""
         leading, size = self._leading, 0
         for _ in range(BATCHES_A_WRITE):
-            batch = leading.batcher.take(leading.leases.renewals)
+            batch = leading.take_batch(table)
             index = self._append(batch.data, stamp_us, wall_us)
             self._batches[index] = batch
             if self._counters is not None:

@@ -7,13 +7,14 @@ A lease goes its way alone (`_renew`, `_renewed`). The ordinary ones of a large 
 without the log, go the same way together, as a cohort, which is much faster (bench/PROFILE.md). A property test holds the two together.
 """
 
+from bisect import insort
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import groupby
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple
 
-from raftlock.locks import LockTable, OwnLease, RenewalClass, Terms, own_leases
+from raftlock.locks import Grant, LockTable, OwnLease, RenewalClass, Terms, own_leases
 from raftlock.server.batcher import Batcher
 from raftlock.server.cohorts import KnownRequest
 from raftlock.server.fair_queue import FairQueue
@@ -42,6 +43,7 @@ _EXTENDING = (RenewalClass.OWN, RenewalClass.OFFER, RenewalClass.LOGGED)
 _OK = int(Status.OK)
 _token = _terms = itemgetter(1)
 """Of a lease as it is asked for, and as it is known."""
+_receipt_us = attrgetter("receipt_us")
 
 
 class _Later(NamedTuple):
@@ -78,6 +80,7 @@ class Renewing:
         self._done = done
         self._later: FairQueue[Origin, _Later] = FairQueue()
         self._blocked: dict[int, deque[RenewItem]] = {}
+        """Renewals that wait for a logged command, by token, in the order of their receipt."""
         self._confirmed: deque[RenewItem | Together] = deque()
         """What a majority has confirmed, and no turn had room to answer yet."""
         self._looks_left = self._answers_left = 0
@@ -185,21 +188,17 @@ class Renewing:
         return by_ttl
 
     def _renew(self, table: LockTable, item: RenewItem) -> None:
-        # Expire, change of ttl, logged renewal or force-release of this lease is in flight: wait for it (L3).
-        if self.leases.in_flight(item.token):
-            self._blocked.setdefault(item.token, deque()).append(item)
-            return
         grant = table.lookup(item.resource)
         kind = table.renewal_class(grant, item.token)
         rev = 0
-        if kind in _EXTENDING:
+        # A renewal that extends nothing waits for no command: it would keep the lease's Expire from being proposed.
+        if kind in _EXTENDING and not _is_foreign(grant, item):
             assert grant is not None
-            if grant.principal != item.renewal.origin.principal:
-                # Whose a grant is never changes: no round has to confirm it (R8).
-                self._forbid(item)
+            if self.leases.holds_back(item.token, item.receipt_us):
+                insort(self._blocked.setdefault(item.token, deque()), item, key=_receipt_us)
                 return
             if kind is not RenewalClass.OWN:
-                self.leases.command_begins(item.token)
+                self.leases.command_begins(item.token, item.receipt_us)
                 self._batcher.command((int(Op.LOGGED_RENEW), 0, item.resource, item.token), item)
                 return
             self.leases.renew(grant, item.receipt_us)
@@ -217,20 +216,25 @@ class Renewing:
 
     def logged(self, table: LockTable, item: RenewItem, answer: Answer, now_us: int) -> None:
         """Take what apply answered to a renewal that went through the log."""
-        self.command_ended(table, item.token)
+        self.command_ended(table, item.token, item.receipt_us)
         self._answer_item(item, answer, now_us)
 
-    def command_ended(self, table: LockTable, token: int) -> None:
-        """Learn that a logged command on a lease was applied."""
-        if self.leases.command_ends(token):
-            self.unblock(table, (token,))
+    def command_ended(self, table: LockTable, token: int, receipt_us: int) -> None:
+        """Learn that the logged command on a lease that was received at `receipt_us` is applied."""
+        self.leases.command_ends(token, receipt_us)
+        self.unblock(table, (token,))
+
+    @property
+    def blocked_tokens(self) -> Collection[int]:
+        """Return the leases with a renewal that waits for a logged command."""
+        return self._blocked.keys()
 
     def unblock(self, table: LockTable, tokens: Iterable[int]) -> None:
         """Let waiting renewals of these leases go on, by the new state, each with its own receipt (L3)."""
         for token in filter(self._blocked.__contains__, tokens):
             blocked = self._blocked.pop(token)
-            # Only up to the first that begins a command itself: the others would all be taken out and blocked again, for each.
-            while blocked and not self.leases.in_flight(token):
+            # Whatever holds one back also holds back all that were received after it.
+            while blocked and not self.leases.holds_back(token, blocked[0].receipt_us):
                 self._renew(table, blocked.popleft())
             if blocked:
                 self._blocked[token] = blocked
@@ -282,12 +286,20 @@ class Renewing:
 
     def _renewed(self, table: LockTable, item: RenewItem, now_us: int) -> None:
         grant = table.lookup(item.resource)
+        if _is_foreign(grant, item):
+            # Only after the round, like NOT_HELD: a quicker answer would confirm a guessed token.
+            self._forbid(item)
+            return
         kind = table.renewal_class(grant, item.token)
         if kind is RenewalClass.OWN or item.rev:
             # The lease was changed in the log since the receipt, perhaps into the logged class, whose end an unlogged
-            # renewal does not move: answering OK now would let the client count past the lease's end.
+            # renewal does not move. Unless the change itself restarted the lease after the receipt, answering OK now
+            # would let the client count past the lease's end.
             if grant is not None and grant.token == item.token and grant.rev != item.rev:
-                self._renew(table, item)
+                if item.rev and grant.stamp_us >= item.receipt_us:
+                    self._answer_item(item, table.renewal_answer(grant, item.token), now_us)
+                else:
+                    self._renew(table, item)
                 return
         elif kind in (RenewalClass.OFFER, RenewalClass.LOGGED):
             self._renew(table, item)
@@ -338,6 +350,12 @@ class Renewing:
     def queue_lengths(self) -> tuple[int, int, int]:
         """Return how much waits: for room to be answered, for its turn, for a logged command."""
         return len(self._confirmed), self._later.count, sum(map(len, self._blocked.values()))
+
+
+def _is_foreign(grant: Grant | None, item: RenewItem) -> bool:
+    """Return whether a renewal names the current grant of another principal (R8)."""
+    principal = item.renewal.origin.principal
+    return grant is not None and grant.token == item.token and grant.principal != principal
 
 
 def _runs(terms: Iterable[Terms]) -> list[tuple[Terms, int]]:

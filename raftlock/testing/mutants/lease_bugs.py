@@ -7,6 +7,7 @@ _LEADING = "raftlock.server.leading:Leading"
 _RENEWING = "raftlock.server.renewing:Renewing"
 _LEASES = "raftlock.server.leases:Leases"
 _TOGETHER = "unit/server/test_renewing.py::test_leases_fare_together_as_they_do_alone"
+_FAIRNESS = "unit/server/test_renewal_fairness.py"
 _READS = "raftlock.server.reads:Reads"
 
 BUGS: tuple[Mutant, ...] = (
@@ -41,7 +42,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="it is answered OK, and the Expire that is on its way ends the lease all the same (L3)",
         edits=(
             Edit(
-                f"{_RENEWING}._renew", "if self.leases.in_flight(item.token):", "if item.token < 0:"
+                f"{_RENEWING}._renew",
+                "self.leases.holds_back(item.token, item.receipt_us)",
+                "item.token < 0",
             ),
         ),
         directed="unit/server/test_driver_leases.py::test_a_renewal_waits_for_the_expire_in_flight",
@@ -245,8 +248,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_RENEWING}._renew",
-                "if kind in _EXTENDING:",
-                "if kind in (RenewalClass.OWN, RenewalClass.LOGGED):",
+                "kind in _EXTENDING",
+                "kind in (RenewalClass.OWN, RenewalClass.LOGGED)",
             ),
             Edit(
                 f"{_RENEWING}._renewed",
@@ -259,10 +262,38 @@ BUGS: tuple[Mutant, ...] = (
         name="an unlogged renewal that overtakes a change of ttl",
         breaks="it re-arms by the ttl that was, and is answered after the change (L3)",
         edits=(
-            Edit(f"{_LEADING}.admit", "self.leases.command_begins(request[3])", "pass"),
+            Edit(f"{_LEADING}._note", "request[0] in _ON_LEASE", "request[0] < 0"),
             Edit(f"{_RENEWING}._renewed", " and grant.rev != item.rev", " and grant.rev < 0"),
         ),
         directed="unit/server/test_driver_leases.py::test_a_renewal_waits_for_the_change_of_ttl_in_flight_and_keeps_its_receipt",
+    ),
+    Mutant(
+        name="a renewal held back by any command that names its token",
+        breaks="a stranger's refused commands delay the holder's renewals (L3)",
+        edits=(
+            Edit(
+                f"{_LEADING}._note", " and can_affect_lease(table, origin.principal, request)", ""
+            ),
+        ),
+        directed=f"{_FAIRNESS}::test_a_command_that_cannot_affect_the_lease_holds_no_renewal_back",
+    ),
+    Mutant(
+        name="a renewal held back by commands that came after it",
+        breaks="while they keep coming it is never answered (L3)",
+        edits=(
+            Edit(
+                "raftlock.server.in_flight:InFlight.holds_back",
+                " and receipts[0] <= receipt_us",
+                "",
+            ),
+        ),
+        directed=f"{_FAIRNESS}::test_commands_that_come_after_a_renewal_do_not_hold_it_back",
+    ),
+    Mutant(
+        name="an Expire that overtakes a renewal which waits for a command",
+        breaks="a lease that was renewed in time ends (L3)",
+        edits=(Edit(f"{_LEADING}.propose_due", "self.renewing.blocked_tokens", "()"),),
+        directed=f"{_FAIRNESS}::test_no_expire_is_proposed_while_a_renewal_waits",
     ),
     Mutant(
         name="a refusal of a renewal answered without a round",
@@ -312,8 +343,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_LEADING}.propose_due",
-                "due = self.leases.due(table, min(now_us, handled_until_us))",
-                "due = self.leases.due(table, now_us)",
+                "min(now_us, handled_until_us)",
+                "now_us",
             ),
         ),
         directed="unit/server/test_driver_leases.py"
@@ -325,8 +356,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_LEADING}.propose_due",
-                "due = self.leases.due(table, min(now_us, handled_until_us))",
-                "due = self.leases.due(table, 0)",
+                "min(now_us, handled_until_us)",
+                "0",
             ),
         ),
     ),

@@ -245,10 +245,10 @@ def test_all_requests_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(front, "REQUESTS_MAX", 10)
     nodes, conn = one_node()
     nodes.slow_disks = {1}
-    session_less = [("r", i) for i in range(1, 10)]
+    leases = [("r", i) for i in range(1, 8)]
     nodes.send(conn, (int(Op.FORCE_RELEASE), 1, "r", 1, "why", True))
     nodes.run(2)
-    nodes.send(conn, renew(2, *session_less, ("r", 10)))
+    nodes.send(conn, renew(2, *leases))
     nodes.send(conn, (RELEASE, 3, "r", 1))
     nodes.step()
     refused = nodes.took(conn)

@@ -23,7 +23,7 @@ def test_nothing_of_an_earlier_leadership_is_left() -> None:
     """Deadlines belong to one node and term: an old one would end a lease that others have renewed since (L1)."""
     log, session = table_with()
     leases = elected(log)
-    leases.command_begins(1_001)
+    leases.command_begins(1_001, 0)
     leases.waits_changed([(session, 0, 1, 500)], [], 0)
 
     leases.end()
@@ -375,23 +375,17 @@ def test_a_lease_that_is_renewed_and_released_before_its_expire_leaves_no_deadli
     assert (armed, len(leases.locks)) == (1, 0)
 
 
-def test_renewals_wait_for_all_commands_in_flight() -> None:
-    """Two on one lease: only the end of the second lets them go on (L3)."""
+def test_renewals_wait_for_all_earlier_commands_in_flight() -> None:
+    """In whichever order these are applied, and for no later one (L3)."""
     leases = Leases()
-    for _ in range(2):
-        leases.command_begins(7)
+    for receipt_us in (10, 20, 40):
+        leases.command_begins(7, receipt_us)
+    held_back = [leases.holds_back(7, 30)]
+    for receipt_us in (20, 10):
+        leases.command_ends(7, receipt_us)
+        held_back.append(leases.holds_back(7, 30))
 
-    assert [
-        leases.command_ends(7),
-        leases.in_flight(7),
-        leases.command_ends(7),
-        leases.in_flight(7),
-    ] == [
-        False,
-        True,
-        True,
-        False,
-    ]
+    assert (held_back, leases.holds_back(7, 40)) == ([True, True, False], True)
 
 
 def test_a_due_item_names_its_lease() -> None:

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from raftlock.server import leases as module
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Op
@@ -39,6 +41,20 @@ def test_a_release_carries_what_was_renewed_before() -> None:
     nodes, _, conn, token = with_lock()
     renew_ok(nodes, conn, token, 3)
     assert release(nodes, conn, token) == Status.OK
+
+    assert counted(nodes) == [(token, 3, (RELEASE,))]
+
+
+@pytest.mark.parametrize(("principal", "name"), [("", "other"), ("eve", "r")])
+def test_a_refused_command_takes_no_count_away(principal: str, name: str) -> None:
+    """It names the token under another name or principal: the count stays for the holder's release."""
+    nodes, leader, conn, token = with_lock()
+    stranger = nodes.connect(leader)
+    nodes.drivers[leader].clients.local[stranger].name(principal)
+    renew_ok(nodes, conn, token, 3)
+    nodes.ask(stranger, (CHANGE_TTL, 8, name, token, 2_000, 1))
+    nodes.ask(stranger, (RELEASE, 9, name, token))
+    release(nodes, conn, token)
 
     assert counted(nodes) == [(token, 3, (RELEASE,))]
 

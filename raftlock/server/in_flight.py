@@ -1,0 +1,83 @@
+"""Logged commands that the leader has accepted and not yet applied, and which renewals must wait for them (rule L3)."""
+
+from bisect import bisect_left, insort
+from collections.abc import Collection, Iterable
+from typing import Any
+
+from raftlock.locks import LockTable
+from raftlock_wire.messages import Op
+
+_CHANGE_TTL, _RELEASE = int(Op.CHANGE_TTL), int(Op.RELEASE)
+
+
+def can_affect_lease(table: LockTable, principal: str, command: tuple[Any, ...]) -> bool:
+    """Return whether apply may still accept a command `[code, id, resource, token, ...]`.
+
+    Tokens are consecutive and easy to guess, so a token alone ties no command to a lease. A grant's name and principal
+    never change, and its rev only moves to the index of a later entry: what is ruled out here stays ruled out.
+    """
+    code, _, resource, token, *rest = command
+    grant = table.lookup(resource)
+    if grant is None or grant.token != token:
+        return False
+    if code in (_CHANGE_TTL, _RELEASE) and grant.principal != principal:
+        return False
+    return code != _CHANGE_TTL or rest[1] == grant.rev or rest[1] > table.applied_index
+
+
+class InFlight:
+    """Commands by key: the token of a lease, or minus the id of a session."""
+
+    def __init__(self) -> None:
+        self._expires: dict[int, int] = {}
+        """How many Expires each key has in flight."""
+        self._receipts: dict[int, list[int]] = {}
+        """When each of the other commands on a lease was received, in ascending order."""
+
+    def __len__(self) -> int:
+        return len(self._expires) + sum(key not in self._expires for key in self._receipts)
+
+    def __contains__(self, key: int) -> bool:
+        return key in self._expires or key in self._receipts
+
+    def among(self, tokens: Collection[int]) -> set[int]:
+        """Return those of these tokens that have a command in flight."""
+        found: set[int] = set()
+        for keys in (self._expires.keys(), self._receipts.keys()):
+            if keys:
+                found |= keys & tokens
+        return found
+
+    def holds_back(self, token: int, receipt_us: int) -> bool:
+        """Return whether a renewal received at `receipt_us` must wait: for an Expire, or a command received no later."""
+        receipts = self._receipts.get(token)
+        return token in self._expires or (receipts is not None and receipts[0] <= receipt_us)
+
+    def add(self, token: int, receipt_us: int) -> None:
+        """Note a change of ttl, a force-release or a logged renewal."""
+        insort(self._receipts.setdefault(token, []), receipt_us)
+
+    def remove(self, token: int, receipt_us: int) -> None:
+        """Forget such a command once it is applied, which need not happen in the order of receipt."""
+        receipts = self._receipts[token]
+        del receipts[bisect_left(receipts, receipt_us)]
+        if not receipts:
+            del self._receipts[token]
+
+    def add_expires(self, keys: Iterable[int]) -> None:
+        """Note an Expire for each key."""
+        expires = self._expires
+        for key in keys:
+            expires[key] = expires.get(key, 0) + 1
+
+    def remove_expires(self, keys: Iterable[int]) -> None:
+        """Forget an Expire for each key."""
+        expires = self._expires
+        for key in keys:
+            if (count := expires.pop(key, 0)) > 1:
+                expires[key] = count - 1
+
+    def clear(self) -> None:
+        """Forget everything."""
+        self._expires.clear()
+        self._receipts.clear()
