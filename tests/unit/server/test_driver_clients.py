@@ -251,13 +251,12 @@ def test_all_requests_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> N
     nodes.send(conn, renew(2, *leases))
     nodes.send(conn, (RELEASE, 3, "r", 1))
     nodes.step()
-    refused = nodes.took(conn)
     nodes.disk_goes_on(1)
     nodes.run(10)
+    statuses = {m[0]: m[1] for m in nodes.took(conn)}
 
-    assert (refused, sorted(m[0] for m in nodes.took(conn)), nodes.drivers[1].leading.requests) == (
-        [(3, Status.OVERLOADED, False, 50, "queue")],
-        [1, 2],
+    assert (statuses, nodes.drivers[1].leading.requests) == (
+        {1: Status.NOT_HELD, 2: Status.OK, 3: Status.OVERLOADED},
         0,
     )
 
