@@ -35,6 +35,8 @@ class ClientListener:
     def connected(self, connection: Connection) -> None:
         """Let a client in, and close what says no hello in time."""
         reason, why = self._node.unwelcome()
+        if not why and not self._node.make_room_for_client():
+            reason, why = "limit", f"more than {self._node.descriptors.clients} connections"
         if why:
             self._refuse(connection, reason, why)
             return
@@ -48,7 +50,7 @@ class ClientListener:
         self._node.meter.connections_refused += 1
         self._node.complain(connection.address, reason, why)
         connection.send(goodbye("refused", why))
-        if self._node.is_full:
+        if reason == "limit":
             # At once: one that lingers would take the descriptor that is missing.
             connection.hang_up()
         else:

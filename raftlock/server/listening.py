@@ -6,7 +6,7 @@ import ssl
 from collections.abc import Callable
 from typing import Protocol
 
-from raftlock.server.files import handshakes_max
+from raftlock.server.files import file_limit, handshakes_max
 from raftlock.transport.tls_port import TlsPort
 
 LISTEN_BACKLOG = 4_096
@@ -34,7 +34,7 @@ async def listen(
     """
     try:
         if tls() is not None:
-            tls_port = TlsPort(tls, incoming, refused, handshakes_max=handshakes_max())
+            tls_port = TlsPort(tls, incoming, refused, handshakes_max=handshakes_max(file_limit()))
             await tls_port.listen(host, port, backlog=LISTEN_BACKLOG)
             return tls_port
         loop = asyncio.get_running_loop()

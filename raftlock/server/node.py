@@ -23,7 +23,7 @@ from raftlock.server.driver import Driver
 from raftlock.server.effects import Effects
 from raftlock.server.elections import WINDOW_S, Elections
 from raftlock.server.exposure import mismatches, open_ports
-from raftlock.server.files import connections_max
+from raftlock.server.files import Descriptors, file_limit
 from raftlock.server.http.server import HttpServer
 from raftlock.server.jobs import Job
 from raftlock.server.listening import listen
@@ -90,7 +90,7 @@ class Node:
         self._connections: dict[int, ClientPort] = {}
         # A result meant for a connection of an earlier life of this process finds none: ids start anywhere.
         self._next_conn_id = self._rng.randrange(1, 1 << 50)
-        self._connections_max = connections_max(tls=bool(config.tls_cert))
+        self.descriptors = Descriptors(files=file_limit(), tls=bool(config.tls_cert))
         self.complaints = Complaints()
         self._peers = Peers(self, store, jitter=self._rng.random)
         self._peer_listener = PeerListener(self, store, self._peers)
@@ -359,11 +359,6 @@ class Node:
         """Return whether the node lets nobody in any more, because it is being stopped."""
         return self._stopping
 
-    @property
-    def is_full(self) -> bool:
-        """Return whether as many clients are attached as there are descriptors for."""
-        return len(self._connections) >= self._connections_max
-
     def attach(self, port: ClientPort) -> str:
         """Let a client in. Return why not, or empty text."""
         _, why = self.unwelcome()
@@ -372,8 +367,15 @@ class Node:
         port.tag = self._next_conn_id
         self._next_conn_id += 1
         self._connections[port.tag] = port
+        self._count(port, 1)
         self._driver.client_opened(port.tag, port.address, port.principal)
         return ""
+
+    def _count(self, port: ClientPort, change: int) -> None:
+        if isinstance(port, Connection):
+            self.descriptors.clients += change
+        else:
+            self.descriptors.http_requests += change
 
     def unwelcome(self) -> tuple[str, str]:
         """Return why no client is let in now: the reason that is counted, and the same in words. Empty if one is."""
@@ -381,9 +383,13 @@ class Node:
             return "no_cluster", "this node has no cluster yet"
         if self._stopping:
             return "stopping", "this node is being stopped"
-        if self.is_full:
-            return "limit", f"more than {self._connections_max} connections"
         return "", ""
+
+    def make_room_for_client(self) -> bool:
+        """Return whether the client port may have one more connection. Close an idle one of HTTP if that is needed."""
+        if self.descriptors.clients >= self.descriptors.clients_max:
+            return False
+        return not self.descriptors.all_in_use or (self._http is not None and self._http.evict())
 
     def client_frame(self, connection: ClientPort, payload: bytes) -> None:
         """Take a client's frame."""
@@ -404,6 +410,7 @@ class Node:
     def client_disconnected(self, connection: ClientPort) -> None:
         """Forget a client's connection."""
         if self._connections.pop(connection.tag, None) is not None and self._driver is not None:
+            self._count(connection, -1)
             self._driver.client_closed(connection.tag)
             self.wake()
 

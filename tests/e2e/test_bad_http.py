@@ -18,7 +18,7 @@ from raftlock_wire import limits
 from raftlock_wire.messages import Op
 from tests.e2e.conftest import Cluster
 from tests.e2e.raw import RawClient
-from tests.e2e.scrape import grows
+from tests.e2e.scrape import grows, scrape
 from tests.e2e.strangers import SERVED, serves
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bad_http")]
@@ -103,7 +103,7 @@ def test_headers_that_never_end_are_cut_off(steady: Cluster) -> None:
 
 
 def test_http_connections_are_bounded(steady: Cluster) -> None:
-    """Beyond 4,096 a connection is closed at once, and clients of the protocol are served."""
+    """Beyond 4,096 an idle connection is closed for each new one: a scrape and clients of the protocol are served."""
     soft, hard = rlimits.getrlimit(rlimits.RLIMIT_NOFILE)
     if hard != rlimits.RLIM_INFINITY and hard < 5_500:
         pytest.skip(f"the hard limit of open files is {hard}: 4,096 connections need 5,500")
@@ -119,17 +119,16 @@ def test_http_connections_are_bounded(steady: Cluster) -> None:
                 # answers: a slow machine would still be at it when the first minute is over.
                 with contextlib.suppress(OSError):
                     caller.sendall(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n")
-            # The last one is closed at once: until then the node may still be letting in those before it.
+            # The first one has been idle for longest.
             with contextlib.suppress(ConnectionResetError):
-                while callers[-1].recv(4_096):
+                while callers[0].recv(4_096):
                     pass
             served = serves(steady.endpoint(3))
-            # They make room for the scrape.
-            for caller in callers:
-                caller.close()
+            still_open = scrape(steady.http(3))["raftlock_http_connections"]
     finally:
         for caller in callers:
             caller.close()
         rlimits.setrlimit(rlimits.RLIMIT_NOFILE, (soft, hard))
 
     assert served == SERVED
+    assert still_open <= limits.HTTP_CONNECTIONS_MAX

@@ -9,6 +9,7 @@ import hashlib
 from collections.abc import Callable
 from typing import Any
 
+from raftlock.server.files import Priority
 from raftlock.server.http.acquiring import (
     ANSWER_S,
     Acquiring,
@@ -46,12 +47,15 @@ class Gateway:
         self,
         core: Core,
         *,
+        admit: Callable[[Caller, Priority], None],
         cluster_id: Callable[[], str],
         clock: Callable[[], float],
         jitter: Callable[[], float],
         nonces: Callable[[], bytes],
     ) -> None:
+        """`admit` raises Problem for a request that the node has no room for."""
         self._core = core
+        self._admit = admit
         self._cluster_id = cluster_id
         self.clock = clock
         self._jitter = jitter
@@ -87,7 +91,7 @@ class Gateway:
 
     async def acquire(self, order: Order, *, key: str | None, caller: Caller) -> Acquired:
         """Acquire. Raise Problem or NotServed. What the caller gives up on is withdrawn in the background."""
-        lane = self._lane(caller)
+        lane = self._lane(caller, Priority.WAIT if order.wait_ms else Priority.ORDINARY)
         nonce = self._nonces() if key is None else self._nonce_of(key, caller)
         acquiring = Acquiring(lane, order, nonce=nonce, keyed=key is not None, clock=self.clock)
         ended = asyncio.get_running_loop().create_future()
@@ -106,7 +110,7 @@ class Gateway:
     async def renew(self, grant: Grant, caller: Caller) -> Granted:
         """Renew one lease. Raise Problem when it was not."""
         asked = await self._once(
-            lambda i: (int(Op.RENEW), i, [(grant.resource, grant.token)]), caller
+            lambda i: (int(Op.RENEW), i, [(grant.resource, grant.token)]), caller, Priority.HOLDER
         )
         if asked.answer[1] != Status.OK:
             raise refused(asked.answer)
@@ -120,7 +124,7 @@ class Gateway:
     async def release(self, grant: Grant, caller: Caller) -> bool:
         """Release. Return whether the token held the resource until now."""
         asked = await self._once(
-            lambda i: (int(Op.RELEASE), i, grant.resource, grant.token), caller
+            lambda i: (int(Op.RELEASE), i, grant.resource, grant.token), caller, Priority.HOLDER
         )
         if asked.answer[1] not in (Status.OK, Status.NOT_HELD):
             raise refused(asked.answer)
@@ -130,7 +134,7 @@ class Gateway:
         """End a lock for its holder. Return the token that was named, 0 if nobody held it, and whether that held it."""
         token = ending.token
         if token is None:
-            _, info = await self.get(ending.resource, caller, stale=False)
+            _, info = await self.get(ending.resource, caller, stale=False, priority=Priority.HOLDER)
             if info is None:
                 return 0, False
             token = info[2]
@@ -139,6 +143,7 @@ class Gateway:
                 int(Op.FORCE_RELEASE), i, ending.resource, token, ending.reason, ending.now,
             ),
             caller,
+            Priority.HOLDER,
         )  # fmt: skip
         if asked.answer[1] not in (Status.OK, Status.NOT_HELD):
             raise refused(asked.answer)
@@ -146,14 +151,18 @@ class Gateway:
 
     async def check(self, grant: Grant, caller: Caller) -> Answer:
         """Return the answer to a check: OK, OFFERED, or NOT_HELD with the token that holds now."""
-        asked = await self._once(lambda i: (int(Op.CHECK), i, grant.resource, grant.token), caller)
+        asked = await self._once(
+            lambda i: (int(Op.CHECK), i, grant.resource, grant.token), caller, Priority.HOLDER
+        )
         if asked.answer[1] not in (Status.OK, Status.OFFERED, Status.NOT_HELD):
             raise refused(asked.answer)
         return asked.answer
 
-    async def get(self, resource: str, caller: Caller, *, stale: bool) -> Answer:
+    async def get(
+        self, resource: str, caller: Caller, *, stale: bool, priority: Priority = Priority.ORDINARY
+    ) -> Answer:
         """Return (age_ms, info or None) of a resource."""
-        asked = await self._once(lambda i: (int(Op.GET), i, resource, stale), caller)
+        asked = await self._once(lambda i: (int(Op.GET), i, resource, stale), caller, priority)
         if asked.answer[1] != Status.OK:
             raise refused(asked.answer)
         return asked.answer[3:]
@@ -182,7 +191,8 @@ class Gateway:
 
     # lanes
 
-    def _lane(self, caller: Caller) -> Lane:
+    def _lane(self, caller: Caller, priority: Priority) -> Lane:
+        self._admit(caller, priority)
         lane = Lane(
             self._core,
             address=caller.address,
@@ -195,8 +205,13 @@ class Gateway:
         caller.conn = lane.tag
         return lane
 
-    async def _once(self, build: Callable[[int], tuple[Any, ...]], caller: Caller) -> Asked:
-        lane = self._lane(caller)
+    async def _once(
+        self,
+        build: Callable[[int], tuple[Any, ...]],
+        caller: Caller,
+        priority: Priority = Priority.ORDINARY,
+    ) -> Asked:
+        lane = self._lane(caller, priority)
         try:
             return await lane.ask(build, until_s=self.clock() + ANSWER_S)
         finally:

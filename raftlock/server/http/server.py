@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from raftlock.server.files import http_connections_max
+from raftlock.server.files import Priority
 from raftlock.server.http.bodies import show
-from raftlock.server.http.gateway import Gateway
+from raftlock.server.http.gateway import Caller, Gateway
 from raftlock.server.http.guard import Guards
 from raftlock.server.http.health import NodeHandlers
 from raftlock.server.http.hosts import HostCheck
@@ -34,7 +34,6 @@ from raftlock.transport.connections import address_text
 from raftlock_wire.limits import (
     HTTP_BODY_SIZE_MAX,
     HTTP_IDLE_TIMEOUT_S,
-    HTTP_REQUESTS_MAX,
     NONCE_SIZE,
 )
 
@@ -66,6 +65,7 @@ class HttpServer:
         self._node = node
         self._gateway = Gateway(
             node,
+            admit=self._admit,
             cluster_id=lambda: node.store.cluster_id or "",
             clock=clock_s,
             jitter=random.SystemRandom().random,
@@ -103,20 +103,24 @@ class HttpServer:
 
         self._guards = Guards(
             lambda: Protocol(server, bad_http=bad_http, idle_timeout_s=HTTP_IDLE_TIMEOUT_S),
-            refused,
-            http_connections_max(tls=bool(self._node.config.tls_cert)),
+            self._refused,
+            self._node.descriptors,
         )
         self._socket = await listen(
             "http_address",
             *self._node.config.listeners["http_address"],
             self._guards.incoming,
             tls=self._node.certificates.for_clients,
-            refused=self._without_tls,
+            refused=lambda address, why: self._refused(address, "tls", why),
         )
 
-    def _without_tls(self, address: str, why: str) -> None:
-        self._node.meter.http_refused["tls"] += 1
-        self._node.complaints.say("client_refused", address=address, reason="tls", why=why)
+    def _refused(self, address: str, reason: str, why: str) -> None:
+        self._node.meter.http_refused[reason] += 1
+        self._node.complaints.say("client_refused", address=address, reason=reason, why=why)
+
+    def evict(self) -> bool:
+        """Close an idle connection to free its descriptor. Return whether there was one."""
+        return self._guards is not None and self._guards.evict()
 
     async def withdraw(self) -> None:
         """Take callers who wait for a lock out of its queue: the node will soon answer nobody."""
@@ -141,6 +145,7 @@ class HttpServer:
         began_s = time.monotonic()
         code = BUG
         self._guards.request_begins(transport)
+        request.content.on_eof(partial(self._guards.request_is_whole, transport))
         self._in_progress += 1
         try:
             response = await self._answer(request, handler)
@@ -161,21 +166,29 @@ class HttpServer:
     async def _answer(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
             self._check_host(request)
-            # Health and metrics answer also then.
-            busy = self._in_progress + self._gateway.withdrawals
-            if busy > HTTP_REQUESTS_MAX and request.path.startswith("/api/"):
-                raise Problem(
-                    "overloaded",
-                    f"more than {HTTP_REQUESTS_MAX} requests are under way on this node",
-                    retry_after_ms=1_000,
-                )
             return await handler(request)
         except Problem as problem:
-            return as_response(problem, request[REQUEST_ID])
+            response = as_response(problem, request[REQUEST_ID])
+            if problem.kind == "overloaded":
+                # Kept alive, the connection would take a place in the reserve.
+                response.force_close()
+            return response
         except NotServed as error:
             return as_response(not_served(error), request[REQUEST_ID])
         except web.HTTPException as error:
             return as_response(_problem_of(error, request), request[REQUEST_ID])
+
+    def _admit(self, caller: Caller, priority: Priority) -> None:
+        descriptors = self._node.descriptors
+        requests_max = descriptors.http_requests_max(priority)
+        if descriptors.http_requests < requests_max:
+            return
+        what = "blocking acquires" if priority is Priority.WAIT else "this request"
+        why = f"{requests_max} requests are under way on this node, which is its limit for {what}"
+        self._node.complaints.say(
+            "http_refused", address=caller.address, reason="overloaded", why=why
+        )
+        raise Problem("overloaded", why, retry_after_ms=1_000)
 
     def _check_host(self, request: web.Request) -> None:
         host = request.headers.get("Host", "")

@@ -110,6 +110,7 @@ def gateway(core: ScriptedCore, *, cluster_id: str = "cluster") -> Gateway:
     """Return a gateway to a scripted core, in the running loop's time."""
     return Gateway(
         core,
+        admit=lambda _caller, _priority: None,
         cluster_id=lambda: cluster_id,
         clock=asyncio.get_running_loop().time,
         jitter=lambda: 0.5,

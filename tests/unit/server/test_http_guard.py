@@ -5,6 +5,7 @@ import errno
 from typing import Any
 from unittest.mock import Mock
 
+from raftlock.server.files import Descriptors
 from raftlock.server.http.guard import Guards
 from raftlock.telemetry.metrics import HTTP_REASONS
 from raftlock_wire.limits import HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT_S, HTTP_IDLE_TIMEOUT_S
@@ -27,8 +28,7 @@ class FakeTransport:
         loop.call_soon(self.protocol.connection_lost, None)
 
     def get_extra_info(self, name: str) -> Any:
-        del name
-        return self
+        return ("127.0.0.1", 1) if name == "peername" else self
 
     def setsockopt(self, *option: int) -> None:
         """Take any option."""
@@ -36,6 +36,13 @@ class FakeTransport:
 
 def refusals() -> dict[str, int]:
     return dict.fromkeys(HTTP_REASONS, 0)
+
+
+def guards_of(make_protocol: Any, counted: dict[str, int]) -> Guards:
+    def refused(_address: str, reason: str, _why: str) -> None:
+        counted[reason] += 1
+
+    return Guards(make_protocol, refused, Descriptors(files=1 << 20, tls=False))
 
 
 def connect(guards: Guards) -> Any:
@@ -51,7 +58,7 @@ def test_a_dribble_of_headers_is_ended() -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
         counted = refusals()
-        guards = Guards(Mock, counted)
+        guards = guards_of(Mock, counted)
         transport = connect(guards)
         began_s = loop.time()
         while transport.ended_s is None:
@@ -69,7 +76,7 @@ def test_a_request_under_way_has_all_the_time_it_wants() -> None:
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
-        guards = Guards(Mock, refusals())
+        guards = guards_of(Mock, refusals())
         transport = connect(guards)
         transport.protocol.data_received(b"x")
         guards.request_begins(transport)
@@ -89,7 +96,7 @@ def test_the_second_request_of_a_connection_is_timed_too() -> None:
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
-        guards = Guards(Mock, refusals())
+        guards = guards_of(Mock, refusals())
         transport = connect(guards)
         transport.protocol.data_received(b"x")
         guards.request_begins(transport)
@@ -105,13 +112,13 @@ def test_the_second_request_of_a_connection_is_timed_too() -> None:
 
 
 def test_there_are_only_so_many_connections() -> None:
-    """Beyond the bound a connection is ended at once, and no protocol is made for it."""
+    """When all are busy a new connection is ended at once, and no protocol is made for it."""
 
     async def main() -> None:
         make, counted = Mock(), refusals()
-        guards = Guards(make, counted)
+        guards = guards_of(make, counted)
         for _ in range(HTTP_CONNECTIONS_MAX):
-            connect(guards)
+            guards.request_is_whole(connect(guards))
         refused = connect(guards)
         await asyncio.sleep(0)
 
@@ -123,10 +130,32 @@ def test_there_are_only_so_many_connections() -> None:
     run(main)
 
 
+def test_a_new_connection_takes_the_place_of_the_one_idle_for_longest() -> None:
+    """Silent, with half a request, or kept alive; never one whose request is being answered."""
+
+    async def main() -> None:
+        guards = guards_of(Mock, refusals())
+        waiting, kept_alive, silent, slow_body = (connect(guards) for _ in range(4))
+        for transport in (waiting, kept_alive, slow_body):
+            guards.request_begins(transport)
+        for transport in (waiting, kept_alive):
+            guards.request_is_whole(transport)
+        guards.request_ends(kept_alive)
+        while len(guards) < HTTP_CONNECTIONS_MAX:
+            connect(guards)
+
+        for evicted in (silent, slow_body, kept_alive):
+            assert not evicted.is_closing()
+            assert (connect(guards).is_closing(), evicted.is_closing()) == (False, True)
+        assert (waiting.is_closing(), len(guards)) == (False, HTTP_CONNECTIONS_MAX)
+
+    run(main)
+
+
 def test_no_protocol_is_made_before_the_handshake_is_over() -> None:
     """aiohttp's is in a cycle until its connection is lost. Where TLS fails none is, and it would stay for ever."""
     make = Mock()
-    Guards(make, refusals()).incoming()
+    guards_of(make, refusals()).incoming()
 
     make.assert_not_called()
 
@@ -136,7 +165,7 @@ def test_a_silent_host_is_counted() -> None:
 
     async def main() -> None:
         counted = refusals()
-        guards = Guards(Mock, counted)
+        guards = guards_of(Mock, counted)
         for lost in (None, TimeoutError(errno.ETIMEDOUT, "timed out"), ConnectionResetError()):
             connect(guards).protocol.connection_lost(lost)
 

@@ -15,6 +15,7 @@ import pytest_asyncio
 
 from raftlock.server.complaints import Complaints
 from raftlock.server.config import ServerConfig, config_from
+from raftlock.server.files import Descriptors
 from raftlock.server.http import guard
 from raftlock.server.http.server import HttpServer
 from raftlock.server.meter import Meter
@@ -35,6 +36,7 @@ class BrokenNode:
     def __init__(self, config: ServerConfig) -> None:
         self.config = config
         self.complaints = Complaints()
+        self.descriptors = Descriptors(files=1_024, tls=False)
         self.store = SimpleNamespace(cluster_id="c")
         self.certificates = SimpleNamespace(for_clients=lambda: None, ends_s={})
         self.driver = None
