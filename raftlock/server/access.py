@@ -91,11 +91,19 @@ def denied(
     What a lock's holder does with it is not asked for here: that is for whoever acquired it, whatever the file says by
     then (rule R8). That tells names apart: who is not `named` needs the rule for it.
     """
-    check = _DENIED.get(request[0]) or (None if named else _DENIED_UNNAMED.get(request[0]))
-    return "" if check is None else check(request, rights, attached)
+    checks = _DENIED if named else _DENIED_UNNAMED
+    return checks.get(request[0], _unlisted)(request, rights, attached)
 
 
 _NO_SUCH_LOCK = "the access file lets this client take no lock of that name"
+
+
+def _unlisted(_: Request, __: Rights, ___: Collection[int]) -> str:
+    return "no access rule covers this operation"
+
+
+def _anybody(_: Request, __: Rights, ___: Collection[int]) -> str:
+    return ""
 
 
 def _open_session(_: Request, rights: Rights, __: Collection[int]) -> str:
@@ -150,6 +158,20 @@ def _settings(_: Request, rights: Rights, __: Collection[int]) -> str:
 
 
 _DENIED: dict[int, Callable[[Request, Rights, Collection[int]], str]] = {
+    # These say nothing about any lock.
+    int(Op.HELLO): _anybody,
+    int(Op.NODE_STATUS): _anybody,
+    int(Op.MEMBERS): _anybody,
+    int(Op.SETTINGS): _anybody,
+    # These act only on the client's own sessions and locks (rule R8).
+    int(Op.ATTACH): _anybody,
+    int(Op.KEEP_ALIVE): _anybody,
+    int(Op.CLOSE_SESSION): _anybody,
+    int(Op.CANCEL): _anybody,
+    int(Op.RENEW): _anybody,
+    int(Op.CHANGE_TTL): _anybody,
+    int(Op.RELEASE): _anybody,
+    # These need a rule.
     int(Op.OPEN_SESSION): _open_session,
     int(Op.ACQUIRE): _acquire,
     int(Op.CHECK): _read,
@@ -162,7 +184,8 @@ _DENIED: dict[int, Callable[[Request, Rights, Collection[int]], str]] = {
     int(Op.REMOVE_MEMBER): _members,
     int(Op.CHANGE_SETTING): _settings,
 }
-_DENIED_UNNAMED: dict[int, Callable[[Request, Rights, Collection[int]], str]] = {
+"""The check of every operation. One that is missing here is denied to everybody."""
+_DENIED_UNNAMED = _DENIED | {
     int(Op.RENEW): _renew,
     int(Op.CHANGE_TTL): _of_holder,
     int(Op.RELEASE): _of_holder,

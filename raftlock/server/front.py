@@ -10,6 +10,7 @@ itself, and the others hardly for it.
 
 from collections import Counter
 from collections.abc import Callable
+from itertools import chain
 from typing import Any
 
 from raftlock.locks import LockTable
@@ -18,6 +19,7 @@ from raftlock.server import door, peer_codec
 from raftlock.server.applying import Applying
 from raftlock.server.auditing import Auditing
 from raftlock.server.clients import Clients, goodbye, refused_hello
+from raftlock.server.concealing import ids_to_conceal
 from raftlock.server.effects import CloseClient, Effects
 from raftlock.server.fair_queue import FairQueue
 from raftlock.server.leaderless import Leaderless
@@ -323,6 +325,8 @@ class Front:
         if origin.rights is not None:
             named = bool(origin.principal)
             sorted_ = door.without_denied(sorted_, origin.rights, origin.attached, named=named)
+            requested = chain(sorted_.logged, sorted_.others)
+            origin.concealed.update(ids_to_conceal(requested, origin.rights))
         if sorted_.others:
             work = door.work(requests, sorted_.others)
             sorted_ = self._without_pages(table, origin, sorted_)

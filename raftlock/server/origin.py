@@ -17,6 +17,7 @@ class Origin:
         "address",
         "attached",
         "client_name",
+        "concealed",
         "conn_id",
         "envelope",
         "greeted",
@@ -49,6 +50,9 @@ class Origin:
         """The hash of the access key that was shown; empty: none was, or nobody looks."""
         self.rights: Rights | None = None
         """What it may do. None: everything, or the node that serves the connection has looked."""
+        self.concealed: set[int] = set()
+        """Ids of requests about locks that it may not read. They are kept until none of its requests is unanswered: a client
+        that reuses an id must not clear it with the answer to another request."""
         self.client_name = ""
         self.greeted = False
         """Whether the hello was answered."""
@@ -91,5 +95,6 @@ class Origin:
         """Return whether more is welcome: false while too much waits or is without an answer."""
         return (
             self.in_flight < REQUESTS_PER_CONNECTION_MAX
+            and len(self.concealed) < REQUESTS_PER_CONNECTION_MAX
             and self.waiting_size < CLIENT_WAITING_SIZE_MAX
         )

@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any
 
+from raftlock.server.concealing import conceal
 from raftlock.server.effects import Effects, PeerFrame
 from raftlock.server.origin import Origin
 from raftlock.server.peer_codec import encode_forward_result
@@ -33,11 +34,15 @@ class Outbox:
         origin.in_flight -= len(answers)
         if origin.opening:
             note_attached(origin, answers)
+        if origin.concealed:
+            answers = [conceal(one) if one[0] in origin.concealed else one for one in answers]
+            _forget_concealed(origin)
         self._messages[origin] += answers
 
     def page(self, origin: Origin, encoded: bytes) -> None:
-        """Add one answer that is encoded already, as an array that holds nothing else."""
+        """Add one answer that is encoded already, as an array that holds nothing else. It must have nothing to conceal."""
         origin.in_flight -= 1
+        _forget_concealed(origin)
         self._pages.append((origin, encoded))
 
     def event(self, origin: Origin, event: Answer) -> None:
@@ -68,6 +73,11 @@ class Outbox:
         self._pages.clear()
         for node, results in forwarded.items():
             effects.peer_frames.append(PeerFrame(node, encode_forward_result(results)))
+
+
+def _forget_concealed(origin: Origin) -> None:
+    if not origin.in_flight:
+        origin.concealed.clear()
 
 
 def note_attached(origin: Origin, answers: Sequence[Answer]) -> None:

@@ -161,6 +161,35 @@ def test_http_takes_the_key_as_a_bearer_s_token(guarded: Guarded) -> None:
     )
 
 
+def test_http_hides_a_lock_from_a_client_that_may_not_read_it(guarded: Guarded) -> None:
+    """Through each node, a release or renewal is answered as if nobody held the name, whichever token it guesses."""
+
+    def post(node_id: int, operation: str, name: str, token: int) -> tuple[int, object]:
+        request = urllib.request.Request(
+            f"{guarded.cluster.http(node_id)}/api/v1/locks/{operation}",
+            data=json.dumps({"resourceId": name, "lockToken": token}).encode(),
+            headers={
+                "Authorization": f"Bearer {guarded.keys['billing']}",
+                "Content-Type": "application/json",
+                "X-Request-Id": "the-same",
+            },
+        )
+        try:
+            with urllib.request.urlopen(request, timeout=20) as answer:
+                return answer.status, json.load(answer)
+        except urllib.error.HTTPError as error:
+            with error:
+                return error.code, json.load(error)
+
+    with Client(guarded.cluster.endpoints, access_key=guarded.keys["ops"]) as ops:
+        token = ops.acquire("orders/secret", ttl=50).token
+        for node_id in guarded.cluster.ids:
+            for operation, status in (("release", 200), ("renew", 409)):
+                free = post(node_id, operation, "orders/free", 1)
+                held = [post(node_id, operation, "orders/secret", guess) for guess in (1, token)]
+                assert (free[0], held) == (status, [free, free])
+
+
 def test_a_key_that_is_taken_out_is_no_good_any_more(guarded: Guarded) -> None:
     """Without a restart, also on connections that are open: its locks are lost by their deadlines."""
     with Client(

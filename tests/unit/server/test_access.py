@@ -135,6 +135,13 @@ def test_every_request_is_thought_of() -> None:
 
     assert refused | FREE == set(CHECKS)
     assert not refused & FREE
+    assert [op for op in CHECKS if denied(sample(op), ALL, ())] == []
+
+
+@pytest.mark.parametrize("named", [True, False])
+def test_an_operation_that_the_rules_do_not_list_is_denied(*, named: bool) -> None:
+    """Also to a client with every right."""
+    assert denied((max(Op) + 1, 1), ALL, (), named=named) == "no access rule covers this operation"
 
 
 def sample(op: int) -> tuple[Any, ...]:
