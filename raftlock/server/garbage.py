@@ -7,6 +7,7 @@ leave one, in a library neither (tests/e2e/test_cycles.py).
 
 import asyncio
 import gc
+import sys
 
 LOOK_EVERY_S = 0.05
 """What came since the last time is looked at: at 67,000 operations a second a quarter of a second of it took up to 19 ms."""
@@ -28,12 +29,22 @@ def begin(loop: asyncio.AbstractEventLoop) -> None:
 def after_turn() -> None:
     """Look at what is young, if that is much."""
     if gc.get_count()[0] > YOUNG_MAX:
-        gc.collect(1)
+        gc.collect(_oldest_young_generation())
+
+
+def _oldest_young_generation() -> int:
+    """Return the highest generation that can be collected without scanning the lock table.
+
+    Python 3.14.0 to 3.14.4 have one young generation. There `gc.collect(1)` is an increment of the old one, which stalls the
+    loop for longer the larger the table is, and may leave young cycles uncollected.
+    """
+    return 1 if sys.version_info >= (3, 14, 5) else 0
 
 
 def _look_later(loop: asyncio.AbstractEventLoop) -> None:
     def look() -> None:
-        gc.collect(int(gc.get_count()[1] + 1 >= LOOKS_A_GENERATION))
+        is_due = gc.get_count()[1] + 1 >= LOOKS_A_GENERATION
+        gc.collect(_oldest_young_generation() if is_due else 0)
         _look_later(loop)
 
     loop.call_later(LOOK_EVERY_S, look)

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import sys
 import weakref
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
@@ -60,6 +61,40 @@ async def test_a_bucket_is_not_young_again_when_it_gets_a_record() -> None:
     assert not any(one is bucket for one in gc.get_objects(0))
 
 
+def test_old_objects_are_never_scanned_by_an_incremental_collector(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Python 3.14.0 to 3.14.4 take generation 1 for an increment of the old generation, which holds the lock table."""
+    asked: list[int] = []
+    due: list[Callable[[], None]] = []
+    loop: Any = SimpleNamespace(call_later=lambda _, look: due.append(look))
+    monkeypatch.setattr(sys, "version_info", (3, 14, 4, "final", 0))
+    monkeypatch.setattr(gc, "collect", asked.append)
+    monkeypatch.setattr(gc, "get_count", lambda: (garbage.YOUNG_MAX + 1, 100, 0))
+    garbage.begin(loop)
+
+    due.pop()()
+    garbage.after_turn()
+
+    assert asked == [0, 0]
+
+
+async def test_a_young_cycle_is_freed_by_the_next_look() -> None:
+    """However many objects are old."""
+    garbage.begin(asyncio.get_running_loop())
+    old, survived = [], 0
+    for _ in range(garbage.LOOKS_A_GENERATION):
+        old.append([[number] for number in range(2 * garbage.YOUNG_MAX)])
+        cycle: Any = asyncio.Event()
+        cycle.itself, alive = cycle, weakref.ref(cycle)
+        del cycle
+        garbage.after_turn()
+        survived += alive() is not None
+
+    assert survived == 0
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14, 5), reason="its collector has one young generation")
 def test_what_outlives_a_look_is_looked_at_once_more() -> None:
     """A cycle that was still in use at its first look is freed by a later one."""
     due: list[Callable[[], None]] = []
