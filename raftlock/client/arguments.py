@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from numbers import Integral, Real
 from typing import Any, cast
 
+from raftlock.transport.threads import unpatched
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
 from raftlock_wire.errors import BadField
@@ -18,6 +19,8 @@ from raftlock_wire.messages import Op, check_metadata, check_owner, check_reques
 
 DEFAULT_ENDPOINTS = ("127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403")
 _BOM = "\N{BYTE ORDER MARK}"
+
+type Tls = ssl.SSLContext | Callable[[], ssl.SSLContext] | None
 
 
 def plain[Value](value: Value) -> Value:
@@ -153,7 +156,7 @@ def metadata(value: Mapping[str, str] | None) -> dict[str, str] | None:
     if isinstance(value, Mapping):
         value = {plain(key): plain(item) for key, item in value.items()}
     checked(lambda: check_metadata(value))
-    return cast("dict[str, str] | None", value or None)
+    return dict(value) if value else None
 
 
 def request(value: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -184,12 +187,17 @@ def access_key(value: str | None) -> str | None:
     return plain(key)
 
 
-def tls(value: ssl.SSLContext | None) -> None:
-    """Check what TLS is spoken by."""
-    if value is not None and not isinstance(value, ssl.SSLContext):
+def tls(value: Tls) -> ssl.SSLContext | None:
+    """Return the TLS context, calling the function that makes it if one was given."""
+    if value is None:
+        return None
+    context = value() if callable(value) else value
+    # gevent replaces the class with a subclass: a context made before that is as good.
+    if not isinstance(context, unpatched("ssl", "SSLContext")):
         raise ValueError(
-            f"tls: {value!r} is not an ssl.SSLContext, as ssl.create_default_context(cafile=...) returns it"
+            f"tls: {context!r} is not an ssl.SSLContext, as ssl.create_default_context(cafile=...) returns it"
         )
+    return cast("ssl.SSLContext", context)
 
 
 def utf8(name: str, value: str) -> None:

@@ -8,15 +8,15 @@ import asyncio
 import contextlib
 import os
 import random
-import ssl
+import warnings
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from types import TracebackType
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 
 from raftlock.client import arguments
 from raftlock.client.acquiring import Acquire, AcquireResult, check_taken
-from raftlock.client.arguments import DEFAULT_ENDPOINTS
+from raftlock.client.arguments import DEFAULT_ENDPOINTS, Tls
 from raftlock.client.clock import client_now_us
 from raftlock.client.connection import fetch_status
 from raftlock.client.errors import (
@@ -42,6 +42,7 @@ __all__ = ["DEFAULT_ENDPOINTS", "AsyncClient", "Lock", "client_now_us", "fetch_s
 
 REQUEST_TIMEOUT_S = 10.0
 REQUEST_TIMEOUT_MS_MIN, REQUEST_TIMEOUT_MS_MAX = 100, 600_000
+CLOSE_TIMEOUT_S = 2.0
 HOLDER_TIMEOUT_S = 1.0
 GIVE_UP_S = 2.0
 """How long a caller waits for an acquire to be cancelled after its time; then the outcome is unknown to it."""
@@ -54,6 +55,9 @@ class AsyncClient(Questions):
     locks that live in it. It belongs to one event loop and one process.
     """
 
+    _loop: asyncio.AbstractEventLoop | None = None
+    """The one that it was started on."""
+
     def __init__(
         self,
         endpoints: str | Iterable[str] = DEFAULT_ENDPOINTS,
@@ -61,14 +65,14 @@ class AsyncClient(Questions):
         session_ttl: float = limits.SESSION_TTL_MS_DEFAULT / 1_000,
         owner: str | None = None,
         request_timeout: float = REQUEST_TIMEOUT_S,
-        tls: ssl.SSLContext | None = None,
+        tls: Tls = None,
         access_key: str | None = None,
     ) -> None:
         """Know the nodes by their client addresses, host:port each, or one string of them with commas in between.
 
         `owner` is how people see this client (default: user@host:pid). A request is repeated, on any node, for
         `request_timeout` seconds; an acquire for its `wait` in addition. With `tls` it speaks TLS with them, by this context:
-        `ssl.create_default_context(cafile=...)`. `access_key` says who it is, where the nodes have an access file. Raise
+        `ssl.create_default_context(cafile=...)`, or a function that returns one. `access_key` says who it is, where the nodes have an access file. Raise
         ValueError for what is not allowed.
         """
         addresses = arguments.endpoints(endpoints)
@@ -79,7 +83,7 @@ class AsyncClient(Questions):
             "request_timeout", request_timeout, REQUEST_TIMEOUT_MS_MIN, REQUEST_TIMEOUT_MS_MAX
         )
         self._owner = arguments.owner(default_owner() if owner is None else owner)
-        arguments.tls(tls)
+        tls = arguments.tls(tls)
         access_key = arguments.access_key(access_key)
         rng = random.SystemRandom()
         self._core = ClientSession(
@@ -91,8 +95,6 @@ class AsyncClient(Questions):
         self._link = Link(self._core, rng.sample(addresses, len(addresses)), rng, tls, access_key)
         self._waiting = Waiting()
         self._closing: asyncio.Task[None] | None = None
-        self._loop: asyncio.AbstractEventLoop | None = None
-        """The one that it was started on."""
 
     # life
 
@@ -108,6 +110,27 @@ class AsyncClient(Questions):
     ) -> None:
         await self.close()
 
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            "an AsyncClient belongs to one event loop: make one in each process, or pass a Client"
+        )
+
+    def __del__(
+        self, warn: Callable[..., None] = warnings.warn, getpid: Callable[[], int] = os.getpid
+    ) -> None:
+        # The functions are bound early: at the end of the interpreter the modules may be gone.
+        if self._loop is None or self._closing is not None or getpid() != self._pid:
+            return
+        # A lock refers to its client, so while the loop runs none is held here. After its end they are left to expire.
+        if not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(self._begin_close, CLOSE_TIMEOUT_S)
+        warn("unclosed raftlock AsyncClient", ResourceWarning, stacklevel=1, source=self)
+
+    @property
+    def renews_locks(self) -> bool:
+        """Return whether it keeps any lock alive, by renewals or through its session."""
+        return any(handle.renews for handle in self._core.handles)
+
     def start(self) -> None:
         """Begin to connect. `async with` does it. Raise ClientClosed after `close`."""
         self._check_open()
@@ -115,16 +138,20 @@ class AsyncClient(Questions):
         self._check_loop()
         self._link.start()
 
-    async def close(self, *, timeout: float = 2.0) -> None:  # noqa: ASYNC109 - a bound on courtesy, not on the outcome
+    async def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:  # noqa: ASYNC109 - a bound on courtesy, not on the outcome
         """Release all locks and close the session; after `timeout` seconds they are left to run out.
 
         A block whose lock it takes away loses it: its body is cancelled, and LockLost leaves it.
         """
         if self._closing is None:
             self._check_loop()
-            self._closing = asyncio.get_running_loop().create_task(self._close(timeout))
+            self._closing = self._begin_close(timeout)
         # The caller may be the body of a lock, which is cancelled here: the rest goes on without it.
         await asyncio.shield(self._closing)
+
+    def _begin_close(self, timeout_s: float) -> asyncio.Task[None]:
+        self._closing = asyncio.get_running_loop().create_task(self._close(timeout_s))
+        return self._closing
 
     async def _close(self, timeout_s: float) -> None:
         try:

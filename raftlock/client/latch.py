@@ -2,6 +2,25 @@
 
 import threading
 from collections import deque
+from typing import Protocol
+
+from raftlock.transport.threads import gevent_patched
+
+
+class _Waiter(Protocol):
+    def acquire(self, *, timeout: float) -> bool: ...
+    def release(self) -> None: ...
+
+
+def _waiter() -> _Waiter:
+    """Return a mutex that is locked, for the caller to wait on."""
+    if gevent_patched():
+        from raftlock.client import greenlets
+
+        return greenlets.Waiter()
+    mutex = threading.Lock()
+    mutex.acquire()
+    return mutex
 
 
 class Latch(threading.Event):
@@ -15,7 +34,7 @@ class Latch(threading.Event):
     def __init__(self) -> None:
         super().__init__()
         self._over = False
-        self._waiting: deque[threading.Lock] = deque()
+        self._waiting: deque[_Waiter] = deque()
         """For each thread that waits a lock that it cannot get before the event is set."""
 
     def __repr__(self) -> str:
@@ -38,8 +57,7 @@ class Latch(threading.Event):
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until it is set, for `timeout` seconds at most. Return whether it is."""
-        mine = threading.Lock()
-        mine.acquire()
+        mine = _waiter()
         self._waiting.append(mine)
         try:
             # Whoever sets it after this look finds the lock above.

@@ -1,53 +1,31 @@
 """Client: the same client for programs without asyncio. It renews in a thread of its own; many threads may share it.
 
-It owns the thread, and what happens to it in a fork. Everything else is AsyncClient's, on that thread's loop.
+It owns an Engine for each process that uses it. Everything else is AsyncClient's, on that engine's loop.
 """
 
 import os
-import ssl
-import threading
-import weakref
+import sys
+import warnings
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from functools import partial
 from types import TracebackType
 from typing import Any
 
 from raftlock.client import arguments
 from raftlock.client.acquiring import AcquireResult, check_taken
-from raftlock.client.arguments import DEFAULT_ENDPOINTS
-from raftlock.client.async_client import REQUEST_TIMEOUT_S, AsyncClient
+from raftlock.client.arguments import DEFAULT_ENDPOINTS, Tls
+from raftlock.client.async_client import CLOSE_TIMEOUT_S, REQUEST_TIMEOUT_S, AsyncClient
+from raftlock.client.engine import Engine
 from raftlock.client.errors import ClientClosed, NotAcquired
 from raftlock.client.lock import Lock
-from raftlock.client.loop_thread import Callbacks, LoopThread
 from raftlock.client.records import AuditPage, AuditQuestion, Record, check_whole
 from raftlock.client.sync_lock import SyncHolding, SyncLock
 from raftlock.client.values import LockInfo, Members
+from raftlock.transport.threads import unpatched
 from raftlock_wire import limits
 
-
-class _Engine:
-    """The thread and the AsyncClient on it, of one process."""
-
-    def __init__(self, make: Callable[[], AsyncClient]) -> None:
-        self.pid = os.getpid()
-        self.callbacks = Callbacks()
-        self.client = make()
-        self.thread = LoopThread("raftlock-client")
-        self.run(self._start)
-
-    async def _start(self) -> None:
-        self.client.start()
-
-    def run[Value](
-        self,
-        work: Callable[[], Coroutine[Any, Any, Value]],
-        unwanted: Callable[[Value], None] | None = None,
-    ) -> Value:
-        """Run a coroutine on the thread's loop and wait for it."""
-        return self.thread.run(work, unwanted=unwanted)
-
-    def post(self, function: Callable[[], None]) -> None:
-        """Call a function on the thread's loop soon."""
-        self.thread.post(function)
+_mutex = unpatched("_thread", "RLock")()
+"""Guards the start and the close of every Client. Reentrant: a finalizer or a signal handler may close one meanwhile."""
 
 
 class Client:
@@ -57,8 +35,12 @@ class Client:
     for all locks that live in it. A thread of its own renews, and watches the deadlines, whatever the other threads do.
 
     After a fork the parent goes on undisturbed. In the child every lock of the parent is lost, and the client opens a
-    connection and a session of its own when it is used.
+    connection and a session of its own when it is used. A pickled client, as a pool worker gets it, does the same.
     """
+
+    _engine: Engine | None = None
+    _closed = False
+    _is_copy = False
 
     def __init__(
         self,
@@ -67,36 +49,26 @@ class Client:
         session_ttl: float = limits.SESSION_TTL_MS_DEFAULT / 1_000,
         owner: str | None = None,
         request_timeout: float = REQUEST_TIMEOUT_S,
-        tls: ssl.SSLContext | None = None,
+        tls: Tls = None,
         access_key: str | None = None,
     ) -> None:
         """Know the nodes by their client addresses, host:port each, or one string of them with commas in between.
 
         `owner` is how people see this client (default: user@host:pid). A request is repeated, on any node, for
         `request_timeout` seconds; an acquire for its `wait` in addition. With `tls` it speaks TLS with them, by this context:
-        `ssl.create_default_context(cafile=...)`. `access_key` says who it is, where the nodes have an access file. Raise
+        `ssl.create_default_context(cafile=...)`, or a function that returns one. `access_key` says who it is, where the nodes have an access file. Raise
         ValueError for what is not allowed.
         """
-        addresses = arguments.endpoints(endpoints)
-
-        def make() -> AsyncClient:
-            return AsyncClient(
-                addresses,
-                session_ttl=session_ttl,
-                owner=owner,
-                request_timeout=request_timeout,
-                tls=tls,
-                access_key=access_key,
-            )
-
-        make()  # What is not allowed is said here, not at the first use.
-        self._make = make
-        self._mutex = threading.Lock()
-        self._engine: _Engine | None = None
-        self._closed = False
-        self._inherited: list[_Engine] = []
-        """Of the processes that this one was forked from: kept, so that nothing of them is cleaned up here."""
-        _clients.add(self)
+        self._make = partial(
+            AsyncClient,
+            arguments.endpoints(endpoints),
+            session_ttl=session_ttl,
+            owner=owner,
+            request_timeout=request_timeout,
+            tls=tls,
+            access_key=access_key,
+        )
+        self._make()  # What is not allowed is said here, not at the first use.
 
     # life
 
@@ -116,37 +88,53 @@ class Client:
         """Begin to connect. The first use does it."""
         self._running()
 
-    def close(self, *, timeout: float = 2.0) -> None:
-        """Release all locks and close the session; after `timeout` seconds they are left to run out."""
-        with self._mutex:
+    def __getstate__(self) -> dict[str, Any]:
+        if isinstance(self._make.keywords["tls"], unpatched("ssl", "SSLContext")):
+            raise TypeError(
+                "an ssl.SSLContext cannot be pickled: give the Client a function that makes one,"
+                " such as tls=functools.partial(ssl.create_default_context, cafile=...)"
+            )
+        return vars(self) | {"_engine": None, "_is_copy": True}
+
+    def __del__(self) -> None:
+        engine = self._engine
+        if engine is None or engine.closing or sys.is_finalizing() or engine.pid != os.getpid():
+            return
+        engine.close_when_idle()
+        # A pool worker is handed a new copy with each task: it did not open that one, and need not close it.
+        if not self._is_copy:
+            what = "unclosed raftlock Client: locks that it still holds are renewed until the program ends"
+            warnings.warn(what, ResourceWarning, stacklevel=1, source=self)
+
+    def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:
+        """Release all locks and close the session; after `timeout` seconds they are left to run out.
+
+        It is safe in `__del__`: where a finalizer cannot wait, the client closes in the background.
+        """
+        if sys.is_finalizing():
+            # Its thread no longer runs. What could be released was released just before.
+            return
+        with _mutex:
             self._closed = True
             engine, self._engine = self._engine, None
-        if engine is None or engine.pid != os.getpid():
-            return
-        try:
-            engine.run(lambda: engine.client.close(timeout=timeout))
-        finally:
-            engine.thread.stop()
+        if engine is not None and engine.pid == os.getpid():
+            engine.close(timeout)
+            engine.join()
 
-    def _running(self) -> _Engine:
+    def _running(self) -> Engine:
         engine = self._engine
         if engine is not None and engine.pid == os.getpid():
             return engine
-        with self._mutex:
-            if self._closed:
-                raise ClientClosed("the client is closed")
-            if self._engine is None or self._engine.pid != os.getpid():
-                self._engine = _Engine(self._make)
-            return self._engine
-
-    def _forked(self) -> None:
-        """In a forked child: leave the parent's thread, connection and session alone, for good."""
-        # Another thread of the parent may have held the mutex: here nobody will ever release that one.
-        self._mutex = threading.Lock()
-        engine, self._engine = self._engine, None
-        if engine is not None:
-            self._inherited.append(engine)
-            engine.thread.let_go()
+        if not (self._closed or sys.is_finalizing()):
+            client = self._make()
+            with _mutex:
+                engine = self._engine
+                if engine is None or engine.pid != os.getpid():
+                    engine = self._engine = Engine(client)
+            if not self._closed:
+                return engine
+            self.close()
+        raise ClientClosed("the client is closed")
 
     # locks
 
@@ -234,7 +222,7 @@ class Client:
                 resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
             )
             # Made on the loop: a loss can come only after the new lock listens for it.
-            return SyncLock(engine, result) if isinstance(result, Lock) else result
+            return SyncLock(engine, result, self) if isinstance(result, Lock) else result
 
         def unwanted(result: SyncLock | AcquireResult) -> None:
             if isinstance(result, SyncLock):
@@ -398,13 +386,10 @@ class Client:
         return engine.run(lambda: ask(engine.client))
 
 
-# Fork handlers cannot be taken back, and each would keep its client alive: there is one for all of the process.
-_clients: weakref.WeakSet[Client] = weakref.WeakSet()
-
-
 def _after_fork_in_child() -> None:
-    for client in list(_clients):
-        client._forked()
+    # Another thread of the parent may have held the mutex: here nobody will ever release that one.
+    global _mutex
+    _mutex = unpatched("_thread", "RLock")()
 
 
 if hasattr(os, "register_at_fork"):

@@ -3,28 +3,44 @@
 import contextlib
 import os
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from functools import partial
 from types import TracebackType
-from typing import Any, Protocol
+from typing import NoReturn
 
+from raftlock.client.engine import Engine
 from raftlock.client.errors import ClientClosed, LockLost, RaftlockError
 from raftlock.client.handles import HandleState
 from raftlock.client.latch import Latch
 from raftlock.client.lock import Lock
-from raftlock.client.loop_thread import Callbacks
+from raftlock.client.loop_thread import Callbacks, can_wait
+from raftlock.transport.threads import unpatched
 
 
-class Engine(Protocol):
-    """What a lock needs of its client's thread."""
+class _Loss:
+    """Who is to be told that a lock is lost. The loop refers to this, not to the SyncLock, so that one can be dropped."""
 
-    callbacks: Callbacks
+    def __init__(self, callbacks: Callbacks) -> None:
+        self.latch = Latch()
+        self._callbacks = callbacks
+        self._mutex = unpatched("_thread", "allocate_lock")()
+        self._listeners: list[Callable[[], None]] = []
 
-    def run(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run a coroutine on the thread's loop and wait for it."""
+    def listen(self, listener: Callable[[], None]) -> bool:
+        """Add a listener. Return False, without adding it, if the lock is lost already."""
+        with self._mutex:
+            if self.latch.is_set():
+                return False
+            self._listeners.append(listener)
+            return True
 
-    def post(self, function: Callable[[], None]) -> None:
-        """Call a function on the thread's loop soon."""
+    def happened(self, lock: Lock) -> None:
+        """Tell everybody; called on the loop."""
+        del lock
+        with self._mutex:
+            self.latch.set()
+            listeners, self._listeners = self._listeners, []
+        self._callbacks.call(listeners)
 
 
 class SyncLock:
@@ -33,16 +49,16 @@ class SyncLock:
     `with lock` releases it at the end of the block, which ends like that of `client.lock()` when it is lost.
     """
 
-    def __init__(self, engine: Engine, lock: Lock) -> None:
+    def __init__(self, engine: Engine, lock: Lock, client: object) -> None:
         """Listen for the end of `lock`; called on the loop."""
+        self._client = client
+        """Kept alive: a client is not closed as garbage while the program has one of its locks."""
         self._engine = engine
         self._lock = lock
         self._pid = os.getpid()
-        self._mutex = threading.Lock()
-        self._lost = Latch()
-        self._callbacks: list[Callable[[SyncLock], None]] = []
+        self._loss = _Loss(engine.callbacks)
         self._entered = False
-        lock.on_lost(self._on_lost)
+        lock.on_lost(self._loss.happened)
 
     def __enter__(self) -> SyncLock:
         if self._entered:
@@ -82,6 +98,11 @@ class SyncLock:
         if error is None or (isinstance(error, Exception) and not isinstance(error, LockLost)):
             raise LockLost(self.resource, self.token, why) from error
 
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            "a lock belongs to the process that acquired it: pass its resource and token instead"
+        )
+
     def __repr__(self) -> str:
         state = "held" if self.held else "over"
         return f"<SyncLock {self.resource!r} token {self.token}, {state}>"
@@ -114,7 +135,7 @@ class SyncLock:
             over = Latch()
             over.set()
             return over
-        return self._lost
+        return self._loss.latch
 
     @property
     def _elsewhere(self) -> bool:
@@ -122,12 +143,8 @@ class SyncLock:
 
     def on_lost(self, callback: Callable[[SyncLock], None]) -> None:
         """Call `callback` when the lock is lost, in a thread of the client's; at once, here, if it is lost already."""
-        if not self._elsewhere:
-            with self._mutex:
-                if not self._lost.is_set():
-                    self._callbacks.append(callback)
-                    return
-        callback(self)
+        if self._elsewhere or not self._loss.listen(partial(callback, self)):
+            callback(self)
 
     def raise_if_lost(self) -> None:
         """Raise LockLost if the lock is over."""
@@ -151,10 +168,12 @@ class SyncLock:
     def release(self) -> None:
         """Release the lock. Asked until it is answered or the lease is over; returning early does not stop that.
 
-        In a forked child it does nothing: the lock is the parent's.
+        In a forked child it does nothing: the lock is the parent's. In a finalizer that cannot wait it does not wait.
         """
         handle = self._lock.handle
-        if not self._elsewhere and (handle.state is HandleState.HELD or handle.release_owed):
+        if not can_wait():
+            self.leave()
+        elif not self._elsewhere and (handle.state is HandleState.HELD or handle.release_owed):
             try:
                 self._engine.run(self._lock.release)
             except BaseException:
@@ -177,13 +196,6 @@ class SyncLock:
         if self._elsewhere:
             self.raise_if_lost()
         self._engine.run(partial(self._lock.change_ttl, ttl))
-
-    def _on_lost(self, lock: Lock) -> None:
-        del lock
-        with self._mutex:
-            self._lost.set()
-            callbacks, self._callbacks = self._callbacks, []
-        self._engine.callbacks.call([partial(callback, self) for callback in callbacks])
 
 
 class SyncHolding:

@@ -23,6 +23,7 @@ from raftlock_wire.limits import FRAME_HEADER_SIZE
 RECONNECT_MIN_S = 0.01
 RECONNECT_MAX_S = 0.2
 CONNECT_TIMEOUT_S = 1.0
+ANSWER_TIMEOUT_S = 2.0
 READS_OF_A_FRAME = 4
 """Reads that a large frame has before the others have their turn."""
 CLOSED_A_TURN = 16
@@ -419,7 +420,7 @@ class Link:
                 continue
             began = loop.time()
             try:
-                await lost
+                await self._use(connection, lost)
             finally:
                 connection.abort()
             # A connection that lived was no failure; one that was closed at once was refused.
@@ -427,6 +428,15 @@ class Link:
                 RECONNECT_MIN_S if loop.time() - began > 1 else min(pause_s * 2, RECONNECT_MAX_S)
             )
             await asyncio.sleep(max(pause_s, self.pause_min_s) * (0.5 + self._jitter()))
+
+    async def _use(self, connection: _LinkConnection, lost: asyncio.Future[None]) -> None:
+        """Wait until the connection is lost, or its hello goes unanswered while the name has other addresses.
+
+        The kernel accepts connections for a frozen process and answers their keep-alives, so nothing else would end it.
+        """
+        await asyncio.wait({lost}, timeout=ANSWER_TIMEOUT_S)
+        if connection.answered or self._dialer.address_count(self._address()) == 1:
+            await lost
 
 
 class _LinkConnection(Connection):
@@ -440,6 +450,12 @@ class _LinkConnection(Connection):
             silence_ms=limits.PEER_SILENCE_MS,
         )
         self._lost = lost
+        self.answered = False
+
+    def buffer_updated(self, nbytes: int) -> None:
+        """Note that the peer is alive, and parse what it sent."""
+        self.answered = True
+        super().buffer_updated(nbytes)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Tell the handler, then the Link."""

@@ -7,9 +7,11 @@ import asyncio
 import contextlib
 import ipaddress
 import socket
-import threading
 from collections.abc import Callable
 
+from raftlock.transport.threads import start_thread, unpatched
+
+THREAD_NAME = "raftlock-resolver"
 WAIT_S = 0.5
 """After so long the last known addresses are tried, while the lookup goes on."""
 FIRST_WAIT_S = 1.8
@@ -18,7 +20,7 @@ FIRST_WAIT_S = 1.8
 
 def system_lookup(host: str) -> list[str]:
     """Ask the system. It may take many seconds. Raise OSError if there is no such name."""
-    found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    found = unpatched("socket", "getaddrinfo")(host, None, type=socket.SOCK_STREAM)
     return list(dict.fromkeys(str(address[0]) for *_, address in found))
 
 
@@ -92,7 +94,7 @@ class Resolver:
                 loop.call_soon_threadsafe(self._settle, future, result)
 
         try:
-            threading.Thread(target=work, name="raftlock-resolver", daemon=True).start()
+            start_thread(work, THREAD_NAME)
         except RuntimeError as error:
             # The system has no thread to give: for now that is a name server that does not answer, and no end of a link.
             future.set_exception(OSError(str(error)))

@@ -225,6 +225,34 @@ def test_a_link_given_up_as_it_comes_about_is_lost(monkeypatch: pytest.MonkeyPat
     assert uvloop.run(run()) == ["connected", "disconnected", "connected"]
 
 
+def test_a_link_leaves_a_frozen_address_of_a_name_for_the_next(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A stale DNS record may lead to a frozen process, which accepts the connection and never answers."""
+    monkeypatch.setattr(connections, "ANSWER_TIMEOUT_S", 0.05)
+    found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (f"127.0.0.{n}", 0)) for n in (2, 1)]
+
+    async def run() -> None:
+        reached = asyncio.Event()
+
+        def accept(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            reached.set()
+            writer.close()
+
+        async with await asyncio.start_server(accept, "127.0.0.1", 0) as server:
+            port = server.sockets[0].getsockname()[1]
+            with socket.create_server(("127.0.0.2", port)):
+                monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+                link = Link(lambda: f"peer.test:{port}", Mock(), tag=1, jitter=lambda: 0.0)
+                link.start()
+                try:
+                    await asyncio.wait_for(reached.wait(), 20)
+                finally:
+                    await link.stop()
+
+    uvloop.run(run())
+
+
 def test_who_cannot_be_reached_is_told_of() -> None:
     """Each attempt says why it came to nothing: for an operator a member that is down is the first thing to know."""
 

@@ -1,0 +1,34 @@
+"""Operating system threads, also in a process where gevent has replaced `threading` with greenlets.
+
+An asyncio loop cannot run in a greenlet: "the running loop" is per OS thread, so every other greenlet would see it. Nor
+could it renew locks while another greenlet keeps the CPU. Nothing is looked up at import: a preloading server patches later.
+"""
+
+import sys
+import threading
+from collections.abc import Callable
+from typing import Any
+
+
+def gevent_patched() -> bool:
+    """Return whether the program runs on greenlets, so that a blocking call would stop all of them."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and any(map(monkey.is_module_patched, ("threading", "socket")))
+
+
+def unpatched(module: str, name: str) -> Any:
+    """Return an attribute of an imported standard module as it was before gevent replaced it."""
+    monkey = sys.modules.get("gevent.monkey")
+    return (
+        getattr(sys.modules[module], name) if monkey is None else monkey.get_original(module, name)
+    )
+
+
+def start_thread(target: Callable[[], None], name: str) -> threading.Thread | None:
+    """Run `target` in a daemon OS thread. Under gevent it has no Thread object. Raise RuntimeError if none can be started."""
+    if gevent_patched():
+        unpatched("_thread", "start_new_thread")(target, ())
+        return None
+    thread = threading.Thread(target=target, name=name, daemon=True)
+    thread.start()
+    return thread
