@@ -22,7 +22,8 @@ class ShipMetrics:
     def write(self, path: Path, lag: Lag | None, *, now_s: float) -> None:
         """Replace the file. A scrape sees the old one or the new one, whole."""
         self.lag = lag or self.lag
-        with whole_file(path) as file:
+        # node_exporter runs as another user, and counts are no secret.
+        with whole_file(path, mode=0o666) as file:
             file.write(self.text(now_s).encode())
 
     def text(self, now_s: float) -> str:

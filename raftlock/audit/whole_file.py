@@ -1,17 +1,21 @@
 """A file that is written whole or not at all: whoever reads meanwhile sees the old one or the new one."""
 
+import os
+import stat
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
 
 @contextmanager
-def whole_file(path: Path) -> Iterator[BinaryIO]:
+def whole_file(path: Path, *, mode: int = 0o600) -> Iterator[BinaryIO]:
     """Give what is to be written to, and put it in its place at the end. Raise OSError; then nothing is left of it.
 
-    Where a link stands, what it points at is replaced. A device or a pipe is written as it is: a file put in the place
-    of /dev/null would take it from every process.
+    A new file gets `mode` less the umask; the default is for audit and lock data. A file that is replaced keeps its mode
+    and group. Where a link stands, what it points at is replaced. A device or a pipe is written as it is: a file put in
+    the place of /dev/null would take it from every process.
     """
     if path.exists() and not path.is_file():
         with path.open("wb") as file:
@@ -20,8 +24,20 @@ def whole_file(path: Path) -> Iterator[BinaryIO]:
     path = path.resolve()
     temporary = path.with_name(f".{path.name}.tmp")
     try:
-        with temporary.open("wb") as file:
+        # A leftover of a killed process would keep its own mode.
+        temporary.unlink(missing_ok=True)
+        with open(temporary, "xb", opener=partial(os.open, mode=mode)) as file:
+            with suppress(FileNotFoundError):
+                _copy_access(path.stat(), file.fileno())
             yield file
         temporary.replace(path)
     finally:
         temporary.unlink(missing_ok=True)
+
+
+def _copy_access(old: os.stat_result, descriptor: int) -> None:
+    # If the group cannot be kept, neither is the mode: it would open the file to another group.
+    with suppress(OSError):
+        if os.fstat(descriptor).st_gid != old.st_gid:
+            os.fchown(descriptor, -1, old.st_gid)
+        os.fchmod(descriptor, stat.S_IMODE(old.st_mode))

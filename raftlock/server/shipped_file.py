@@ -7,6 +7,7 @@ import json
 from contextlib import suppress
 
 from raftlock.audit import AUDIT_DIRECTORY
+from raftlock.audit.whole_file import whole_file
 from raftlock.server.config import ServerConfig
 
 SHIPPED = "shipped.json"
@@ -33,8 +34,6 @@ class ShippedFile:
 
     def write(self, spans: Spans) -> None:
         """Replace what was kept. Without room it stays: what was shipped once is still there."""
-        temporary = self._path.with_name(SHIPPED + ".tmp")
         # Not synced: after a power cut there may be none, and then nothing is known.
-        with suppress(OSError):
-            temporary.write_text(json.dumps({**self._place, "spans": spans}))
-            temporary.replace(self._path)
+        with suppress(OSError), whole_file(self._path) as file:
+            file.write(json.dumps({**self._place, "spans": spans}).encode())
