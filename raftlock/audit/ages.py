@@ -3,11 +3,13 @@
 It must not know how a store is asked.
 """
 
+import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
 CLASSES = ("STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR", "GLACIER", "DEEP_ARCHIVE")  # fmt: skip
 MODES = ("governance", "compliance")
+DAYS_MAX = 36_500
 DEFAULT_MOVES = ("90:GLACIER_IR",)
 
 
@@ -50,7 +52,8 @@ class Ages(NamedTuple):
 
 def parse_ages(moves: Sequence[str], expire_days: int, object_lock: str) -> Ages:
     """Return what DAYS:CLASS, …, a number of days and MODE:DAYS say. Raise BadAge for what no store takes."""
-    steps = tuple(_step(text) for text in moves)
+    moves = [text for several in moves for text in several.replace(",", " ").split()]
+    steps = tuple(map(_step, moves))
     if tuple(moves) == DEFAULT_MOVES and 0 < expire_days <= steps[0].days:
         # Nobody asked for it: what is gone by then moves nowhere.
         steps = ()
@@ -61,7 +64,7 @@ def parse_ages(moves: Sequence[str], expire_days: int, object_lock: str) -> Ages
     if expire_days and days and expire_days <= days[-1]:
         problem = f"objects cannot move at {days[-1]} days and go at {expire_days}"
         raise BadAge("expire", problem)
-    retention = _retention(object_lock) if object_lock else None
+    retention = _retention(object_lock) if object_lock.strip() else None
     if retention is not None and 0 < expire_days < retention.days:
         problem = f"objects cannot go at {expire_days} days and be locked for {retention.days}"
         raise BadAge("object_lock", problem)
@@ -69,16 +72,26 @@ def parse_ages(moves: Sequence[str], expire_days: int, object_lock: str) -> Ages
 
 
 def _step(text: str) -> Step:
-    days, _, storage_class = text.partition(":")
-    if not days.isdecimal() or int(days) < 1 or storage_class not in CLASSES:
-        problem = f"{text!r} is not DAYS:CLASS, with a class of {', '.join(CLASSES)}"
+    age, _, storage_class = text.upper().partition(":")
+    days = _days(age)
+    if days is None or storage_class not in CLASSES:
+        problem = f"{text!r} is not DAYS:CLASS, with 1 to {DAYS_MAX} days and a class of {', '.join(CLASSES)}"
         raise BadAge("move", problem)
-    return Step(int(days), storage_class)
+    return Step(days, storage_class)
 
 
 def _retention(text: str) -> Retention:
-    mode, _, days = text.partition(":")
-    if mode not in MODES or not days.isdecimal() or not 1 <= int(days) <= 36_500:
-        problem = f"{text!r} is not MODE:DAYS, with governance or compliance and 1 to 36500 days"
+    mode, _, length = text.strip().lower().partition(":")
+    days = _days(length)
+    if mode not in MODES or days is None:
+        problem = (
+            f"{text!r} is not MODE:DAYS, with governance or compliance and 1 to {DAYS_MAX} days"
+        )
         raise BadAge("object_lock", problem)
-    return Retention(mode, int(days))
+    return Retention(mode, days)
+
+
+def _days(text: str) -> int | None:
+    """Return the days in 90 or 90d; None if it is neither, or out of range."""
+    match = re.fullmatch(r"([0-9]{1,5})[dD]?", text.strip())
+    return int(match[1]) if match and 1 <= int(match[1]) <= DAYS_MAX else None

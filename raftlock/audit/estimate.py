@@ -3,6 +3,7 @@
 Arithmetic alone. `measured.toml` and `prices.toml` beside this file have the numbers; the study's are in STUDY.
 """
 
+import math
 import tomllib
 from dataclasses import dataclass, fields
 from pathlib import Path
@@ -58,7 +59,11 @@ class Prices:
             raise BadPrices(f"{path}: {unknown[0]!r} is none of {', '.join(names)}")
         for name in names:
             value = values.get(name)
-            if isinstance(value, bool) or not isinstance(value, int | float) or value < 0:
+            if (
+                isinstance(value, bool)
+                or not isinstance(value, int | float)
+                or not 0 <= value < math.inf
+            ):
                 raise BadPrices(f"{path}: {name} must be dollars, 0 or more, and is {value!r}")
         return cls(**{name: float(values[name]) for name in names})
 

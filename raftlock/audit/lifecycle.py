@@ -17,6 +17,7 @@ from raftlock.audit.tier_s3 import failure_of
 type Rule = Mapping[str, Any]
 RULE_PREFIX = "raftlock-audit "
 ABORT_DAYS = 7
+_MINIMUM_SIZE = "TransitionDefaultMinimumObjectSize"
 
 
 class Plan(NamedTuple):
@@ -29,6 +30,8 @@ class Plan(NamedTuple):
     """How long the bucket keeps new objects now."""
     lock: Retention | None = None
     """How long it should; None: as it is."""
+    minimum_size: str = ""
+    """The bucket's TransitionDefaultMinimumObjectSize. It applies to all rules, and a put without it resets it."""
 
     @property
     def locks(self) -> bool:
@@ -61,9 +64,9 @@ def rule_for(prefix: str, ages: Ages) -> dict[str, Any]:
 
 def plan(client: Any, bucket: str, rule: Rule, lock: Retention | None = None) -> Plan:
     """Look at a bucket. Raise TierUnavailable, or TierRefused, also where it cannot have the lock."""
-    exists, before, locked = True, [], None
+    exists, current, locked = True, {}, None
     try:
-        before = client.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+        current = client.get_bucket_lifecycle_configuration(Bucket=bucket)
     except ClientError as error:
         code = error.response["Error"]["Code"]
         if code == "NoSuchBucket":
@@ -74,7 +77,8 @@ def plan(client: Any, bucket: str, rule: Rule, lock: Retention | None = None) ->
         raise failure_of(error, f"s3://{bucket}") from error
     if exists and lock is not None:
         locked = object_lock.look(client, bucket)
-    return Plan(exists, [_plain(one) for one in before], merged(before, rule), locked, lock)
+    before = [_plain(one) for one in current.get("Rules", ())]
+    return Plan(exists, before, merged(before, rule), locked, lock, current.get(_MINIMUM_SIZE, ""))
 
 
 def merged(before: Sequence[Rule], rule: Rule) -> list[Rule]:
@@ -98,7 +102,10 @@ def apply(client: Any, bucket: str, found: Plan) -> None:
             object_lock.put(client, bucket, found.lock)
         if list(found.before) != list(found.after):
             rules = {"Rules": list(found.after)}
-            client.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=rules)
+            kept = {_MINIMUM_SIZE: found.minimum_size} if found.minimum_size else {}
+            client.put_bucket_lifecycle_configuration(
+                Bucket=bucket, LifecycleConfiguration=rules, **kept
+            )
     except (ClientError, BotoCoreError) as error:
         raise failure_of(error, f"s3://{bucket}") from error
 

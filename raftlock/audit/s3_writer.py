@@ -114,9 +114,13 @@ class Writer:
             raise TierRefused(f"encryption: the store takes objects without {asked}")
 
     def _body(self, data: bytes) -> dict[str, Any]:
-        md5 = hashlib.md5(data, usedforsecurity=False).digest()
         body = data if self._pacer is None else PacedBody(data, self._pacer)
-        return {"Body": body, "ContentMD5": base64.b64encode(md5).decode()}
+        return {"Body": body, "ContentMD5": content_md5(data)}
+
+
+def content_md5(data: bytes) -> str:
+    """Return the value of the Content-MD5 header for a body."""
+    return base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
 
 
 def _asks(options: PutOptions) -> dict[str, str]:

@@ -47,13 +47,21 @@ def thaw(
         try:
             head = client.head_object(**where)
             restore = head.get("Restore", "")
-            if head.get("StorageClass") not in FROZEN or 'ongoing-request="false"' in restore:
+            # INTELLIGENT_TIERING keeps its class when it archives an object, and says so in ArchiveStatus.
+            tiered = bool(head.get("ArchiveStatus"))
+            if (
+                not (tiered or head.get("StorageClass") in FROZEN)
+                or 'ongoing-request="false"' in restore
+            ):
                 found.readable += 1
             elif restore:
                 found.under_way += 1
             else:
                 if ask:
-                    how = {"Days": days, "GlacierJobParameters": {"Tier": speed.capitalize()}}
+                    how: dict[str, Any] = {"GlacierJobParameters": {"Tier": speed.capitalize()}}
+                    if not tiered:
+                        # A tiered object moves back instead of getting a temporary copy, and S3 refuses Days for it.
+                        how["Days"] = days
                     client.restore_object(**where, RestoreRequest=how)
                 found.frozen += 1
                 found.frozen_size += one.size

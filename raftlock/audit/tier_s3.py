@@ -1,11 +1,13 @@
 """An S3 bucket as a tier, by boto3. Credentials are found as boto3 finds them."""
 
+import os
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import boto3
+import botocore.session
 from botocore.config import Config
 from botocore.exceptions import (
     BotoCoreError,
@@ -19,7 +21,8 @@ from botocore.exceptions import (
 from raftlock.audit.manifest import RECORDS
 from raftlock.audit.pace import begin_pacing
 from raftlock.audit.put_options import PutOptions
-from raftlock.audit.s3_writer import Writer, code_of
+from raftlock.audit.s3_credentials import ReloadingCredentials
+from raftlock.audit.s3_writer import Writer, code_of, content_md5
 from raftlock.audit.tiers import (
     NO_CHANGES,
     Changes,
@@ -29,7 +32,9 @@ from raftlock.audit.tiers import (
     Tier,
     TierRefused,
     TierUnavailable,
+    parse_endpoint,
     parse_place,
+    parse_region,
     sha256_of,
 )
 
@@ -82,7 +87,10 @@ def open_tier(
 
 
 def connect(*, endpoint: str | None, region: str | None, attempts_max: int = ATTEMPTS_MAX) -> Any:
-    """Return boto3's client. Raise TierRefused for what it does not take."""
+    """Return boto3's client. Raise BadTier for a bad endpoint or region, TierRefused for what boto3 does not take."""
+    endpoint = parse_endpoint(endpoint or "")
+    # The AWS CLI and the other SDKs read AWS_REGION. boto3 knows only AWS_DEFAULT_REGION and the profile.
+    region = parse_region(region or "") or parse_region(os.environ.get("AWS_REGION", ""))
     config = Config(
         connect_timeout=CONNECT_TIMEOUT_S,
         read_timeout=READ_TIMEOUT_S,
@@ -91,10 +99,23 @@ def connect(*, endpoint: str | None, region: str | None, attempts_max: int = ATT
         request_checksum_calculation="when_required",
         response_checksum_validation="when_required",
     )
+    credentials = ReloadingCredentials(lambda: boto3.Session(region_name=region).get_credentials())
     try:
-        return boto3.client("s3", endpoint_url=endpoint, region_name=region, config=config)
+        core = botocore.session.get_session()
+        core.register_component("credential_provider", credentials)
+        session = boto3.Session(botocore_session=core, region_name=region)
+        client = session.client("s3", endpoint_url=endpoint, config=config)
     except (BotoCoreError, ValueError) as error:
         raise TierRefused(str(error)) from error
+    client.meta.events.register("needs-retry.s3", credentials.retry_if_rejected)
+    for operation in ("PutBucketLifecycleConfiguration", "PutObjectLockConfiguration"):
+        client.meta.events.register(f"before-call.s3.{operation}", _add_content_md5)
+    return client
+
+
+def _add_content_md5(params: dict[str, Any], **_: object) -> None:
+    """These requests need a checksum. botocore sends only a CRC32, which many S3-compatible stores do not know."""
+    params["headers"]["Content-MD5"] = content_md5(params["body"])
 
 
 class S3Tier:

@@ -3,15 +3,22 @@
 An object is written once and never changed. It must not know what is in it.
 """
 
+import errno
 import hashlib
 import os
+import re
+import stat
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
-from urllib.parse import unquote, urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 from raftlock.audit.paths import is_directory, is_file
+
+_BUCKET = re.compile(r"[A-Za-z0-9._-]{1,255}|arn:[A-Za-z0-9.:_-]+")
+"""What botocore accepts: other stores allow more names than AWS does."""
+_AWS_REGION = re.compile(r"[a-z]{2}(-[a-z]+)+-[0-9]+")
 
 
 class TierUnavailable(Exception):
@@ -27,7 +34,7 @@ class Frozen(TierRefused):
 
 
 class BadTier(ValueError):
-    """An address that names no tier."""
+    """An address, endpoint or region that names no tier."""
 
 
 class Listed(NamedTuple):
@@ -91,42 +98,93 @@ def sha256_of(data: bytes) -> str:
 
 
 def parse_place(url: str) -> Place:
-    """Return what an address names. Raise BadTier for one that is none."""
-    parts = urlsplit(url)
-    if parts.query or parts.fragment:
+    """Return what an address names; a plain absolute path is a directory. Raise BadTier for one that is none."""
+    url = url.strip()
+    if not url.isprintable():
+        raise BadTier(f"{url!r} has an invisible character")
+    path = os.path.expanduser(url)  # noqa: PTH111 - Path raises for an unknown user
+    if Path(path).is_absolute():
+        return Place("file", "", path)
+    parts = _split(url)
+    if "?" in url or "#" in url:
         raise BadTier(f"{url}: a tier's address has no ? and no #")
     if parts.scheme == "s3" and parts.netloc:
+        if not _BUCKET.fullmatch(parts.netloc):
+            problem = f"{parts.netloc!r} is not a bucket name"
+            raise BadTier(f"{problem}: use s3://BUCKET/PREFIX, and give a host as the endpoint")
         prefix = parts.path.strip("/")
         return Place("s3", parts.netloc, f"{prefix}/" if prefix else "")
-    if parts.scheme == "file" and not parts.netloc and parts.path.startswith("/"):
-        return Place("file", "", unquote(parts.path))
-    raise BadTier(f"{url!r} is no tier: use s3://BUCKET/PREFIX or file:///ABSOLUTE/DIRECTORY")
+    hint = ""
+    if parts.scheme == "file":
+        with suppress(ValueError):
+            if "\0" not in (path := str(Path.from_uri(url))):
+                return Place("file", "", path)
+        hint = ", with three slashes"
+    elif parts.scheme in ("http", "https"):
+        hint = ", and give the store's URL as the endpoint"
+    raise BadTier(f"{url!r} is no tier: use s3://BUCKET/PREFIX or file:///ABSOLUTE/DIRECTORY{hint}")
+
+
+def parse_endpoint(text: str) -> str | None:
+    """Return the URL of an S3-compatible store, or None for a blank text. Raise BadTier."""
+    text = text.strip()
+    if not text:
+        return None
+    parts = _split(text)
+    with suppress(ValueError):
+        # `port` raises for one that is not a number in range.
+        if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0:
+            return parts.geturl()
+    raise BadTier(f"the endpoint {text!r} is not https://HOST[:PORT] or http://HOST[:PORT]")
+
+
+def parse_region(text: str) -> str | None:
+    """Return the name of a region, or None for a blank text. Raise BadTier."""
+    text = text.strip()
+    if not re.fullmatch(r"[A-Za-z0-9-]*", text):
+        raise BadTier(f"the region {text!r} is not a name such as eu-central-1")
+    # AWS's names are in lower case. Those of other stores are chosen by their operators, and case counts in a signature.
+    return (text.lower() if _AWS_REGION.fullmatch(text.lower()) else text) or None
+
+
+def _split(url: str) -> SplitResult:
+    if re.match(r"(?i)(s3|https?)://([^/]*|[^/:]*:[^/\d].*)@", url):
+        # The address is not repeated: it would put the secret into logs.
+        raise BadTier("an address takes no credentials: use AWS_ variables, a profile or a role")
+    try:
+        return urlsplit(url)
+    except ValueError as error:
+        raise BadTier(f"{url!r} is not a URL: {error}") from error
 
 
 class FileTier:
-    """A directory as a tier."""
+    """A directory as a tier.
+
+    What it creates is private to the user, as segments are. A directory with the setgid bit is one that its owner shares
+    with a group: there the group gets the access that it has to the directory itself.
+    """
 
     def __init__(self, root: Path) -> None:
         self.root = root
         self.url = root.as_uri().removesuffix("/") + "/"
 
     def put_new(self, key: str, data: bytes) -> bool:
-        """See Tier. A link is made to a synced temporary file: it appears whole, or not."""
+        """See Tier. A synced temporary file gets the name: the object appears whole, or not at all."""
         # Here, since Windows, where the commands that read work, has no locks of this kind.
-        from raftlock.audit.drafts import draft, remove_abandoned
+        from raftlock.audit.drafts import draft, publish, remove_abandoned
 
         target = self.root / key
         try:
-            self._make_directory(target.parent)
+            group = self._group_bits()
+            _make_directory(target.parent, 0o700 | group)
             # Whoever takes over from a shipper that was killed writes the same object again, and so comes by here.
             remove_abandoned(target.parent)
-            with draft(target.parent) as (temporary, file):
+            mode = 0o600 | group & 0o060
+            with draft(target.parent, mode) as (temporary, file):
                 file.write(data)
                 file.flush()
                 os.fsync(file.fileno())
-                try:
-                    os.link(temporary, target)
-                except FileExistsError:
+                if not publish(temporary, target, mode):
                     return False
             _sync_directory(target.parent)
         except OSError as error:
@@ -172,11 +230,16 @@ class FileTier:
         """See Tier. A directory keeps no versions."""
         return NO_CHANGES
 
-    def _make_directory(self, path: Path) -> None:
-        missing = [p for p in (path, *path.parents) if not p.exists()]
-        path.mkdir(parents=True, exist_ok=True)
-        for made in missing:
-            _sync_directory(made.parent)
+    def _group_bits(self) -> int:
+        mode = self.root.stat().st_mode if is_directory(self.root) else 0
+        return mode & stat.S_IRWXG if mode & stat.S_ISGID else 0
+
+
+def _make_directory(path: Path, mode: int) -> None:
+    """Create a directory and its missing parents durably. `mkdir(parents=True)` would not give the parents the mode."""
+    for missing in reversed([one for one in (path, *path.parents) if not one.exists()]):
+        missing.mkdir(mode, exist_ok=True)
+        _sync_directory(missing.parent)
 
 
 def _files(folder: Path) -> Iterator[Path]:
@@ -194,5 +257,9 @@ def _sync_directory(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
+    except OSError as error:
+        # Some network file systems cannot sync a directory.
+        if error.errno != errno.EINVAL:
+            raise
     finally:
         os.close(descriptor)

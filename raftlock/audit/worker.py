@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from raftlock.audit.backoff import Backoff
 from raftlock.audit.put_options import PutOptions
 from raftlock.audit.reader import Directory
-from raftlock.audit.tiers import TierRefused, TierUnavailable
+from raftlock.audit.tiers import BadTier, TierRefused, TierUnavailable
 
 if TYPE_CHECKING:
     from raftlock.audit.shipper import Found, Lag
@@ -158,7 +158,7 @@ class Worker:
             )
         except TierUnavailable as error:
             return "unavailable", str(error), None
-        except TierRefused as error:
+        except (TierRefused, BadTier) as error:
             return "refused", str(error), None
         except AuditConflict as error:
             return "conflict", str(error), None

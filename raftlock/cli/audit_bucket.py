@@ -1,15 +1,24 @@
 """`raftlock audit init-bucket`: the rules by which a bucket moves old records to colder classes."""
 
 import json
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 import click
 
-from raftlock.audit.ages import DEFAULT_MOVES, BadAge, parse_ages
-from raftlock.audit.tiers import TierRefused, TierUnavailable
+from raftlock.audit.ages import DAYS_MAX, DEFAULT_MOVES, BadAge, parse_ages
+from raftlock.audit.tiers import BadTier, TierRefused, TierUnavailable
 from raftlock.cli.audit_place import need_extra, parse_bucket, tier_options
-from raftlock.cli.common import EXIT_UNAVAILABLE, EXIT_USAGE, Whole, emit, fail, json_option
+from raftlock.cli.common import (
+    EXIT_UNAVAILABLE,
+    EXIT_USAGE,
+    UserPath,
+    Whole,
+    emit,
+    fail,
+    json_option,
+)
 from raftlock.cli.settings import read_config
 
 
@@ -36,7 +45,7 @@ def _by_config(context: click.Context, _: click.Parameter, file: Path | None) ->
 @click.command(name="init-bucket")
 @click.option(
     "--config",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=UserPath(exists=True, dir_okay=False, path_type=Path),
     envvar="RAFTLOCK_CONFIG",
     callback=_by_config,
     is_eager=True,
@@ -56,7 +65,7 @@ def _by_config(context: click.Context, _: click.Parameter, file: Path | None) ->
 )
 @click.option(
     "--expire",
-    type=Whole(0, 36_500),
+    type=Whole(0, DAYS_MAX),
     default=0,
     envvar="RAFTLOCK_AUDIT_EXPIRE",
     metavar="DAYS",
@@ -98,7 +107,7 @@ def init_bucket(
     from raftlock.audit import lifecycle, tier_s3
 
     try:
-        ages = parse_ages([text for text in moves if text], expire, object_lock)
+        ages = parse_ages(moves, expire, object_lock)
     except BadAge as error:
         fail(f"--{error.option.replace('_', '-')}: {error.problem}", EXIT_USAGE)
     rule, lock = lifecycle.rule_for(place.prefix, ages), ages.retention
@@ -107,6 +116,8 @@ def init_bucket(
         found = lifecycle.plan(client, place.bucket, rule, lock)
         if do_it and found.changes:
             lifecycle.apply(client, place.bucket, found)
+    except BadTier as error:
+        fail(str(error), EXIT_USAGE)
     except TierUnavailable as error:
         fail(str(error), EXIT_UNAVAILABLE)
     except TierRefused as error:
@@ -115,13 +126,18 @@ def init_bucket(
         "exists": found.exists,
         "changes": found.changes,
         "applied": do_it and found.changes,
-        "before": found.before,
-        "after": found.after,
+        "before": _as_json(found.before),
+        "after": _as_json(found.after),
     }
     if lock is not None:
         before = None if found.locked is None else str(found.locked)
         values["object_lock"] = {"before": before, "after": str(lock)}
     emit(as_json, values, _plan_text(values))
+
+
+def _as_json(rules: object) -> Any:
+    """Return rules in JSON's types: somebody else's rule may have a Date, which boto3 makes a datetime."""
+    return json.loads(json.dumps(rules, default=datetime.isoformat))
 
 
 def _plan_text(values: dict[str, Any]) -> str:

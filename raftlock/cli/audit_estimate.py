@@ -20,7 +20,7 @@ from raftlock.audit.estimate import (
     estimate,
     read_measured,
 )
-from raftlock.cli.common import EXIT_USAGE, Whole, emit, fail, json_option
+from raftlock.cli.common import EXIT_USAGE, UserPath, Whole, emit, fail, json_option
 
 RATE_MAX = 10_000_000
 _FORM = "nodes=7d,warm=90d,cold=275d"
@@ -57,7 +57,7 @@ class Kept(click.ParamType[Retention]):
             return value
         days: dict[str, float] = {}
         for part in str(value).split(","):
-            match = re.fullmatch(r"(nodes|warm|cold)=(\d+(?:\.\d+)?)(h|d|y)", part.strip())
+            match = re.fullmatch(r"(nodes|warm|cold)=(\d+(?:\.\d+)?)(h|d|y)", part.strip().lower())
             if match is None:
                 self.fail(f"{part!r}: use {_FORM}, with h, d or y", param, ctx)
             days[match[1]] = float(match[2]) * {"h": 1 / 24, "d": 1, "y": 365}[match[3]]
@@ -88,7 +88,7 @@ class Kept(click.ParamType[Retention]):
 @click.option(
     "--prices",
     "prices_file",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=UserPath(dir_okay=False, path_type=Path),
     default=PRICES,
     help="A TOML file of prices; without it those of raftlock/audit/prices.toml.",
 )

@@ -14,7 +14,7 @@ from raftlock.client.owners import default_owner
 
 
 class Indexes(click.ParamType[tuple[int, int]]):
-    """FIRST-LAST, as `ship` and `verify` print a hole."""
+    """FIRST-LAST or "FIRST to LAST", as `ship` and `verify` print a hole."""
 
     name = "indexes"
 
@@ -22,7 +22,7 @@ class Indexes(click.ParamType[tuple[int, int]]):
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[int, int]:
         """Parse it, or fail with what is allowed."""
-        match = re.fullmatch(r"([0-9]{1,19})-([0-9]{1,19})", str(value).strip())
+        match = re.fullmatch(r"([0-9]{1,19})\s*(?:-|to)\s*([0-9]{1,19})", str(value).strip())
         if match is None or not 1 <= int(match[1]) <= int(match[2]):
             self.fail(f"{value!r} is no range: use FIRST-LAST, as `ship` names it", param, ctx)
         return int(match[1]), int(match[2])

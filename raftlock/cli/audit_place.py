@@ -43,9 +43,11 @@ def tier_options(
     """
 
     def add(command: Callable[..., Any]) -> Callable[..., Any]:
-        command = click.option("--region", envvar="RAFTLOCK_AUDIT_REGION", help="S3 region.")(
-            command
-        )
+        command = click.option(
+            "--region",
+            envvar="RAFTLOCK_AUDIT_REGION",
+            help="S3 region (also RAFTLOCK_AUDIT_REGION, then AWS_REGION).",
+        )(command)
         command = click.option(
             "--endpoint",
             envvar="RAFTLOCK_AUDIT_ENDPOINT",
@@ -78,7 +80,7 @@ def put_options(command: Callable[..., Any]) -> Callable[..., Any]:
         part_size: int,
         **others: Any,
     ) -> Any:
-        put = PutOptions(encryption, kms_key, storage_class, bandwidth, part_size)
+        put = PutOptions(encryption, kms_key.strip(), storage_class, bandwidth, part_size)
         return command(*arguments, put=put, **others)
 
     added = (
@@ -94,7 +96,7 @@ def put_options(command: Callable[..., Any]) -> Callable[..., Any]:
             name,
             envvar="RAFTLOCK_AUDIT_" + name[2:].replace("-", "_").upper(),
             default=default,
-            type=click.Choice(choices) if choices else None,
+            type=click.Choice(choices, case_sensitive=False) if choices else None,
             metavar=name.rpartition("-")[2].upper() if choices else None,
             show_default=bool(default),
             help=f"{text} One of {', '.join(choices)}." if choices else text,
@@ -168,7 +170,10 @@ def _check_shipped(tier: Tier, url: str) -> None:
 
 def cluster_of(tier: Tier) -> str:
     """Return whose records an archive holds: nodes of another cluster must not be read as one with it."""
-    return str(json.loads(tier.read(CLUSTER_KEY))["cluster"])
+    try:
+        return str(json.loads(tier.read(CLUSTER_KEY))["cluster"])
+    except ValueError, LookupError, TypeError:
+        fail(f"{tier.url}{CLUSTER_KEY} names no cluster: it is damaged, or another program's")
 
 
 def parse_bucket(url: str) -> Place:

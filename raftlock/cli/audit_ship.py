@@ -13,7 +13,17 @@ from raftlock.audit.put_options import PutOptions
 from raftlock.audit.tiers import TierRefused, TierUnavailable
 from raftlock.cli.audit_data import data_option, find
 from raftlock.cli.audit_place import open_place, put_options, tier_options
-from raftlock.cli.common import EXIT_UNAVAILABLE, Duration, Whole, counted, emit, fail, json_option
+from raftlock.cli.common import (
+    EXIT_UNAVAILABLE,
+    Duration,
+    UserPath,
+    Whole,
+    counted,
+    emit,
+    fail,
+    json_option,
+    warn,
+)
 
 if TYPE_CHECKING:
     from raftlock.audit.shipper import Found, Lag
@@ -32,7 +42,7 @@ ATTEMPTS_ONCE = 6
 @click.option("--every", type=Duration("1s", "1h"), default="10s", show_default=True)
 @click.option(
     "--metrics",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=UserPath(dir_okay=False, path_type=Path),
     help="A file for node_exporter's textfile collector, rewritten after each pass.",
 )
 @click.option("--nice", type=Whole(0, 19), default=10, show_default=True)
@@ -75,7 +85,7 @@ def ship(
     def complain(error: TierUnavailable, wait_s: float) -> None:
         counts.failures += 1
         report_metrics()
-        click.echo(f"raftlock: {error}; again in {wait_s:.1f} s", err=True)
+        warn(f"{error}; again in {wait_s:.1f} s")
 
     def report_metrics(lag: Lag | None = None) -> None:
         if metrics is None:
@@ -84,7 +94,7 @@ def ship(
             counts.write(metrics, lag, now_s=time.time())
         except OSError as error:
             # Shipping goes on: its disk may be full because of what waits, and who looks sees old numbers.
-            click.echo(f"raftlock: --metrics: {metrics}: {error.strerror or error}", err=True)
+            warn(f"--metrics: {metrics}: {error.strerror or error}")
 
     try:
         if status:
@@ -103,7 +113,7 @@ def ship(
             if once or found.shipped or found.closed:
                 show_found(as_json, found)
             for damage in found.damages:
-                click.echo(f"raftlock: {directory.path}: {damage}", err=True)
+                warn(f"{directory.path}: {damage}")
             if once:
                 sys.exit(1 if found.damages else 0)
             time.sleep(every)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     type=Whole(1, 365),
     default=7,
     show_default=True,
-    help="How long to keep them readable.",
+    help="How long to keep them readable; INTELLIGENT_TIERING decides that itself.",
 )
 @click.option(
     "--speed",
@@ -46,8 +46,9 @@ def thaw(
     do_it: bool,
     as_json: bool,
 ) -> None:
-    """Ask S3 for records in GLACIER and DEEP_ARCHIVE, which are restored before they are read; only show them without --apply.
+    """Ask S3 to restore archived records so that they can be read; only show them without --apply.
 
+    That is GLACIER, DEEP_ARCHIVE and the archive tiers of INTELLIGENT_TIERING.
     Run it again to see how far S3 is. It costs money: name only the hours that you need. The objects stay in their class.
 
     \b

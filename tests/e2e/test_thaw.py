@@ -4,9 +4,12 @@ import json
 from pathlib import Path
 
 import pytest
+from botocore.stub import Stubber
 from click.testing import CliRunner, Result
 
+from raftlock.audit.manifest import Shipped
 from raftlock.audit.shipper import Shipper
+from raftlock.audit.thaw import Thawing, thaw
 from raftlock.audit.tier_s3 import S3Tier
 from raftlock.cli.main import main
 from raftlock.testing.s3_store import KEYS
@@ -54,3 +57,27 @@ def test_a_day_is_shown_asked_for_and_read(moto: MotoStore, frozen: int) -> None
         (0, frozen, False),
     ]
     assert (answered.exit_code, len(answered.stdout.splitlines()) > frozen) == (0, True)
+
+
+def test_the_archive_tiers_of_intelligent_tiering_are_restored(moto: MotoStore) -> None:
+    """Such an object keeps its class and has an ArchiveStatus. Its restore takes no Days. moto has no such tiers."""
+    client, tiered = moto.client(), {"StorageClass": "INTELLIGENT_TIERING"}
+    heads = {
+        "frequent": tiered,
+        "restoring": tiered
+        | {"ArchiveStatus": "ARCHIVE_ACCESS", "Restore": 'ongoing-request="true"'},
+        "archived": tiered | {"ArchiveStatus": "DEEP_ARCHIVE_ACCESS"},
+    }
+    request = {"GlacierJobParameters": {"Tier": "Bulk"}}
+    objects = [Shipped(1, 1, "", "2026-11-26", 0, key, 10) for key in heads]
+
+    with Stubber(client) as store:
+        for key, head in heads.items():
+            store.add_response("head_object", head, {"Bucket": "cold", "Key": key})
+        store.add_response(
+            "restore_object", {}, {"Bucket": "cold", "Key": "archived", "RestoreRequest": request}
+        )
+        found = thaw(client, "cold", "", objects, days=7, speed="bulk", ask=True)
+        store.assert_no_pending_responses()
+
+    assert found == Thawing(readable=1, under_way=1, frozen=1, frozen_size=10)

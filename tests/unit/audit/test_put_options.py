@@ -187,6 +187,13 @@ def test_parts_that_do_not_end_well_are_given_up() -> None:
 def test_a_retention_is_a_mode_and_days() -> None:
     """And nothing else."""
     assert parse_ages((), 0, "compliance:365").retention == Retention("compliance", 365)
-    for text in ("compliance", "COMPLIANCE:3", "governance:0", "governance:-1", "legal:3", "36501"):
+    for text in (
+        "compliance",
+        "compliance:3y",
+        "governance:0",
+        "governance:-1",
+        "legal:3",
+        "36501",
+    ):
         with pytest.raises(BadAge, match="is not MODE:DAYS"):
             parse_ages((), 0, text)

@@ -1,5 +1,6 @@
 """A directory as a store, addresses of stores, the rules of a bucket, and the metrics' text."""
 
+import errno
 import fcntl
 import os
 import signal
@@ -8,6 +9,7 @@ import sys
 from pathlib import Path
 from threading import Barrier, Thread
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -29,6 +31,14 @@ from raftlock.audit.tiers import (
 from tests.unit.forbidden import forbid
 
 
+@pytest.fixture(params=["with hard links", "without hard links"])
+def any_file_system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run a test twice, the second time as on exFAT or an SMB share."""
+    if request.param == "without hard links":
+        monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.EPERM, "not permitted")))
+
+
+@pytest.mark.usefixtures("any_file_system")
 def test_a_name_is_written_once(tmp_path: Path) -> None:
     """The second put of a name changes nothing and says so; no temporary file stays."""
     tier = FileTier(tmp_path)
@@ -40,7 +50,37 @@ def test_a_name_is_written_once(tmp_path: Path) -> None:
         b"one",
         {sha256_of(b"one")},
     )
-    assert [path.name for path in (tmp_path / "a").iterdir()] == ["b"]
+    assert {path.name for path in (tmp_path / "a").iterdir()} - {".lock"} == {"b"}
+    assert [one.key for one in tier.list("")] == ["a/b"]
+
+
+def test_without_hard_links_a_second_writer_waits_for_the_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Between the first one's look at the name and its rename, the folder is locked."""
+    monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.EOPNOTSUPP, "not supported")))
+    rename = os.rename
+
+    def locked_rename(source: Path, target: Path) -> None:
+        with (tmp_path / ".lock").open("ab") as other, pytest.raises(BlockingIOError):
+            fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        rename(source, target)
+
+    monkeypatch.setattr(os, "rename", renames := Mock(side_effect=locked_rename))
+
+    assert (FileTier(tmp_path).put_new("a", b"one"), renames.call_count) == (True, 1)
+
+
+def test_without_hard_links_and_locks_nothing_is_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nothing could keep two shippers from replacing each other's objects. The message says what is missing."""
+    monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.ENOSYS, "not implemented")))
+    monkeypatch.setattr(fcntl, "flock", Mock(side_effect=OSError(errno.ENOLCK, "no locks")))
+
+    with pytest.raises(TierUnavailable, match="neither hard links nor locks"):
+        FileTier(tmp_path).put_new("a", b"one")
+    assert list(FileTier(tmp_path).list("")) == []
 
 
 KILLED = """
@@ -108,6 +148,7 @@ def test_a_key_follows_the_address(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.usefixtures("any_file_system")
 def test_of_many_at_once_one_writes(tmp_path: Path) -> None:
     """Whoever comes first has written it whole; the others are told."""
     tier, start = FileTier(tmp_path), Barrier(8)

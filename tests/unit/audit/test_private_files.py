@@ -1,0 +1,85 @@
+"""Files with audit or lock data are as private as segments, whatever the umask allows."""
+
+import os
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from raftlock.cli.main import main
+from tests.unit.audit.ship_kit import FEW, node
+
+
+@pytest.fixture
+def data(tmp_path: Path) -> Iterator[Path]:
+    """A data directory with three days of segments, under the usual umask."""
+    before = os.umask(0o022)
+    yield node(tmp_path / "data" / "audit", FEW).path.parent
+    os.umask(before)
+
+
+def audit(*arguments: object) -> None:
+    """Run `raftlock audit …`, which must succeed."""
+    done = CliRunner().invoke(main, ["audit", *map(str, arguments)])
+    assert done.exit_code == 0, done.output
+
+
+def ship(data: Path, store: Path, *flags: object) -> None:
+    """Ship everything to a directory."""
+    audit("ship", "--data", data, "--to", store.as_uri(), "--once", "--nice", 0, *flags)
+
+
+def modes(*paths: Path) -> set[str]:
+    """Return the modes as `ls -l` shows them."""
+    return {stat.filemode(path.stat().st_mode) for path in paths}
+
+
+def test_a_file_store_is_private(data: Path, tmp_path: Path) -> None:
+    """So are the directories above it that the shipper had to create."""
+    top = tmp_path / "new"
+
+    ship(data, top / "store")
+
+    assert modes(top, *top.rglob("*")) == {"drwx------", "-rw-------"}
+
+
+@pytest.mark.parametrize(
+    ("root", "below"),
+    [(0o755, {"drwx------", "-rw-------"}), (0o2755, {"drwxr-s---", "-rw-r-----"})],
+)
+def test_only_a_setgid_store_is_shared_with_its_group(
+    data: Path, tmp_path: Path, root: int, below: set[str]
+) -> None:
+    """That is how analysts under other accounts get to read it."""
+    store = tmp_path / "store"
+    store.mkdir()
+    store.chmod(root)
+
+    ship(data, store)
+
+    assert modes(*store.rglob("*")) == below
+
+
+@pytest.mark.parametrize("command", [("query", "--format", "csv", "--out"), ("report", "--html")])
+def test_an_export_is_private_until_its_owner_shares_it(
+    data: Path, tmp_path: Path, command: tuple[str, ...]
+) -> None:
+    """The next export keeps the mode, so a nightly report stays readable for its web server."""
+    out = tmp_path / "out"
+    (tmp_path / ".out.tmp").write_text("left by a killed export")
+    audit(*command, out, "--data", data)
+    first = modes(out)
+    out.chmod(0o640)
+
+    audit(*command, out, "--data", data)
+
+    assert (first, modes(out)) == ({"-rw-------"}, {"-rw-r-----"})
+
+
+def test_the_metrics_file_stays_readable_for_node_exporter(data: Path, tmp_path: Path) -> None:
+    """It holds only counts."""
+    ship(data, tmp_path / "store", "--metrics", tmp_path / "ship.prom")
+
+    assert modes(tmp_path / "ship.prom") == {"-rw-r--r--"}
