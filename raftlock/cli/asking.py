@@ -14,6 +14,7 @@ from raftlock.cli.common import (
     EXIT_UNAVAILABLE,
     EXIT_USAGE,
     Duration,
+    die_of,
     fail,
     origin,
 )
@@ -96,4 +97,4 @@ def run[Value](main: Coroutine[Any, Any, Value], progress: Progress | None = Non
     except KeyboardInterrupt:
         sys.exit(EXIT_INTERRUPTED)
     except Stopped as stopped:
-        sys.exit(128 + stopped.number)
+        die_of(stopped.number)

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import sys
 from collections.abc import Callable
 from typing import Any, NoReturn
@@ -164,6 +165,20 @@ def printable_lines(message: str) -> str:
 def warn(message: str) -> None:
     """Write a message to stderr. It may quote anything that a user or a node supplied."""
     click.echo(f"raftlock: {printable_lines(message)}", err=True)
+
+
+def die_of(number: int, *, whole_group: bool = False) -> NoReturn:
+    """End this process by a signal. A shell stops its script at Ctrl-C only if the command died of it."""
+    if sys.platform != "win32":
+        import resource
+
+        # A core dump of this process would overwrite that of the command that crashed.
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        if number != signal.SIGKILL:
+            signal.signal(number, signal.SIG_DFL)
+        os.kill(0 if whole_group else os.getpid(), number)
+    # Also reached by the first process of a container, which the kernel shields from its own signals.
+    os._exit(128 + number)
 
 
 def fail(

@@ -2,27 +2,23 @@
 
 import asyncio
 import os
+from collections.abc import Sequence
 
 import click
 from click.shell_completion import CompletionItem
 
 from raftlock.cli.asking import connect, endpoints_option, run
-from raftlock.cli.child import (
-    EXIT_COMMAND_NOT_FOUND,
-    EXIT_COMMAND_NOT_RUN,
-    PASSED_ON,
-    Child,
-    grace_s,
-)
-from raftlock.cli.common import fail, json_option
+from raftlock.cli.common import die_of, fail, json_option, warn
+from raftlock.cli.job import PASSED_ON, grace_s, run_job
 from raftlock.cli.locks import acquiring_options, refuse, wait_for
 from raftlock.cli.signals import on_signal, unless_stopped
+from raftlock.cli.supervisor import Outcome
 from raftlock.client import AcquireResult, Lock
 from raftlock.client.owners import default_owner
 
 EXIT_LOST = 70
 """The lock was lost while the command ran, and the command was ended."""
-LOOK_EVERY_S = 0.05
+NAMED_PROCESSES_MAX = 5
 
 
 class LockCommand(click.Command):
@@ -65,71 +61,66 @@ def lock(
     """Run COMMAND while holding the lock NAME.
 
     COMMAND gets the variables RAFTLOCK_TOKEN (the fencing token) and RAFTLOCK_RESOURCE. raftlock ends with its exit
-    code. If the lock is about to be lost, COMMAND gets SIGTERM a fifth of the ttl before the deadline (at most 5 s), and
-    its whole process group gets SIGKILL at the deadline. With --json a lock that was not acquired, or was lost, is
-    reported as one object.
+    code, or dies of the same signal. With --json a lock that was not acquired, or was lost, is reported as one object.
+
+    If the lock is about to be lost, COMMAND and all its descendants get SIGTERM one grace before the deadline (a fifth of
+    the ttl, at most 5 s), and are killed by the deadline. Processes that outlive COMMAND get one grace to finish, under
+    the lock. Work that runs elsewhere is out of reach: in a container (docker run), on another host (ssh), or as another
+    user (sudo).
 
     \b
     Example: raftlock lock nightly --ttl 30s --wait 5m -- ./backup.sh --full
     Exit codes: COMMAND's; 75 not acquired in time; 70 lost while it ran;
-    69 no node can be reached or none leads; 126, 127 COMMAND cannot be run.
+    69 the cluster cannot grant locks now; 126, 127 COMMAND cannot be run.
     """
     del as_json  # What fails looks for it by itself.
 
-    async def main() -> int | AcquireResult | None:
-        client = connect(endpoints, timeout, owner or default_owner())
-        async with client:
-            acquiring = wait_for(client, name, ttl=ttl, wait=wait, metadata=metadata)
-            result = await unless_stopped(acquiring)
-            if isinstance(result, AcquireResult):
-                return result
-            return await _hold(result, list(command), ttl)
+    grace = grace_s(ttl)
 
-    code = run(main())
-    if isinstance(code, AcquireResult):
-        refuse(name, code, wait)
-    if code is None:
-        fail(
-            f"the lock {name!r} was lost, or about to be: the command was ended",
-            EXIT_LOST,
-            status="LOST",
-        )
+    async def main() -> Outcome | AcquireResult:
+        async with connect(endpoints, timeout, owner or default_owner()) as client:
+            held = await unless_stopped(
+                wait_for(client, name, ttl=ttl, wait=wait, metadata=metadata)
+            )
+            if isinstance(held, AcquireResult):
+                return held
+            outcome = await run_job(command, held, grace)
+            if outcome.lost or held.overtaken:
+                held.release_later()
+                return outcome._replace(lost=True)
+            await _release(held)
+            return outcome
+
+    outcome = run(main())
+    if isinstance(outcome, AcquireResult):
+        refuse(name, outcome, wait)
+    _report(name, outcome, grace)
+    if outcome.code < 0:
+        # A script stops at Ctrl-C only if its shell gets the signal too, which it did not while the job had the terminal.
+        die_of(-outcome.code, whole_group=outcome.from_keyboard)
     # Without the interpreter's own clean-up: the command's signals must not be turned into a traceback here. Windows has
     # codes of 32 bits (0xC000013A after Ctrl-C), of which a C int is the same with a sign.
-    os._exit(code if code < 2**31 else code - 2**32)
+    os._exit(outcome.code if outcome.code < 2**31 else outcome.code - 2**32)
 
 
-async def _hold(held: Lock, command: list[str], ttl: float) -> int | None:
-    """Run the command under the lock. Return its exit code, or None if it was ended since the lock was lost."""
-    child = Child(command, {"RAFTLOCK_TOKEN": str(held.token), "RAFTLOCK_RESOURCE": held.resource})
-    try:
-        await child.start()
-    except FileNotFoundError:
-        await _release(held)
-        click.echo(f"raftlock: {command[0]}: command not found", err=True)
-        return EXIT_COMMAND_NOT_FOUND
-    except OSError as error:
-        await _release(held)
-        click.echo(f"raftlock: {command[0]}: {error.strerror}", err=True)
-        return EXIT_COMMAND_NOT_RUN
-    return await _supervise(child, held, ttl)
+def _report(name: str, outcome: Outcome, grace: float) -> None:
+    """Say what happened to the job, unless it simply ended. Exit if the lock was lost."""
+    if outcome.error:
+        warn(outcome.error)
+    if outcome.ended:
+        warn(f"ended what still ran {grace:g} s after the command: {_some(outcome.ended)}")
+    fate = "the command was ended"
+    if outcome.survivors:
+        fate = f"could not end {_some(outcome.survivors)}: still running, without the lock"
+    if outcome.lost:
+        fail(f"the lock {name!r} was lost, or about to be: {fate}", EXIT_LOST, status="LOST")
+    if outcome.survivors:
+        warn(fate)
 
 
-async def _supervise(child: Child, lock: Lock, ttl: float) -> int | None:
-    """Wait for the command's end, or end it before its lock is over: then return None."""
-    watcher = asyncio.create_task(_end_in_time(child, lock, grace_s(ttl)))
-    code = await child.wait()
-    child.take_terminal_back()
-    lost = lock.overtaken or child.asked_to_end
-    watcher.cancel()
-    # What the command left behind in its group must not act without the lock either.
-    child.kill()
-    child.dismiss_guard()
-    if lost:
-        lock.release_later()
-        return None
-    await _release(lock)
-    return code
+def _some(processes: Sequence[str]) -> str:
+    more = len(processes) - NAMED_PROCESSES_MAX
+    return ", ".join(processes[:NAMED_PROCESSES_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 async def _release(lock: Lock) -> None:
@@ -140,20 +131,4 @@ async def _release(lock: Lock) -> None:
         on_signal(number, releasing.cancel)
     await asyncio.wait({releasing})
     if not releasing.cancelled() and (error := releasing.exception()) is not None:
-        click.echo(f"raftlock: {lock.resource!r} is left to its ttl: {error}", err=True)
-
-
-async def _end_in_time(child: Child, lock: Lock, grace: float) -> None:
-    """SIGTERM a grace before the deadline, SIGKILL at the deadline or when the server says that the lock is lost."""
-    while not lock.lost.is_set() and lock.held:
-        child.resume()
-        left = lock.remaining
-        if left <= grace and not child.asked_to_end:
-            child.ask_to_end()
-        pause = left if child.asked_to_end else max(left - grace, 0.001)
-        try:
-            async with asyncio.timeout(min(pause, LOOK_EVERY_S)):
-                await lock.lost.wait()
-        except TimeoutError:
-            continue
-    child.kill()
+        warn(f"{lock.resource!r} is left to its ttl: {error}")

@@ -3,6 +3,7 @@
 import contextlib
 import errno
 import os
+import signal
 import sys
 import threading
 from collections.abc import Iterator
@@ -13,7 +14,7 @@ import click
 from click.core import ParameterSource
 
 from raftlock.cli.commands import Commands, Group
-from raftlock.cli.common import EXIT_INTERRUPTED, EXIT_PIPE_CLOSED, fail, printable_lines
+from raftlock.cli.common import EXIT_INTERRUPTED, EXIT_PIPE_CLOSED, die_of, fail, printable_lines
 from raftlock.cli.connection_flags import group_options
 
 SECTIONS = {
@@ -88,6 +89,13 @@ class Sections(Group):
         """Read the arguments. `--help` and `--version` write here."""
         with failures_in_words():
             return super().make_context(*args, **kwargs)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Import a command. A loop of short locks spends most of its time here, and Ctrl-C must stop it."""
+        try:
+            return super().get_command(ctx, cmd_name)
+        except KeyboardInterrupt:
+            die_of(signal.SIGINT)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command."""

@@ -118,7 +118,7 @@ def test_a_signal_before_the_command_withdraws_the_acquire(raftlock: CommandLine
     process.send_signal(signal.SIGTERM)
     process.communicate(timeout=60)
 
-    assert (process.returncode, raftlock.json("get", "r")[1]["waiters"]) == (128 + 15, 0)
+    assert (process.returncode, raftlock.json("get", "r")[1]["waiters"]) == (-signal.SIGTERM, 0)
 
 
 def test_the_command_is_dead_by_the_deadline(cluster: Cluster, tmp_path: Path) -> None:

@@ -204,7 +204,7 @@ def test_bootstrap_says_which_renewals_are_logged(
 @pytest.mark.parametrize(
     ("flags", "code", "choice"),
     [
-        ((), 0, "drop_oldest"),
+        ((), 0, None),
         (("--audit-full", "refuse_acquires"), 0, "refuse_acquires"),
         (("--audit-full", "other"), 2, None),
     ],

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from raftlock.cli import lock_command
 from raftlock.cli.lock_command import _release
 from raftlock.cli.main import main
+from raftlock.cli.supervisor import Outcome
 from raftlock.client import Lock, OutcomeUnknown
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -119,9 +120,9 @@ def test_a_command_that_windows_ended_has_its_own_code(monkeypatch: pytest.Monke
     """Ctrl-C is 0xC000013A there, and `os._exit` takes no more than a C int: the same bits, with a sign."""
     codes: list[int] = []
 
-    def run(locked: Coroutine[Any, Any, Any]) -> int:
+    def run(locked: Coroutine[Any, Any, Any]) -> Outcome:
         locked.close()
-        return 0xC000013A
+        return Outcome(0xC000013A)
 
     monkeypatch.setattr(lock_command, "run", run)
     monkeypatch.setattr(os, "_exit", codes.append)
@@ -134,10 +135,10 @@ def test_what_is_ignored_stays_ignored(node: FakeNode) -> None:
     """Under nohup the command outlives a hangup, and a hangup is not passed on to it."""
     ignored = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
-        process = lock(node, "kill -HUP $$; kill -HUP $PPID; echo alive")
+        process = lock(node, "read wrapper; kill -HUP $$ $PPID $wrapper; echo alive")
     finally:
         signal.signal(signal.SIGHUP, ignored)
-    out, _ = process.communicate(timeout=60)
+    out, _ = process.communicate(f"{process.pid}\n", timeout=60)
 
     assert (process.returncode, out) == (0, "alive\n")
 
@@ -150,7 +151,7 @@ def test_an_acquire_that_is_ended_leaves_no_lock(node: FakeNode) -> None:
     node.wait_for(Op.ACQUIRE)
     process.terminate()
 
-    assert (process.wait(60), len(node.seen(Op.CANCEL))) == (128 + 15, 1)
+    assert (process.wait(60), len(node.seen(Op.CANCEL))) == (-signal.SIGTERM, 1)
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="a shell of another kind")

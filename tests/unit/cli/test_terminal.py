@@ -1,6 +1,7 @@
 """`raftlock lock` on a terminal: who may read it, what Ctrl-Z does, and who has it afterwards."""
 
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -123,3 +124,41 @@ def test_ctrl_z_does_not_leave_a_command_without_its_lock(
     terminal.wait_for(">")
 
     assert "<0>" in terminal.shown
+
+
+@pytest.mark.parametrize("command", ["echo up; exec sleep 90", "read a; echo up; exec sleep 90"])
+def test_one_ctrl_c_stops_a_script(on_terminal: Callable[[str], Terminal], command: str) -> None:
+    """Also when the command has the terminal, and so is the only one that the kernel tells."""
+    terminal = on_terminal(f"""exec bash -c 'LOCK sh -c "{command}"; exit 0'""")
+    terminal.type("line\n")
+    terminal.wait_for("up")
+    terminal.type("\x03")
+
+    assert terminal.shell.wait(60) == -signal.SIGINT
+
+
+def test_a_command_in_a_group_of_its_own_gets_the_terminal(
+    on_terminal: Callable[[str], Terminal],
+) -> None:
+    """The script has it back afterwards, although the command was killed."""
+    reads = "import os; os.setpgid(0, 0); print('first', input()); os.kill(os.getpid(), 9)"
+    terminal = on_terminal(f'LOCK {sys.executable} -c "{reads}"; read b; echo "then $b"')
+    terminal.type("one\n")
+    terminal.wait_for("first one")
+    terminal.type("two\n")
+
+    terminal.wait_for("then two")
+
+
+def test_a_background_job_gets_the_terminal_after_fg(
+    on_terminal: Callable[[str], Terminal],
+) -> None:
+    """Until then the shell keeps its input."""
+    job = "LOCK sh -c 'echo up; read a; echo job $a'"
+    terminal = on_terminal(f"set -m; {job} & read b; echo shell $b; fg")
+    terminal.wait_for("up")
+    terminal.type("one\n")
+    terminal.wait_for("shell one")
+    terminal.type("two\n")
+
+    terminal.wait_for("job two")
