@@ -190,6 +190,16 @@ SCHEMAS: dict[str, Any] = {
                 "minimum": 0,
                 "description": "What this node had applied: its records follow within a second.",
             },
+            "oldest": {
+                **_object(
+                    {
+                        "index": {"type": "integer", "minimum": 1},
+                        "time": {"type": "string", "format": "date-time"},
+                    }
+                ),
+                "type": ["object", "null"],
+                "description": "The oldest record that this node keeps: it cannot answer for the time before.",
+            },
             "spans": {
                 "type": "array",
                 "items": {

@@ -4,13 +4,14 @@ It owns the fields' names of both. What they may be is `openapi`'s to say, and a
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
 
 from aiohttp import web
 
+from raftlock.audit import Oldest
 from raftlock.audit.names import OPERATIONS
 from raftlock.server.http.bodies import check_text, only, query_of, show
 from raftlock.server.http.problems import bad_field, line
@@ -54,7 +55,10 @@ class RecordsPage(NamedTuple):
 class RecordsHandler:
     """GET /api/v1/audit."""
 
-    def __init__(self, gateway: Gateway, caller_of: Any) -> None:
+    def __init__(
+        self, gateway: Gateway, caller_of: Any, oldest: Callable[[], Oldest | None]
+    ) -> None:
+        self._oldest = oldest
         self._gateway = gateway
         self._caller_of = caller_of
 
@@ -71,6 +75,7 @@ class RecordsHandler:
         headers = {"Cache-Control": "no-store"}
         if following is not None:
             headers["Link"] = f'<{following}>; rel="next"'
+        oldest = self._oldest()
         body = {
             "records": [{k: v for k, v in row.items() if v != ""} for row in rows],
             "next": following,
@@ -78,6 +83,9 @@ class RecordsHandler:
             "complete": complete,
             "appliedIndex": applied_index,
             "spans": spans,
+            "oldest": None
+            if oldest is None
+            else {"index": oldest.entry_index, "time": _text(oldest.wall_us)},
         }
         return web.Response(body=line(body), content_type="application/json", headers=headers)
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
+from raftlock.audit import Oldest
 from raftlock.server.files import Priority
 from raftlock.server.http.bodies import show
 from raftlock.server.http.gateway import Caller, Gateway
@@ -74,7 +75,7 @@ class HttpServer:
         exposition = Exposition(self._samples) if node.config.metrics == "on" else None
         app = web.Application(client_max_size=HTTP_BODY_SIZE_MAX, middlewares=[self._middleware])
         LockHandlers(self._gateway).add_to(app.router)
-        RecordsHandler(self._gateway, caller_of).add_to(app.router)
+        RecordsHandler(self._gateway, caller_of, self._oldest_record).add_to(app.router)
         NodeHandlers(node, exposition).add_to(app.router)
         # A caller who hangs up ends his handler: that is how a waiting acquire is withdrawn.
         self._runner = web.AppRunner(
@@ -189,6 +190,10 @@ class HttpServer:
             "http_refused", address=caller.address, reason="overloaded", why=why
         )
         raise Problem("overloaded", why, retry_after_ms=1_000)
+
+    def _oldest_record(self) -> Oldest | None:
+        driver = self._node.driver
+        return None if driver is None else driver.auditing.oldest
 
     def _check_host(self, request: web.Request) -> None:
         host = request.headers.get("Host", "")
