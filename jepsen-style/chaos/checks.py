@@ -6,11 +6,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from chaos.register import lost_updates
+from chaos.register import Register, lost_updates, refused_holders
 from raftlock.testing.linearizability import Limits, Operation, Outcome, check_history, operations
 
 ACQUIRES_MIN = 50
-"""A run with fewer locks held has tested nothing."""
+WRITES_MIN = 25
+"""A run with fewer locks held, or fewer writes to the registers, has tested nothing."""
 
 
 @dataclass(slots=True)
@@ -27,17 +28,22 @@ class Check:
         return not self.problems
 
 
+def forced_tokens(ops: Sequence[Operation]) -> set[int]:
+    """Return the tokens that an administrator may have ended at once, while their holders counted on them."""
+    return {
+        op.token
+        for op in ops
+        if op.f == "force_release" and op.asked.get("now") and op.outcome is not Outcome.FAIL
+    }
+
+
 def no_two_believe(ops: Sequence[Operation]) -> list[str]:
     """Return each pair of holders of one lock that both counted on it at one moment.
 
     A holder's time begins when it was told, and ends with `held_until_ns` of its release: the last moment at which it
     still counted on it. Renewals in between show here, for a history has none of them.
     """
-    forced = {
-        (op.resource, op.token)
-        for op in ops
-        if op.f == "force_release" and op.asked.get("now") and op.outcome is not Outcome.FAIL
-    }
+    forced = forced_tokens(ops)
     ends = {
         (op.resource, op.token): int(op.asked["held_until_ns"])
         for op in ops
@@ -57,7 +63,7 @@ def no_two_believe(ops: Sequence[Operation]) -> list[str]:
                 problems.append(f"for {overlap_ms:.1f} ms both of these held it: {latest}; {op}")
             end = ends.get((resource, op.token), 0)
             # Who was deprived at once may count on the lock until it hears of it, and the docs say so.
-            if end > latest_end and (resource, op.token) not in forced:
+            if end > latest_end and op.token not in forced:
                 latest_end, latest = end, op
     return problems
 
@@ -76,32 +82,43 @@ def all_checks(
     *,
     node_problems: list[str],
     afterwards: list[str],
+    faults: int,
 ) -> tuple[list[Check], list[Operation]]:
     """Check everything that a run left behind."""
     ops = operations(events)
     held = [op for op in ops if op.f == "acquire" and op.outcome is Outcome.OK]
     report = check_history(ops, Limits())
     registers = sorted(folder.glob("register-*"))
-    writes = sum(len(path.read_text().splitlines()) for path in registers)
+    writes = sum("value" in line for path in registers for line in Register(path).lines())
+    forced = forced_tokens(ops)
+    tried = {
+        "locks held": (len(held), ACQUIRES_MIN),
+        "register writes": (writes, WRITES_MIN),
+        "faults": (faults, 1),
+    }
     checks = [
         Check(
             "linearizable",
             f"{report.operations} operations on {report.resources} locks, "
             f"{report.configurations} configurations looked at",
-            [*report.violations, *(f"undecided: {name}" for name in report.undecided)],
+            report.problems,
         ),
         Check("no two holders", f"{len(held)} locks held", no_two_believe(ops)),
         Check(
             "no lost update",
-            f"{len(registers)} registers, {writes} lines in their journals",
-            [problem for path in registers for problem in lost_updates(path)],
+            f"{len(registers)} registers, {writes} writes",
+            [
+                problem
+                for path in registers
+                for problem in (*lost_updates(path), *refused_holders(path, forced))
+            ],
         ),
         Check("nodes", "no crash, no traceback, damage refused", node_problems),
         Check("service afterwards", "every lock can be acquired when all is well", afterwards),
         Check(
             "enough was tried",
-            f"at least {ACQUIRES_MIN} locks held",
-            [] if len(held) >= ACQUIRES_MIN else [f"only {len(held)} locks were held"],
+            "at least " + ", ".join(f"{least} {what}" for what, (_, least) in tried.items()),
+            [f"only {count} {what}" for what, (count, least) in tried.items() if count < least],
         ),
     ]
     return checks, ops

@@ -222,7 +222,11 @@ class Conductor:
         events = merged(sorted(options.folder.glob("history-*.jsonl")))
         (options.folder / "history.jsonl").write_text("".join(json.dumps(e) + "\n" for e in events))
         checks, ops = all_checks(
-            events, options.folder, node_problems=node_problems, afterwards=afterwards
+            events,
+            options.folder,
+            node_problems=node_problems,
+            afterwards=afterwards,
+            faults=len(self._faults),
         )
         checks += more
         run = Run(

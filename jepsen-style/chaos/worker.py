@@ -115,13 +115,8 @@ class Client:
         if lock is None:
             return
         believed_until = time.monotonic_ns()
-        with contextlib.suppress(StaleToken, LockLost):
-            register = Register(self._folder / f"register-{resource.replace(':', '-')}")
-            value = register.read(lock.token)
-            await asyncio.sleep(rng.random() * 0.05)
-            lock.raise_if_lost()
-            believed_until = time.monotonic_ns()
-            register.write(lock.token, value + 1)
+        with contextlib.suppress(LockLost):
+            believed_until = await self._increment(lock)
             if rng.random() < 0.2:
                 await self._check(client, resource, lock.token)
             if ttl is not None and rng.random() < 0.15:
@@ -132,6 +127,22 @@ class Client:
         if lock.held:
             believed_until = time.monotonic_ns()
         await self._release(client, lock, believed_until)
+
+    async def _increment(self, lock: Lock) -> int:
+        """Add one to a lock's register. Return a time at which the lock was still held; raise LockLost if it was not."""
+        register = Register(self._folder / f"register-{lock.resource.replace(':', '-')}")
+        try:
+            value = register.read(lock.token)
+            await asyncio.sleep(self._rng.random() * 0.05)
+            believed_ns = time.monotonic_ns()
+            lock.raise_if_lost()
+            register.write(lock.token, value + 1)
+        except StaleToken:
+            # Looked at after the refusal: a process that was frozen past its deadline is rightly fenced off.
+            believed_ns = time.monotonic_ns()
+            lock.raise_if_lost()
+            register.note_refused_holder(lock.token)
+        return believed_ns
 
     async def _acquire(
         self, client: CountingClient, resource: str, ttl: float | None, wait: float

@@ -208,7 +208,7 @@ class AbuseRun:
             Check(
                 "linearizable",
                 f"{report.operations} operations on {report.resources} locks",
-                [*report.violations, *(f"undecided: {name}" for name in report.undecided)],
+                report.problems,
             ),
             Check("no two holders", "of the honest clients' locks", no_two_believe(ops)),
             Check(

@@ -1,10 +1,11 @@
-"""`python -m raftlock.testing.linearizability FILE…`: check histories. Exit code 1 for a violation, 2 for a bad file."""
+"""`python -m raftlock.testing.linearizability FILE…`: check histories. Exit code 1 for a violation, 2 for a bad or empty file."""
 
 import argparse
 import sys
 from pathlib import Path
 
 from raftlock.testing.linearizability import HistoryError, Limits, check_history, read_history
+from raftlock.testing.linearizability.check import EMPTY
 
 
 def main() -> int:
@@ -23,6 +24,9 @@ def main() -> int:
             report = check_history(read_history(file), Limits(seconds_max=options.seconds))
         except (HistoryError, OSError) as error:
             print(f"{file}: {error}", file=sys.stderr)
+            return 2
+        if report.empty:
+            print(f"{file}: {EMPTY}", file=sys.stderr)
             return 2
         print(f"{file}: {report}")
         failed += not report.passed

@@ -17,6 +17,7 @@ from raftlock.testing.linearizability.search import Found, Limits, Search, Verdi
 
 CONTEXT = 8
 """Operations of the longest possible order that a report shows."""
+EMPTY = "the history has no answered operation to check"
 
 
 @dataclass(slots=True)
@@ -30,11 +31,19 @@ class Report:
     """In words, each with the operations around it."""
     undecided: list[str] = field(default_factory=list)
     """Resources whose search reached its bounds: the run has failed."""
+    empty: bool = False
+    """No operation has an outcome that could be checked, so the history shows nothing."""
+
+    @property
+    def problems(self) -> list[str]:
+        """Return every reason why the history has not passed. Those that are no violation begin with "undecided"."""
+        undecided = [f"undecided: {resource!r}" for resource in self.undecided]
+        return [*self.violations, *undecided, *([f"undecided: {EMPTY}"] if self.empty else [])]
 
     @property
     def passed(self) -> bool:
         """Return whether everything was decided, and nothing was violated."""
-        return not self.violations and not self.undecided
+        return not self.problems
 
     def __str__(self) -> str:
         verdict = "linearizable" if self.passed else "NOT PASSED"
@@ -44,14 +53,14 @@ class Report:
             f"{self.configurations} configurations"
         ]
         lines += [f"violation: {text}" for text in self.violations]
-        lines += [f"undecided: {resource!r}" for resource in self.undecided]
+        lines += self.problems[len(self.violations) :]
         return "\n".join(lines)
 
 
 def check_history(operations: Sequence[Operation], limits: Limits | None = None) -> Report:
     """Check a history of locks. It is checked a resource at a time: locks do not know each other (Lowe 2017, 4)."""
     limits = limits or Limits()
-    report = Report(operations=len(operations))
+    report = Report(operations=len(operations), empty=not any(map(_is_evidence, operations)))
     by_resource: dict[str, list[Operation]] = defaultdict(list)
     for op in operations:
         by_resource[op.resource].append(op)
@@ -66,6 +75,10 @@ def check_history(operations: Sequence[Operation], limits: Limits | None = None)
     for name, check in CHECKS.items():
         report.violations += [f"{name}: {text}" for text in check(operations)]
     return report
+
+
+def _is_evidence(op: Operation) -> bool:
+    return op.outcome is not Outcome.INFO and not has_no_effect(op)
 
 
 def check_lock(operations: Sequence[Operation], limits: Limits) -> Found:

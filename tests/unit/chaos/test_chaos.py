@@ -16,7 +16,7 @@ from chaos.history import Recorder, merged
 from chaos.large_table import Book
 from chaos.nemesis import schedule
 from chaos.nodes import Nodes
-from chaos.register import Register, StaleToken, lost_updates
+from chaos.register import Register, StaleToken, lost_updates, refused_holders
 from chaos.report import Fault, Run, write_report
 from raftlock.testing.linearizability import operations
 
@@ -85,6 +85,19 @@ def test_a_lost_update_is_seen_in_the_journal(tmp_path: Path) -> None:
     assert lost_updates(tmp_path / "register") == ["register line 2: 1 written over 1"]
 
 
+def test_a_holder_whose_lock_was_forced_away_may_be_refused(tmp_path: Path) -> None:
+    """It counts on the lock until it hears of that. Any other holder must not meet its successor."""
+    register = Register(tmp_path / "register")
+    register.write(7, 1)
+    for token in (5, 6):
+        register.note_refused_holder(token)
+
+    assert (refused_holders(tmp_path / "register", forced={5}), register.read(7)) == (
+        ["register line 3: token 7 was in use while 6 still held the lock"],
+        1,
+    )
+
+
 # verdicts
 
 
@@ -123,7 +136,7 @@ def test_the_longest_gap_is_between_two_answers() -> None:
 
 def test_a_run_that_tried_too_little_has_not_passed(tmp_path: Path) -> None:
     """Nothing violated by nothing done is no proof."""
-    checks, _ = all_checks(held("a", 5, 0, 10), tmp_path, node_problems=[], afterwards=[])
+    checks, _ = all_checks(held("a", 5, 0, 10), tmp_path, node_problems=[], afterwards=[], faults=0)
 
     assert {check.name: check.passed for check in checks} == {
         "linearizable": True,
@@ -133,6 +146,17 @@ def test_a_run_that_tried_too_little_has_not_passed(tmp_path: Path) -> None:
         "service afterwards": True,
         "enough was tried": False,
     }
+    assert checks[-1].problems == ["only 1 locks held", "only 0 register writes", "only 0 faults"]
+
+
+def test_a_run_without_a_history_is_not_linearizable(tmp_path: Path) -> None:
+    """Workers that recorded nothing have shown nothing."""
+    checks, _ = all_checks([], tmp_path, node_problems=[], afterwards=[], faults=1)
+
+    assert [check.name for check in checks if not check.passed] == [
+        "linearizable",
+        "enough was tried",
+    ]
 
 
 # files
@@ -156,7 +180,9 @@ def test_the_report_shows_what_was_found(tmp_path: Path) -> None:
     """One file without anything from elsewhere; what histories say is text in it and nothing else."""
     events = held("<script>", 5, 0, 50) + held("b", 6, 30, 90)
     events.sort(key=lambda e: e["time_ns"])
-    checks, ops = all_checks(events, tmp_path, node_problems=["node 2 ended"], afterwards=[])
+    checks, ops = all_checks(
+        events, tmp_path, node_problems=["node 2 ended"], afterwards=[], faults=1
+    )
     look = {"id": 1, "role": "leader", "term": 3, "commit_index": 1, "healthy": True}
     run = Run(
         seed=17,

@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import contextlib
 import json
 import sys
 import time
@@ -11,9 +12,10 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parents[3] / "jepsen-style"))
 
+from chaos.checks import all_checks
 from chaos.history import Recorder, deadline_ns
 from chaos.worker import Client, CountingClient
-from raftlock.client import AsyncClient
+from raftlock.client import AsyncClient, LockLost
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode
@@ -76,3 +78,28 @@ async def test_an_acquire_that_asked_under_a_second_key_says_so(tmp_path: Path) 
     assert [(event["type"], event["value"]["keys"]) for event in events[1::2]] == [
         ("ok", 2), ("ok", 1),
     ]  # fmt: skip
+
+
+@pytest.mark.parametrize("first_is_lost", [False, True], ids=["no lock at all", "a late holder"])
+async def test_the_register_finds_two_holders_at_once(tmp_path: Path, first_is_lost: bool) -> None:
+    """The node grants everything. Fencing saves the value either way, and only a holder that has lost its lock may need that."""
+    node = FakeNode()
+    options = argparse.Namespace(name="w", seed="1", endpoints="", folder=tmp_path, seconds=60.0)
+    recorder = Recorder(tmp_path / "history")
+    worker = Client(0, options, recorder)
+
+    async with AsyncClient([node.endpoint]) as client:
+        first, second = [await client.acquire("r", ttl=600) for _ in range(2)]
+        assert first is not None
+        assert second is not None
+        if first_is_lost:
+            node.take_away("r", first.token)
+            await first.lost.wait()
+        await worker._increment(second)
+        with pytest.raises(LockLost) if first_is_lost else contextlib.nullcontext():
+            await worker._increment(first)
+    recorder.close()
+    node.close()
+    checks, _ = all_checks([], tmp_path, node_problems=[], afterwards=[], faults=0)
+
+    assert {check.name: check.passed for check in checks}["no lost update"] is first_is_lost

@@ -20,6 +20,7 @@ from raftlock.testing.linearizability import (
     operations,
     read_history,
 )
+from raftlock.testing.linearizability.__main__ import main
 from raftlock.testing.linearizability.check import check_lock
 from raftlock.testing.linearizability.history import FUNCTIONS, NEVER_NS
 from raftlock.testing.linearizability.lock_model import LockState, has_no_effect, step
@@ -396,6 +397,29 @@ def test_what_is_no_history_is_refused(tmp_path: Path, line: str, problem: str) 
         read_history(file)
 
     assert str(refused.value) == problem
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        '{"process": 1, "type": "invoke", "f": "acquire", "value": {"resource": "r"}, "time_ns": 1}\n',
+    ],
+    ids=["no line", "no answer"],
+)
+def test_a_history_without_an_answer_is_an_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], text: str
+) -> None:
+    """A recorder that wrote nothing, or a cluster that never answered, has not been shown to be linearizable."""
+    path = tmp_path / "history.jsonl"
+    path.write_text(text)
+    monkeypatch.setattr("sys.argv", ["linearizability", str(path)])
+
+    assert (main(), capsys.readouterr().out, check_history(read_history(path)).passed) == (
+        2,
+        "",
+        False,
+    )
 
 
 def _fields(operation: Operation) -> dict[str, Any]:
