@@ -1,5 +1,6 @@
 """A whole simulated cluster: nodes, clients, and what carries effects and connections between them."""
 
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -64,9 +65,9 @@ class SimCluster:
         self._bootstrap()
         for node_id in range(1, setup.nodes + 1):
             self.nodes[node_id].start()
-        self.clients = [
-            SimClient(self, number, rate=rate) for number, rate in enumerate(setup.client_rates, 1)
-        ]
+        self.clients: list[SimClient] = []
+        for number, rate in enumerate(setup.client_rates, 1):
+            self.clients.append(SimClient(self, number, rate=rate))
         if self.mixed is not None:
             self.mixed.start()
 
@@ -94,10 +95,10 @@ class SimCluster:
             target = self.nodes[peer]
             if self.links_are_checked and not self._is_let_in(node, target):
                 continue
-            deliver = partial(self._reach, target, source, payload)
+            deliver = partial(self._reach, target, source, payload, self.world.now_us)
             # What is forwarded is lost only with its link; consensus bears loss of single messages.
             if payload[1] < FORWARD_FIRST:
-                deliver = partial(self._reach_echo, target, source, payload, target.life)
+                deliver = partial(self._reach_echo, target, target.life, deliver)
                 self.network.datagram(source, peer, deliver)
             elif self.network.tears():
                 self._link_breaks(node, target)
@@ -127,17 +128,20 @@ class SimCluster:
         """See Surroundings."""
         self.monitor.wrote(node)
 
-    def _reach(self, target: SimNode, source: NodeId, payload: bytes) -> None:
-        target.when_running(partial(self._to_driver, target, source, payload))
+    def _reach(self, target: SimNode, source: NodeId, payload: bytes, sent_us: int) -> None:
+        target.when_running(partial(self._to_driver, target, source, payload, sent_us))
 
-    def _reach_echo(self, target: SimNode, source: NodeId, payload: bytes, life: int) -> None:
+    def _reach_echo(self, target: SimNode, life: int, deliver: Callable[[], None]) -> None:
         if target.life != life and target.up:
             self.world.saw("a message from before a restart arrives")
-        target.when_running(partial(self._to_driver, target, source, payload))
+        deliver()
 
-    @staticmethod
-    def _to_driver(target: SimNode, source: NodeId, payload: bytes) -> None:
+    def _to_driver(self, target: SimNode, source: NodeId, payload: bytes, sent_us: int) -> None:
         assert target.driver is not None
+        if payload[1] < FORWARD_FIRST:
+            self.monitor.answers.quorum.received(target.node_id, source, sent_us)
+        else:
+            self.monitor.expiries.forwarded(target, payload)
         if target.driver.peer_frame(source, payload):
             target.wake()
 
@@ -242,10 +246,12 @@ class SimCluster:
         conn_id = self.new_conn_id()
         node = self.nodes[node_id]
         self._connections[conn_id] = (client, node_id, node.life)
+        address = f"c{client.number}:{conn_id}"
+        self.monitor.answers.opened(conn_id, address, client.principal)
 
         def opened() -> None:
             if node.driver is not None:
-                node.driver.client_opened(conn_id, f"c{client.number}")
+                node.driver.client_opened(conn_id, address, client.principal)
 
         self.network.stream(-client.number, node_id, lambda: node.when_running(opened))
         return conn_id
@@ -259,6 +265,7 @@ class SimCluster:
 
         def arrive() -> None:
             if conn_id in self._connections and node.driver is not None:
+                self.monitor.answers.arrived(node, conn_id, payload)
                 node.driver.client_frame(conn_id, payload)
                 if node.driver.ticks.is_worth_turn(payload):
                     node.wake()
@@ -269,6 +276,11 @@ class SimCluster:
         """Carry the end of a connection to the node."""
         if self._connections.pop(conn_id, None) is not None:
             self._tell_node(node_id, conn_id)
+
+    @property
+    def open_connections(self) -> list[int]:
+        """Return the ids of the client connections that neither end has closed."""
+        return list(self._connections)
 
     def _tell_node(self, node_id: int, conn_id: int) -> None:
         node = self.nodes[node_id]

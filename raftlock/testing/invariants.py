@@ -1,6 +1,6 @@
 """What must hold in every simulated run, each with its name and what it states, and the error that one was broken.
 
-It owns the names. The checks stand in raft_checks, round_checks, table_checks, lease_checks and history; a failure names one of these.
+It owns the names. The checks are in the modules `*_checks` and in `history`; a failure names one of these.
 """
 
 SAFETY: dict[str, str] = {
@@ -28,10 +28,10 @@ SAFETY: dict[str, str] = {
     "held when told": "a client is told that it holds a lock only while it may count on it (guarantee 10)",
     "tokens grow": "each grant has a larger token than every grant before it (guarantee 2)",
     "first in first out": "waiters of a resource are served in the order of the log (guarantee 5)",
-    "never early": "no end of a lease takes effect before its holder's own deadline on its own clock (guarantee 3)",
+    "never early": "no lease, offer, session or wait ends before its time, or while its holder counts on it (guarantee 3)",
     "deadline within the leader's": "no client counts on a lease for longer than the leader in office waits (guarantee 10)",
     "promises kept": "what a leader answered OK to a renewal or keep-alive of, its Expires do not end before (L3, L4)",
-    "bounded late": "a lease that is not renewed ends within ttl + 250 ms of a healthy leader (guarantee 4)",
+    "bounded late": "a healthy leader ends what is due, and hands on what is free, within 250 ms (guarantee 4)",
     "no orphans": "each lease and session of a serving leader is armed, or its end is on its way (guarantee 7)",
     "same key same grant": "one request key is granted at most once (guarantee 6)",
     "honest outcome": "what a client was told to have failed never takes effect afterwards (R4, guarantee 9)",
@@ -41,7 +41,12 @@ SAFETY: dict[str, str] = {
     "compare and set": "a change of ttl takes effect only on the rev that it names (semantics of change_ttl)",
     "audit verifies": "each node's audit is one unbroken chain, but for what a snapshot of the leader skipped (decision 15)",
     "same audit": "finished audit segments are the same bytes on every node (decision 15)",
-    "linearizable reads": "get and check show a state between their request and their answer (guarantee 1)",
+    "apply follows the model": "each command of the log has the answer, the events and the effect that it has in the model",
+    "answers follow the model": "a client is sent only the model's answers to its requests, and its sessions' events",
+    "logged as asked": "a client's command is in the log at most once, unchanged, and under its principal (R7, R8)",
+    "linearizable reads": "a read, renewal or keep-alive shows a state between its request and its answer (guarantee 1)",
+    "reads are confirmed": "none of those is answered before a leader has heard from a majority after it arrived (L4)",
+    "stale reads": "a stale get or list shows the state of the node that answers it",
     "history": "what the clients saw fits one order of grants and ends (guarantee 1)",
     "bounded queues": "every queue, window and budget stays within its limit (decision 16)",
     "budgets return": "requests that were answered leave nothing counted as under way (decision 16)",
@@ -54,6 +59,7 @@ LIVENESS: dict[str, str] = {
     "audit goes on": "what was applied over more than one segment's span of wall time finishes audit segments",
     "all answered": "after the faults stop, every request of every client is answered",
     "all caught up": "after the faults stop, every member that runs applies what its leader has applied",
+    "enough was tried": "a run grants locks and checks answers: one that does neither proves nothing",
     "all drained": "when nobody wants anything any more, no lock, waiter or session is left (guarantee 7)",
 }
 """Exit code 128."""

@@ -1,19 +1,24 @@
 """The invariants of a simulated run, checked as it goes: one face for nodes and clients, the checks behind it."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from raftlock.client.handles import Handle
+from raftlock.locks import Applied, LockTable
 from raftlock.server.effects import Effects
+from raftlock.testing.answer_checks import AnswerChecks
+from raftlock.testing.expiry_checks import ExpiryChecks
 from raftlock.testing.history import History
-from raftlock.testing.invariants import Violation
 from raftlock.testing.lease_checks import LeaseChecks
+from raftlock.testing.model_checks import ModelChecks
 from raftlock.testing.node import SimNode
 from raftlock.testing.promise_checks import PromiseChecks
 from raftlock.testing.raft_checks import RaftChecks
 from raftlock.testing.table_checks import TableChecks
 from raftlock.testing.world import World
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
     from raftlock.testing.sim_client import SimClient
@@ -25,10 +30,15 @@ class Monitor:
     def __init__(self, world: World, nodes: Mapping[int, SimNode]) -> None:
         self._nodes = nodes
         self.raft = RaftChecks(world, nodes)
-        self.table = TableChecks(world)
+        self.table = TableChecks(world, self._applied_first)
+        self.models = ModelChecks()
+        self.expiries = ExpiryChecks(world, self.models)
+        self.answers = AnswerChecks(world, self.models, self.expiries)
         self.leases = LeaseChecks(world, nodes, self._in_office)
         self.promises = PromiseChecks(nodes)
         self.history = History()
+        self.released_by_token: set[tuple[str, str, int]] = set()
+        """(principal, resource, token) of the releases that were asked for without the holder's handle."""
         self.granted = 0
         self.outcomes: Counter[str] = Counter()
 
@@ -45,6 +55,7 @@ class Monitor:
     def before_frames(self, node: SimNode, effects: Effects) -> None:
         """Check what a turn is about to write and send."""
         self.raft.before_frames(node, effects)
+        self.answers.turned(node, effects.client_frames)
 
     def started(self, node: SimNode) -> None:
         """Check the disk of a node that is about to take part."""
@@ -58,13 +69,24 @@ class Monitor:
         """Check a node that has just taken a turn."""
         self.raft.after_turn(node)
         self.leases.after_turn(node)
+        self.expiries.after_turn(node)
+
+    def _applied_first(self, table: LockTable, groups: Sequence[Any], applied: Applied) -> None:
+        for command in self.models.applied(table, groups, applied):
+            self.answers.logged(command)
+            request = command.request
+            forces = request[0] == Op.FORCE_RELEASE and request[5]
+            releases = (
+                request[0] == Op.RELEASE
+                and (command.principal, *request[2:]) in self.released_by_token
+            )
+            if (forces or releases) and command.answer[0] == Status.OK:
+                # Its holder may go on believing in it until it hears of this (guarantee 3).
+                self.leases.forced.add(request[3])
+                self.history.forced.add(request[3])
+        self.expiries.applied(table.stamp_us)
 
     # clients
-
-    def force(self, token: int) -> None:
-        """Learn that an administrator ends a grant at once."""
-        self.leases.forced.add(token)
-        self.history.forced.add(token)
 
     def counts_on(self, client: SimClient) -> None:
         """Check what a client believes."""
@@ -74,26 +96,3 @@ class Monitor:
         """Check a handle that was just made."""
         self.granted += 1
         self.leases.holds(client, handle)
-
-    def refused(self, client: SimClient, request: tuple[Any, ...], status: str) -> None:
-        """Learn that a client was told that one attempt of an acquire was not taken."""
-        self.table.refused(request, f"c{client.number}", status)
-
-    def held_by(self, client: SimClient, resource: str, token: int, low: int) -> None:
-        """Check an acquire that was refused because another grant is in the way: there was one, at some moment."""
-        shown = self.table.shown_between(resource, low, self.table.highest, within=True)
-        if token not in shown:
-            raise Violation(
-                "linearizable reads",
-                f"c{client.number} is told that {token} has {resource}; from index {low} on it was {sorted(shown)}",
-            )
-
-    def reads(self, client: SimClient, resource: str, token: int, low: int, what: str) -> int:
-        """Check what a get or a check showed: a state between `low` and now. Return its first index."""
-        shown = self.table.shown_between(resource, low, self.table.highest)
-        if token not in shown:
-            raise Violation(
-                "linearizable reads",
-                f"c{client.number} {what} {resource} and saw {token}; from index {low} on it was {sorted(shown)}",
-            )
-        return shown[token]

@@ -211,8 +211,15 @@ def _catch_up(cluster: SimCluster) -> None:
 
 def _check_end(cluster: SimCluster) -> None:
     """Look at the whole once more: states, budgets and histories."""
-    cluster.world.run(cluster.world.now_us + 500_000)
+    quiet_us = cluster.world.now_us
+    cluster.world.run(max(quiet_us, cluster.network.streams_until_us()) + 500_000)
     monitor = cluster.monitor
+    # A client asks again when no answer comes, which would hide a request that a node has dropped.
+    for conn_id in cluster.open_connections:
+        if requests := monitor.answers.unanswered(conn_id, quiet_us - REST_US):
+            raise Violation("all answered", f"connection {conn_id} got no answer to {requests}")
+    if not monitor.granted or not monitor.answers.checked:
+        raise Violation("enough was tried", "no lock was granted, or no answer was checked")
     for node in cluster.nodes.values():
         if node.driver is not None:
             monitor.table.same_digest(node.driver.table, node.driver.table.applied_index)

@@ -9,9 +9,12 @@ from raftlock.client.errors import OutcomeUnknown, RaftlockError, TooManyRequest
 from raftlock.client.handles import Handle, HandleState
 from raftlock.client.session import ClientSession
 from raftlock.testing.history import Op as Done
+from raftlock.testing.profiles import FAULTS_US
+from raftlock.testing.questions import Questions
+from raftlock.testing.sim_link import SimLink
 from raftlock.testing.workload import ASK_US, Workload
 from raftlock_wire.codec import pack, unpack
-from raftlock_wire.messages import GrantState, Op
+from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
@@ -19,6 +22,11 @@ if TYPE_CHECKING:
 
 HELLO_TIMEOUT_US = 500_000
 LEADERLESS_US = 600_000
+PRINCIPALS = ("", "alice", "alice", "bob")
+STALL_CHANCE = 0.004
+"""That a process is descheduled right after a write to its socket."""
+CURIOSITY = 0.3
+"""The share of steps in which a client also asks questions."""
 
 
 class SimClient:
@@ -29,21 +37,25 @@ class SimClient:
         self._world = cluster.world
         self._monitor = cluster.monitor
         self.number = number
+        self.principal = PRINCIPALS[number % len(PRINCIPALS)]
         self._rng = self._world.stream(f"client {number}")
         self._rate = rate
         self._base_us = self._rng.randint(0, 10**9)
         setup = cluster.setup
         self._workload = Workload(
             self,
+            cluster.clients,
             self._rng,
             resources=setup.resources,
             busy=setup.busy,
             hoards=number <= setup.hoarders,
         )
+        self._questions = Questions(self, cluster.clients, self._rng, setup.resources)
         self.core = self._new_core()
+        self._link = SimLink(self)
+        self._last_session = (1 << 40, bytes(16))
         self._conn_id = 0
         self._node = 0
-        self._greeted = False
         self._timer = 0
         self._timer_us = 0
         self._leaderless_since_us = 0
@@ -52,8 +64,6 @@ class SimClient:
         self.stopping = False
         self.wanted: list[Acquire] = []
         self._called_us: dict[Acquire, int] = {}
-        self._called_index: dict[Acquire, int] = {}
-        self._seen_index: dict[str, int] = {}
         self._postponed: list[Callable[[], None]] = []
         self._world.after(self._rng.randint(0, 200_000), self._connect)
         self._world.after(self._rng.randint(0, 500_000), self._act)
@@ -68,6 +78,13 @@ class SimClient:
     def note(self, text: str) -> None:
         """Add a line of this client to the trace."""
         self._world.note(f"c{self.number} {text}")
+
+    @property
+    def last_session(self) -> tuple[int, bytes]:
+        """Return the id and nonce of a session that this client has or had, or else of one that never exists."""
+        if (session := self.core._sessions.open) is not None:
+            self._last_session = (session.session_id, session.nonce)
+        return self._last_session
 
     # clocks
 
@@ -89,6 +106,10 @@ class SimClient:
 
     # the connection
 
+    @property
+    def _greeted(self) -> bool:
+        return self._link.wire is not None
+
     def _connect(self) -> None:
         if self.dead or self._conn_id:
             return
@@ -97,10 +118,9 @@ class SimClient:
         if self.core.leader_id in self._cluster.nodes and self._rng.random() < 0.5:
             node = self.core.leader_id
         self._node = node
-        self._greeted = False
         self._conn_id = self._cluster.open_connection(self, node)
         conn_id = self._conn_id
-        self._send([ClientSession.hello(f"c{self.number}")])
+        self.send([ClientSession.hello(f"c{self.number}")])
 
         def check_hello() -> None:
             if self._conn_id == conn_id and not self._greeted:
@@ -108,7 +128,8 @@ class SimClient:
 
         self._world.after(HELLO_TIMEOUT_US, check_hello)
 
-    def _send(self, messages: list[tuple[object, ...]]) -> None:
+    def send(self, messages: list[tuple[object, ...]]) -> None:
+        """Write a frame to the connection."""
         self._cluster.to_node(self, self._node, self._conn_id, pack(messages))
 
     def drop(self) -> None:
@@ -119,9 +140,9 @@ class SimClient:
         self._conn_id = 0
         if self._greeted:
             self.core.disconnected(self.now_us())
-        self._greeted = False
+        self._link.wire = None
         self._world.after(self._rng.randint(5_000, 100_000), self._connect)
-        self._arm()
+        self.flush()
 
     def drop_soon(self, delay_us: int) -> None:
         """Lose the connection after a moment."""
@@ -143,27 +164,17 @@ class SimClient:
     def _received(self, conn_id: int, payload: bytes) -> None:
         if conn_id != self._conn_id or self.dead:
             return
-        leader_id, *messages = unpack(payload, array_count_max=1 << 20)
-        if not self._greeted:
-            if messages[0][0] == 0 or messages[0][1] != Status.OK:
+        if self._greeted:
+            self._run(self._link._received, payload)
+        else:
+            hello = unpack(payload)[1]
+            if hello[0] == 0 or hello[1] != Status.OK:
                 self.drop()
                 return
-            self._greeted = True
-            self.core.connected(messages[0], self.now_us())
-        else:
-            self._note_refusals(messages)
-            self.core.received(leader_id, messages, self.now_us())
-        self.flush()
+            self._link.connect()
+            self.core.connected(hello, self.now_us())
+            self.flush()
         self._leave_a_node_without_leader()
-
-    def _note_refusals(self, messages: list[tuple[Any, ...]]) -> None:
-        """Tell the monitor of attempts that were called not taken: they must never take effect (R4)."""
-        for message in messages:
-            if message[0] and message[1] in (Status.NO_QUORUM, Status.OVERLOADED):
-                ask = self.core.asking._attempts.get(message[0])
-                request = ask.build(message[0]) if ask is not None else (0,)
-                if request[0] == Op.ACQUIRE:
-                    self._monitor.refused(self, request, Status(message[1]).name)
 
     def _leave_a_node_without_leader(self) -> None:
         """Ask another node when this one has known no leader for a while: it may be cut off, or no member any more."""
@@ -177,19 +188,15 @@ class SimClient:
 
     def flush(self) -> None:
         """Send what the core wants to say."""
-        outbox = self.core.asking.outbox
-        if outbox and self._greeted:
-            self._send(list(outbox))
-            outbox.clear()
-        self._monitor.counts_on(self)
-        self._arm()
+        self._run(self._link.flush)
 
-    def _arm(self) -> None:
-        next_us = self.core.next_deadline_us()
-        if next_us is None or self.dead:
-            self._timer_us = 0
-            return
-        at_us = self._world.now_us + max(1, int((next_us - self.now_us()) / self._rate) + 1)
+    def _run(self, step: Callable[..., None], *arguments: Any) -> None:
+        self._link.run(step, *arguments)
+        self._monitor.counts_on(self)
+
+    def tick_after(self, delay_us: int) -> None:
+        """Set the timer, by the client's own clock."""
+        at_us = self._world.now_us + int(delay_us / self._rate) + 1
         if self._timer_us and self._world.now_us < self._timer_us <= at_us:
             # An earlier timer looks again anyway: most flushes only move the deadline back.
             return
@@ -206,8 +213,7 @@ class SimClient:
 
     def _tick(self) -> None:
         if not self.dead:
-            self.core.tick(self.now_us())
-            self.flush()
+            self._run(self._link._tick)
 
     # faults
 
@@ -222,6 +228,15 @@ class SimClient:
         self.note("pauses")
         self.paused = True
 
+    def stall_perhaps(self) -> int:
+        """Now and then, freeze the process in the middle of a call. Return for how long, on its own clock."""
+        if self.paused or self._world.now_us > FAULTS_US or self._rng.random() >= STALL_CHANCE:
+            return 0
+        stall_us = self._rng.randint(5_000, 80_000)
+        self.pause()
+        self._world.after(stall_us, self.resume)
+        return int(stall_us * self._rate)
+
     def resume(self) -> None:
         """Go on: the timers are looked at first, as after a wake-up."""
         self.paused = False
@@ -234,18 +249,17 @@ class SimClient:
         self._tick()
         postponed, self._postponed = self._postponed, []
         for action in postponed:
-            action()
+            self._when_running(action)
         self.flush()
 
     def _vanish(self) -> None:
         if self._conn_id:
             self._cluster.close_connection(self._node, self._conn_id)
         self._conn_id = 0
-        self._greeted = False
+        self._link.wire = None
         self._postponed.clear()
         self.wanted.clear()
         self._called_us.clear()
-        self._called_index.clear()
 
     def die(self) -> None:
         """End without a word, and start again as a new process."""
@@ -254,7 +268,14 @@ class SimClient:
         self.note("dies")
         self._vanish()
         self.core = self._new_core()
+        self._link = SimLink(self)
         self._world.after(self._rng.randint(10_000, 500_000), self._connect)
+
+    def restart(self) -> None:
+        """Close the session with whatever waits in it, and start again as a new process."""
+        self.note("exits")
+        self.core.close(self.now_us())
+        self._world.after(20_000, self.die)
 
     def die_for_good(self) -> list[Handle]:
         """End without a word. Return what it held."""
@@ -278,9 +299,11 @@ class SimClient:
     def _act(self) -> None:
         if self.stopping:
             return
-        if not self.paused:
+        if not self.paused and not self.core.closing:
             try:
                 self._workload.step(self.now_us())
+                if self._rng.random() < CURIOSITY:
+                    self._questions.ask()
             except TooManyRequests as error:
                 self.note(f"refuses by itself: {error}")
             self.flush()
@@ -290,7 +313,6 @@ class SimClient:
         """Begin an acquire."""
         self.wanted.append(wanted)
         self._called_us[wanted] = self._world.now_us
-        self._called_index[wanted] = self._known(wanted.resource)
         self.core.acquire(wanted, now_us)
 
     def give_up(self, wanted: Acquire, now_us: int) -> None:
@@ -308,21 +330,19 @@ class SimClient:
     def _released(self, handle: Handle, called_us: int, answer: Any) -> None:
         if isinstance(answer, tuple) and answer[1] == Status.OK:
             self._record("release", handle.resource, handle.token, called_us, "OK")
-            ended = self._monitor.table.ended_at.get(handle.token)
-            if ended is not None:
-                self._saw(handle.resource, ended)
 
     def at(self, time_us: int, action: Callable[[], None]) -> None:
         """Do something at a moment of this client's clock, or now if that has passed."""
 
         def act() -> None:
-            action()
-            self.flush()
+            if self.core is core and not core.closing:
+                action()
+                self.flush()
 
         core = self.core
         self._world.after(
             max(0, self.real_us_until(time_us)),
-            lambda: self._when_running(act) if self.core is core and not self.stopping else None,
+            lambda: self._when_running(act),
         )
 
     def change_ttl(self, handle: Handle, ttl_ms: int) -> None:
@@ -332,70 +352,34 @@ class SimClient:
             self.note(f"changes the ttl of {handle.token} to {ttl_ms}")
             self.core.change_ttl(handle, ttl_ms, now_us, now_us + ASK_US, lambda _: None)
 
-    def force(self, resource: str, token: int, now_us: int, *, now: bool) -> None:
-        """End a grant as an administrator."""
-        if now:
-            self._monitor.force(token)
-        self.note(f"forces {resource} {token} now={now}")
-        request = (resource, token, "the simulator wants it", now)
-        self.core.request(
-            lambda i: (int(Op.FORCE_RELEASE), i, *request), now_us, now_us + ASK_US, lambda _: None
-        )
-
-    def check(self, resource: str, token: int, now_us: int) -> None:
-        """Ask whether a token is the current grant."""
-        low, called_us = self._known(resource), self._world.now_us
+    def ask(
+        self, op: Op, *fields: Any, then: Callable[[tuple[Any, ...]], None] | None = None
+    ) -> None:
+        """Send any request, past the client's handles. `then` gets the answer, if a final one comes."""
 
         def done(answer: Any) -> None:
-            if isinstance(answer, tuple) and answer[2]:
-                held = answer[1] in (Status.OK, Status.OFFERED)
-                self._record("check", resource, token, called_us, "OK" if held else "NOT_HELD")
-                shown = token if held else answer[3]
-                self._saw(resource, self._monitor.reads(self, resource, shown, low, "checked"))
+            if then is not None and isinstance(answer, tuple) and answer[2]:
+                then(answer)
 
-        self.core.request(
-            lambda i: (int(Op.CHECK), i, resource, token), now_us, now_us + ASK_US, done
-        )
-
-    def get(self, resource: str, now_us: int) -> None:
-        """Ask who holds a resource."""
-        low = self._known(resource)
-
-        def done(answer: Any) -> None:
-            if isinstance(answer, tuple) and answer[2] and answer[1] == Status.OK:
-                token = answer[4][2] if answer[4] is not None else 0
-                offered = token and answer[4][1] == GrantState.OFFERED
-                if token and self._rng.random() < (0.5 if offered else 0.1):
-                    self.force(resource, token, self.now_us(), now=self._rng.random() < 0.3)
-                elif token and self._rng.random() < 0.2:
-                    self._renew_for_another(resource, token)
-                self._saw(resource, self._monitor.reads(self, resource, token, low, "got"))
-
-        self.core.request(
-            lambda i: (int(Op.GET), i, resource, False), now_us, now_us + ASK_US, done
-        )
-
-    def _renew_for_another(self, resource: str, token: int) -> None:
-        """Renew what somebody else holds: who knows a token may, also when its holder has lost it or is dead."""
-        ttls_us = [ttl_us for ttl_us in (300_000, 1_000_000, 2_000_000) if self._rng.random() < 0.7]
-        for ttl_us in ttls_us:
-            # Around the moment at which the lease comes due.
-            at_us = self.now_us() + ttl_us - self._rng.randint(-30_000, 30_000)
-            renewal = [(resource, token)]
-            self.at(at_us, lambda renewal=renewal: self._renew(renewal))  # type: ignore[misc]
-
-    def _renew(self, renewal: list[tuple[str, int]]) -> None:
+        if op == Op.RELEASE:
+            self._monitor.released_by_token.add((self.principal, fields[0], fields[1]))
         now_us = self.now_us()
-        self.core.request(
-            lambda i: (int(Op.RENEW), i, renewal), now_us, now_us + ASK_US, lambda _: None
-        )
+        self.core.request(lambda i: (int(op), i, *fields), now_us, now_us + ASK_US, done)
 
-    def _known(self, resource: str) -> int:
-        """Return the index of the newest effect on a resource that any client knew before this moment."""
-        return max(c._seen_index.get(resource, 0) for c in self._cluster.clients)
+    def force(self, resource: str, token: int, *, now: bool) -> None:
+        """End a grant as an administrator."""
+        self.note(f"forces {resource} {token} now={now}")
+        self.ask(Op.FORCE_RELEASE, resource, token, "the simulator wants it", now)
 
-    def _saw(self, resource: str, index: int) -> None:
-        self._seen_index[resource] = max(self._seen_index.get(resource, 0), index)
+    def check(self, resource: str, token: int) -> None:
+        """Ask whether a token is the current grant, and record the answer in the history."""
+        called_us = self._world.now_us
+
+        def record(answer: tuple[Any, ...]) -> None:
+            held = answer[1] in (Status.OK, Status.OFFERED)
+            self._record("check", resource, token, called_us, "OK" if held else "NOT_HELD")
+
+        self.ask(Op.CHECK, resource, token, then=record)
 
     def _record(self, kind: str, resource: str, token: int, called_us: int, result: str) -> None:
         now_us = self._world.now_us
@@ -408,21 +392,13 @@ class SimClient:
         if wanted in self.wanted:
             self.wanted.remove(wanted)
         called_us = self._called_us.pop(wanted, self._world.now_us)
-        low = self._called_index.pop(wanted, None)
         handle = result.handle if isinstance(result, AcquireResult) else None
         if handle is None:
-            if (
-                isinstance(result, AcquireResult)
-                and result.status is Status.HELD
-                and low is not None
-            ):
-                self._monitor.held_by(self, wanted.resource, result.holder_token, low)
             self._got_nothing(wanted, result)
             return
         self.note(f"holds {handle.resource} {handle.token} rev {handle.rev}")
         handle.on_lost = self._lost_handle
         self._record("acquire", handle.resource, handle.token, called_us, "OK")
-        self._saw(handle.resource, handle.rev)
         self._monitor.holds(self, handle)
         if wanted.given_up or self.stopping:
             self.release(handle, self.now_us())

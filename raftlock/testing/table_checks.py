@@ -4,7 +4,6 @@ It keeps its own, simple account of grants and queues. It must not ask the table
 """
 
 from collections import Counter
-from itertools import zip_longest
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
@@ -26,17 +25,18 @@ if TYPE_CHECKING:
 type Key = tuple[int, int, int]
 """(session, slot, n)"""
 
-type Attempt = tuple[int, int, int, int, str]
-"""(session, slot, n, request id, address)"""
-
 DIGEST_EVERY = 16
 
 
 class TableChecks:
     """One account of what was granted, in the order of the log."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(
+        self, world: World, applied_first: Callable[[LockTable, Sequence[Any], Applied], None]
+    ) -> None:
+        """`applied_first` is called with each entry's groups, when the first node has applied it."""
         self._world = world
+        self._applied_first = applied_first
         self.highest = 0
         """The newest index that any node has applied."""
         self.digests: dict[int, bytes] = {}
@@ -49,18 +49,12 @@ class TableChecks:
         self._owner_of: dict[int, tuple[str, Key]] = {}
         self.closed: dict[Key, str] = {}
         """Keys whose clients were told that they failed, and how."""
-        self.shown: dict[str, list[tuple[int, int]]] = {}
-        """Resource to (index, the token that a get shows from there on; 0: none)."""
-        self.ended_at: dict[int, int] = {}
-        """Token to the index at which it ended."""
+        self._holders: dict[str, int] = {}
+        """Resource to the token of its current grant or offer."""
         self._looked_at = (0, 0)
         """How many of the entry's grants made at once, and of its others, were looked at."""
         self._ends_noted = 0
         """The same of its ends."""
-        self._attempts: dict[Attempt, int] = {}
-        """Attempts of acquires that are in the log, and where."""
-        self._refused: dict[Attempt, str] = {}
-        """Attempts whose clients were told that they were not taken, and how."""
         self._applying: LockTable | None = None
         """The table that applies the newest entry, for the first time."""
         self.not_reported: Counter[tuple[int, int]] = Counter()
@@ -91,7 +85,7 @@ class TableChecks:
             self._sessions_ended(table, applied)
             self._note_ends(applied)
             groups: Sequence[tuple[Any, ...]] = rest[2]
-            self._note_attempts(groups)
+            self._applied_first(table, groups, applied)
             for group, answers in zip(groups, applied.answers, strict=True):
                 for request, answer in zip(group[2:], answers, strict=True):
                     note_answer(self._world, request, answer)
@@ -137,30 +131,7 @@ class TableChecks:
         self._note_ends(applied)
         return answer
 
-    # attempts, and what a command may do to what it names
-
-    def _note_attempts(self, groups: Sequence[tuple[Any, ...]]) -> None:
-        for _, address, *requests in groups:
-            for request in requests:
-                if request[0] == Op.ACQUIRE:
-                    attempt = (*request[2:5], request[1], address)
-                    self._attempts[attempt] = self.highest
-                    if attempt in self._refused:
-                        self._not_refused(attempt)
-
-    def refused(self, request: tuple[Any, ...], address: str, status: str) -> None:
-        """Learn that a client was told that one attempt of an acquire was not taken."""
-        _, request_id, session, slot, n, *_ = request
-        attempt = (session, slot, n, request_id, address)
-        self._refused[attempt] = status
-        if attempt in self._attempts:
-            self._not_refused(attempt)
-
-    def _not_refused(self, attempt: Attempt) -> None:
-        raise Violation(
-            "honest refusal",
-            f"{attempt} was told {self._refused[attempt]}, and is in the log at {self._attempts[attempt]}",
-        )
+    # what a command may do to what it names
 
     @staticmethod
     def _known(table: LockTable, request: tuple[Any, ...]) -> int:
@@ -239,7 +210,7 @@ class TableChecks:
                     "first in first out",
                     f"index {self.highest} grants {grant.resource} to {key}, and {waiting[0]} waits",
                 )
-            before = self.shown.get(grant.resource, [(0, 0)])[-1][1]
+            before = self._holders.get(grant.resource)
             if before and before not in applied.ended:
                 raise Violation(
                     "one grant",
@@ -247,62 +218,33 @@ class TableChecks:
                 )
             self.granted[key] = grant.token
             self._owner_of[grant.token] = (grant.resource, key)
-            self._show(grant.resource, grant.token)
+            self._holders[grant.resource] = grant.token
         del table
 
     def _note_ends(self, applied: Applied) -> None:
         for token in applied.ended[self._ends_noted :]:
-            self.ended_at[token] = self.highest
-            resource = self._owner_of[token][0] if token in self._owner_of else ""
-            timeline = self.shown.get(resource, [])
-            if timeline and timeline[-1][1] == token:
-                self._show(resource, 0)
+            self._end(token)
         self._ends_noted = len(applied.ended)
 
     def _sessions_ended(self, table: LockTable, applied: Applied) -> None:
         """From the end of its session on, a lock in it is nobody's, swept or not (decision 9)."""
         for session_id in applied.sessions_ended:
             session = table.session(session_id)
-            for token, resource in session.locks.items() if session is not None else ():
-                timeline = self.shown.get(resource, [])
-                if timeline and timeline[-1][1] == token:
-                    self._show(resource, 0)
+            for token in session.locks if session is not None else ():
+                self._end(token)
 
-    def _show(self, resource: str, token: int) -> None:
-        self.shown.setdefault(resource, []).append((self.highest, token))
+    def _end(self, token: int) -> None:
+        if self._is_current(token):
+            del self._holders[self._owner_of[token][0]]
 
-    def shown_between(
-        self, resource: str, low: int, high: int, *, within: bool = False
-    ) -> dict[int, int]:
-        """Return what a get may show of a resource in the states of `low` to `high`: token to the first index.
-
-        `within`: also in the middle of an entry, where another command of the same entry may have seen it: one batch
-        may hold an acquire, an acquire that it stands in the way of, and the first one's cancel (default seed 28).
-        """
-        found: dict[int, int] = {}
-        current = 0
-        timeline = self.shown.get(resource, [])
-        for (index, token), after in zip_longest(timeline, timeline[1:]):
-            if index > high:
-                break
-            if not within and after is not None and after[0] == index:
-                continue
-            if index <= low:
-                current = token
-            else:
-                found.setdefault(token, index)
-        found.setdefault(current, low)
-        return found
+    def _is_current(self, token: int) -> bool:
+        return token in self._owner_of and self._holders.get(self._owner_of[token][0]) == token
 
     def close(self, key: Key, how: str) -> None:
         """Learn that a client was told for good that its acquire gave it nothing."""
         token = self.granted.get(key)
-        if token is not None and token not in self.ended_at:
-            resource = self._owner_of[token][0]
-            if self.shown[resource][-1][1] == token:
-                raise Violation(
-                    "honest outcome", f"{key} was told {how}, and holds {resource} {token}"
-                )
+        if token is not None and self._is_current(token):
+            raise Violation("honest outcome", f"{key} was told {how}, and holds token {token}")
         if (
             any(key in order for order in self._orders.values())
             and key[0] not in self._ended_sessions

@@ -6,6 +6,7 @@ import pytest
 
 from raftlock.raft import quorum
 from raftlock.testing.mutants import (
+    answer_bugs,
     client_bugs,
     disk_bugs,
     lease_bugs,
@@ -39,6 +40,7 @@ def test_every_bug_fits_and_has_a_name_of_its_own() -> None:
         member_bugs,
         disk_bugs,
         version_bugs,
+        answer_bugs,
     )
     names = [mutant.name for module in modules for mutant in module.BUGS]
 
@@ -120,6 +122,18 @@ def test_a_bug_that_nobody_notices_fails_the_hunt(
     assert (code, "NOT CAUGHT" in capsys.readouterr().out) == (1, True)
 
 
+def test_an_edit_that_only_crashes_on_a_missing_name_is_not_caught(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """After a renaming, an edit may still fit and then fail in every run, which says nothing about the checks."""
+    edit = Edit(QUORUM, "len(voters) // 2 + 1", "len(members) // 2")
+    monkeypatch.setitem(BUGS, "outdated", Mutant(name="outdated", breaks="b", edits=(edit,)))
+
+    hunted = hunt("outdated", range(1))
+
+    assert (hunted.by, "NameError" in hunted.error) == ("", True)
+
+
 @pytest.mark.parametrize(
     "name",
     [
@@ -136,6 +150,8 @@ def test_a_bug_that_nobody_notices_fails_the_hunt(
         "a record that is not synced",
         "a smaller n executed",
         "an unknown version skipped",
+        "a check that accepts a token of another resource",
+        "a list of a session answered without a quorum",
     ],
 )
 def test_a_planted_bug_is_caught(name: str) -> None:
@@ -152,7 +168,8 @@ def test_a_bug_of_a_compiled_module_is_named_and_left_out(
     compiled = [is_compiled(name) for name in ("uvloop.loop", "raftlock.locks.table")]
     monkeypatch.setattr("raftlock.testing.mutants.__main__.is_compiled", lambda _: True)
 
-    main(["--only", "a vote that is not persisted"])
+    code = main(["--only", "a vote that is not persisted"])
 
     said = capsys.readouterr().out
     assert (compiled, "left out" in said, "0 bugs, 0 caught" in said) == ([True, False], True, True)
+    assert code == 1

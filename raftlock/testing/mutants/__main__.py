@@ -2,7 +2,7 @@
 
 Prints a line a bug: what caught it, at which profile and seed, after how many runs and seconds. Then it runs the same
 seeds with the unchanged code, which must pass. Exit codes: 0 all caught and the unchanged code passes; 1 otherwise, or
-when a bug cannot be planted any more.
+when a bug cannot be planted any more, or when none was.
 """
 
 import argparse
@@ -126,7 +126,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     print(
         f"{len(hunted)} bugs, {len(hunted) - len(missed)} caught, {len(missed)} missed, {took_s:.0f} s"
     )
-    return 1 if missed or failed else 0
+    return 1 if missed or failed or not hunted else 0
 
 
 if __name__ == "__main__":

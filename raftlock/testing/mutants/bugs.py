@@ -1,6 +1,7 @@
 """All planted bugs in one list, each with a name of its own."""
 
 from raftlock.testing.mutants import (
+    answer_bugs,
     client_bugs,
     disk_bugs,
     lease_bugs,
@@ -21,6 +22,7 @@ BUGS: dict[str, Mutant] = {
         member_bugs,
         disk_bugs,
         version_bugs,
+        answer_bugs,
     )
     for mutant in module.BUGS
 }

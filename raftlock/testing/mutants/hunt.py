@@ -3,6 +3,7 @@
 It owns what counts as caught. It must not know what the bugs are.
 """
 
+import re
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -15,6 +16,8 @@ from raftlock.testing.run import run_seed
 type Run = tuple[str, int]
 """(profile, seed)"""
 DIRECTED = "directed test"
+OUTDATED = re.compile(r"NameError|AttributeError: (?!'NoneType')")
+"""A failure that any run would have, whether or not a check can see the bug."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +51,8 @@ def hunt(name: str, seeds: Sequence[int]) -> Hunted:
                 by, at = (DIRECTED, mutant.directed.split("::")[-1]) if text else ("", "")
             else:
                 by, at, text = _search(mutant, seeds, runs)
+        if OUTDATED.match(text):
+            by, error = "", f"the edit uses a name that the code no longer has: {text}"
     except DoesNotApply as problem:
         error = str(problem)
     return Hunted(
