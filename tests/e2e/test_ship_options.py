@@ -70,7 +70,7 @@ def test_what_is_shipped_is_encrypted_and_records_are_in_their_class(
         ("records", put.storage_class), ("manifests", "STANDARD"), ("cluster.json", "STANDARD"),
         ("encryption.probe", "STANDARD"),
     }  # fmt: skip
-    report = verify_archive(tier)
+    report = verify_archive(tier, cold=True)
     assert (report.objects, report.problems) == (len(TWO_DAYS), [])
 
 
@@ -100,7 +100,7 @@ def test_a_storage_class_is_taken(store: Store, tmp_path: Path) -> None:
 
     records = [one for key, one in heads(store, bucket).items() if "/records/" in key]
     assert {one["StorageClass"] for one in records} == {"STANDARD_IA"}
-    assert verify_archive(tier).problems == []
+    assert verify_archive(tier, cold=True).problems == []
 
 
 @moto_only
