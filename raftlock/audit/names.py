@@ -241,6 +241,7 @@ _FIELDS: dict[int, Callable[[Sequence[Any], Sequence[Any]], Row]] = {
     Op.NEW_LIFE: _new_life,
     Op.SET_SETTINGS: lambda request, _: {"settings": request[2]},
     Op.CHANGE_SETTING: _change_setting,
+    Op.SHORTEN_RECOVERY_WAIT: lambda request, _: {"wait_ms": request[2], "reason": request[3]},
     Op.SET_VERSION: lambda request, _: {"version": request[2]},
 }
 _EFFECTS = ("session_end", "expire", "end", "offer", "timeout", "wait_end")

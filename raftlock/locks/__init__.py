@@ -1,7 +1,7 @@
 """The lock table: a deterministic state machine. Apply is a function of (state, entry) and of nothing else (decision 6)."""
 
 from raftlock.locks.applied import Applied
-from raftlock.locks.life import setting_problem
+from raftlock.locks.life import AUTO, setting_problem
 from raftlock.locks.loader import SnapshotLoader
 from raftlock.locks.packing import Lease
 from raftlock.locks.reads import OwnLease, RenewalClass, Terms, own_leases
@@ -10,6 +10,7 @@ from raftlock.locks.snapshot import SnapshotStream
 from raftlock.locks.table import LockTable
 from raftlock.locks.versions import (
     SETTINGS_SINCE,
+    SIZE_SINCE,
     VERSIONS,
     UnknownCommand,
     UnknownVersion,
@@ -17,7 +18,9 @@ from raftlock.locks.versions import (
 )
 
 __all__ = [
+    "AUTO",
     "SETTINGS_SINCE",
+    "SIZE_SINCE",
     "VERSIONS",
     "Applied",
     "Grant",

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from raftlock.locks.handover import drop_waiter, end_grant, end_session, push
 from raftlock.locks.records import Content, Grant, Outcome, Session, Waiter
+from raftlock.locks.size import SESSION_SIZE, waiter_size
 from raftlock.locks.wait_queue import WaitQueue
 from raftlock_wire.messages import Event, GrantState
 from raftlock_wire.status import Status
@@ -20,10 +21,24 @@ type Request = tuple[Any, ...]
 
 NOTHING, WAITER, GRANT = 0, 1, 2
 """What a cancel withdrew."""
+TABLE_SIZE = "table_size"
+"""How refusals name the limit on the table's size."""
+CANCEL_RESERVE = 16
+"""Cancels may exceed that limit by one part in so many: a client that was refused must still be able to give up (R4)."""
+CANCEL_RETRY_MS = 1_000
 
 
 def _expired(request: Request) -> Answer:
     return (request[1], int(Status.SESSION_EXPIRED), True)
+
+
+def _table_full(table: LockTable, request: Request) -> Answer:
+    """Refuse for the table's size. That records nothing, and so is not final: a late duplicate may find room (R4)."""
+    return (request[1], int(Status.QUOTA_EXCEEDED), False, TABLE_SIZE, table.settings.size_limit)
+
+
+def _slots_max(table: LockTable, session: Session) -> int:
+    return min(table.settings.slots_max, session.slots_max)
 
 
 def _not_held(table: LockTable, request: Request) -> Answer:
@@ -60,6 +75,8 @@ def open_session(
             "sessions",
             table.settings.sessions_max,
         )
+    if table.is_full:
+        return _table_full(table, request)
     table.session_counter += 1
     session_id = table.session_counter
     session = Session(
@@ -77,6 +94,8 @@ def open_session(
         table.changes.sessions[session_id & 255][session_id] = None
     table.nonces[nonce] = session_id
     table.session_count += 1
+    session.size = SESSION_SIZE
+    table.size += SESSION_SIZE
     applied.opened.append((session_id, ttl_ms))
     return (request_id, int(Status.OK), True, session_id, ttl_ms, 0)
 
@@ -123,13 +142,15 @@ def acquire(
             return (request_id, int(Status.BAD_REQUEST), True, "n", why)
         if n == outcome.n:
             return _repeated(table, request_id, session, outcome, content)
-    if slot >= table.settings.slots_max:
+    if slot >= _slots_max(table, session):
         # Not recorded, and so not final: the limit may be raised before a late duplicate arrives (R4).
-        return (request_id, int(Status.QUOTA_EXCEEDED), False, "slots", table.settings.slots_max)
+        return (request_id, int(Status.QUOTA_EXCEEDED), False, "slots", _slots_max(table, session))
     if table.stamp_us < table.refuse_until_us:
         # After a restore an old node's grants may still be believed (T2). Not recorded: it was not taken.
         retry_after_ms = (table.refuse_until_us - table.stamp_us) // 1_000 + 1
         return (request_id, int(Status.OVERLOADED), False, retry_after_ms, "restore")
+    if table.is_full:
+        return _table_full(table, request)
     if outcome is not None:
         # From here on this acquire is recorded and the one before it forgotten: if that still waits, it must not be
         # granted to nobody.
@@ -147,7 +168,7 @@ def acquire(
     if wait_ms:
         return _queue(table, request, session, principal, address, applied)
     detail = (grant.owner, grant.token, grant.granted_wall_us) if grant is not None else ("", 0, 0)
-    session.slots[slot] = Outcome(n, Status.HELD, content, detail)
+    table.record(session, slot, Outcome(n, Status.HELD, content, detail))
     return (request_id, int(Status.HELD), True, session.count, *detail)
 
 
@@ -183,7 +204,8 @@ def _grant(
     table.put(grant)
     # As the hot path makes it: one plain tuple for table, slot and leases.
     plain = tuple(grant)
-    table.bucket(resource)[resource] = session.slots[slot] = plain
+    table.bucket(resource)[resource] = plain
+    table.record(session, slot, plain)
     table.young.add(plain)
     if not ttl_ms:
         session.locks[grant.token] = resource
@@ -206,7 +228,7 @@ def _queue(
         # Recorded like every final answer: a late duplicate of the same key must not queue after all (R2, R4).
         detail = ("waiters", table.settings.waiters_per_resource_max)
         content = (resource, owner, ttl_ms, wait_ms, metadata)
-        session.slots[slot] = Outcome(n, Status.QUOTA_EXCEEDED, content, detail)
+        table.record(session, slot, Outcome(n, Status.QUOTA_EXCEEDED, content, detail))
         return (request_id, int(Status.QUOTA_EXCEEDED), True, *detail)
     if queue is None:
         queue = table.queues[resource] = WaitQueue()
@@ -225,8 +247,9 @@ def _queue(
     )
     queue.append(waiter)
     table.waiter_count += 1
+    table.size += waiter_size(waiter)
     session.waiting[slot] = resource
-    session.slots[slot] = Outcome(n, Status.QUEUED, waiter)
+    table.record(session, slot, Outcome(n, Status.QUEUED, waiter))
     applied.queued.append((session_id, slot, n, wait_ms))
     return (request_id, int(Status.QUEUED), False, session.count, len(queue))
 
@@ -270,7 +293,7 @@ def cancel(
     if outcome is None or n > outcome.n:
         if outcome is not None:
             drop_waiter(table, session, slot, outcome.n, applied)
-        session.slots[slot] = Outcome(n, Status.CANCELLED, None)
+        table.record(session, slot, Outcome(n, Status.CANCELLED, None))
     elif n == outcome.n:
         of = outcome.of
         if drop_waiter(table, session, slot, n, applied):
@@ -282,8 +305,26 @@ def cancel(
                 what, token = GRANT, grant.token
                 end_grant(table, grant, applied)
         content = of.content if isinstance(of, Grant | Waiter) else of
-        session.slots[slot] = Outcome(n, Status.CANCELLED, content)
+        table.record(session, slot, Outcome(n, Status.CANCELLED, content))
     return (request_id, int(Status.CANCELLED), True, session.count, what, token)
+
+
+def cancel_bounded(
+    table: LockTable, request: Request, principal: str, address: str, applied: Applied
+) -> Answer:
+    """Withdraw an acquire as `cancel` does, but use no new slot beyond `slots_max` or the table's size limit."""
+    _, request_id, session_id, slot, _ = request
+    session = table.live_session(session_id)
+    if session is not None and slot not in session.slots:
+        if slot >= _slots_max(table, session):
+            # Without a record the acquire could still be granted: it is delayed, `slots_max` is raised, and it arrives
+            # after its client was told CANCELLED (R3). So the slot stays closed for this session.
+            session.slots_max = min(session.slots_max, slot)
+            return (request_id, int(Status.CANCELLED), True, session.count, NOTHING, 0)
+        limit = table.settings.size_limit
+        if limit and table.size >= limit + limit // CANCEL_RESERVE:
+            return (request_id, int(Status.OVERLOADED), False, CANCEL_RETRY_MS, TABLE_SIZE)
+    return cancel(table, request, principal, address, applied)
 
 
 def wait_timeout(
@@ -296,7 +337,7 @@ def wait_timeout(
     if session is not None:
         outcome = session.outcome(slot)
         if outcome is not None and outcome.n == n and drop_waiter(table, session, slot, n, applied):
-            session.slots[slot] = outcome._replace(status=Status.TIMEOUT)
+            table.record(session, slot, outcome._replace(status=Status.TIMEOUT))
             push(applied, session, Event.TIMEOUT, slot, n)
     return (0, int(Status.OK), True)
 

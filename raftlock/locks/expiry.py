@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from raftlock.locks.applied import Answer, Applied
 from raftlock.locks.packing import heads_of, packed
+from raftlock.locks.size import LOCK_SIZE, extra_size
 from raftlock_wire.effects import Effect
 from raftlock_wire.messages import GrantState, Op
 
@@ -77,6 +78,10 @@ def _end_plain(
         if stored[at] is not _FREE:
             buckets[at][resources[at]] = stored[at]
     table.lock_count -= len(effects) - len(others)
+    table.size -= LOCK_SIZE * (len(effects) - len(others))
+    if min(map(itemgetter(3), requests)) <= table.extra_token:
+        for resource, held in compress(zip(resources, grants, strict=True), effects):
+            table.size -= extra_size(resource, held.owner, held.metadata)
     if table.logged_count:
         logged_ttl_ms = table.settings.logged_renewal_ttl_ms
         ended = compress(grants, effects)

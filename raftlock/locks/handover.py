@@ -4,6 +4,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from raftlock.locks.records import Grant, Outcome, Session, Waiter
+from raftlock.locks.size import waiter_size
 from raftlock_wire.effects import Effect
 from raftlock_wire.limits import STEPS_PER_COMMAND_MAX
 from raftlock_wire.messages import Event, GrantState, Op
@@ -57,6 +58,7 @@ def hand_on(table: LockTable, resource: str, applied: Applied, steps: int) -> in
         steps -= 1
         waiter = queue.pop()
         table.waiter_count -= 1
+        table.size -= waiter_size(waiter)
         session = table.session_to_change(waiter.session)
         if session is not None:
             session.waiting.pop(waiter.slot, None)
@@ -100,7 +102,7 @@ def _offer(table: LockTable, waiter: Waiter, session: Session, applied: Applied)
     )
     table.put(grant)
     # The recorded outcome of an acquire that had to wait is OFFERED for ever (L10).
-    session.slots[waiter.slot] = Outcome(waiter.n, Status.OFFERED, grant)
+    table.record(session, waiter.slot, Outcome(waiter.n, Status.OFFERED, grant))
     if not grant.ttl_ms:
         session.locks[grant.token] = grant.resource
     push(
@@ -150,6 +152,7 @@ def drop_waiter(table: LockTable, session: Session, slot: int, n: int, applied: 
     waiter = session.waiter(slot)
     queue.remove(waiter)
     table.waiter_count -= 1
+    table.size -= waiter_size(waiter)
     if not queue:
         del table.queues[resource]
         table.handing_on.pop(resource, None)
@@ -174,6 +177,7 @@ def end_session(table: LockTable, session: Session, applied: Applied) -> None:
 
 def _forget_session(table: LockTable, session: Session) -> None:
     table.ending.pop(session.session_id, None)
+    table.size -= session.size
     del table.sessions[session.session_id & 255][session.session_id]
 
 

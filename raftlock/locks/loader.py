@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from raftlock.locks.changes import Whole, item_count, new_changes
 from raftlock.locks.packing import packed
 from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Settings, Waiter
+from raftlock.locks.size import measure, session_size
 from raftlock.locks.snapshot import (
     CHANGED,
     END,
@@ -22,6 +23,7 @@ from raftlock.locks.snapshot import (
     QUEUE,
     SESSION,
 )
+from raftlock.locks.versions import SIZE_SINCE
 from raftlock.locks.wait_queue import WaitQueue
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
     from raftlock.locks.table import LockTable
 
 _ARRAY_MAX = 1 << 24
+_MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
 
 
 class SnapshotLoader:
@@ -58,7 +61,7 @@ class SnapshotLoader:
             check((kind == HEAD) is not self._begun, "a snapshot begins with its head, and has one")
             self._begun = True
             self._take(kind, fields)
-        except (TypeError, ValueError, LookupError) as error:
+        except _MALFORMED as error:
             raise BadFrame(f"not a chunk of a snapshot: {error}") from error
 
     def _begin_increment(self, kind: int, fields: list[Any]) -> None:
@@ -97,8 +100,14 @@ class SnapshotLoader:
             self._whole = self._whole or Whole(self._size, item_count(self._table))
 
     def finish(self) -> LockTable:
-        """Return the table. Raise InvariantViolation when the snapshot was not complete."""
+        """Return the table. Raise InvariantViolation if the snapshot is incomplete, and BadFrame for a malformed grant."""
         check(self._ended, "a snapshot is complete")
+        self._table.extra_token = self._table.token
+        if self._table.version < SIZE_SINCE:
+            try:
+                self._table.size = measure(self._table)
+            except _MALFORMED as error:
+                raise BadFrame(f"not a record of a snapshot: {error}") from error
         changes = self._table.changes = new_changes(self._table)
         if changes is not None and self._whole is not None:
             changes.whole = self._whole
@@ -112,7 +121,9 @@ class SnapshotLoader:
         table.applied_index, version = values[0], values[3]
         table.set_version(version)
         check(format_ in FORMATS, "a snapshot has a known format")
-        if format_ == 2:
+        if format_ >= 3:
+            table.size = values.pop()
+        if format_ >= 2:
             table.logged_count = values.pop()
         (
             table.applied_index,
@@ -180,6 +191,7 @@ class SnapshotLoader:
             locks,
             cut,
             waiting,
+            *closed,
         ) = fields
         session = Session(
             session_id=session_id,
@@ -192,6 +204,9 @@ class SnapshotLoader:
         session.count, session.ended = count, ended
         for slot, *outcome in slots:
             session.slots[slot] = self._outcome(outcome)
+        session.size = session_size(session)
+        if closed:
+            (session.slots_max,) = closed
         session.locks, session.cut, session.waiting = dict(locks), dict(cut), dict(waiting)
         if self._whole is not None:
             self._drop_session(session_id)

@@ -47,6 +47,8 @@ class Head(Struct, array_like=True, gc=False):
     slot: int
     n: int
     ttl_ms: int
+    wait_ms: int
+    metadata: dict[str, str] | None
 
 
 class Lease(Struct, array_like=True, gc=False):

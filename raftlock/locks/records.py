@@ -116,7 +116,9 @@ class Session:
         "principal",
         "rev",
         "session_id",
+        "size",
         "slots",
+        "slots_max",
         "ttl_ms",
         "waiting",
     )
@@ -135,6 +137,10 @@ class Session:
         self.ended = False
         self.slots: MutableMapping[int, Outcome | PlainGrant] = {}
         """What each slot remembers; a plain grant stands for the outcome OK of its acquire."""
+        self.slots_max = limits.SLOTS_MAX
+        """Slots from this one on are closed to this session, whatever the setting becomes: see `commands.cancel_bounded`."""
+        self.size = 0
+        """What it and its slots count in the table's size, so that forgetting it takes one step."""
         self.locks: MutableMapping[int, str] = {}
         """Token to resource of the locks and offers that live with the session, in order of their tokens."""
         self.cut: MutableMapping[int, str] = {}
@@ -167,6 +173,7 @@ class Session:
             address=self.address,
         )
         copied.count, copied.ended = self.count, self.ended
+        copied.slots_max, copied.size = self.slots_max, self.size
         copied.slots, copied.locks = self.slots, self.locks
         copied.cut, copied.waiting = self.cut, self.waiting
         return copied
@@ -186,9 +193,20 @@ class Settings(NamedTuple):
     slots_max: int = limits.SLOTS_MAX
     audit_full: str = ""
     """What happens at the audit's size limit. Apply does not need it. Empty: what was chosen at the bootstrap."""
+    table_size_max: int = 0
+    """An operator's limit on the table's size in bytes. 0: `table_size_max_auto` applies."""
+    table_size_max_auto: int = 0
+    """The limit that a leader derived from the smallest member's memory. 0: none has yet."""
+
+    @property
+    def size_limit(self) -> int:
+        """Return the limit on the table's size that is in force, or 0 if there is none."""
+        return self.table_size_max or self.table_size_max_auto
 
     @property
     def by_name(self) -> dict[str, int | str]:
-        """Return them by name, for a snapshot: a build from before `audit_full` reads it until that is chosen."""
-        values = self._asdict()
-        return values if self.audit_full else {k: v for k, v in values.items() if k != "audit_full"}
+        """Return them by name, for a snapshot. Those of later versions are left out until set, so older builds can read it."""
+        return {k: v for k, v in self._asdict().items() if v or k not in _ADDED_LATER}
+
+
+_ADDED_LATER = frozenset({"audit_full", "table_size_max", "table_size_max_auto"})

@@ -31,7 +31,7 @@ def refuse(table: LockTable, session: Session, request: tuple[Any, ...]) -> Answ
     if held[_SESSION] in table.ending:
         return None
     holder = (held[_OWNER], held[_TOKEN], held[_GRANTED_WALL_US])
-    session.slots[slot] = Outcome(n, Status.HELD, request[5:], holder)
+    table.record(session, slot, Outcome(n, Status.HELD, request[5:], holder))
     return (request_id, _HELD, True, session.count, *holder)
 
 

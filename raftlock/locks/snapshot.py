@@ -15,23 +15,23 @@ from raftlock.locks.changes import Changes, Whole, item_count, new_changes
 from raftlock.locks.overlay import Overlay
 from raftlock.locks.packing import Stored, encode_whole, packed_all
 from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Waiter
-from raftlock.locks.versions import PACKED_SINCE
+from raftlock.locks.versions import PACKED_SINCE, SIZE_SINCE
 from raftlock.locks.wait_queue import WaitQueue
 from raftlock_wire.codec import array_header
 from raftlock_wire.invariant import check
+from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
     from raftlock.locks.table import LockTable
 
-FORMATS = 1, 2
-"""The first one has grants as arrays with their resources; versions of the state machine before PACKED_SINCE write it."""
+FORMATS = 1, 2, 3
+"""1 has grants as arrays with their resources. 2, from PACKED_SINCE on, has them packed. 3, from SIZE_SINCE on, adds the size."""
 HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED, INCREMENT, CHANGED, NO_SESSION = range(10)
 _LOCKS_HEAD = array_header(2) + pack_own(LOCKS)
 _PACKED_HEAD = array_header(3) + pack_own(PACKED)
 _QUEUE_HEAD = array_header(3) + pack_own(QUEUE)
-_SESSION_HEAD = array_header(13)
 _OK = int(Status.OK)
 STEP_WORK = 500
 """Waiters, sessions and their slots that are encoded before a turn has done enough: a few milliseconds."""
@@ -332,11 +332,11 @@ def _number(name: str) -> int:
 
 
 def _head(table: LockTable) -> bytes:
-    packs = table.version >= PACKED_SINCE
+    packs, sized = table.version >= PACKED_SINCE, table.version >= SIZE_SINCE
     return pack_own(
         (
             HEAD,
-            FORMATS[packs],
+            FORMATS[packs + sized],
             table.applied_index,
             table.stamp_us,
             table.wall_us,
@@ -346,6 +346,7 @@ def _head(table: LockTable) -> bytes:
             table.session_counter,
             table.refuse_until_us,
             *((table.logged_count,) if packs else ()),
+            *((table.size,) if sized else ()),
             table.settings.by_name,
         )
     )
@@ -383,14 +384,15 @@ def _encode_session(session: Session, *, in_order: bool = False) -> Iterator[byt
         session.count,
         session.ended,
     )
-    after = (list(session.cut.items()), order(session.waiting.items()))
+    closed = (session.slots_max,) if session.slots_max < SLOTS_MAX else ()
+    after = (list(session.cut.items()), order(session.waiting.items()), *closed)
     if max(len(slots), len(locks) // _LOCKS_TO_A_SLOT) < STEP_WORK:
         # One call for all of it: there may be a million sessions, and nearly all are small.
         yield pack_own((*before, list(map(_encode_slot, order(slots))), list(locks), *after))
         return
     # What may change before the next step is encoded, or listed, in the first one; the locks are kept as they are.
     chunk, tail = BytesIO(), pack_own(after)[1:]
-    chunk.write(_SESSION_HEAD + pack_own(before)[1:])
+    chunk.write(array_header(len(before) + 2 + len(after)) + pack_own(before)[1:])
     yield from _write_array(chunk, map(_encode_slot, order(slots)), len(slots), STEP_WORK)
     yield from _write_array(chunk, locks, len(locks), STEP_WORK * _LOCKS_TO_A_SLOT)
     chunk.write(tail)

@@ -28,12 +28,21 @@ from raftlock.locks.packing import (
     grants_in,
 )
 from raftlock.locks.reads import NameIndex, RenewalClass
-from raftlock.locks.records import Grant, PlainGrant, Session, Settings
+from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Settings
 from raftlock.locks.short_ways import leave_session, refuse
+from raftlock.locks.size import (
+    LOCK_SIZE,
+    SLOT_SIZE,
+    TEXT_INCLUDED,
+    extra_size,
+    lock_size,
+    slot_size,
+)
 from raftlock.locks.snapshot import IncrementStream, SnapshotStream, encode_state
 from raftlock.locks.versions import OWNERS_SINCE, VERSIONS, UnknownCommand, Versions, known
 from raftlock.locks.wait_queue import WaitQueue
 from raftlock_wire.invariant import check
+from raftlock_wire.limits import NUMBER_MAX
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
 
@@ -53,6 +62,43 @@ _EXPIRED = (0, _OK, True)
 
 class LockTable:
     """All locks, queues and sessions of the cluster, as of `applied_index`."""
+
+    # With more than 30 attributes CPython would keep them in a dict, which the hot path reads more slowly.
+    __slots__ = (
+        "__weakref__",
+        "_commands",
+        "applied_index",
+        "buckets",
+        "changes",
+        "command_at",
+        "ending",
+        "extra_token",
+        "filter",
+        "handing_on",
+        "index",
+        "initialised",
+        "lock_count",
+        "logged_count",
+        "next_version",
+        "nonces",
+        "nursery",
+        "queues",
+        "refuse_until_us",
+        "session_count",
+        "session_counter",
+        "sessions",
+        "settings",
+        "size",
+        "stamp_us",
+        "stream",
+        "tenuring",
+        "token",
+        "version",
+        "versions",
+        "waiter_count",
+        "wall_us",
+        "young",
+    )
 
     def __init__(self, versions: Versions = VERSIONS) -> None:
         """`versions`: what this build knows; another one is for tests of a change of version."""
@@ -89,6 +135,10 @@ class LockTable:
         self.session_count = 0
         self.logged_count = 0
         """Leases of the logged class (L6), and acquires' refusals after a restore: what needs the lease clock to run."""
+        self.size = 0
+        """Bytes of locks, waiters, sessions and slots by the formula of `size.py`. It is kept under every version."""
+        self.extra_token = 0
+        """No grant with a greater token has an `extra_size`, so apply need not look at its texts. Not part of the state."""
         self.command_at = (0, 0)
         """Group and position of the command that is being applied, if it is not one of the hot path: for its effects."""
         self.index = NameIndex()
@@ -132,6 +182,7 @@ class LockTable:
         session: Session | None = None
         session_id = 0
         plain, slots_max = self._is_plain(), self.settings.slots_max
+        size_limit = self.settings.size_limit or NUMBER_MAX
         # A small table is all in the nursery, until a command takes the long way: no bucket need be looked into.
         no_buckets = self.lock_count == len(nursery)
         for group in groups:
@@ -158,6 +209,9 @@ class LockTable:
                     ):
                         del home[resource]
                         self.lock_count -= 1
+                        self.size -= LOCK_SIZE
+                        if token <= self.extra_token:
+                            self.size -= extra_size(resource, held[4], held[10])
                         if held[8] >= logged_ttl_ms and held[8]:
                             self.logged_count -= 1
                         if indexed:
@@ -174,10 +228,15 @@ class LockTable:
                         session, session_id = self.session_to_change(sid), sid
                     if session is not None and not session.ended:
                         known = session.slots.get(slot)
-                        is_new = slot < slots_max and (
-                            n > known[7]
-                            if type(known) is tuple
-                            else known is None or (n > known[0] and known[1] != _QUEUED)
+                        is_new = (
+                            slot < slots_max
+                            and slot < session.slots_max
+                            and self.size < size_limit
+                            and (
+                                n > known[7]
+                                if type(known) is tuple
+                                else known is None or (n > known[0] and known[1] != _QUEUED)
+                            )
                         )
                         if (
                             is_new
@@ -196,6 +255,22 @@ class LockTable:
                             )  # fmt: skip
                             nursery[resource] = session.slots[slot] = grant
                             self.lock_count += 1
+                            if (
+                                type(known) is tuple
+                                and known[1] > self.extra_token
+                                and not metadata
+                                and len(resource) + len(owner) <= TEXT_INCLUDED
+                                and resource.isascii()
+                                and owner.isascii()
+                            ):
+                                # Neither this grant nor the one that the slot forgets has an extra size.
+                                self.size += LOCK_SIZE
+                            else:
+                                if extra := extra_size(resource, owner, metadata):
+                                    self.extra_token = token
+                                growth = SLOT_SIZE + extra - slot_size(known)
+                                session.size += growth
+                                self.size += LOCK_SIZE + extra + growth
                             if not ttl_ms:
                                 session.locks[token] = resource
                             elif ttl_ms >= logged_ttl_ms:
@@ -226,6 +301,7 @@ class LockTable:
                 answers.append(given)
                 count = count_after(count, code, given, self.token - token)
                 plain, slots_max = self._is_plain(), self.settings.slots_max
+                size_limit = self.settings.size_limit or NUMBER_MAX
                 logged_ttl_ms = self.settings.logged_renewal_ttl_ms
             applied.answers.append(answers)
             count = 0 if count == NO_GRANT else count
@@ -302,12 +378,23 @@ class LockTable:
         session = self.session_to_change(session_id)
         return None if session is None or session.ended else session
 
+    def record(self, session: Session, slot: int, outcome: Outcome | PlainGrant) -> None:
+        """Set what a slot remembers (R2)."""
+        growth = slot_size(outcome) - slot_size(session.slots.get(slot))
+        session.slots[slot] = outcome
+        session.size += growth
+        self.size += growth
+
     def put(self, grant: Grant) -> None:
         """Set a resource's grant, new or changed."""
         bucket = self.bucket_to_change(grant.resource)
         before = bucket.get(grant.resource)
         if before is None:
             self.lock_count += 1
+            size = lock_size(grant)
+            self.size += size
+            if size > LOCK_SIZE:
+                self.extra_token = grant.token
             self.filter.add((grant.resource,))
             self.index.touch(grant.resource)
         else:
@@ -320,6 +407,7 @@ class LockTable:
         bucket = self.bucket_to_change(grant.resource)
         del bucket[grant.resource]
         self.lock_count -= 1
+        self.size -= lock_size(grant)
         self.logged_count -= self.is_logged_class(grant)
         self.index.touch(grant.resource)
         applied.ended.append(grant.token)
@@ -413,6 +501,16 @@ class LockTable:
     def open_sweeps(self) -> list[tuple[Any, ...]]:
         """Return the Sweep commands that the state asks for (decision 9), the oldest first, a few at a time."""
         return handover.open_sweeps(self)
+
+    @property
+    def is_full(self) -> bool:
+        """Return whether the size has reached its limit, so that new sessions and acquires are refused."""
+        return 0 < self.settings.size_limit <= self.size
+
+    @property
+    def refuses_ms(self) -> int:
+        """Return for how much longer acquires are refused after a recovery (T2), or 0."""
+        return max(0, -((self.stamp_us - self.refuse_until_us) // 1_000))
 
     @property
     def needs_clock(self) -> bool:

@@ -86,6 +86,12 @@ COMMANDS: Mapping[int, Handler] = {
 
 _TELLING = {**COMMANDS, Op.RELEASE: commands.release_told}
 _CHANGING_SETTINGS = {**_TELLING, Op.CHANGE_SETTING: life.change_setting}
+_BOUNDED = {
+    **_CHANGING_SETTINGS,
+    Op.CANCEL: commands.cancel_bounded,
+    Op.SET_SETTINGS: life.set_settings_sized,
+    Op.SHORTEN_RECOVERY_WAIT: life.shorten_recovery_wait,
+}
 
 VERSIONS: Versions = {
     1: COMMANDS,
@@ -94,9 +100,11 @@ VERSIONS: Versions = {
     4: _CHANGING_SETTINGS,
     5: _CHANGING_SETTINGS,
     6: _CHANGING_SETTINGS,
-    7: _CHANGING_SETTINGS,
+    7: _BOUNDED,
 }
 
+SIZE_SINCE = 7
+"""From this version on the table's size may be limited, and a snapshot states it."""
 INCREMENTS_SINCE = 6
 """From this version on a snapshot may be the one before it and what has changed since."""
 PACKED_SINCE = 5

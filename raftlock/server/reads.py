@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from itertools import compress
 from typing import Any, NamedTuple
 
-from raftlock.locks import SETTINGS_SINCE, LockTable, Terms, setting_problem
+from raftlock.locks import AUTO, SIZE_SINCE, LockTable, Terms, setting_problem
 from raftlock.server.cohorts import Cohort
 from raftlock.server.door import overloaded
 from raftlock.server.leases import Leases
@@ -21,6 +21,8 @@ from raftlock_wire.status import Status
 type Request = tuple[Any, ...]
 type Item = tuple[Any, ...]
 
+ADMIN_COMMANDS = frozenset({int(Op.CHANGE_SETTING), int(Op.SHORTEN_RECOVERY_WAIT)})
+"""Requests that the leader logs only if the version in force defines them. A refusal waits for a round, like a read."""
 _OPEN = frozenset({int(Status.UNKNOWN), int(Status.NO_QUORUM)})
 
 
@@ -181,26 +183,35 @@ def session_answer(table: LockTable, read: Read) -> tuple[Any, ...]:
     return (request_id, int(Status.OK), True, session, view.ttl_ms, view.count)
 
 
-def setting_refusal(table: LockTable, request: Request) -> tuple[Any, ...] | None:
-    """Return why a setting is not changed; None: the request may go into the log."""
-    _, request_id, name, value, _ = request
-    problem = setting_problem(name, value)
-    if problem is not None:
-        return (request_id, int(Status.BAD_REQUEST), True, *problem)
-    if table.version < SETTINGS_SINCE:
-        # Nothing that a member does not know goes into the log (decision 7).
-        why = "the build of a member does not know how to change settings, or it was upgraded just now"
+def admin_refusal(table: LockTable, request: Request) -> tuple[Any, ...] | None:
+    """Return the refusal of one of the ADMIN_COMMANDS, or None if it may go into the log."""
+    code, request_id = request[:2]
+    is_known = code in table.versions[table.version]
+    if code == Op.CHANGE_SETTING:
+        problem = setting_problem(request[2], request[3])
+        if problem is not None:
+            return (request_id, int(Status.BAD_REQUEST), True, *problem)
+        if request[2] == "table_size_max":
+            is_known = table.version >= SIZE_SINCE
+    if not is_known:
+        # A member that does not know a command would stop at it (decision 7).
+        why = "a member runs a build that does not support this, or was upgraded only just now"
         return (request_id, int(Status.REFUSED), True, "version", why)
     return None
 
 
-def setting_answer(table: LockTable, request: Request, *, audit_full: str) -> tuple[Any, ...]:
-    """Answer who asks for the settings, and whose change is refused. `audit_full`: what was chosen at the bootstrap."""
-    if request[0] == Op.CHANGE_SETTING:
+def admin_answer(table: LockTable, request: Request, *, audit_full: str) -> tuple[Any, ...]:
+    """Answer SETTINGS, or an admin command that was refused. `audit_full`: what was chosen at the bootstrap."""
+    if request[0] in ADMIN_COMMANDS:
         # Between the request and now the version may have been raised: then it is soon enough to ask again.
-        return setting_refusal(table, request) or overloaded(request, "queue")
+        return admin_refusal(table, request) or overloaded(request, "queue")
     values = {"audit_full": audit_full, **table.settings.by_name}
+    if table.version >= SIZE_SINCE:
+        values["table_size_max"] = table.settings.table_size_max or AUTO
     return (request[1], int(Status.OK), True, values)
+
+
+setting_refusal, setting_answer = admin_refusal, admin_answer
 
 
 def read_answer(

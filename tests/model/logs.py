@@ -4,14 +4,14 @@ import random
 from collections.abc import Sequence
 from typing import Any
 
-from raftlock.locks import Applied, LockTable
+from raftlock.locks import VERSIONS, Applied, LockTable
 from raftlock_wire.messages import Op
 
 type Entry = tuple[int, int, int, tuple[tuple[Any, ...], ...]]
 """(index, stamp_us, wall_us, groups)"""
 
 FIRST_TOKEN = 1_000
-NAMES = ("a", "b", "c")
+NAMES = ("a", "b", "c" * 100)
 
 
 class LongWay(LockTable):
@@ -31,9 +31,10 @@ def apply(table: LockTable, entry: Entry) -> Applied:
     return table.apply(*entry)
 
 
-def fresh(log: Sequence[Entry]) -> LockTable:
+def fresh(log: Sequence[Entry] = (), *, version: int = max(VERSIONS)) -> LockTable:
     """Return a table that has applied a whole log."""
     table = LockTable()
+    table.set_version(version)
     for entry in log:
         apply(table, entry)
     return table
@@ -42,7 +43,7 @@ def fresh(log: Sequence[Entry]) -> LockTable:
 def random_log(seed: int, length: int) -> list[Entry]:
     """Return a log in which commands of every kind meet: it is made against a table, so that tokens fit."""
     rng = random.Random(seed)
-    table = LockTable()
+    table = fresh()
     log = [genesis(logged_renewal_ttl_ms=5_000)]
     apply(table, log[0])
     sessions: list[int] = []
@@ -86,7 +87,7 @@ def _command(
             slot,
             n,
             name,
-            f"o{session}",
+            f"o{session}" if session % 3 else "ö" * 20,
             ttl,
             wait,
             metadata,
@@ -106,6 +107,7 @@ def _command(
         (int(Op.SWEEP_SESSION), 0, session),
         (int(Op.SWEEP_RESOURCE), 0, name),
         (int(Op.SET_SETTINGS), request_id, {"slots_max": rng.choice((2, 4_096))}),
+        (int(Op.SET_SETTINGS), request_id, {"table_size_max": rng.choice((0, 0, 0, 0, 0, table.size))}),
     )  # fmt: skip
     return rng.choice(others)
 

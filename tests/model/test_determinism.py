@@ -48,7 +48,7 @@ def test_the_hash_seed_changes_nothing() -> None:
 @pytest.mark.parametrize("seed", range(8))
 def test_a_random_log_reaches_every_command(seed: int) -> None:
     """The logs of these tests are not empty talk: over a few hundred entries every kind of command takes effect."""
-    table = LockTable()
+    table = fresh()
     statuses: set[tuple[int, int]] = set()
     events: set[int] = set()
     for entry in random_log(seed, 600):
@@ -64,7 +64,7 @@ def test_a_random_log_reaches_every_command(seed: int) -> None:
 def test_a_snapshot_at_every_index_is_the_state_there(seed: int) -> None:
     """A snapshot begun at any index, streamed while the log goes on, holds the state at that index and no later one."""
     log = random_log(seed, 120)
-    table = LockTable()
+    table = fresh()
     digests: list[bytes] = []
     for entry in log:
         apply(table, entry)
@@ -113,14 +113,15 @@ def derived(table: LockTable) -> tuple[object, ...]:
     """Return what a digest may leave out: counts, and the names that the index has heard of since the last call."""
     touched = set(table.index.delta)
     table.list_page(ListBy.PREFIX, "", "", 100)
-    return table.lock_count, table.logged_count, touched
+    return table.lock_count, table.logged_count, table.size, touched
 
 
 @pytest.mark.parametrize("packed", [False, True])
 @pytest.mark.parametrize("seed", range(4))
 def test_leases_end_together_as_they_do_alone(seed: int, packed: bool) -> None:
     """Runs of Expire commands, with wrong ones and the same lease twice, between the commands of any log."""
-    rng, fast, slow = random.Random(seed), LockTable(), LongWay()
+    rng, fast, slow = random.Random(seed), fresh(), LongWay()
+    slow.set_version(fast.version)
     differ, ended = [], 0
     for index, stamp_us, wall_us, groups in random_log(seed, 300):
         grants = [grant for name in NAMES if (grant := slow.grant(name))]
@@ -157,7 +158,7 @@ def test_a_clone_is_independent(seed: int) -> None:
 
 def test_counts_are_those_of_the_content() -> None:
     """The counters that are kept are what counting gives, at every index."""
-    table = LockTable()
+    table = fresh()
     wrong = []
     for entry in random_log(3, 800):
         apply(table, entry)

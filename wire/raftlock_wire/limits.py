@@ -87,6 +87,8 @@ TIMEOUTS_PER_ENTRY_MIN = 100
 # Queues
 WAITERS_PER_RESOURCE_MAX = 100_000
 SESSIONS_MAX = 1_000_000
+TABLE_SIZE_MIN = 1 << 20
+"""The lowest `table_size_max`: a smaller number was probably meant in another unit."""
 REQUESTS_PER_CONNECTION_MAX = 8_192
 """Requests of one connection without an answer; beyond it the server stops reading from it."""
 ORDINARY_REQUESTS_MAX = 65_536
@@ -178,7 +180,7 @@ SESSIONS_PER_CONNECTION_MAX = 4_096
 HTTP_BODY_SIZE_MAX = 16 << 10
 HTTP_CONNECTIONS_MAX = 4_096
 HTTP_REQUESTS_MAX = 2_048
-"""Requests under way on one node, waiting ones and withdrawals of callers who left included."""
+"""Requests under way on one node, withdrawals of callers who left included, at which a blocking acquire is refused."""
 HTTP_HEADER_TIMEOUT_S = 10
 """A request's first byte to its last header, and as long again for its body."""
 HTTP_IDLE_TIMEOUT_S = 60

@@ -67,6 +67,8 @@ class Op(IntEnum):
     """[21, id]: the settings of the cluster"""
     CHANGE_SETTING = 22
     """[22, id, setting, value, reason]: changes one of them"""
+    SHORTEN_RECOVERY_WAIT = 23
+    """[23, id, remaining_ms, reason]: ends the wait after a recovery (T2) within that time"""
 
     EXPIRE_LOCK = 32
     """[32, 0, resource, token, rev]"""
@@ -367,6 +369,11 @@ def _change_setting(r: tuple[Any, ...]) -> None:
     _text("reason", r[4], 1, limits.REASON_SIZE_MAX)
 
 
+def _shorten_recovery_wait(r: tuple[Any, ...]) -> None:
+    _integer("remaining_ms", r[2], 0, limits.TTL_MS_MAX)
+    _text("reason", r[3], 1, limits.REASON_SIZE_MAX)
+
+
 def _nothing(_: tuple[Any, ...]) -> None:
     return
 
@@ -394,6 +401,7 @@ CHECKS: dict[int, tuple[int, Callable[[tuple[Any, ...]], None]]] = {
     Op.AUDIT_READ: (12, _audit_read),
     Op.SETTINGS: (2, _nothing),
     Op.CHANGE_SETTING: (5, _change_setting),
+    Op.SHORTEN_RECOVERY_WAIT: (4, _shorten_recovery_wait),
 }
 """For each request of a client: how many elements its array has, and the check of its fields."""
 

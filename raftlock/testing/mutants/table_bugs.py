@@ -147,7 +147,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_COMMANDS}:cancel",
-                "    session.slots[slot] = Outcome(n, Status.CANCELLED, None)",
+                "    table.record(session, slot, Outcome(n, Status.CANCELLED, None))",
                 "    pass",
             ),
         ),

@@ -5,7 +5,7 @@ Genesis is entry 1 and sets the token counter to 1,000; the next command is entr
 
 from typing import Any
 
-from raftlock.locks import Applied, LockTable
+from raftlock.locks import VERSIONS, Applied, LockTable
 from raftlock_wire.messages import Op
 from tests.model.logs import LongWay
 
@@ -22,6 +22,14 @@ def wall(index: int) -> int:
     return WALL_US + index * 1_000
 
 
+def reloaded(table: LockTable) -> LockTable:
+    """Return the table that a node loads from a snapshot of this one."""
+    loader = LockTable.loader()
+    for chunk in iter(table.begin_snapshot().next_chunk, None):
+        loader.feed(chunk)
+    return loader.finish()
+
+
 class Log:
     """A table, and the log that it is fed with."""
 
@@ -31,8 +39,10 @@ class Log:
         long_way: bool = False,
         logged_renewal_ttl_ms: int = 60_000,
         token: int = 1_000,
+        version: int = max(VERSIONS),
     ) -> None:
         self.table = LongWay() if long_way else LockTable()
+        self.table.set_version(version)
         self.index = 0
         self.skipped_us = 0
         self.last = Applied()

@@ -37,7 +37,7 @@ def test_a_grant_of_the_long_way_is_held() -> None:
     log = Log()
     session = log.open()
     log.table.settle()
-    with patch.object(log.table, "_is_plain", return_value=False):
+    with patch.object(type(log.table), "_is_plain", return_value=False):
         log.acquire(session, "r")
 
     assert log.acquire(session, "r", n=2)[1] == Status.HELD

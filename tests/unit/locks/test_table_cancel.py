@@ -2,10 +2,12 @@
 
 import pytest
 
+from raftlock.locks import SIZE_SINCE
 from raftlock.locks.commands import GRANT, NOTHING, WAITER
+from raftlock.locks.size import SESSION_SIZE, SLOT_SIZE
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
-from tests.unit.locks.kit import ID, Log
+from tests.unit.locks.kit import ID, Log, reloaded
 
 
 def test_a_cancel_that_overtakes_its_acquire_is_what_the_acquire_gets(log: Log) -> None:
@@ -203,3 +205,47 @@ def test_a_wait_timeout_that_comes_late_has_no_effect(log: Log, ends: str) -> No
         1 if ends in ("replaced", "expired") else 0,
         1_002 if ends == "granted" else 1_001,
     )
+
+
+# beyond slots_max
+
+
+@pytest.mark.parametrize(("version", "slots"), [(SIZE_SINCE - 1, 50), (SIZE_SINCE, 2)])
+def test_cancels_use_no_slot_beyond_the_limit(version: int, slots: int) -> None:
+    """Each is answered CANCELLED, but only those below slots_max take memory. Older versions replay as they did."""
+    log = Log(version=version)
+    session = log.open()
+    log.do(Op.SET_SETTINGS, {"slots_max": 2})
+
+    answers = {log.cancel(session, slot=slot) for slot in range(50)}
+
+    assert (answers, log.table.size) == (
+        {(ID, Status.CANCELLED, True, 0, 0, 0)},
+        SESSION_SIZE + slots * SLOT_SIZE,
+    )
+
+
+@pytest.mark.parametrize("used", [0, 600])
+def test_an_acquire_cancelled_beyond_the_limit_is_never_granted(log: Log, used: int) -> None:
+    """Not when it arrives after the limit was raised, nor after a restart (R3). Other sessions get the new limit."""
+    session, other = log.open(), log.open()
+    log.entry(("", "", *[(int(Op.CANCEL), ID, session, slot, 1) for slot in range(used)]))
+    log.do(Op.SET_SETTINGS, {"slots_max": 2})
+    log.cancel(session, slot=700)
+    log.do(Op.SET_SETTINGS, {"slots_max": 4_096})
+    late = log.acquire(session, "r", slot=700)
+    log.table = reloaded(log.table)
+
+    assert {late, log.acquire(session, "r", slot=700)} == {
+        (ID, Status.QUOTA_EXCEEDED, False, "slots", 700)
+    }
+    assert log.acquire(other, "r", slot=700)[1] == Status.OK
+
+
+def test_a_grant_in_a_slot_beyond_a_lowered_limit_is_still_cancelled(log: Log) -> None:
+    """Its slot is in use already."""
+    session = log.open()
+    log.acquire(session, "r", slot=9)
+    log.do(Op.SET_SETTINGS, {"slots_max": 2})
+
+    assert log.cancel(session, slot=9) == (ID, Status.CANCELLED, True, 0, 2, 1_001)

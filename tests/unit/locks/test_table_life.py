@@ -47,7 +47,9 @@ def test_nothing_comes_before_genesis() -> None:
 @pytest.mark.parametrize("code", [max(map(int, Op)) + 1, int(Op.KEEP_ALIVE)])
 def test_an_unknown_command_stops_the_node(log: Log, code: int) -> None:
     """What this version does not define is never skipped (decision 7)."""
-    with pytest.raises(UnknownCommand, match=f"command {code} at index 2, version 1"):
+    with pytest.raises(
+        UnknownCommand, match=f"command {code} at index 2, version {log.table.version}"
+    ):
         log.entry(("", "", (code, 0, 1)))
 
 
@@ -159,6 +161,32 @@ def test_a_new_life_under_a_snapshot_leaves_the_snapshot_as_it_is() -> None:
     assert (loader.finish().digest(), log.table.stream) == (before, None)
 
 
+@pytest.mark.parametrize(("remaining_ms", "left_ms"), [(0, 0), (10, 10), (5_000, 93)])
+def test_the_wait_can_be_shortened_and_not_lengthened(remaining_ms: int, left_ms: int) -> None:
+    """The answer says what is left, and acquires are refused for exactly that long (T2)."""
+    log, _ = restored(refuse_until_us=100_000)
+
+    answer = log.do(Op.SHORTEN_RECOVERY_WAIT, remaining_ms, "no lease was longer")
+
+    assert (answer, log.table.refuse_until_us - log.table.stamp_us) == (
+        (ID, Status.OK, True, left_ms),
+        left_ms * 1_000,
+    )
+
+
+def test_a_late_duplicate_does_not_start_the_wait_again() -> None:
+    """Once the shortened wait is over, locks are granted."""
+    log, _ = restored(refuse_until_us=10**9)
+    session = log.open()
+    log.do(Op.SHORTEN_RECOVERY_WAIT, 50, "no lease was longer")
+    early = log.acquire(session, "r")[1]
+    log.skipped_us += 50_000
+
+    again = log.do(Op.SHORTEN_RECOVERY_WAIT, 50, "no lease was longer")
+
+    assert (early, again[3], log.acquire(session, "r")[1]) == (Status.OVERLOADED, 0, Status.OK)
+
+
 # settings
 
 
@@ -183,7 +211,7 @@ def test_an_unknown_or_a_fixed_setting_is_refused(log: Log, name: str) -> None:
 
     assert (answer[1], answer[4], log.table.settings) == (
         Status.BAD_REQUEST,
-        f"{name} is none of sessions_max, slots_max, waiters_per_resource_max",
+        f"{name} is none of sessions_max, slots_max, table_size_max, table_size_max_auto, waiters_per_resource_max",
         before,
     )
 
@@ -215,6 +243,13 @@ def test_an_administrator_changes_one(log: Log, name: str, text: str, value: int
         ("sessions_max", "-1", ("value", "sessions_max: -1 is not")),
         ("slots_max", "\u0663", ("value", "slots_max: \u0663 is not")),
         ("waiters_per_resource_max", "100001", ("value", "waiters_per_resource_max: 100001 is")),
+        (
+            "table_size_max",
+            "4",
+            ("value", "table_size_max: 4 is not auto or a number from 1048576"),
+        ),
+        ("table_size_max_auto", "auto", ("setting", "table_size_max_auto follows the members'")),
+        ("sessions_max", "auto", ("value", "sessions_max: auto is not a number")),
         ("audit_full", "stop", ("value", "audit_full: stop is not one of drop_oldest, refuse_")),
     ],
 )

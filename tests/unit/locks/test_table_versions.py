@@ -39,7 +39,7 @@ def loaded(chunks: list[bytes], loader: SnapshotLoader) -> LockTable:
 
 def test_a_build_that_knows_more_keeps_to_the_version_in_force() -> None:
     """Before the switch an upgraded node and one that is not hold the same state at the same index."""
-    new, old = upgraded(), Log()
+    new, old = upgraded(), Log(version=1)
     for log in (new, old):
         log.open()
         log.open()
@@ -74,8 +74,7 @@ def test_a_session_hears_of_a_lock_that_another_connection_released(
     version: int, address: str, told: list[tuple[object, ...]]
 ) -> None:
     """From version 3 on: its holder would believe in it beside the next one, for as long as the session lives (L9)."""
-    log = Log()
-    log.do(Op.SET_VERSION, version)
+    log = Log(version=version)
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)
 

@@ -302,6 +302,18 @@ def _refusals(r: Recorder) -> None:
     r.connect(1)
     session = r.ask("", Op.OPEN_SESSION, NONCE, 10_000)[3]
     r.acquire("acquire after a restore", (session, 0, 1), "order:1")
+    shorten = (Op.SHORTEN_RECOVERY_WAIT, 600_000, "no lease was longer")
+    r.ask("shorten the wait after a recovery", *shorten)
+    r.served.drivers[1].table.set_version(6)
+    r.ask("shorten the wait beside older builds", *shorten)
+
+
+def _full(r: Recorder) -> None:
+    session = r.session()
+    r.served.command((int(Op.SET_SETTINGS), 0, {"table_size_max": 1_000}))
+    r.acquire("acquire when the table is full", (session, 0, 1), "order:1")
+    r.ask("cancel when the table is full", Op.CANCEL, session, SLOT, N + 1)
+    r.ask("open a session when the table is full", Op.OPEN_SESSION, bytes(16), 10_000)
 
 
 def _principals(r: Recorder) -> None:
@@ -332,7 +344,7 @@ def _settings(r: Recorder) -> None:
     r.ask("change a setting", *change)
     r.ask("change a setting that there is not", Op.CHANGE_SETTING, "locks_max", "7", "why not")
     r.ask("change a setting to no value of it", Op.CHANGE_SETTING, "slots_max", "many", "why not")
-    r.served.drivers[1].table.version = 3
+    r.served.drivers[1].table.set_version(3)
     r.ask("change a setting beside older builds", *change)
 
 
@@ -386,6 +398,7 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _waiting: Recorder,
     _forced: Recorder,
     _refusals: Recorder,
+    _full: Recorder,
     _members: Recorder,
     _settings: Recorder,
     _audit: lambda: Recorder(audit=True),

@@ -37,6 +37,7 @@ USUAL: dict[Op, Message] = {
     Op.AUDIT_READ: (20, 20, 1, 0, None, None, None, None, None, None, None, 1_000),
     Op.SETTINGS: (21, 21),
     Op.CHANGE_SETTING: (22, 22, "sessions_max", "1000", "one client opened very many"),
+    Op.SHORTEN_RECOVERY_WAIT: (23, 23, 600_000, "no lease was longer"),
 }
 
 

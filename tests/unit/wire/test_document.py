@@ -164,7 +164,7 @@ _MEANING: dict[str, Callable[[Any], bool]] = {
     "cluster_id": lambda v: len(v) == 32,
     "cause": lambda v: " " not in v,
     "goodbye": lambda v: " " not in v,
-    "reason": lambda v: v in ("queue", "restore"),
+    "reason": lambda v: v in ("queue", "restore", "table_size"),
     "field": lambda v: " " not in v,
     "problem": lambda v: " " in v,
     "why": lambda v: " " in v,

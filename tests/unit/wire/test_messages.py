@@ -42,6 +42,7 @@ GOOD: dict[Op, tuple[Any, ...]] = {
     Op.AUDIT_READ: (20, 1, 1, 0, "order:1", None, None, 7, "acquire", 0, None, 100),
     Op.SETTINGS: (21, 1),
     Op.CHANGE_SETTING: (22, 1, "sessions_max", "7", "too many"),
+    Op.SHORTEN_RECOVERY_WAIT: (23, 1, 0, "all clients are stopped"),
 }
 BAD = [
     (Op.HELLO, 2, 0, "version_min"),
