@@ -14,6 +14,7 @@ import click
 
 from raftlock.cli.child import die_with_parent
 from raftlock.cli.common import Whole, emit, fail, json_option
+from raftlock.cli.connection_flags import given, tls_options, variable_of
 from raftlock.cli.dev_place import claim, last_line
 from raftlock.cli.progress import Progress
 from raftlock.cli.signals import on_signal
@@ -58,13 +59,13 @@ def timing_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def timing_flags(timing: Mapping[str, int | None]) -> list[str]:
     """Return the flags for each node. Raise UsageError, as a node would, for what does not fit together."""
-    given = {name: value for name, value in timing.items() if value is not None}
+    chosen = {name: value for name, value in timing.items() if value is not None}
     try:
-        config_from({"node_id": 1, "data_dir": "unused", **given})
+        config_from({"node_id": 1, "data_dir": "unused", **chosen})
     except ConfigError as error:
         raise click.UsageError(f"{error.field}: {error.problem}") from error
     options = {setting.name: setting.option for setting in TIMING}
-    return [part for name, value in given.items() for part in (options[name], str(value))]
+    return [part for name, value in chosen.items() for part in (options[name], str(value))]
 
 
 def data_option(context: click.Context, option: click.Parameter, text: str) -> Path:
@@ -98,6 +99,7 @@ def data_option(context: click.Context, option: click.Parameter, text: str) -> P
     help="Ship the audit there: s3://BUCKET/PREFIX or file:///DIRECTORY.",
 )
 @timing_options
+@tls_options
 @click.option("--no-restart", is_flag=True, help="Leave a killed node down.")
 @json_option
 def dev(
@@ -126,15 +128,15 @@ def dev(
         check_tier(tier)
         # The nodes take it from here, and endpoint, region and credentials too.
         os.environ["RAFTLOCK_AUDIT_TIER"] = tier
-    for name, value in click.get_current_context().find_root().params.items():
-        if name.startswith("tls_") and value:
-            os.environ[f"RAFTLOCK_{name.upper()}"] = value
+    for name, value in given().items():
+        if name.startswith("tls_"):
+            os.environ[variable_of(name)] = value
     flags = timing_flags(timing)
     cluster = DevCluster(
         nodes, data, base_port, restart=not no_restart, as_json=as_json, flags=flags, tls=tls()
     )
     try:
-        data.mkdir(parents=True, exist_ok=True)
+        data.mkdir(mode=0o700, parents=True, exist_ok=True)
     except FileExistsError, NotADirectoryError:
         raise click.UsageError(f"--data: {data} is not a directory") from None
     with claim(data, nodes, base_port, cluster.ports()):

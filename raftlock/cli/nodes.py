@@ -11,8 +11,9 @@ import click
 
 from raftlock.cli.commands import Group
 from raftlock.cli.common import EXIT_ERROR, Duration, emit, fail, json_option, warn
+from raftlock.cli.connection_flags import tls_options
 from raftlock.cli.progress import Progress
-from raftlock.cli.settings import read_config, settings_options, with_those_before
+from raftlock.cli.settings import read_config, settings_options
 from raftlock.cli.tls import tls
 from raftlock.server.access_file import read_access
 from raftlock.server.addresses import split_advertised
@@ -42,7 +43,7 @@ def server(config_file: Path | None, **flags: Any) -> None:
     Exit codes: 0 stopped; 1 the disk or the network failed;
     2 the configuration is wrong.
     """
-    config = read_config(config_file, with_those_before(flags))
+    config = read_config(config_file, flags)
     check_start(config)
     # Here, so that the other commands work where only the client is installed.
     from raftlock.cli.audit_place import need_extra
@@ -108,7 +109,7 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
     Example: raftlock config check --config /etc/raftlock.toml
     Exit codes: 0 it is fine; 2 it is not.
     """
-    config = read_config(config_file, with_those_before(flags))
+    config = read_config(config_file, flags)
     check_start(config)
     for name, days in Certificates(config).soon().items():
         ends = f"ends in {days} days" if days > 0 else "has ended"
@@ -146,6 +147,7 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
     type=click.Choice(AUDIT_FULL_CHOICES, case_sensitive=False),
     help="What happens when audit segments that audit_tier lacks run out of room. A new cluster gets refuse_acquires, an existing one keeps its choice. `raftlock settings set` changes it later.",
 )
+@tls_options
 @json_option
 def bootstrap(
     nodes: str, wait_s: float, logged_ttl_s: float, audit_full: str | None, as_json: bool

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 import click
-from click.core import ParameterSource
 
 from raftlock.cli.common import UserPath, Whole, origin
+from raftlock.cli.connection_flags import Inherited
 from raftlock.server.config import ServerConfig, config_from
 from raftlock.server.settings import SETTINGS, ConfigError, Setting
 from raftlock.server.toml_file import read_file
@@ -23,6 +23,8 @@ def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
         command = click.option(
             setting.option,
             setting.name,
+            # `raftlock --tls-ca … server` must not start a node without TLS.
+            cls=Inherited,
             type=Whole(setting.low, setting.high) if setting.kind is int else str,
             envvar=setting.variable,
             **bare,
@@ -46,20 +48,6 @@ def _metavar(setting: Setting) -> str | None:
     if setting.path:
         return "PATH"
     return "INTEGER" if setting.kind is int else None
-
-
-def with_those_before(flags: dict[str, Any]) -> dict[str, Any]:
-    """Return the command's flags with those of TLS that stand before it: a node must not do without what was asked for."""
-    context = click.get_current_context()
-    root = context.find_root()
-    typed = {
-        name: value
-        for name, value in root.params.items()
-        if name in flags
-        and root.get_parameter_source(name) is ParameterSource.COMMANDLINE
-        and context.get_parameter_source(name) is not ParameterSource.COMMANDLINE
-    }
-    return {**flags, **typed}
 
 
 def read_config(config_file: Path | None, flags: dict[str, Any]) -> ServerConfig:
