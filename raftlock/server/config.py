@@ -83,6 +83,7 @@ class ServerConfig:
             )
         if self.audit_tier:
             check_tier(self.audit_tier, audit=self.audit, put=self.put_options)
+            self._check_store_access()
             self._check_ages()
 
     def _check_ports(self) -> None:
@@ -92,13 +93,23 @@ class ServerConfig:
                 problem = f"{getattr(self, name)} is {first}, too: each needs a port of its own"
                 raise ConfigError(name, problem)
 
+    def _check_store_access(self) -> None:
+        from raftlock.audit.tiers import BadTier, parse_endpoint, parse_region
+
+        for name, parse in (("audit_endpoint", parse_endpoint), ("audit_region", parse_region)):
+            try:
+                parse(getattr(self, name))
+            except BadTier as error:
+                raise ConfigError(name, str(error)) from error
+
     def _check_ages(self) -> None:
         from raftlock.audit.ages import BadAge, parse_ages
+        from raftlock.audit.tiers import parse_place
 
         for setting in SETTINGS:
             if setting.name in ("audit_move", "audit_expire", "audit_object_lock"):
                 said = getattr(self, setting.name) != setting.default
-                if said and not self.audit_tier.startswith("s3:"):
+                if said and parse_place(self.audit_tier).scheme != "s3":
                     problem = "only an S3 bucket has it, and audit_tier is a directory"
                     raise ConfigError(setting.name, problem)
         try:

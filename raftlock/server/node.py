@@ -11,10 +11,8 @@ from typing import Any, Protocol
 
 from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.server import garbage, handshake
-from raftlock.server.access_file import AccessFile
 from raftlock.server.alarm import Alarm
 from raftlock.server.audit_threads import AuditThreads
-from raftlock.server.certificates import Certificates
 from raftlock.server.client_listener import ClientListener
 from raftlock.server.complaints import Complaints
 from raftlock.server.config import ServerConfig
@@ -31,6 +29,7 @@ from raftlock.server.membership_store import NodeStore
 from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.peer_listener import PeerListener
 from raftlock.server.peers import Peers
+from raftlock.server.reloading import Reloader
 from raftlock.server.shipped_file import ShippedFile
 from raftlock.server.shipping import Shipping, shipper_command
 from raftlock.telemetry import logs
@@ -41,8 +40,6 @@ from raftlock_wire.membership import Member, Membership
 
 log = logging.getLogger("raftlock.node")
 
-LOOK_AT_ACCESS_S = 1.0
-"""The access file is asked so often whether it has changed; it looks more seldom."""
 HAND_OVER_S = 1.0
 """A node that stops waits so long for another one to lead."""
 
@@ -73,10 +70,8 @@ class Node:
     def __init__(self, config: ServerConfig, store: NodeStore) -> None:
         self._config = config
         self._store = store
-        self.certificates = Certificates(config)
-        self._access = AccessFile(config.access) if config.access else None
-        self._strangers = False
-        """Whether connections are left whose key is gone from the file."""
+        self.reloader = Reloader(config, wake=self.wake)
+        self.certificates = self.reloader.certificates
         self._loop = asyncio.get_running_loop()
         self._rng = random.Random()
         self._driver: Driver | None = None
@@ -125,6 +120,7 @@ class Node:
             refused=self._client_listener.without_tls,
         )
         try:
+            self.reloader.start()
             if self._http is not None:
                 await self._http.start()
             logs.event(
@@ -146,6 +142,7 @@ class Node:
         finally:
             client_server.close()
             peer_server.close()
+            self.reloader.stop()
             self.meter.stop()
             if self.shipping is not None:
                 self.shipping.stop()
@@ -165,9 +162,7 @@ class Node:
         """Begin to take part in the cluster that the store knows."""
         self._driver = self._store.make_driver(self._config, now_us=self._now_us(), rng=self._rng)
         self._driver.reaches = self._peers.can_ask
-        if self._access is not None:
-            self._driver.allow(self._access.access)
-            self._loop.call_later(LOOK_AT_ACCESS_S, self._look_at_access)
+        self.reloader.attach(self._driver)
         self.runner = TimedRunner(self._store.store)
         self._disk = DiskThread(
             self.runner, name="raftlock-disk", done=self._job_done, failed=self.fail
@@ -181,14 +176,6 @@ class Node:
         garbage.begin(self._loop)
         self.meter.watch(self._loop)
         self.wake()
-
-    def _look_at_access(self) -> None:
-        if self._driver is None or self._access is None or self._stopped.is_set():
-            return
-        if self._access.read_again() or self._strangers:
-            self._strangers = self._driver.allow(self._access.access)
-            self.wake()
-        self._loop.call_later(LOOK_AT_ACCESS_S, self._look_at_access)
 
     def fail(self, error: BaseException) -> None:
         """End the process for an error that nothing may follow (decision 12, style: a bug)."""

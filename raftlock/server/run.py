@@ -58,11 +58,11 @@ def log_end(error: Exception) -> bool:
 
 def _open(config: ServerConfig) -> NodeStore:
     try:
-        config.data_dir.mkdir(parents=True, exist_ok=True)
+        config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         disk = OsDisk(config.data_dir)
 
         def open_audit() -> OsDisk:
-            (config.data_dir / AUDIT_DIRECTORY).mkdir(exist_ok=True)
+            (config.data_dir / AUDIT_DIRECTORY).mkdir(mode=0o700, exist_ok=True)
             disk.fsync_dir()
             return OsDisk(config.data_dir / AUDIT_DIRECTORY)
 
