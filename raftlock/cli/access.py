@@ -1,12 +1,13 @@
 """`raftlock access`: keys for clients, and what an access file says."""
 
+import difflib
 from pathlib import Path
 
 import click
 
 from raftlock.cli.commands import Group
-from raftlock.cli.common import Text, emit, json_option
-from raftlock.server.access import EVERYBODY, Rights, digest_of
+from raftlock.cli.common import Text, UserPath, emit, json_option, printable, warn
+from raftlock.server.access import EVERYBODY, Access, Rights, digest_of
 from raftlock.server.access_file import new_key, problem_of_name, read_access
 from raftlock.server.settings import ConfigError
 
@@ -32,6 +33,9 @@ def access_key(name: str, as_json: bool) -> None:
     \b
     Example: raftlock access key billing
     """
+    name = name.strip()
+    if name == EVERYBODY:
+        raise click.BadParameter(f"{EVERYBODY} stands for everybody", param_hint="'NAME'")
     if problem := problem_of_name(name):
         raise click.BadParameter(problem, param_hint="'NAME'")
     key = new_key()
@@ -41,7 +45,7 @@ def access_key(name: str, as_json: bool) -> None:
 
 
 @access_group.command(name="show")
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("file", type=UserPath(exists=True, dir_okay=False, path_type=Path))
 @json_option
 def access_show(file: Path, as_json: bool) -> None:
     """Read an access FILE as a node does, and show who may do what.
@@ -58,9 +62,22 @@ def access_show(file: Path, as_json: bool) -> None:
     rights[EVERYBODY] = access.rights("")
     lines = []
     for name, found in rights.items():
-        lines.append("everybody else" if name == EVERYBODY else name)
-        lines += [f"  {line}" for line in _in_words(found)]
+        lines.append("everybody else" if name == EVERYBODY else printable(name))
+        lines += [f"  {printable(line)}" for line in _in_words(found)]
     emit(as_json, {name: found._asdict() for name, found in rights.items()}, "\n".join(lines))
+    for doubt in _likely_typos(access):
+        warn(doubt)
+
+
+def _likely_typos(access: Access) -> list[str]:
+    """Return the names in rules that resemble a key which no rule names. They are no error: certificates have names too."""
+    named = {name for rule in access.rules for name in rule.who}
+    unnamed = {name.casefold(): name for name in sorted(access.key_owners - named)}
+    return [
+        f"a rule names {name!r}, which has no key: did you mean {unnamed[near]!r}?"
+        for name in sorted(named - access.key_owners)
+        for near in difflib.get_close_matches(name.casefold(), unnamed, 1, 0.8)
+    ]
 
 
 def _in_words(rights: Rights) -> list[str]:
@@ -80,8 +97,6 @@ def _quoted(name: str) -> str:
     """Return a key of TOML: bare if it may be, else a basic string."""
     if name and all(c.isascii() and (c.isalnum() or c in "-_") for c in name):
         return name
-    escaped = "".join(
-        f"\\u{ord(c):04x}" if ord(c) < 32 or ord(c) == 127 else f"\\{c}" if c in '"\\' else c
-        for c in name
-    )
-    return f'"{escaped}"'
+    escaped = name.replace("\\", "\\\\").replace('"', '\\"')
+    shown = "".join(c if c.isprintable() else f"\\U{ord(c):08x}" for c in escaped)
+    return f'"{shown}"'

@@ -52,7 +52,12 @@ class Access:
     def names(self) -> list[str]:
         """Return all names that the file has, in order, those of certificates included."""
         named = {name for rule in self.rules for name in rule.who} - {EVERYBODY}
-        return sorted({*self._keys.values(), *named})
+        return sorted(self.key_owners | named)
+
+    @property
+    def key_owners(self) -> set[str]:
+        """Return the names that have a key."""
+        return set(self._keys.values())
 
     def owner_of(self, digest: str) -> str | None:
         """Return whose key has this hash; None: nobody's."""

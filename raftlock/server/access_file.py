@@ -18,7 +18,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from raftlock.server.access import MAY, Access, Rule
+from raftlock.server.access import MAY, Access, Rule, digest_of
 from raftlock.server.settings import ConfigError
 from raftlock.server.toml_file import FILE_SIZE_MAX, parse
 from raftlock.server.watched_files import WatchedFiles
@@ -31,7 +31,10 @@ KEY_BEGINS = "raftlock_"
 """So that those who look for secrets in the wrong places find them."""
 KEY_SIZE = 32
 """Random bytes of a key. Nobody guesses so many: a plain hash of it is as good as a slow one."""
-_DIGEST = re.compile(r"sha256:([0-9a-f]{64})")
+_DIGEST = re.compile(r"\s*sha256:\s*([0-9a-f]{64})(\s+\*?-)?\s*", re.IGNORECASE)
+"""Also as PowerShell prints a hash, in capitals, and as `sha256sum` does, with `-` for its input."""
+_EMPTY_DIGESTS = (digest_of(""), digest_of("\n"))
+"""What hashing a variable that is not set gives."""
 _RULE_FIELDS = ("who", "may", "locks")
 
 
@@ -99,17 +102,31 @@ def access_of(content: Mapping[str, Any], *, where: str) -> Access:
     for name, said in keys.items():
         _check_name(name, f"keys.{name}", wrong)
         for one in said if isinstance(said, list) else [said]:
-            found = _DIGEST.fullmatch(one) if isinstance(one, str) else None
-            if found is None:
-                problem = "it is not sha256: and 64 hex digits, as `raftlock access key` prints it"
-                raise wrong(f"keys.{name}", problem)
-            if owners.setdefault(found[1], name) != name:
-                raise wrong(f"keys.{name}", f"it is the key of {owners[found[1]]}, too")
+            digest = _digest(one, f"keys.{name}", wrong)
+            if owners.setdefault(digest, name) != name:
+                raise wrong(f"keys.{name}", f"it is the key of {owners[digest]}, too")
     rules = [_rule(rule, f"allow {number}", wrong) for number, rule in enumerate(allow, 1)]
     return Access(owners, rules)
 
 
 _Wrong = Callable[[str, str], ConfigError]
+
+
+def _digest(said: Any, place: str, wrong: _Wrong) -> str:
+    """Return the hash of a key in lower case. No message repeats what was written: it may be the key itself."""
+    if isinstance(said, dict):
+        raise wrong(place, 'it is a table: put a name with dots in quotes, as "a.b" = "sha256:…"')
+    if isinstance(said, str) and KEY_BEGINS in said:
+        problem = "it is the key itself: write its hash, as `raftlock access key` prints it"
+        raise wrong(place, problem)
+    found = _DIGEST.fullmatch(said) if isinstance(said, str) else None
+    if found is None:
+        problem = "it is not sha256: and 64 hex digits, as `raftlock access key` prints it"
+        raise wrong(place, problem)
+    digest = found[1].lower()
+    if digest in _EMPTY_DIGESTS:
+        raise wrong(place, "it is the hash of an empty key")
+    return digest
 
 
 def _rule(said: Mapping[str, Any], place: str, wrong: _Wrong) -> Rule:
@@ -118,13 +135,15 @@ def _rule(said: Mapping[str, Any], place: str, wrong: _Wrong) -> Rule:
         if field not in said:
             raise wrong(place, f"{field} is missing")
     fields = {}
-    for field, texts in said.items():
+    for field, value in said.items():
+        texts = [value] if isinstance(value, str) else value
         if not isinstance(texts, list) or not all(isinstance(text, str) for text in texts):
             raise wrong(f"{place}, {field}", 'it is no list of texts, as ["billing"]')
         fields[field] = texts
     for name in fields["who"]:
         _check_name(name, f"{place}, who", wrong)
-    for word in fields["may"]:
+    may = [word.strip().lower() for word in fields["may"]]
+    for word in may:
         if word not in MAY:
             raise wrong(f"{place}, may", f"{word!r} is none of {', '.join(MAY)}")
     for begins in fields.get("locks", ()):
@@ -132,12 +151,14 @@ def _rule(said: Mapping[str, Any], place: str, wrong: _Wrong) -> Rule:
             problem = f"{begins!r} has a *: write what the names begin with, and no more"
             raise wrong(f"{place}, locks", problem)
     locks = tuple(fields.get("locks", ("",)))
-    return Rule(frozenset(fields["who"]), frozenset(fields["may"]), locks)
+    return Rule(frozenset(fields["who"]), frozenset(may), locks)
 
 
 def _only_known(said: Mapping[str, Any], known: Sequence[str], place: str, wrong: _Wrong) -> None:
-    for field in said:
+    for field, value in said.items():
         if field not in known:
+            if isinstance(value, str) and _DIGEST.fullmatch(value):
+                raise wrong(place, f"the key of {field!r} is misplaced: move its line below [keys]")
             near = difflib.get_close_matches(field, known, 1)
             hint = f"did you mean {near[0]}?" if near else f"there are {', '.join(known)}"
             raise wrong(place, f"{field!r} is not known; {hint}")

@@ -4,8 +4,10 @@ It owns what is asked of the other side's certificate. It must not know who may 
 """
 
 import asyncio
+import codecs
 import hashlib
 import os
+import re
 import socket
 import ssl
 from collections.abc import Iterable
@@ -13,7 +15,19 @@ from pathlib import Path
 
 from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
 
-NO_CERTIFICATE = "it holds no certificate in PEM form"
+PEM_SIZE_MAX = 16 << 20
+"""A system's bundle of all public CAs has a quarter of a megabyte."""
+NO_CERTIFICATE = (
+    "it holds no certificate in PEM form (ASCII text that begins with -----BEGIN CERTIFICATE-----)"
+)
+NO_KEY = "it holds no key in PEM form (unindented ASCII lines from -----BEGIN PRIVATE KEY----- on)"
+_BEGIN = re.compile(rb"-----BEGIN (TRUSTED |X509 )?CERTIFICATE-----")
+_KEY_MISMATCH = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
+_TOO_WEAK = {
+    "EE_KEY_TOO_SMALL": "its key is too short: use ECDSA, or RSA with at least 2048 bits",
+    "CA_KEY_TOO_SMALL": "the key of a CA in it is too short: use ECDSA, or RSA with at least 2048 bits",
+    "CA_MD_TOO_WEAK": "it is signed with a weak hash: use SHA-256",
+}
 
 HUNG_UP = "it closed the connection"
 NAMING = ("DNS", "URI", "email", "IP Address")
@@ -54,35 +68,65 @@ def called(cert: str, key: str, *, callers: Iterable[str] = ()) -> ssl.SSLContex
 
 
 def _show(context: ssl.SSLContext, cert: str, key: str) -> None:
-    _check_readable(cert)
-    _check_readable(key)
+    _check_layout(cert)
+    key_data = _read(key)
     try:
         # The password is for nobody to type: a node that starts by itself would wait for it for ever.
         context.load_cert_chain(cert, key, password="")
     except ssl.SSLError as error:
-        if error.reason == "KEY_VALUES_MISMATCH":
-            raise BadPem(key, f"it is not the key of the certificate in {cert}") from error
-        if "BEGIN CERTIFICATE" not in Path(cert).read_text(errors="replace"):
-            raise BadPem(cert, NO_CERTIFICATE) from error
-        raise BadPem(key, "it holds no key in PEM form that needs no password") from error
+        # OpenSSL does not say which of the two files it could not parse.
+        _believe(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), cert)
+        if error.reason in _KEY_MISMATCH:
+            problem = f"it is not the key of the certificate in {cert} (the first one in that file)"
+            raise BadPem(key, problem) from error
+        if error.reason in _TOO_WEAK:
+            raise BadPem(cert, _TOO_WEAK[error.reason]) from error
+        if key_data and b"ENCRYPTED" in key_data:
+            problem = "it is protected by a password: remove that with `openssl pkey`"
+            raise BadPem(key, problem) from error
+        raise BadPem(key, NO_KEY) from error
 
 
 def _believe(context: ssl.SSLContext, ca: str) -> None:
-    _check_readable(ca)
+    _check_layout(ca)
     # A signer below another one stands for itself. If it needed the one above, all that one's other signers came in, too.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         context.load_verify_locations(ca)
     except ssl.SSLError as error:
-        raise BadPem(ca, NO_CERTIFICATE) from error
+        problem = "a certificate in it is damaged: cut short, or with lines added or joined"
+        raise BadPem(ca, problem) from error
 
 
-def _check_readable(path: str) -> None:
+def _check_layout(path: str) -> None:
+    """Raise BadPem unless OpenSSL will see every certificate in a file: it silently skips one that is indented."""
+    data = _read(path)
+    if data is None:
+        return
+    lines = enumerate(data.split(b"\n"), 1)
+    begins = {n: line for n, line in lines if _BEGIN.search(line) and not line.startswith(b"#")}
+    if not begins:
+        raise BadPem(path, NO_CERTIFICATE)
+    for number, line in begins.items():
+        if not _BEGIN.fullmatch(line.removeprefix(codecs.BOM_UTF8).rstrip()):
+            problem = (
+                "-----BEGIN CERTIFICATE----- must be on a line of its own, without indentation"
+            )
+            raise BadPem(path, f"line {number}: {problem}")
+
+
+def _read(path: str) -> bytes | None:
+    """Return a file's content; None for a pipe, which only OpenSSL may read. Raise BadPem."""
     try:
-        with Path(path).open("rb"):
-            return
+        with Path(path).open("rb") as file:
+            if not file.seekable():
+                return None
+            data = file.read(PEM_SIZE_MAX + 1)
     except OSError as error:
         raise BadPem(path, error.strerror or str(error)) from error
+    if len(data) > PEM_SIZE_MAX:
+        raise BadPem(path, f"it is larger than {PEM_SIZE_MAX >> 20} MiB")
+    return data
 
 
 def shown_name(transport: asyncio.BaseTransport) -> str:

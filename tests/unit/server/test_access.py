@@ -173,6 +173,26 @@ def test_the_file_says_whose_a_key_is_and_what_he_may(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
+    ("clean", "typed"),
+    [
+        ("{billing}", digest_of(KEYS["billing"]).upper()),
+        ("sha256:{billing}", " SHA256: {billing} "),
+        ("{billing}", "{billing}  -"),
+        ('who = ["billing"]', 'who = "billing"'),
+        ('may = ["lock"]', 'may = "Lock"'),
+        ('locks = ["billing/"]', 'locks = "billing/"'),
+        ("\n", "\r\n"),
+    ],
+)
+def test_a_file_is_read_as_people_write_it(tmp_path: Path, clean: str, typed: str) -> None:
+    """Hashes as other tools print them, one value without a list, capitals in a right."""
+    access = read_access(str(written(tmp_path, FILE.replace(clean, typed))))
+
+    assert access.owner_of(digest_of(KEYS["billing"])) == "billing"
+    assert access.rules == read_access(str(written(tmp_path))).rules
+
+
+@pytest.mark.parametrize(
     ("text", "problem"),
     [
         (None, "No such file or directory"),
@@ -181,11 +201,16 @@ def test_the_file_says_whose_a_key_is_and_what_he_may(tmp_path: Path) -> None:
         ("keys = 1", 'keys: it is no table: write [keys], and below it NAME = "sha256:…"'),
         ("[keys]\na = 'secret'", "keys.a: it is not sha256: and 64 hex digits, as `raftlock access key` prints it"),
         (f"[keys]\na = 'sha256:{'0' * 64}'\nb = ['sha256:{'0' * 64}']", "keys.b: it is the key of a, too"),
+        ("[keys]\na = 'raftlock_secret'", "keys.a: it is the key itself"),
+        (f"[keys]\na = 'sha256:{digest_of('')}'", "keys.a: it is the hash of an empty key"),
+        (f"[keys]\na.b = 'sha256:{'0' * 64}'", "keys.a: it is a table: put a name with dots in quotes"),
+        (f"[keys]\na = 'sha256:{'a' * 64}'\nb = 'sha256:{'A' * 64}'", "keys.b: it is the key of a, too"),
+        (f"[[allow]]\nwho = []\nmay = []\na = 'sha256:{'0' * 64}'", "allow 1: the key of 'a' is misplaced: move its line below [keys]"),
         ("[kyes]", "the file: 'kyes' is not known; did you mean keys?"),
         ("[allow]", "allow: it is no list of tables: begin each rule with [[allow]]"),
         ("[[allow]]\nwho = ['a']", "allow 1: may is missing"),
         ("[[allow]]\nmay = ['lock']", "allow 1: who is missing"),
-        ("[[allow]]\nwho = 'a'\nmay = []", "allow 1, who: it is no list of texts, as [\"billing\"]"),
+        ("[[allow]]\nwho = 1\nmay = []", "allow 1, who: it is no list of texts, as [\"billing\"]"),
         ("[[allow]]\nwho = ['']\nmay = []", "allow 1, who: a name has 1 to 256 bytes"),
         ("[[allow]]\nwho = []\nmay = ['write']", "allow 1, may: 'write' is none of lock, read, force, members"),
         ("[[allow]]\nwho = []\nmay = []\nlock = ['x']", "allow 1: 'lock' is not known; did you mean locks?"),

@@ -1,17 +1,23 @@
 """The TLS files of a node: what is wrong with them is named, and new ones are used without a restart."""
 
+import codecs
 import contextlib
 import logging
+import os
 import shutil
 import ssl
+import textwrap
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import rsa
 
 from raftlock.server import certificates
-from raftlock.server.certificates import Certificates
+from raftlock.server.certificates import FIELDS, Certificates
 from raftlock.server.config import ServerConfig
 from raftlock.server.settings import ConfigError
 from raftlock.server.watched_files import LOOK_EVERY_S
@@ -20,6 +26,7 @@ from raftlock.transport.tls import calling
 from tests.pem import Signer
 
 HOST = "127.0.0.1"
+PKCS8 = serialization.PrivateFormat.PKCS8
 
 
 def config(folder: Path, cert: str, key: str, ca: str, client_ca: str = "") -> ServerConfig:
@@ -41,7 +48,7 @@ def test_a_node_without_files_has_no_contexts(tmp_path: Path) -> None:
     [
         ("tls_cert", None, "No such file or directory"),
         ("tls_cert", "words", "it holds no certificate in PEM form"),
-        ("tls_key", "words", "it holds no key in PEM form that needs no password"),
+        ("tls_key", "words", "it holds no key in PEM form"),
         ("tls_key", "another's", "it is not the key of the certificate in"),
         ("tls_ca", "words", "it holds no certificate in PEM form"),
         ("tls_client_ca", "words", "it holds no certificate in PEM form"),
@@ -63,6 +70,78 @@ def test_a_wrong_file_is_named(tmp_path: Path, field: str, holds: str | None, pr
         Certificates(config(tmp_path, *files.values()))
 
     assert caught.value.field == field
+
+
+def indented(pem: bytes) -> bytes:
+    """Return a file as it is copied out of YAML."""
+    return textwrap.indent(pem.decode(), "  ").encode()
+
+
+def encrypted(pem: bytes) -> bytes:
+    """Return a key under a password."""
+    key = serialization.load_pem_private_key(pem, None)
+    encryption = serialization.BestAvailableEncryption(b"password")
+    return key.private_bytes(serialization.Encoding.PEM, PKCS8, encryption)
+
+
+def rsa_key(_: bytes) -> bytes:
+    """Return a key of another type than the certificate's."""
+    key = rsa.generate_private_key(65_537, 2_048)
+    return key.private_bytes(serialization.Encoding.PEM, PKCS8, serialization.NoEncryption())
+
+
+def saved_as(folder: Path, field: str, change: Callable[[bytes], bytes]) -> ServerConfig:
+    """Return the configuration of a node of which one file was changed."""
+    signer = Signer(folder, "s")
+    files = dict(zip(FIELDS, (*signer.sign("node", HOST), signer.ca), strict=False))
+    changed = folder / "changed"
+    changed.write_bytes(change(Path(files[field]).read_bytes()))
+    return config(folder, *(files | {field: str(changed)}).values())
+
+
+@pytest.mark.parametrize("field", FIELDS[:3])
+def test_files_saved_on_windows_are_read(tmp_path: Path, field: str) -> None:
+    """With a byte order mark, CRLF and no last line ending; the expiry of the certificates is known too."""
+    saved = saved_as(
+        tmp_path, field, lambda pem: codecs.BOM_UTF8 + pem.rstrip().replace(b"\n", b"\r\n")
+    )
+
+    assert list(Certificates(saved).ends_s) == ["tls_cert", "tls_ca"]
+
+
+@pytest.mark.parametrize(
+    ("field", "change", "problem"),
+    [
+        ("tls_ca", lambda pem: pem + indented(pem), "must be on a line of its own"),
+        ("tls_cert", lambda pem: pem + indented(pem), "must be on a line of its own"),
+        ("tls_cert", lambda pem: pem.rstrip() + pem, "must be on a line of its own"),
+        ("tls_cert", lambda pem: pem.replace(b"\n", b"\\n"), "line 1: .* a line of its own"),
+        ("tls_cert", lambda pem: pem[:200], "a certificate in it is damaged"),
+        ("tls_cert", lambda pem: pem.replace(b"CATE", b"CATE REQUEST"), "holds no certificate"),
+        ("tls_cert", lambda pem: pem.decode().encode("utf-16"), "holds no certificate .*ASCII"),
+        ("tls_key", indented, "holds no key .*unindented"),
+        ("tls_key", encrypted, "protected by a password"),
+        ("tls_key", rsa_key, "not the key of the certificate"),
+    ],
+)
+def test_a_mangled_file_is_blamed_and_the_cause_named(
+    tmp_path: Path, field: str, change: Callable[[bytes], bytes], problem: str
+) -> None:
+    """No certificate of a bundle is skipped in silence, and the key is not blamed for a damaged certificate."""
+    with pytest.raises(ConfigError, match=problem) as caught:
+        Certificates(saved_as(tmp_path, field, change))
+
+    assert caught.value.field == field
+
+
+def test_a_command_may_get_its_ca_through_a_pipe(tmp_path: Path) -> None:
+    """As with `--tls-ca <(vault read …)`: it can be read only once."""
+    reading, writing = os.pipe()
+    with os.fdopen(reading, "rb"):
+        with os.fdopen(writing, "wb") as pipe:
+            pipe.write(Path(Signer(tmp_path, "s").ca).read_bytes())
+
+        assert len(calling(f"/dev/fd/{reading}").get_ca_certs()) == 1
 
 
 @pytest.mark.parametrize("missing", ["tls_cert", "tls_key", "tls_ca"])
