@@ -50,19 +50,15 @@ class Certificates:
 
     def for_clients(self) -> ssl.SSLContext | None:
         """Return the context of the ports for clients and HTTP."""
-        return self._fresh().for_clients
+        return self._contexts.for_clients
 
     def for_members(self) -> ssl.SSLContext | None:
         """Return the context of the port for members."""
-        return self._fresh().for_members
+        return self._contexts.for_members
 
     def to_members(self) -> ssl.SSLContext | None:
         """Return the context of calls to members."""
-        return self._fresh().to_members
-
-    def _fresh(self) -> Contexts:
-        self.read_again()
-        return self._contexts
+        return self._contexts.to_members
 
     @property
     def reload_failed(self) -> bool:

@@ -219,6 +219,7 @@ def test_a_file_that_goes_as_it_is_read_changes_nothing(
     monkeypatch.setattr(certificates, "called", gone)
     Path(cert).touch()
     now_s[0] += LOOK_EVERY_S
+    made.read_again()
 
     assert made.to_members() is earlier
 
@@ -237,8 +238,10 @@ def test_new_files_are_used_and_bad_ones_are_not(
     with caplog.at_level(logging.INFO):
         for file, other in ((cert, new_cert), (key, new_key)):
             Path(other).replace(file)
+            made.read_again()
             shown.append(names_shown(made, signer))
             now_s[0] += LOOK_EVERY_S
+            made.read_again()
             shown.append(names_shown(made, signer))
 
     assert shown == ["old", "old", "old", "old", "new"]
@@ -257,13 +260,13 @@ def test_a_certificate_that_ends_soon_is_told_once_a_day(
 
     with caplog.at_level(logging.INFO):
         for _ in range(2 * 24 * 60):
-            made.to_members()
+            made.read_again()
             now_s[0] += 60.0
         new = signer.sign("new", HOST)
         for file, other in zip((cert, key), new, strict=True):
             Path(other).replace(file)
         soon = [made.soon()]
-        made.to_members()
+        made.read_again()
         soon.append(made.soon())
 
     told = [(record.event, record.fields.get("days")) for record in caplog.records]  # type: ignore[attr-defined]
