@@ -162,6 +162,11 @@ def _settings(_: Request, rights: Rights, __: Collection[int]) -> str:
     return "" if rights.members else "the access file does not let this client change the settings"
 
 
+def _recovery_wait(_: Request, rights: Rights, __: Collection[int]) -> str:
+    why = "the access file does not let this client shorten the wait after a recovery"
+    return "" if rights.members else why
+
+
 _DENIED: dict[int, Callable[[Request, Rights, Collection[int]], str]] = {
     # These say nothing about any lock.
     int(Op.HELLO): _anybody,
@@ -188,6 +193,7 @@ _DENIED: dict[int, Callable[[Request, Rights, Collection[int]], str]] = {
     int(Op.PROMOTE_MEMBER): _members,
     int(Op.REMOVE_MEMBER): _members,
     int(Op.CHANGE_SETTING): _settings,
+    int(Op.SHORTEN_RECOVERY_WAIT): _recovery_wait,
 }
 """The check of every operation. One that is missing here is denied to everybody."""
 _DENIED_UNNAMED = _DENIED | {

@@ -17,15 +17,16 @@ from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
 from raftlock.server.outbox import Outbox
 from raftlock.server.reads import (
+    ADMIN_COMMANDS,
     Read,
     Reads,
     Renewal,
     RenewItem,
     Waiting,
+    admin_answer,
+    admin_refusal,
     read_answer,
     session_answer,
-    setting_answer,
-    setting_refusal,
 )
 from raftlock.server.renewing import Renewing
 from raftlock.server.routes import Routes
@@ -48,7 +49,6 @@ OF_MEMBERS = frozenset(
 )
 """Requests that rest on consensus and not on the table."""
 _OF_SESSIONS = frozenset({int(Op.KEEP_ALIVE), int(Op.ATTACH)})
-_OF_SETTINGS = frozenset({int(Op.SETTINGS), int(Op.CHANGE_SETTING)})
 _NOT_LEADING = "this node does not lead any more"
 
 
@@ -190,7 +190,7 @@ class Leading:
             self.renewing.admit(table, Renewal(origin, request), receipt_us)
         elif code == Op.KEEP_ALIVE:
             self._keep_alive(table, Read(origin, request, receipt_us))
-        elif code == Op.CHANGE_SETTING and setting_refusal(table, request) is None:
+        elif code in ADMIN_COMMANDS and admin_refusal(table, request) is None:
             self.batcher.add(origin, (request,), pack(request), ordinary=0, plain=False)
         else:
             self.pages += code == Op.LIST
@@ -270,8 +270,8 @@ class Leading:
                 # Only who knows the nonce gets the session's events.
                 self.routes.lead(request[2], read.origin)
             return answer
-        if code in _OF_SETTINGS:
-            return setting_answer(table, request, audit_full=self._audit_full)
+        if code == Op.SETTINGS or code in ADMIN_COMMANDS:
+            return admin_answer(table, request, audit_full=self._audit_full)
         if code == Op.CHECK:
             return table.check(request_id, request[2], request[3])
         if code == Op.LIST:

@@ -122,6 +122,7 @@ NOTHING = Rights(lock=(), read=(), force=(), members=False)
         ((int(Op.MEMBERS), 1), NOTHING, True),
         ((int(Op.CHANGE_SETTING), 1, "s", "v", "r"), ALL._replace(members=False), False),
         ((int(Op.SETTINGS), 1), NOTHING, True),
+        ((int(Op.SHORTEN_RECOVERY_WAIT), 1, 0, "r"), ALL._replace(members=False), False),
     ],
 )
 def test_what_is_about_no_single_name(request_: Any, rights: Rights, *, fine: bool) -> None:
