@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import PORTS, free_ports
+from tests.pem import Signer
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("dev")]
 
@@ -123,3 +124,14 @@ def test_a_port_in_use_ends_it_before_anything_is_made(tmp_path: Path) -> None:
     assert (process.returncode, out) == (1, "")
     assert err.startswith(f"raftlock: 127.0.0.1:{port} is in use")
     assert list(tmp_path.glob("node-*")) == []
+
+
+def test_tls_flags_after_the_command_reach_the_nodes(tmp_path: Path) -> None:
+    """Otherwise `dev` would speak TLS to nodes that speak none, and the cluster would never be ready."""
+    signer = Signer(tmp_path, "members")
+    cert, key = signer.sign("node", "127.0.0.1")
+    flags = ("--tls-ca", signer.ca, "--tls-cert", cert, "--tls-key", key)
+    port = base_port()
+
+    with dev(tmp_path / "data", port, *flags) as process:
+        assert f"http: https://127.0.0.1:{port + 20}" in lines_until(process, "cluster ready")
