@@ -1,6 +1,7 @@
 """The TOML files of a node, read so that whatever is wrong with one is said in words."""
 
 import tomllib
+import unicodedata
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +43,16 @@ def parse(data: bytes, *, where: str) -> dict[str, Any]:
             f"line {number} is not UTF-8 (byte 0x{data[error.start]:02x}); save the file as UTF-8"
         )
         raise ConfigError("config", f"{where}: {problem}") from error
+    except tomllib.TOMLDecodeError as error:
+        raise ConfigError("config", f"{where}: {error}{_culprit(error)}") from error
     except ValueError as error:
-        # Not only TOMLDecodeError: a number of thousands of digits, a date that is none.
+        # A number of thousands of digits, or an impossible date.
         raise ConfigError("config", f"{where}: {error}") from error
+
+
+def _culprit(error: tomllib.TOMLDecodeError) -> str:
+    """Name the character at fault if it is hard to see, as a no-break space or a curly quote is."""
+    found = error.doc[error.pos : error.pos + 1]
+    if found.isascii():
+        return ""
+    return f": found U+{ord(found):04X} {unicodedata.name(found, '')}".rstrip()

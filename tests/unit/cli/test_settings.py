@@ -171,3 +171,11 @@ def test_dev_reads_its_directory_as_a_node_does(
     result = CliRunner().invoke(main, ["dev", f"--data={data}"], env={"HOME": str(tmp_path)})
 
     assert (result.exit_code, says in result.stderr) == (2, True)
+
+
+def test_a_character_that_is_hard_to_see_is_named(tmp_path: Path) -> None:
+    """Text that is copied from a web page has no-break spaces and curly quotes."""
+    path = tmp_path / "a.toml"
+    path.write_text("node_id =\u00a01\n", encoding="utf-8")
+
+    assert "column 10): found U+00A0 NO-BREAK SPACE" in check("--config", str(path))
