@@ -5,15 +5,8 @@
 
 import { setMaxListeners } from "node:events";
 import { Backoff, margin } from "./clock.js";
-import {
-  BadRequest,
-  Forbidden,
-  NotAcquired,
-  OutcomeUnknown,
-  QuotaExceeded,
-  Unavailable,
-} from "./errors.js";
-import { Event, isForbidden, nameOf, Op, State, Status } from "./protocol.js";
+import { BadRequest, NotAcquired, OutcomeUnknown, QuotaExceeded, Unavailable } from "./errors.js";
+import { Event, forbidden, isForbidden, nameOf, Op, State, Status } from "./protocol.js";
 
 /**
  * @typedef {import("./frames.js").Answer} Answer
@@ -203,7 +196,7 @@ export class Acquire {
   /** @param {Answer} answer @returns {Error} */
   #error({ status, field, problem, quota, quota_max, why }) {
     if (status === Status.BAD_REQUEST) return new BadRequest(field, problem);
-    if (isForbidden({ status })) return new Forbidden(why);
+    if (isForbidden({ status })) return forbidden({ status, why });
     if (status === Status.QUOTA_EXCEEDED) {
       return new QuotaExceeded(`${this.wish.name}: ${quota} are limited to ${quota_max}`);
     }

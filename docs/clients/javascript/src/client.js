@@ -4,19 +4,13 @@ import { setMaxListeners } from "node:events";
 import { Acquire } from "./acquire.js";
 import { Clock } from "./clock.js";
 import { Cluster } from "./cluster.js";
-import { overTls } from "./connection.js";
-import {
-  BadRequest,
-  ClientClosed,
-  Forbidden,
-  NotAcquired,
-  OutcomeUnknown,
-  Unavailable,
-} from "./errors.js";
+import { Dialer } from "./dialer.js";
+import { BadRequest, ClientClosed, NotAcquired, OutcomeUnknown, Unavailable } from "./errors.js";
 import { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
 import {
   ACQUIRE_OPTIONS,
+  accessKeyOf,
   CLIENT_OPTIONS,
   CLOSE_OPTIONS,
   checkOptions,
@@ -27,8 +21,9 @@ import {
   GET_OPTIONS,
   LIST_OPTIONS,
   TRY_OPTIONS,
+  tokenOf,
 } from "./options.js";
-import { Event, isForbidden, nameOf, Op, State, Status } from "./protocol.js";
+import { Event, forbidden, isForbidden, nameOf, Op, State, Status } from "./protocol.js";
 import { Renewer } from "./renewer.js";
 import { checkRequest } from "./requests.js";
 import { Session } from "./session.js";
@@ -92,9 +87,11 @@ export class Client {
   constructor(options = {}) {
     checkOptions(options, CLIENT_OPTIONS, "new Client");
     const { endpoints, owner = defaultOwner(), sessionTtl = 10_000, timeout = 5_000 } = options;
-    const { clusterId = null, accessKey = null, tls } = options;
+    const { clusterId = null, tls } = options;
+    const accessKey = accessKeyOf(options.accessKey);
     const { clock = new Clock(), random = Math.random } = options;
-    const connect = options.connect ?? (tls && overTls(tls));
+    const { connect } = options;
+    const dialer = connect ? { connect, addressCount: () => 1 } : new Dialer(tls);
     checkTimeout(timeout);
     checkRequest([Op.HELLO, 1, 1, 1, clusterId, accessKey, owner], {
       cluster_id: "clusterId",
@@ -129,7 +126,7 @@ export class Client {
       name: owner,
       clusterId,
       accessKey,
-      connect,
+      dialer,
       onEvent: (event) => this.#event(event),
       onChange: () => this.#keepAlive(),
     });
@@ -142,6 +139,7 @@ export class Client {
    * @param {string} name @param {AcquireOptions} [options] @returns {Promise<Lock>}
    * @throws {NotAcquired} somebody else holds it, or the wait was in vain; nothing is left behind
    * @throws {Unavailable} no node answered in time; nothing is left behind
+   * @throws {import("./errors.js").Unauthenticated} no node knows the access key
    * @throws {ClientClosed} the client was closed, before or meanwhile
    * @throws {import("./errors.js").OutcomeUnknown} it goes on to be cancelled
    */
@@ -180,6 +178,9 @@ export class Client {
     const stop = () => acquire.stop(signal?.reason);
     signal?.addEventListener("abort", stop);
     if (signal?.aborted) stop();
+    const { rejected } = this.cluster;
+    const reject = () => acquire.stop(rejected.reason);
+    rejected.addEventListener("abort", reject);
     /** @type {Lock | undefined} */
     let lock;
     try {
@@ -188,6 +189,7 @@ export class Client {
       }, this.timeout);
     } finally {
       signal?.removeEventListener("abort", stop);
+      rejected.removeEventListener("abort", reject);
     }
     return /** @type {Lock} */ (/** @type {unknown} */ (lock));
   }
@@ -255,10 +257,10 @@ export class Client {
   /**
    * Is this token the current grant? It is answered linearizably.
    *
-   * @param {string} name @param {number} token @returns {Promise<boolean>}
+   * @param {string} name @param {number | bigint} token @returns {Promise<boolean>}
    */
   async check(name, token) {
-    return (await this.#ask(Op.CHECK, [name, token])).status === Status.OK;
+    return (await this.#ask(Op.CHECK, [name, tokenOf(token)])).status === Status.OK;
   }
 
   /**
@@ -301,14 +303,15 @@ export class Client {
   /**
    * For administrators: end a grant for its holder.
    *
-   * @param {string} name @param {number} token
+   * @param {string} name @param {number | bigint} token
    * @param {{reason: string, now?: boolean}} options now: pass it on at once, while the holder may still act
    * @returns {Promise<boolean>} false: it was over already
    */
   async forceRelease(name, token, options) {
     checkOptions(options, FORCE_OPTIONS, "forceRelease");
     const { reason, now = false } = options;
-    return (await this.#ask(Op.FORCE_RELEASE, [name, token, reason, now])).status === Status.OK;
+    const fields = [name, tokenOf(token), reason, now];
+    return (await this.#ask(Op.FORCE_RELEASE, fields)).status === Status.OK;
   }
 
   /** How the node is that this client is connected to. */
@@ -371,13 +374,11 @@ export class Client {
       .finally(() => {
         this.opening = undefined;
       });
-    const signals = signal ? [signal] : [];
-    const { opening } = this;
-    const within = (/** @type {number} */ ms) => this.clock.within(opening, ms, ...signals);
-    let opened = await within(Math.min(this.timeout, limit - this.clock.now()));
-    // A key that is not known by then is a wrong one: with it there is nothing to wait for.
-    if (!opened && !this.cluster.stranger) opened = await within(limit - this.clock.now());
-    return opened ?? new Unavailable(`no session: ${this.cluster.trouble || "no answer"}`);
+    const { rejected } = this.cluster;
+    const signals = signal ? [signal, rejected] : [rejected];
+    const opened = await this.clock.within(this.opening, limit - this.clock.now(), ...signals);
+    const why = this.cluster.trouble || "no answer";
+    return opened ?? rejected.reason ?? new Unavailable(`no session: ${why}`);
   }
 
   async #open() {
@@ -454,11 +455,15 @@ export class Client {
   async #ask(op, fields, typed = TYPED) {
     if (this.closed) throw new ClientClosed("the client is closed");
     checkRequest([op, 1, ...fields], typed);
-    const { answer } = await this.cluster.ask(op, fields, {
+    const { rejected } = this.cluster;
+    const { answer, attempts } = await this.cluster.ask(op, fields, {
       until: this.clock.now() + this.timeout,
+      signals: [rejected],
     });
+    // One that was sent before may have had its effect.
+    if (rejected.aborted && attempts === 0) throw rejected.reason;
     if (answer?.status === Status.BAD_REQUEST) throw new BadRequest(answer.field, answer.problem);
-    if (answer && isForbidden(answer)) throw new Forbidden(answer.why);
+    if (answer && isForbidden(answer)) throw forbidden(answer);
     if (!answer?.final && this.closed) throw new ClientClosed("the client was closed meanwhile");
     if (!answer?.final)
       throw new Unavailable(

@@ -6,7 +6,8 @@
 import os from "node:os";
 
 const TIMER_STEP_MS = 1_000;
-const SLEEP_MS_MIN = 100;
+const SLEEP_MS_MIN = 80;
+const UPTIME_STEP_MS = 20;
 
 /**
  * What the client counts on losing to clocks that differ in rate ("The client": margin).
@@ -38,10 +39,12 @@ function uptimeMs() {
 /**
  * Milliseconds from an arbitrary start.
  *
- * Node has CLOCK_MONOTONIC, which stands still while the machine sleeps, and the uptime, which does
- * not but is coarse.
- * So the first is read, and set forward by what the second shows to be missing. A sleep shorter
- * than 100 ms is not seen.
+ * On Linux the monotonic clock of Node stands still while the machine sleeps. The uptime does not,
+ * but is coarse. So the first is read, and set forward by what the second shows to be missing. A
+ * sleep shorter than 100 ms is not seen.
+ *
+ * On macOS the uptime has whole seconds, and its steps must not pass for sleep. Nothing is missed
+ * there: the monotonic clock counts sleep itself.
  */
 export class Clock {
   /** @param {{monotonic?: () => number, uptime?: () => number}} [sources] in milliseconds */
@@ -50,13 +53,21 @@ export class Clock {
     this.uptime = uptime;
     this.behind = uptime() - monotonic();
     this.slept = 0;
+    /** The uptime's resolution: whole seconds, until it shows a fraction of one. */
+    this.step = 1_000;
   }
 
   now() {
+    // In this order a stall between the two readings does not pass for sleep.
+    const uptime = this.uptime();
     const monotonic = this.monotonic();
-    const missing = this.uptime() - monotonic - this.behind - this.slept;
-    // Rounded up by the uptime's resolution: after a sleep a lease is rather believed to be older.
-    if (missing > SLEEP_MS_MIN) this.slept += missing + 20;
+    if (uptime % 1_000 > 0) this.step = UPTIME_STEP_MS;
+    const missing = uptime - monotonic - this.behind;
+    if (missing > SLEEP_MS_MIN + this.step) {
+      // Rounded up: after a sleep a lease is rather believed to be older.
+      this.slept += missing + this.step;
+      this.behind += missing;
+    }
     return monotonic + this.slept;
   }
 

@@ -5,8 +5,9 @@
 
 import { setMaxListeners } from "node:events";
 import { Backoff } from "./clock.js";
-import { Connection, parseAddress } from "./connection.js";
-import { BadRequest, Forbidden, RaftlockError } from "./errors.js";
+import { Connection } from "./connection.js";
+import { parseAddress } from "./dialer.js";
+import { BadRequest, RaftlockError, Unauthenticated } from "./errors.js";
 import { Op, Status } from "./protocol.js";
 
 const ANSWER_MS = 2_000;
@@ -44,6 +45,13 @@ const REFUSED_AGAIN = new Set([
 const isUnattached = (answer) =>
   answer?.status === Status.BAD_REQUEST && !answer.final && answer.field === "session";
 
+/** An AbortController whose signal any number of calls may listen to. */
+function sharedController() {
+  const controller = new AbortController();
+  setMaxListeners(0, controller.signal);
+  return controller;
+}
+
 export class Cluster {
   /**
    * @param {object} options
@@ -53,13 +61,13 @@ export class Cluster {
    * @param {string} options.name
    * @param {string | null} options.clusterId
    * @param {string | null} options.accessKey
-   * @param {(address: string) => import("node:stream").Duplex} [options.connect]
+   * @param {Pick<import("./dialer.js").Dialer, "connect" | "addressCount">} options.dialer
    * @param {(event: import("./frames.js").ServerEvent) => void} options.onEvent
    * @param {() => void} options.onChange the connection is a new one, or was lost
    */
   constructor(options) {
     const { endpoints, clock, random, name, clusterId, accessKey } = options;
-    const { connect, onEvent, onChange } = options;
+    const { dialer, onEvent, onChange } = options;
     if (endpoints.length === 0)
       throw new BadRequest("endpoints", "at least one host:port is needed");
     endpoints.forEach(parseAddress);
@@ -69,11 +77,10 @@ export class Cluster {
     this.name = name;
     this.clusterId = clusterId;
     this.accessKey = accessKey;
-    this.connect = connect;
+    this.dialer = dialer;
     this.onEvent = onEvent;
     this.onChange = onChange;
-    this.closing = new AbortController();
-    setMaxListeners(0, this.closing.signal);
+    this.closing = sharedController();
     this.turn = Math.floor(random() * endpoints.length);
     /** @type {Map<number, string>} */
     this.nodes = new Map();
@@ -96,8 +103,15 @@ export class Cluster {
     this.movePause = MOVE_MS_MIN;
     /** The last reason why a node could not be used, for people. */
     this.trouble = "";
-    /** Whether a node does not know the access key, and none was found since that does. */
-    this.stranger = false;
+    this.rejecting = sharedController();
+  }
+
+  /**
+   * Aborts, with Unauthenticated as its reason, when the nodes next reject the access key. The client
+   * goes on connecting, since the key may become valid: after that this is another signal.
+   */
+  get rejected() {
+    return this.rejecting.signal;
   }
 
   get closed() {
@@ -219,17 +233,34 @@ export class Cluster {
   async #connect() {
     const early = this.dialAt - this.clock.now();
     if (early > 0) await this.clock.sleep(early, this.closing.signal);
+    /** @type {Unauthenticated | undefined} */
+    let rejection;
+    let failed = 0;
     while (!this.closed) {
       const addresses = [...new Set([...this.endpoints, ...this.nodes.values()])];
       this.turn = (this.turn + 1) % addresses.length;
-      const connection = await this.#dial(addresses[this.turn]);
-      if (connection) return this.#use(connection);
+      const dialed = await this.#dial(addresses[this.turn]);
+      if (dialed instanceof Connection) return this.#use(dialed);
+      rejection = dialed ?? rejection;
+      if (rejection) {
+        // Every address is tried first: the access file of one node may lag behind.
+        failed += 1;
+        const count = addresses.reduce((sum, each) => sum + this.dialer.addressCount(each), 0);
+        if (failed === count || (failed > count && dialed)) this.#reject(rejection);
+      }
       await this.clock.sleep(this.pauses.next(), this.closing.signal);
     }
     return undefined;
   }
 
-  /** @param {string} address @returns {Promise<Connection | undefined>} */
+  /** @param {Unauthenticated} error */
+  #reject(error) {
+    const { rejecting } = this;
+    this.rejecting = sharedController();
+    rejecting.abort(error);
+  }
+
+  /** @param {string} address @returns {Promise<Connection | Unauthenticated | undefined>} */
   async #dial(address) {
     const listener = {
       onEvent: this.onEvent,
@@ -244,7 +275,7 @@ export class Cluster {
     };
     let connection;
     try {
-      connection = new Connection(address, this.clock, listener, this.connect);
+      connection = new Connection(address, this.clock, listener, (to) => this.dialer.connect(to));
     } catch (error) {
       // The caller's own `connect` threw. Nobody waits here who could catch it: the process would end.
       this.trouble = `${address}: ${/** @type {Error} */ (error).message}`;
@@ -254,13 +285,11 @@ export class Cluster {
     try {
       const { clusterId, accessKey, name } = this;
       await connection.hello({ clusterId, accessKey, name, ms: ANSWER_MS });
-      this.stranger = false;
       return this.closed ? undefined : connection;
     } catch (error) {
       if (!(error instanceof RaftlockError)) throw error;
       this.trouble = error.message;
-      this.stranger ||= !this.current && error instanceof Forbidden;
-      return undefined;
+      return error instanceof Unauthenticated ? error : undefined;
     }
   }
 
@@ -310,7 +339,8 @@ export class Cluster {
     // An address that cannot be reached from here is tried more and more rarely; the follower
     // passes requests on.
     this.moveAt = now + this.movePause;
-    this.#dial(address).then((connection) => {
+    this.#dial(address).then((dialed) => {
+      const connection = dialed instanceof Connection ? dialed : undefined;
       this.movePause = connection ? MOVE_MS_MIN : Math.min(this.movePause * 2, MOVE_MS_MAX);
       if (connection && from === this.current) this.#use(connection);
       else connection?.close("another node is used");

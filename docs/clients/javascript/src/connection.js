@@ -3,9 +3,8 @@
  * node.
  */
 
-import net from "node:net";
-import tls from "node:tls";
-import { BadRequest, Forbidden, ProtocolError, RaftlockError } from "./errors.js";
+import { Dialer } from "./dialer.js";
+import { ProtocolError, RaftlockError, Unauthenticated } from "./errors.js";
 import { decodeFrame, encodeFrames, FrameReader, namedAnswer, namedEvent } from "./frames.js";
 import { Event, Limits, Op, Status, VERSION } from "./protocol.js";
 import { checkRequest } from "./requests.js";
@@ -20,54 +19,12 @@ import { checkRequest } from "./requests.js";
  * @property {(connection: Connection) => void} onClose
  */
 
-/** @param {string} address `host:port`, or `[v6]:port` */
-export function parseAddress(address) {
-  const match = /^(?:\[([^\]]+)\]|([^:/\s]+)):(\d{1,5})$/.exec(address);
-  const port = Number(match?.[3]);
-  if (!match || port < 1 || port > 65_535) {
-    throw new BadRequest(
-      "endpoints",
-      `${JSON.stringify(address)} is not host:port, as in 10.0.0.1:7401;` +
-        " it is written without http://, and with the client port (7401 by default)",
-    );
-  }
-  return { host: match[1] ?? match[2], port };
-}
-
-/** @param {string} address */
-const overTcp = (address) => net.connect({ ...parseAddress(address), noDelay: true });
-
-/**
- * How to connect where the nodes speak TLS.
- *
- * @param {import("node:tls").ConnectionOptions} options their `ca`; `cert` and `key` where clients must show one
- * @throws {BadRequest} for a certificate or a key that is none
- */
-export function overTls(options) {
-  const secureContext = secureContextOf(options);
-  return (/** @type {string} */ address) =>
-    tls.connect({ ...options, secureContext, ...parseAddress(address) }).setNoDelay();
-}
-
-/**
- * Read certificates and key once, before anything connects: there nobody would catch what is wrong with them.
- *
- * @param {import("node:tls").ConnectionOptions} options
- */
-function secureContextOf(options) {
-  try {
-    return options.secureContext ?? tls.createSecureContext(options);
-  } catch (error) {
-    throw new BadRequest("tls", /** @type {Error} */ (error).message);
-  }
-}
-
 export class Connection {
   /**
    * @param {string} address @param {import("./clock.js").Clock} clock @param {Listener} listener
    * @param {(address: string) => import("node:stream").Duplex} [connect]
    */
-  constructor(address, clock, listener, connect = overTcp) {
+  constructor(address, clock, listener, connect = (to) => new Dialer().connect(to)) {
     this.address = address;
     this.clock = clock;
     this.listener = listener;
@@ -104,7 +61,7 @@ export class Connection {
    * Say HELLO, and learn the version, the cluster and its nodes.
    *
    * @param {{clusterId: string | null, accessKey?: string | null, name: string, ms: number}} how
-   * @throws {RaftlockError} if this node does not serve; the connection is closed then. Forbidden: it does not know the access key
+   * @throws {RaftlockError} if this node does not serve; the connection is closed then. Unauthenticated: it does not know the access key
    */
   async hello({ clusterId, accessKey = null, name, ms }) {
     const fields = [VERSION, VERSION, clusterId, accessKey, name];
@@ -124,7 +81,7 @@ export class Connection {
     } else {
       this.close(answer?.problem ?? answer?.why ?? "no answer to HELLO");
     }
-    const Kind = answer?.status === Status.UNAUTHENTICATED ? Forbidden : RaftlockError;
+    const Kind = answer?.status === Status.UNAUTHENTICATED ? Unauthenticated : RaftlockError;
     throw new Kind(`${this.address}: ${this.why}`);
   }
 

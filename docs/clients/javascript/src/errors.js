@@ -75,3 +75,6 @@ export class QuotaExceeded extends RaftlockError {}
 
 /** It belongs to another principal, the nonce is not the session's, or the access file does not allow it. */
 export class Forbidden extends RaftlockError {}
+
+/** The nodes do not know the access key, or the request needs one and none was given. */
+export class Unauthenticated extends Forbidden {}

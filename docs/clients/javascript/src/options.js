@@ -49,7 +49,7 @@ export function checkTimeout(timeout) {
 }
 
 /**
- * Addresses as a list.
+ * The distinct addresses in a string, or in several. Commas or white space separate them.
  *
  * @param {string[] | string | undefined} endpoints
  * @returns {string[]}
@@ -59,13 +59,21 @@ export function endpointList(endpoints) {
   const others =
     process.env.RAFTLOCK_ENDPOINTS || "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
   const given = endpoints ?? others;
-  if (typeof given === "string") {
-    const parts = given.split(",").map((each) => each.trim());
-    return parts.filter((each) => each !== "");
-  }
-  if (!Array.isArray(given))
+  if (typeof given !== "string" && !Array.isArray(given))
     throw new BadRequest("endpoints", `${given} is neither a list of host:port nor such a string`);
-  return given;
+  const split = (/** @type {string} */ each) =>
+    typeof each === "string" ? (each.match(/[^\s,]+/g) ?? []) : [each];
+  return [...new Set([given].flat().flatMap(split))];
+}
+
+/** An access key without what a file adds around it: a line end, a byte order mark. @param {string} [key] */
+export function accessKeyOf(key) {
+  return typeof key === "string" ? key.trim() : (key ?? null);
+}
+
+/** A token as a number: database drivers return a BIGINT column as a bigint. @param {number | bigint} token */
+export function tokenOf(token) {
+  return typeof token === "bigint" ? Number(token) : token;
 }
 
 /** `user@host:pid`, as the command line and the Python client are called. */

@@ -4,6 +4,8 @@
  * events. It knows neither bytes nor connections.
  */
 
+import { Forbidden, Unauthenticated } from "./errors.js";
+
 export const VERSION = 1;
 
 /** Request codes ("Requests"). */
@@ -234,6 +236,15 @@ export function answerFields(op, status) {
  */
 export function isForbidden({ status }) {
   return status === Status.FORBIDDEN || status === Status.UNAUTHENTICATED;
+}
+
+/**
+ * The error for such an answer.
+ *
+ * @param {{status: number, why?: string}} answer
+ */
+export function forbidden({ status, why = "" }) {
+  return status === Status.UNAUTHENTICATED ? new Unauthenticated(why) : new Forbidden(why);
 }
 
 /**

@@ -2,8 +2,8 @@
 
 import { randomBytes } from "node:crypto";
 import { Backoff, margin, renewalAt } from "./clock.js";
-import { BadRequest, Forbidden, QuotaExceeded, Unavailable } from "./errors.js";
-import { Event, isForbidden, Limits, Op, State, Status } from "./protocol.js";
+import { BadRequest, QuotaExceeded, Unavailable } from "./errors.js";
+import { Event, forbidden, isForbidden, Limits, Op, State, Status } from "./protocol.js";
 
 const BY_SESSION = 2;
 
@@ -74,7 +74,7 @@ export class Session {
       throw new QuotaExceeded(`no session: ${answer.quota} are limited to ${answer.quota_max}`);
     }
     if (answer?.status === Status.BAD_REQUEST) throw new BadRequest(answer.field, answer.problem);
-    if (answer && isForbidden(answer)) throw new Forbidden(answer.why);
+    if (answer && isForbidden(answer)) throw forbidden(answer);
     throw new Unavailable(`no session: ${cluster.trouble || "no answer"}`);
   }
 

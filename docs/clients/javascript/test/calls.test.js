@@ -1,13 +1,15 @@
 /** What a caller is told: of a lock that it lost, of a value that is not allowed, of a client that is closed. */
 
 import assert from "node:assert/strict";
+import dns from "node:dns";
+import { once } from "node:events";
 import net from "node:net";
 import os from "node:os";
 import { test } from "node:test";
 import { BadRequest, Client, ClientClosed, LockLost, Unavailable } from "../src/index.js";
 import { endpointList } from "../src/options.js";
 import { Op, Status } from "../src/protocol.js";
-import { ruled, settle, settled } from "./fake.js";
+import { FakeNode, ruled, settle, settled } from "./fake.js";
 
 for (const ttl of [0, 30_000]) {
   ruled(`work under a lock with ttl ${ttl} whose client is closed ends with LockLost`, async (it) => {
@@ -333,4 +335,46 @@ test("an HTTP port is called none of a client", async () => {
 
   assert.ok(error instanceof Unavailable);
   assert.match(error.message, new RegExp(`${address}: this is not a raftlock client port`));
+});
+
+test("endpoints are read as people write them", () => {
+  const written = ["\ufeffa:1\r\n[::1]:2\r\n", "a:1 [::1]:2,a:1,", ["a:1", " [::1]:2", ""]];
+
+  for (const given of written) assert.deepEqual(endpointList(given), ["a:1", "[::1]:2"]);
+  assert.throws(() => new Client({ endpoints: "::1:7401" }), /in brackets/);
+  assert.throws(() => new Client({ endpoints: "ann@h:7401" }), /is not host:port/);
+});
+
+test("a key may be the text of its file, and a token a bigint", async () => {
+  const node = new FakeNode();
+  node.script[Op.HELLO] = () => [Status.OK, true, 1, "fake", 1, [[1, "fake:1"]], {}];
+  node.script[Op.CHECK] = () => [Status.OK, true, 1];
+  const accessKey = "\ufeffraftlock_abc\r\n";
+  await using client = new Client({ endpoints: "fake:1", accessKey, connect: () => node.connect() });
+  await client.check("x", 1_800_000_000_000_001n);
+
+  assert.equal(node.asked(Op.HELLO)[0][3], "raftlock_abc");
+  assert.deepEqual(node.asked(Op.CHECK), [["x", 1_800_000_000_000_001]]);
+});
+
+test("the name of a CA file in place of its contents is refused at once", () => {
+  assert.throws(() => new Client({ tls: { ca: "ca.pem" } }), /contents of a PEM file/);
+});
+
+test("a frozen node at the first address of a name does not hide the next", async (t) => {
+  const node = new FakeNode();
+  await using live = net.createServer((socket) => {
+    socket.on("error", () => {});
+    socket.pipe(node.connect()).pipe(socket);
+  });
+  await once(live.listen(0, "127.0.0.1"), "listening");
+  const { port } = live.address();
+  await using frozen = net.createServer((socket) => socket.on("error", () => {}).resume());
+  await once(frozen.listen(port, "127.0.0.2"), "listening");
+  const found = ["127.0.0.2", "127.0.0.1"].map((address) => ({ address, family: 4 }));
+  t.mock.method(dns, "lookup", (_host, _options, done) => process.nextTick(done, null, found));
+  node.leaderId = 0;
+  await using client = new Client({ endpoints: `locks.test:${port}`, timeout: 30_000 });
+
+  assert.equal(await client.get("x"), null);
 });

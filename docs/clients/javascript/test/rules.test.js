@@ -274,19 +274,60 @@ ruled("what the access file does not allow is Forbidden, at once", async (it) =>
     [
       ["Forbidden", "not for you"],
       ["Forbidden", "not for you"],
-      ["Forbidden", "who are you"],
+      ["Unauthenticated", "who are you"],
     ],
   );
   assert.equal(node.asked(Op.ACQUIRE).length, 1);
 });
 
-ruled("who shows a wrong access key does not wait for a lock", async ({ node, clock, client }) => {
+ruled("a wrong access key is an authentication error, at once", async ({ node, clock, client }) => {
   node.script[Op.HELLO] = () => [Status.UNAUTHENTICATED, false, "who is that"];
-  const error = await settled(clock, client.acquire("x", { wait: 3_600_000 }));
+  const errors = [
+    await settled(clock, client.acquire("x", { wait: 3_600_000 })),
+    await settled(clock, client.get("x")),
+  ];
+  const took = clock.now();
+  delete node.script[Op.HELLO];
+
+  for (const error of errors) assert.match(String(error), /^Unauthenticated: .*who is that/);
+  assert.ok(took < 100, String(took));
+  assert.deepEqual(await settled(clock, client.list().next()), { done: true, value: undefined });
+});
+
+/** A client of these nodes in memory, which tries the first endpoint first. */
+function clientOf(nodes, endpoints, clock) {
+  const connect = (address) => nodes[address].connect();
+  return new Client({ endpoints, clock, random: () => 0.99, connect });
+}
+
+test("a key that one node does not know yet is no error", async () => {
+  const [behind, current, clock] = [new FakeNode(), new FakeNode(), new FakeClock()];
+  behind.script[Op.HELLO] = () => [Status.UNAUTHENTICATED, false, "who is that"];
+  const client = clientOf({ "behind:1": behind, "fake:1": current }, "behind:1,fake:1", clock);
+  const page = await settled(clock, client.list().next());
+  client.cluster.close("the test is over");
+
+  assert.deepEqual([behind.asked(Op.HELLO).length, page.done], [1, true]);
+});
+
+test("a learnt address does not lead into another cluster", async () => {
+  const [copy, original, clock] = [new FakeNode(), new FakeNode(), new FakeClock()];
+  const hello = (id) => (_min, _max, wanted) =>
+    [null, id].includes(wanted)
+      ? [OK, true, 1, id, 1, [[1, "original:1"]], {}]
+      : [Status.BAD_REQUEST, false, "cluster_id", "another cluster"];
+  copy.script[Op.HELLO] = hello("restored");
+  original.script[Op.HELLO] = hello("production");
+  const nodes = { "copy:1": copy, "original:1": original };
+  const client = clientOf(nodes, "copy:1", clock);
+  await settled(clock, client.get("x"));
+  delete nodes["copy:1"];
+  copy.drop();
+  const error = await settled(clock, client.get("x"), 100);
+  client.cluster.close("the test is over");
 
   assert.ok(error instanceof Unavailable, String(error));
-  assert.match(error.message, /who is that/);
-  assert.ok(clock.now() < 2 * client.timeout, String(clock.now()));
+  assert.deepEqual([...new Set(original.requests.map(([op]) => op))], [Op.HELLO]);
 });
 
 ruled(
@@ -693,4 +734,26 @@ test("the clock goes on while the machine sleeps", () => {
 
   assert.ok(elapsed >= 60_001 && elapsed < 60_050, String(elapsed));
   assert.equal(clock.now() - before, elapsed + 10);
+});
+
+test("an uptime in whole seconds, as on macOS, does not make the clock jump", () => {
+  let at = 90_990;
+  const clock = new Clock({ monotonic: () => at, uptime: () => at - (at % 1_000) });
+  const steps = new Set();
+  for (let before = clock.now(); at < 95_000; before = clock.now()) {
+    at += 10;
+    steps.add(clock.now() - before);
+  }
+
+  assert.deepEqual([...steps], [10]);
+});
+
+test("sleeps that only an uptime in whole seconds shows are never counted too short", () => {
+  let at = 90_000;
+  const clock = new Clock({ monotonic: () => 0, uptime: () => at - (at % 1_000) });
+  for (const slept of [60_999, 2_500, 2_001]) {
+    const before = clock.now();
+    at += slept;
+    assert.ok(clock.now() - before >= slept);
+  }
 });
