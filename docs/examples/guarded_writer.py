@@ -12,6 +12,14 @@ from raftlock.client import Client, StaleToken
 
 ENDPOINTS = os.environ.get("RAFTLOCK_ENDPOINTS", "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403")
 
+# BIGINT: tokens are about 1.8e15, and INT has 32 bits in most databases.
+SCHEMA = "CREATE TABLE account (name TEXT PRIMARY KEY, balance BIGINT, token BIGINT NOT NULL)"
+WRITE = """
+    INSERT INTO account (name, balance, token) VALUES (:name, :balance, :token)
+    ON CONFLICT (name) DO UPDATE SET balance = excluded.balance, token = excluded.token
+    WHERE account.token <= excluded.token
+"""
+
 
 def write(database: sqlite3.Connection, account: str, balance: int, token: int) -> None:
     """Write under a fencing token. Raise StaleToken if a larger one has written before.
@@ -19,14 +27,10 @@ def write(database: sqlite3.Connection, account: str, balance: int, token: int) 
     The largest token lives in the row that it guards, and is compared in the transaction that writes.
     """
     with database:
-        changed = database.execute(
-            "INSERT INTO account (name, balance, token) VALUES (?1, ?2, ?3)"
-            " ON CONFLICT (name) DO UPDATE SET balance = ?2, token = ?3 WHERE token <= ?3",
-            (account, balance, token),
-        ).rowcount
-        if not changed:
+        values = {"name": account, "balance": balance, "token": token}
+        if not database.execute(WRITE, values).rowcount:
             (highest,) = database.execute(
-                "SELECT token FROM account WHERE name = ?1", (account,)
+                "SELECT token FROM account WHERE name = :name", values
             ).fetchone()
             raise StaleToken(account, token, highest)
 
@@ -34,7 +38,7 @@ def write(database: sqlite3.Connection, account: str, balance: int, token: int) 
 def main() -> None:
     """Let one writer sleep over its lease, and another one write meanwhile."""
     with closing(sqlite3.connect(":memory:")) as database, Client(ENDPOINTS.split(",")) as client:
-        database.execute("CREATE TABLE account (name TEXT PRIMARY KEY, balance INT, token INT)")
+        database.execute(SCHEMA)
         # Not renewed, and not looked at again: as a process that is frozen between looking and writing.
         frozen = client.acquire("account:alice", ttl=0.5, renew=False)
         assert frozen is not None
