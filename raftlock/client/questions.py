@@ -217,3 +217,16 @@ class Questions(ABC):
         arguments.reason(reason)
         text = str(arguments.plain(value))
         await self._request(lambda i: (int(Op.CHANGE_SETTING), i, setting, text, reason))
+
+    async def shorten_recovery_wait(self, remaining: float, *, reason: str) -> float:
+        """End the wait after `raftlock recover` within `remaining` seconds. Return the seconds that are left of it.
+
+        It never lengthens the wait. It is safe only if every lock and session of the old cluster is over by then.
+        Raise ChangeRefused while a member's build does not support it.
+        """
+        remaining_ms = arguments.milliseconds("remaining", remaining, 0, limits.TTL_MS_MAX)
+        arguments.reason(reason)
+        answer = await self._request(
+            lambda i: (int(Op.SHORTEN_RECOVERY_WAIT), i, remaining_ms, reason)
+        )
+        return float(answer[3] / 1_000)

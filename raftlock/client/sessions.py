@@ -109,7 +109,7 @@ class Sessions:
                 return True
             if answer[1] != Status.OK:
                 # One that may not open any has none to miss: what an earlier attempt opened runs out.
-                over = answer[2] or answer[1] in NOT_ALLOWED
+                over = answer[2] or answer[1] in NOT_ALLOWED or answer[1] == Status.QUOTA_EXCEEDED
                 if over:
                     self.current = None
                     self._refused(refusal(Status(answer[1]), tuple(answer[3:])))

@@ -381,6 +381,14 @@ class Client:
         """
         self._ask(lambda client: client.change_setting(setting, value, reason=reason))
 
+    def shorten_recovery_wait(self, remaining: float, *, reason: str) -> float:
+        """End the wait after `raftlock recover` within `remaining` seconds. Return the seconds that are left of it.
+
+        It never lengthens the wait. It is safe only if every lock and session of the old cluster is over by then.
+        Raise ChangeRefused while a member's build does not support it.
+        """
+        return self._ask(lambda client: client.shorten_recovery_wait(remaining, reason=reason))
+
     def _ask[Value](self, ask: Callable[[AsyncClient], Coroutine[Any, Any, Value]]) -> Value:
         engine = self._running()
         return engine.run(lambda: ask(engine.client))

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from raftlock.client import OutcomeUnknown, Unauthenticated, Unavailable
+from raftlock.client import OutcomeUnknown, QuotaExceeded, Unauthenticated, Unavailable
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FarNode, client_of
@@ -207,3 +207,18 @@ def test_a_waiter_whose_key_is_revoked_is_told_at_once() -> None:
 
     run(main)
     assert Op.CANCEL in node.asked
+
+
+def test_a_full_table_refuses_a_session_at_once_and_not_for_good() -> None:
+    """The refusal is not final, but repeating it within one call would only hide the cause."""
+    node = FarNode(0.001)
+    node.refuses_sessions = (int(Status.QUOTA_EXCEEDED), False, "table_size", 1 << 30)
+
+    async def main() -> bool:
+        async with client_of(node) as client:
+            with pytest.raises(QuotaExceeded, match="table_size"):
+                await asyncio.wait_for(client.acquire("r"), 1)
+            node.refuses_sessions = ()
+            return await client.acquire("r") is not None
+
+    assert run(main)

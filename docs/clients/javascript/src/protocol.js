@@ -32,6 +32,7 @@ export const Op = Object.freeze({
   AUDIT_READ: 20,
   SETTINGS: 21,
   CHANGE_SETTING: 22,
+  SHORTEN_RECOVERY_WAIT: 23,
 });
 
 /** Element 1 of an answer ("Statuses"). */
@@ -175,6 +176,7 @@ const ANSWERS = {
     [REFUSED]: ["cause", "why"],
   },
   [Op.SETTINGS]: { [OK]: ["values"] },
+  [Op.SHORTEN_RECOVERY_WAIT]: { [OK]: ["refuses_ms"], [REFUSED]: ["cause", "why"] },
   [Op.CHANGE_SETTING]: { [OK]: [], [REFUSED]: ["cause", "why"] },
 };
 

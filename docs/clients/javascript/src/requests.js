@@ -213,6 +213,10 @@ const TABLES = {
     ["value", text(1, Limits.SETTING_SIZE_MAX)],
     ["reason", reason],
   ],
+  [Op.SHORTEN_RECOVERY_WAIT]: [
+    ["remaining_ms", int(0, Limits.TTL_MS_MAX)],
+    ["reason", reason],
+  ],
 };
 
 /**
