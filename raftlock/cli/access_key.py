@@ -29,11 +29,8 @@ def access_key() -> str | None:
         raise click.UsageError(f"{where}: it holds no access key: save it as UTF-8") from error
 
 
-def _checked(text: str, where: str) -> str:
-    # A variable that was filled from a file keeps that file's byte order mark and line ending too.
-    key = text.removeprefix("\ufeff").strip()
+def _checked(text: str, where: str) -> str | None:
     try:
-        arguments.access_key(key)
+        return arguments.access_key(text)
     except ValueError as error:
         raise click.UsageError(f"{where}: it holds no access key") from error
-    return key

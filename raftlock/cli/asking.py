@@ -22,12 +22,14 @@ from raftlock.cli.connection_flags import Inherited, credential_options, help_of
 from raftlock.cli.progress import Progress
 from raftlock.cli.signals import Stopped
 from raftlock.cli.tls import tls
-from raftlock.cli.trouble import hint
+from raftlock.cli.trouble import KEY_HINT, hint
 from raftlock.client import (
     AsyncClient,
     BadRequest,
     OutcomeUnknown,
+    Overloaded,
     RaftlockError,
+    Unauthenticated,
     Unavailable,
     arguments,
 )
@@ -90,7 +92,9 @@ def run[Value](main: Coroutine[Any, Any, Value], progress: Progress | None = Non
             return asyncio.run(main)
     except (BadRequest, ValueError) as error:
         fail(str(error), EXIT_USAGE)
-    except (Unavailable, OutcomeUnknown) as error:
+    except Unauthenticated as error:
+        fail(f"authentication failed: {error} ({KEY_HINT})", status="UNAUTHENTICATED")
+    except (Unavailable, OutcomeUnknown, Overloaded) as error:
         fail(f"{error} ({hint(str(error))})", EXIT_UNAVAILABLE)
     except RaftlockError as error:
         fail(str(error))

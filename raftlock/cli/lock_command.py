@@ -10,7 +10,7 @@ from click.shell_completion import CompletionItem
 from raftlock.cli.asking import connect, endpoints_option, run
 from raftlock.cli.common import die_of, fail, json_option, warn
 from raftlock.cli.job import PASSED_ON, grace_s, run_job
-from raftlock.cli.locks import acquiring_options, refuse, wait_for
+from raftlock.cli.locks import acquiring_options, new_name, refuse, wait_for
 from raftlock.cli.signals import on_signal, unless_stopped
 from raftlock.cli.supervisor import Outcome
 from raftlock.client import AcquireResult, Lock
@@ -42,7 +42,7 @@ def _files(context: click.Context, param: click.Parameter, incomplete: str) -> l
 
 
 @click.command(name="lock", cls=LockCommand)
-@click.argument("name")
+@click.argument("name", callback=new_name)
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, shell_complete=_files)
 @acquiring_options
 @json_option
@@ -70,7 +70,7 @@ def lock(
 
     \b
     Example: raftlock lock nightly --ttl 30s --wait 5m -- ./backup.sh --full
-    Exit codes: COMMAND's; 75 not acquired in time; 70 lost while it ran;
+    Exit codes: COMMAND's; 75 somebody else has it; 70 lost while it ran;
     69 the cluster cannot grant locks now; 126, 127 COMMAND cannot be run.
     """
     del as_json  # What fails looks for it by itself.

@@ -2,8 +2,10 @@
 
 import asyncio
 import errno
+import math
 import sys
 from collections.abc import Callable
+from datetime import timedelta
 from typing import Any, NoReturn
 
 import click
@@ -14,6 +16,7 @@ from raftlock.cli.common import (
     EXIT_NOT_ACQUIRED,
     EXIT_NOT_HELD,
     EXIT_PIPE_CLOSED,
+    EXIT_UNAVAILABLE,
     TTL,
     WAIT,
     Token,
@@ -21,14 +24,32 @@ from raftlock.cli.common import (
     fail,
     json_option,
     printable,
+    warn,
 )
 from raftlock.cli.progress import Progress
 from raftlock.cli.signals import unless_stopped
-from raftlock.client import AcquireResult, AsyncClient, Lock, RaftlockError, arguments
+from raftlock.client import AcquireResult, AsyncClient, Lock, RaftlockError, Unavailable
+from raftlock.client.acquiring import check_taken
 from raftlock.client.owners import default_owner
 from raftlock_wire.status import Status
 
 LOOK_AFTER_S = 1.0
+_OVERLOADS = {
+    "queue": "the cluster is overloaded",
+    "disk": "the leader's disk is full (see `raftlock status`)",
+    "audit": "the audit log is full (see `raftlock status`)",
+}
+
+
+def new_name(context: click.Context, param: click.Parameter, name: str) -> str:
+    """Refuse a name with the invisible traces of a Windows text file. It would not exclude the lock that it looks like."""
+    if name.endswith(("\r", "\r\n")):
+        problem = "ends with a carriage return: convert the file it came from to Unix line endings"
+    elif name.startswith("\ufeff"):
+        problem = "begins with a byte order mark: save the file it came from without one"
+    else:
+        return name
+    raise click.BadParameter(f"{name!r} {problem}", context, param)
 
 
 def _pairs(
@@ -120,15 +141,19 @@ async def _who_is_in_the_way(client: AsyncClient, name: str, progress: Progress)
 
 
 def refuse(name: str, result: AcquireResult, wait: float) -> NoReturn:
-    """Say who holds the lock, and that it was waited for, and end."""
-    held = f"{name!r} is held by {result.holder!r} (token {result.holder_token})"
-    if wait and result.status is Status.TIMEOUT:
-        held += f"; waited {wait:g} s for it"
-    why = result.why and f", the last attempt {result.why}"
+    """Say why a lock was not acquired, and exit. 75 means that somebody else has it: cron wrappers skip that silently."""
+    if why := _why_unavailable(result):
+        code, message = EXIT_UNAVAILABLE, f"{name!r} was not acquired: {why}"
+    else:
+        code, message = EXIT_NOT_ACQUIRED, f"{name!r} is held by somebody else"
+        if result.holder_token:
+            message = f"{name!r} is held by {result.holder!r} (token {result.holder_token})"
+        if wait and result.status is Status.TIMEOUT:
+            message += f"; waited {wait:g} s for it"
     fail(
-        held if result.holder_token else f"{name!r} was not acquired: {result.status.name}{why}",
-        EXIT_NOT_ACQUIRED,
-        status=result.status.name,
+        message,
+        code,
+        status="UNAVAILABLE" if why else result.status.name,
         resource=name,
         token=None,
         holder=result.holder,
@@ -136,8 +161,21 @@ def refuse(name: str, result: AcquireResult, wait: float) -> NoReturn:
     )
 
 
+def _why_unavailable(result: AcquireResult) -> str:
+    """Return why the cluster granted nothing, or "" if the reason is another holder."""
+    if result.overloaded == "restore":
+        # Whatever holder the table shows is from before the recovery.
+        left = timedelta(seconds=math.ceil(result.retry_after))
+        return f"the cluster is in its wait after `raftlock recover`, and grants no lock for another {left}"
+    try:
+        check_taken(result)
+    except Unavailable as error:
+        return _OVERLOADS.get(result.overloaded, str(error))
+    return ""
+
+
 @click.command()
-@click.argument("name")
+@click.argument("name", callback=new_name)
 @acquiring_options
 @json_option
 @endpoints_option
@@ -156,7 +194,7 @@ def acquire(
     \b
     Example: token=$(raftlock acquire deploy --ttl 5m) && ./deploy
              raftlock release deploy --token "$token"
-    Exit codes: 0; 75 not acquired in time.
+    Exit codes: 0; 75 somebody else has it; 69 the cluster cannot grant now.
     """
 
     async def main() -> Lock | AcquireResult:
@@ -179,10 +217,7 @@ def acquire(
         why = error.strerror or str(error)
         released = run(_release(endpoints, timeout, name, token))
         ended = "it was released again" if released else "it is not held any more"
-        click.echo(
-            f"raftlock: {name!r} was acquired, and its token cannot be written: {why}; {ended}",
-            err=True,
-        )
+        warn(f"{name!r} was acquired, and its token cannot be written: {why}; {ended}")
         sys.exit(EXIT_PIPE_CLOSED if error.errno == errno.EPIPE else EXIT_ERROR)
 
 
@@ -208,7 +243,7 @@ def release(name: str, token: int, as_json: bool, endpoints: str, timeout: float
     """
 
     held = run(_release(endpoints, timeout, name, token), asking(timeout))
-    _held(held, as_json, name, token, f"released {printable(name)}")
+    report_held(held, as_json, name, token, f"released {printable(name)}")
 
 
 @click.command()
@@ -233,61 +268,10 @@ def renew(name: str, token: int, as_json: bool, endpoints: str, timeout: float) 
     if held and not renewed:
         why = f"{name!r} cannot be renewed: an administrator lets it run out"
         fail(why, EXIT_NOT_HELD, status="ENDING", resource=name, token=token)
-    _held(renewed, as_json, name, token, f"renewed {printable(name)}")
+    report_held(renewed, as_json, name, token, f"renewed {printable(name)}")
 
 
-@click.command(name="force-release")
-@click.argument("name")
-@click.option(
-    "--token",
-    type=Token(),
-    metavar="TOKEN",
-    help="Only if this token holds it (default: any).",
-)
-@click.option("--reason", required=True, help="Why; it is kept in the audit log.")
-@click.option(
-    "--now", is_flag=True, help="Pass the lock on at once, not when its lease has run out."
-)
-@json_option
-@endpoints_option
-def force_release(
-    name: str,
-    token: int | None,
-    reason: str,
-    now: bool,
-    as_json: bool,
-    endpoints: str,
-    timeout: float,
-) -> None:
-    """End the lock NAME for its holder. For administrators.
-
-    Without --now renewals are refused, and the lock passes on when its lease has run out: the old holder has stopped by
-    then. With --now it passes on at once, and the old holder may act until it hears of it.
-
-    \b
-    Example: raftlock force-release nightly --reason "host is gone, INC-4711"
-    Exit codes: 0; 3 nobody holds it, or not under the token.
-    """
-
-    async def main() -> tuple[int, bool]:
-        arguments.reason(reason)
-        async with connect(endpoints, timeout) as client:
-            held = token
-            if held is None:
-                info = await client.get(name)
-                if info is None:
-                    return 0, False
-                held = info.token
-            return held, await client.force_release(name, held, reason=reason, now=now)
-
-    ended, done = run(main(), asking(timeout))
-    shown = printable(name)
-    at_once = f"{shown} was taken from token {ended}; its holder may act until it hears of it"
-    later = f"{shown} ends when the lease of token {ended} has run out"
-    _held(done, as_json, name, ended, at_once if now else later)
-
-
-def _held(held: bool, as_json: bool, name: str, token: int, text: str) -> None:
+def report_held(held: bool, as_json: bool, name: str, token: int, text: str) -> None:
     """Print that it was done, or that the token does not hold the lock, and end with that exit code."""
     if not held:
         why = f"{name!r} is not held under token {token}" if token else f"{name!r} is not held"

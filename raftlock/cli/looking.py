@@ -4,6 +4,7 @@ import asyncio
 import json
 import sys
 import time
+from collections.abc import AsyncIterator
 from typing import Any
 
 import click
@@ -111,25 +112,19 @@ def list_locks(
     except ValueError as error:
         raise click.UsageError(str(error)) from error
 
-    async def matching(client: AsyncClient) -> list[LockInfo]:
-        # A list is by one of them: by the one that likely leaves least, and the others choose among what came.
-        by: dict[str, Any] = {"prefix": prefix}
-        if session is not None:
-            by = {"session": session}
-        elif owner is not None:
-            by = {"owner": owner}
-        return [
-            info
-            for info in await client.list(**by, stale=stale)
-            if info.resource.startswith(prefix) and owner in (None, info.owner)
-        ]
-
     async def main() -> None:
         async with connect(endpoints, timeout) as client:
             while True:
+                pages = matching_pages(
+                    client, prefix=prefix, owner=owner, session=session, stale=stale
+                )
+                if as_json and not watch:
+                    async for page in pages:
+                        click.echo("".join(f"{json.dumps(as_values(i))}\n" for i in page), nl=False)
+                    return
                 try:
                     with asking(timeout):
-                        found = await matching(client)
+                        found = [info async for page in pages for info in page]
                 except (Unavailable, OutcomeUnknown) as error:
                     if not watch:
                         raise
@@ -141,17 +136,33 @@ def list_locks(
                 await asyncio.sleep(WATCH_EVERY_S)
 
     def show(found: list[LockInfo]) -> None:
-        if as_json and watch:
+        if as_json:
             click.echo(json.dumps({"time": _utc(time.time()), "locks": [*map(as_values, found)]}))
-        elif as_json:
-            for info in found:
-                emit(True, as_values(info), "")
         else:
             if watch and sys.stdout.isatty():
                 click.clear()
             click.echo(table(found))
 
     run(main())
+
+
+async def matching_pages(
+    client: AsyncClient,
+    *,
+    prefix: str,
+    owner: str | None,
+    session: int | None = None,
+    stale: bool = False,
+) -> AsyncIterator[list[LockInfo]]:
+    """Yield the locks that match all filters, a page at a time."""
+    # The cluster applies one filter. It gets the one that likely leaves least, and the others are applied here.
+    by: dict[str, Any] = {"prefix": prefix}
+    if session is not None:
+        by = {"session": session}
+    elif owner is not None:
+        by = {"owner": owner}
+    async for page in client.list_pages(**by, stale=stale):
+        yield [i for i in page if i.resource.startswith(prefix) and owner in (None, i.owner)]
 
 
 def _shown(name: str, value: Any) -> str:

@@ -26,7 +26,7 @@ SECTIONS = {
         "check": "looking:check",
         "get": "looking:get",
         "list": "looking:list_locks",
-        "force-release": "locks:force_release",
+        "force-release": "force_release:force_release",
         "history": "history:history",
     },
     "A cluster": {
@@ -184,8 +184,8 @@ def main(ctx: click.Context, /, **_flags: str | None) -> None:
     Three nodes here:      raftlock dev
     In another terminal:   raftlock lock demo -- sh -c 'echo $RAFTLOCK_TOKEN'
 
-    Exit codes: 0 done; 1 it failed; 2 a wrong flag or value; 3 not held; 69 no node can be reached or none leads; 75 not
-    acquired in time; 130 Ctrl-C; 141 the reader of the output went away. `raftlock lock` passes its command's own, and 70 when the lock was lost. Colours are for
+    Exit codes: 0 done; 1 it failed; 2 a wrong flag or value; 3 not held; 69 no node can be reached, none leads, or the
+    cluster cannot grant locks now; 75 somebody else has the lock; 130 Ctrl-C; 141 the reader of the output went away. `raftlock lock` passes its command's own, and 70 when the lock was lost. Colours are for
     terminals only; NO_COLOR takes them away.
     """
     if os.environ.get("NO_COLOR"):

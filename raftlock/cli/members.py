@@ -12,7 +12,7 @@ from raftlock.cli.common import Duration, Whole, emit, fail, json_option, printa
 from raftlock.cli.connection_flags import group_options
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
-from raftlock.client import AsyncClient, ChangeRefused, MemberInfo, Members
+from raftlock.client import AsyncClient, ChangeRefused, MemberInfo, Members, arguments
 
 PROMOTE_EVERY_S = 0.2
 """A learner that catches up is tried so often."""
@@ -27,6 +27,13 @@ wait_option = click.option(
     help="How long the node may take to catch up.",
 )
 reason_option = click.option("--reason", required=True, help="Why; it is kept in the audit log.")
+
+
+def _address(context: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    try:
+        return None if value is None else arguments.endpoint(value.strip())
+    except ValueError as error:
+        raise click.BadParameter(str(error).removeprefix("endpoints: "), context, param) from error
 
 
 @click.group(name="members", cls=Group)
@@ -83,13 +90,14 @@ def table(found: Members) -> str:
 
 
 @members_group.command(name="add")
-@click.argument("peer", metavar="PEER_HOST:PORT")
+@click.argument("peer", metavar="PEER_HOST:PORT", callback=_address)
 @click.option("--promote", is_flag=True, help="Wait until it has caught up, and make it a voter.")
 @click.option(
     "--client",
     "client_address",
     default=None,
     metavar="HOST:PORT",
+    callback=_address,
     help="Where clients reach it, if not where its configuration says.",
 )
 @wait_option

@@ -6,9 +6,9 @@ from raftlock.client.connection import CLOSED, why_unreached
 
 NO_CLUSTER = "this node has no cluster yet"
 """What a node says to a client before it is part of a cluster."""
-UNKNOWN_KEY = "does not know this access key"
-"""What a node says to a client whose key is not in its access file."""
-KEY_HINT = "is it the right one, whole, and has every node the same file? --access-key-file, RAFTLOCK_ACCESS_KEY"
+KEY_HINT = (
+    "check --access-key-file or RAFTLOCK_ACCESS_KEY, and that every node has the same access file"
+)
 BOOTSTRAP_HINT = (
     "`raftlock bootstrap` makes nodes a cluster, `raftlock members add` takes one into a cluster"
 )
@@ -32,6 +32,4 @@ def trouble_of(error: Exception, address: str, timeout_s: float) -> str:
 
 def hint(text: str) -> str:
     """Return what may help where no node served."""
-    if UNKNOWN_KEY in text:
-        return KEY_HINT
     return BOOTSTRAP_HINT if NO_CLUSTER in text else MAJORITY_HINT

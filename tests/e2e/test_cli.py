@@ -320,3 +320,19 @@ def test_bench_measures(raftlock: CommandLine) -> None:
     assert values["operations"] > 0
     assert 0 < values["p50_ms"] <= values["p99_ms"] <= values["max_ms"]
     assert (table[0], table[1].split()[:2]) == (0, ["connections", "depth"])
+
+
+def test_force_release_ends_the_locks_that_match_all_filters(raftlock: CommandLine) -> None:
+    """First they are marked as ending, then released. Others are untouched."""
+    for name, owner in (("a:1", "leak"), ("a:2", "honest"), ("b:1", "leak")):
+        raftlock("acquire", name, "--ttl", "5m", "--owner", owner)
+
+    def states() -> list[str]:
+        return [json.loads(line)["state"] for line in raftlock("list", "--json")[1].splitlines()]
+
+    marked = raftlock("force-release", "--owner", "leak", "--prefix", "a:", "--reason", "test")
+    between = states()
+    released = raftlock.json("force-release", "--owner", "leak", "--reason", "test", "--now")
+
+    assert (marked[0], between, states()) == (0, ["ending", "held", "held"], ["held"])
+    assert released == (0, {"status": "OK", "matched": 2, "ended": 2, "gone": 0, "now": True})

@@ -7,6 +7,7 @@ import click
 import pytest
 
 from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
 from tests.unit.cli.test_command_line import command_at, commands, raftlock
 from tests.unit.client.fake_node import FakeNode
 
@@ -108,3 +109,13 @@ def test_a_file_without_a_key_is_named_and_not_quoted(
     said = raftlock(*CHECK, "--endpoints", node.endpoint, env=environment).stderr
 
     assert ("RAFTLOCK_ACCESS_KEY_FILE" in said, says in said, KEY in said) == (True, True, False)
+
+
+@pytest.mark.parametrize("command", [CHECK, ("acquire", "x", "--wait", "1h")])
+def test_a_wrong_key_is_an_authentication_error(node: FakeNode, command: tuple[str, ...]) -> None:
+    """It is not retried until the timeout, which here is longer than a test may take."""
+    node.refuses_hello = (int(Status.UNAUTHENTICATED), False, "unknown key")
+    flags = ("--endpoints", node.endpoint, "--timeout", "10m")
+    result = raftlock(*flags, *command, env={"RAFTLOCK_ACCESS_KEY": KEY})
+
+    assert (result.exit_code, "authentication failed" in result.stderr) == (1, True)

@@ -176,3 +176,31 @@ def test_a_lock_that_is_being_ended_is_not_called_free(node: FakeNode) -> None:
         3,
         "raftlock: 'job' cannot be renewed: an administrator lets it run out\n",
     )
+
+
+@pytest.mark.parametrize(
+    ("answer", "code", "says"),
+    [
+        ((Status.OVERLOADED, False, 5_400_000, "restore"), 69, "wait after `raftlock recover`, and grants no lock for another 1:30:00"),
+        ((Status.OVERLOADED, False, 10, "disk"), 69, "disk is full"),
+        ((Status.OVERLOADED, False, 10, "audit"), 69, "audit log is full"),
+        ((Status.OVERLOADED, False, 10, "queue"), 69, "overloaded"),
+        ((Status.ENDING, True, 0), 69, "ENDING"),
+        ((Status.QUOTA_EXCEEDED, True, "waiters", 10), 1, "QUOTA_EXCEEDED"),
+        ((Status.HELD, True, 0, "\x1b[2Jalice", 7, 0), 75, r"is held by '\x1b[2Jalice' (token 7)"),
+    ],
+)  # fmt: skip
+def test_only_another_holder_is_exit_code_75(
+    node: FakeNode, answer: tuple[Any, ...], code: int, says: str
+) -> None:
+    """Cron wrappers skip 75 silently, so a cluster that grants nothing must not look like that."""
+    node.refuses = (int(answer[0]), *answer[1:])
+    ours = ["--endpoints", node.endpoint, "--timeout", "2s", "lock", "job", "true"]
+    done = subprocess.run(
+        [sys.executable, "-m", "raftlock.cli.main", *ours],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+    assert (done.returncode, says in done.stderr) == (code, True), done.stderr

@@ -1,0 +1,224 @@
+"""`raftlock force-release`: an administrator ends one lock, or all locks of an owner or under a prefix."""
+
+import asyncio
+import contextlib
+import json
+from collections.abc import AsyncIterator
+from dataclasses import asdict, dataclass
+
+import click
+
+from raftlock.cli.asking import asking, connect, endpoints_option, run
+from raftlock.cli.common import (
+    EXIT_NOT_HELD,
+    Text,
+    Token,
+    counted,
+    emit,
+    fail,
+    json_option,
+    printable,
+    warn,
+)
+from raftlock.cli.locks import report_held
+from raftlock.cli.looking import as_values, matching_pages
+from raftlock.cli.progress import Progress
+from raftlock.client import AsyncClient, LockInfo, arguments
+from raftlock_wire.limits import LIST_PAGE_MAX
+from raftlock_wire.messages import GrantState
+
+IN_FLIGHT_MAX = 512
+"""Releases under way at once: enough to share each fsync, and few enough to leave the cluster to its users."""
+
+
+@dataclass(slots=True)
+class Counts:
+    """How far a bulk release has come."""
+
+    matched: int = 0
+    ended: int = 0
+    gone: int = 0
+    """Released or taken over between the listing and the release."""
+
+
+def _not_empty(context: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    if value == "":
+        raise click.BadParameter("it is empty: is a shell variable unset?", context, param)
+    return value
+
+
+@click.command(name="force-release")
+@click.argument("name", required=False)
+@click.option(
+    "--token", type=Token(), metavar="TOKEN", help="Only if this token holds NAME (default: any)."
+)
+@click.option(
+    "--owner", type=Text(), callback=_not_empty, help="Instead of NAME: this owner's locks."
+)
+@click.option(
+    "--prefix",
+    type=Text(),
+    callback=_not_empty,
+    help="Instead of NAME: names that begin with this.",
+)
+@click.option("--dry-run", is_flag=True, help="List the locks that would be ended, and end none.")
+@click.option("--reason", help="Why; it is kept in the audit log. Required, except for a dry run.")
+@click.option(
+    "--now", is_flag=True, help="Pass the lock on at once, not when its lease has run out."
+)
+@json_option
+@endpoints_option
+def force_release(
+    name: str | None,
+    token: int | None,
+    owner: str | None,
+    prefix: str | None,
+    dry_run: bool,
+    reason: str | None,
+    now: bool,
+    as_json: bool,
+    endpoints: str,
+    timeout: float,
+) -> None:
+    """End the lock NAME, or many locks, for their holders. For administrators.
+
+    Without --now renewals are refused, and a lock passes on when its lease has run out: the old holder has stopped by
+    then. With --now it passes on at once, and the old holder may act until it hears of it.
+
+    With both --owner and --prefix, a lock must match both. Each is ended under the token that it was listed with, so a
+    holder that took it over since keeps it. An interrupted run can be repeated.
+
+    \b
+    Example: raftlock force-release nightly --reason "host is gone, INC-4711"
+             raftlock force-release --owner importer --dry-run
+             raftlock force-release --prefix import: --now --reason "leak"
+    Exit codes: 0; 3 nobody holds it, or not under the token, or none matches.
+    """
+    if (name is None) == (owner is None and prefix is None):
+        raise click.UsageError("give either NAME, or --owner and/or --prefix")
+    if name is None and token is not None:
+        raise click.UsageError("--token goes with NAME, not with --owner or --prefix")
+    if reason is None and not dry_run:
+        raise click.MissingParameter(param_hint="'--reason'", param_type="option")
+    counts = Counts()
+
+    async def selected(client: AsyncClient) -> AsyncIterator[list[LockInfo]]:
+        if name is None:
+            async for page in matching_pages(client, prefix=prefix or "", owner=owner):
+                yield page
+        elif (info := await client.get(name)) is not None and token in (None, info.token):
+            yield [info]
+
+    async def show() -> None:
+        async with connect(endpoints, timeout) as client:
+            async for page in selected(client):
+                counts.matched += len(page)
+                click.echo("".join(_line(info, as_json) for info in page), nl=False)
+
+    async def end_all(reason: str, progress: Progress) -> None:
+        arguments.reason(reason)
+        async with connect(endpoints, timeout) as client:
+            await release_all(client, selected(client), counts, progress, reason=reason, now=now)
+
+    if dry_run or reason is None:
+        run(show())
+    elif name is not None:
+        _end_one(name, token, reason, now, as_json, endpoints, timeout)
+        return
+    else:
+        progress = Progress("ending locks")
+        try:
+            run(end_all(reason, progress), progress)
+        except SystemExit:
+            if counts.matched:
+                warn(
+                    f"stopped after ending at least {counted(counts.ended, 'lock')}: run it again for the rest"
+                )
+            raise
+    if not counts.matched:
+        fail("no lock matches", EXIT_NOT_HELD, status="NOT_HELD")
+    if dry_run:
+        warn(f"dry run: {counted(counts.matched, 'lock')} would be ended")
+    else:
+        emit(as_json, {"status": "OK", **asdict(counts), "now": now}, _summary(counts, now))
+
+
+def _line(info: LockInfo, as_json: bool) -> str:
+    if as_json:
+        return json.dumps(as_values(info)) + "\n"
+    return f"{printable(info.resource)}\t{printable(info.owner)}\t{info.token}\n"
+
+
+def _summary(counts: Counts, now: bool) -> str:
+    locks = counted(counts.ended, "lock")
+    done = (
+        f"released {locks}; a holder may act until it hears of it"
+        if now
+        else f"{locks} can no longer be renewed; each ends with its lease, or at once with --now"
+    )
+    return done + (f" ({counts.gone} more had ended meanwhile)" if counts.gone else "")
+
+
+async def release_all(
+    client: AsyncClient,
+    pages: AsyncIterator[list[LockInfo]],
+    counts: Counts,
+    progress: Progress,
+    *,
+    reason: str,
+    now: bool,
+) -> None:
+    """End the listed locks while the next page is read, holding about two pages at a time. Stop at the first error."""
+    queue: asyncio.Queue[LockInfo] = asyncio.Queue(LIST_PAGE_MAX)
+
+    async def release() -> None:
+        with contextlib.suppress(asyncio.QueueShutDown):
+            while True:
+                info = await queue.get()
+                marked = info.state is GrantState.ENDING and not now
+                if marked or await client.force_release(
+                    info.resource, info.token, reason=reason, now=now
+                ):
+                    counts.ended += 1
+                else:
+                    counts.gone += 1
+
+    try:
+        async with asyncio.TaskGroup() as workers:
+            for _ in range(IN_FLIGHT_MAX):
+                workers.create_task(release())
+            async for page in pages:
+                counts.matched += len(page)
+                progress.detail = f"{counts.ended:,} so far"
+                for info in page:
+                    await queue.put(info)
+            queue.shutdown()
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+
+
+def _end_one(
+    name: str,
+    token: int | None,
+    reason: str,
+    now: bool,
+    as_json: bool,
+    endpoints: str,
+    timeout: float,
+) -> None:
+    async def main() -> tuple[int, bool]:
+        arguments.reason(reason)
+        async with connect(endpoints, timeout) as client:
+            held = token
+            if held is None:
+                info = await client.get(name)
+                if info is None:
+                    return 0, False
+                held = info.token
+            return held, await client.force_release(name, held, reason=reason, now=now)
+
+    ended, done = run(main(), asking(timeout))
+    shown = printable(name)
+    at_once = f"{shown} was taken from token {ended}; its holder may act until it hears of it"
+    later = f"{shown} ends when the lease of token {ended} has run out"
+    report_held(done, as_json, name, ended, at_once if now else later)
