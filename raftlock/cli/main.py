@@ -40,6 +40,7 @@ SECTIONS = {
         "server": "nodes:server",
         "bootstrap": "nodes:bootstrap",
         "recover": "recover:recover",
+        "shorten-wait": "shorten_wait:shorten_wait",
         "config": "nodes:config_group",
         "access": "access:access_group",
         "healthcheck": "healthcheck:healthcheck",
