@@ -116,7 +116,7 @@ def recover(
                 )
             )
             at = data_dir
-            data_dir.mkdir(parents=True, exist_ok=True)
+            data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
             life = new_life.begin(
                 old,
                 OsDisk(data_dir),

@@ -11,7 +11,7 @@ from raftlock.locks import VERSIONS, LockTable, Versions
 from raftlock.storage import BadSnapshot, NoRoom, SnapshotGone, SnapshotWriter, Store
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import SnapshotMeta, Write
-from raftlock_wire.ids import NodeId
+from raftlock_wire.ids import Index, NodeId
 
 
 class WriteJob(NamedTuple):
@@ -33,6 +33,12 @@ class WriteDone(NamedTuple):
 
 class SealJob(NamedTuple):
     """Seal the log after 20 ms without writes (decision 10)."""
+
+
+class NoteCommitJob(NamedTuple):
+    """Record that the durable entries up to an index are committed. Result: None."""
+
+    commit_index: Index
 
 
 class PrepareJob(NamedTuple):
@@ -86,6 +92,7 @@ class InstallJob(NamedTuple):
 type Job = (
     WriteJob
     | SealJob
+    | NoteCommitJob
     | PrepareJob
     | SaveSnapshotJob
     | CompactJob
@@ -142,6 +149,8 @@ class JobRunner:
                 return WriteDone(store.write(writes), store.is_prepared, store.is_behind)
             case SealJob():
                 return store.seal()
+            case NoteCommitJob(commit_index):
+                return store.note_commit(commit_index)
             case PrepareJob():
                 return store.prepare()
             case SaveSnapshotJob(first, chunks, last, audit_state, base):

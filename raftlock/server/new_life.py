@@ -65,7 +65,7 @@ def read_old(disk: Disk) -> Old:
         raise CannotRecover("it is empty")
     with disk_errors("reading the data directory"):
         identity = read_identity(disk)
-    store, recovered = Store.open(disk, node_id=identity.node_id, config=_SMALL)
+    store, recovered = Store.open(disk, node_id=identity.node_id, config=_SMALL, salvage=True)
     try:
         table, members = _state(store, recovered)
     except UnknownVersion as error:

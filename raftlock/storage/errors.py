@@ -17,6 +17,10 @@ class Damaged(StorageError):
         self.file, self.offset, self.problem = file, offset, problem
 
 
+class Halted(StorageError):
+    """A node found that this directory contradicts its cluster, and stopped for good."""
+
+
 class DiskFailed(StorageError):
     """A write, sync or rename failed: nothing that rests on it may be acknowledged, and it is not tried again."""
 

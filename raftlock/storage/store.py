@@ -13,6 +13,7 @@ from raftlock.storage.errors import (
     Damaged,
     DirectoryInUse,
     DiskFailed,
+    Halted,
     NoRoom,
     NotOurs,
     disk_errors,
@@ -22,15 +23,18 @@ from raftlock.storage.small_files import (
     IDENTITY,
     VOTES,
     Identity,
+    LogMark,
     VoteFile,
+    read_halted,
     read_identity,
+    write_halted,
     write_identity,
 )
 from raftlock.storage.snapshots import RECEIVING, SAVING, SnapshotFiles, SnapshotWriter
 from raftlock.storage.wal import PREFIX, REWRITE, SEGMENT_SIZE_MIN, SPARE, Wal
 from raftlock_wire.entry import Entry, HardState, SnapshotMeta, Write
 from raftlock_wire.ids import Index, NodeId, Term
-from raftlock_wire.limits import AUDIT_FULL_DEFAULT
+from raftlock_wire.limits import AUDIT_FULL_UNSTATED
 from raftlock_wire.membership import Membership
 
 TEMPORARY = (SPARE, REWRITE, SAVING, RECEIVING)
@@ -71,7 +75,8 @@ class Recovered:
     cluster_id: str | None
     first_membership: Membership | None
     logged_renewal_ttl_ms: int | None
-    audit_full: str = AUDIT_FULL_DEFAULT
+    audit_full: str = AUDIT_FULL_UNSTATED
+    first_version: int = 1
     hard_state: HardState
     snapshot: SnapshotMeta | None
     entries: tuple[Entry, ...]
@@ -132,8 +137,19 @@ class Store:
                 raise DirectoryInUse("another process has this data directory open") from error
 
     @staticmethod
-    def open(disk: Disk, *, node_id: NodeId, config: StoreConfig) -> tuple[Store, Recovered]:
+    def halt(disk: Disk, why: str) -> None:
+        """Make every later `open` of a directory raise Halted with this text."""
+        with disk_errors("recording why the node halted"):
+            write_halted(disk, why)
+
+    @staticmethod
+    def open(
+        disk: Disk, *, node_id: NodeId, config: StoreConfig, salvage: bool = False
+    ) -> tuple[Store, Recovered]:
         """Read everything, verify it, and make it durable again before it is used (decision 12).
+
+        With `salvage` it is read only to begin another cluster, for which any earlier state will do: it may be halted,
+        or have lost the end of its log.
 
         Raise DiskFailed if the volume is so full that not even that can be done; it says how much room is needed.
         """
@@ -142,17 +158,21 @@ class Store:
             raise NotOurs("the data directory is not formatted")
         try:
             with disk_errors("reading the data directory", asks_room=True):
-                return Store._recover(disk, node_id, config)
+                return Store._recover(disk, node_id, config, salvage=salvage)
         except NoRoom as error:
             # Votes and log were written over themselves: this file system copies what is written over, or a file was cut.
             needed = f"free more than {config.segment_size} bytes there, and start the node again"
             raise DiskFailed(f"{error}: {needed}") from error.__cause__
 
     @staticmethod
-    def _recover(disk: Disk, node_id: NodeId, config: StoreConfig) -> tuple[Store, Recovered]:
+    def _recover(
+        disk: Disk, node_id: NodeId, config: StoreConfig, *, salvage: bool
+    ) -> tuple[Store, Recovered]:
         identity = read_identity(disk)
         if identity.node_id != node_id:
             raise NotOurs(f"the data directory is node {identity.node_id}'s, not node {node_id}'s")
+        if not salvage and (why := read_halted(disk)) is not None:
+            raise Halted(why)
         # Before anything is written: a full volume has no other room, not even for the votes. Nothing reads these files
         # again, and what replaces one that was in use got its name durably before that one lost its own.
         remove_all(disk, TEMPORARY)
@@ -160,13 +180,26 @@ class Store:
         snapshots = SnapshotFiles(disk)
         snapshot = snapshots.recover()
         wal = Wal(disk, segment_size=config.segment_size)
-        entries = wal.recover()
+        mark = LogMark() if salvage else votes.mark
+        in_snapshot = snapshot is not None and mark.commit_index <= snapshot.index
+        entries = wal.recover(
+            segment_min=mark.segment, index_min=0 if in_snapshot else mark.commit_index
+        )
         store = Store(disk, identity, wal, votes, snapshots)
         store._note(entries)
         if entries and hard_state.term < entries[-1].term:
             problem = f"term {hard_state.term} is below term {entries[-1].term} of the last entry"
             raise Damaged(file=" and ".join(VOTES), offset=0, problem=problem)
         entries = store._after(snapshot, entries)
+        if not salvage:
+            if (
+                snapshot is not None
+                and store._term_at(snapshot.index) != snapshot.term
+                and not entries
+            ):
+                # An installation was interrupted, or nothing was written since.
+                store._drop_log(snapshot)
+            store._mark_segment()
         store._leavings.look()
         return store, Recovered(
             node_id=identity.node_id,
@@ -175,13 +208,14 @@ class Store:
             first_membership=identity.first_membership,
             logged_renewal_ttl_ms=identity.logged_renewal_ttl_ms,
             audit_full=identity.audit_full,
+            first_version=identity.first_version,
             hard_state=hard_state,
             snapshot=snapshot,
             entries=tuple(entries),
         )
 
     def _after(self, snapshot: SnapshotMeta | None, entries: list[Entry]) -> list[Entry]:
-        """Return the entries after the snapshot. A log that does not contain its index and term is dropped whole."""
+        """Return the entries after the snapshot. There are none in a log that disagrees with it."""
         start = snapshot.index if snapshot is not None else Index(0)
         if entries and entries[0].index > start + 1:
             name = self._wal.segments[0].name if self._wal.segments else PREFIX
@@ -190,10 +224,6 @@ class Store:
             )
             raise Damaged(file=name, offset=0, problem=problem)
         if snapshot is not None and entries and self._term_at(start) not in (snapshot.term, None):
-            self._drop_log()
-            return []
-        if snapshot is not None and self._last_index < start:
-            self._drop_log()
             return []
         return [entry for entry in entries if entry.index > start]
 
@@ -207,7 +237,8 @@ class Store:
         cluster_id: str,
         membership: Membership,
         logged_renewal_ttl_ms: int,
-        audit_full: str = AUDIT_FULL_DEFAULT,
+        audit_full: str = AUDIT_FULL_UNSTATED,
+        first_version: int = 1,
     ) -> None:
         """Make the first membership durable (decision 13). The same again is fine; another cluster is refused."""
         identity = self._identity
@@ -224,6 +255,7 @@ class Store:
             first_membership=membership,
             logged_renewal_ttl_ms=logged_renewal_ttl_ms,
             audit_full=audit_full,
+            first_version=first_version,
         )
         with disk_errors("writing the identity file"):
             write_identity(self._disk, told)
@@ -246,8 +278,25 @@ class Store:
         if entries:
             with disk_errors("writing the log"):
                 self._wal.append(entries)
+                self._mark_segment()
             self._note(entries)
         return writes[-1].number
+
+    def _mark_segment(self) -> None:
+        """Record a new segment: after its first record is durable, and before that record is acknowledged."""
+        mark = self._votes.mark
+        if self._wal.last_number > mark.segment:
+            self._votes.write_mark(mark._replace(segment=self._wal.last_number))
+
+    @property
+    def commit_index(self) -> Index:
+        """Return the highest index that is recorded as committed."""
+        return Index(self._votes.mark.commit_index)
+
+    def note_commit(self, index: Index) -> None:
+        """Record that the durable entries up to `index` are committed."""
+        with disk_errors("writing the vote file"):
+            self._votes.note_commit(index)
 
     def seal(self) -> None:
         """Seal the log, 20 ms after the last write."""
@@ -346,7 +395,7 @@ class Store:
         with disk_errors("installing a snapshot"):
             self._snapshots.install(meta)
             if self._term_at(meta.index) != meta.term:
-                self._drop_log()
+                self._drop_log(meta)
             self._snapshots.remove_older(meta)
             self._leavings.look()
 
@@ -362,7 +411,9 @@ class Store:
 
     # what the log holds
 
-    def _drop_log(self) -> None:
+    def _drop_log(self, snapshot: SnapshotMeta) -> None:
+        # First, so that a crash leaves no mark of a segment that is gone. From here on the snapshot is what must not be lost.
+        self._votes.write_mark(LogMark(segment=0, commit_index=snapshot.index))
         self._wal.drop()
         self._terms.clear()
         self._last_index = Index(0)

@@ -51,7 +51,12 @@ class Segment:
     @property
     def name(self) -> str:
         """Return the file's name."""
-        return f"{PREFIX}{self.number:016d}{SUFFIX}"
+        return segment_name(self.number)
+
+
+def segment_name(number: int) -> str:
+    """Return the name of a segment's file."""
+    return f"{PREFIX}{number:016d}{SUFFIX}"
 
 
 class Wal:
@@ -110,7 +115,7 @@ class Wal:
         if self._spare_size < size:
             self._fill_spare(size - self._spare_size)
         size, self._spare_size = self._spare_size, 0
-        number = self.segments[-1].number + 1 if self.segments else 1
+        number = self.last_number + 1
         segment = Segment(number, size, Index(0))
         disk.rename(SPARE, segment.name)
         disk.fsync_dir()
@@ -167,22 +172,38 @@ class Wal:
         self._sealed = True
 
     @property
+    def last_number(self) -> int:
+        """Return the number of the newest segment; 0 if there is none."""
+        return self.segments[-1].number if self.segments else 0
+
+    @property
     def size(self) -> int:
         """Return the bytes of all segments."""
         return sum(segment.size for segment in self.segments)
 
     # recovery
 
-    def recover(self) -> list[Entry]:
+    def recover(self, *, segment_min: int = 0, index_min: int = 0) -> list[Entry]:
         """Read the log and make what was read durable again (decision 12). Raise Damaged for what is not a torn tail.
 
-        Entries come in the order of the log, what was replaced left out.
+        Entries come in the order of the log, what was replaced left out. A log that ends before segment `segment_min`
+        or entry `index_min` has lost its end, and is refused too.
         """
         disk = self._disk
         names = [name for name in disk.list() if name.startswith(PREFIX) and name.endswith(SUFFIX)]
         entries: list[Entry] = []
         for name in names:
             self._read_segment(name, entries, is_last=name == names[-1])
+        if self.last_number < segment_min:
+            problem = "this segment of the log is missing, or has lost its records"
+            raise Damaged(file=segment_name(segment_min), offset=0, problem=problem)
+        if (entries[-1].index if entries else 0) < index_min:
+            problem = f"entry {index_min} was committed, and is in neither the log nor a snapshot"
+            name = self.segments[-1].name if self.segments else f"{PREFIX}*{SUFFIX}"
+            raise Damaged(file=name, offset=self._offset, problem=problem)
+        if len(names) > len(self.segments):
+            # The first write to the last segment was torn.
+            disk.unlink(names[-1])
         if self.segments:
             self._rewrite_last()
         disk.fsync_dir()
@@ -194,7 +215,6 @@ class Wal:
         header = decode_segment_header(disk.pread(name, 0, SEGMENT_HEADER_SIZE))
         if header is None:
             self._check_never_used(name, file_size, is_last=is_last)
-            disk.unlink(name)
             return
         segment = Segment(header.number, header.size, Index(0))
         if segment.name != name:
@@ -211,7 +231,6 @@ class Wal:
         offset = self._read_records(segment, data, entries)
         if is_last and offset == SEGMENT_HEADER_SIZE:
             # Its first record was torn. The segment with the last record is the one before, and that is rewritten.
-            disk.unlink(name)
             return
         if not is_last and data.count(0, offset) != file_size - offset:
             problem = "what follows is no record, and a later segment follows"

@@ -16,7 +16,7 @@ SECTIONS = {
     "### Segment header": records._SEGMENT.format + "I",
     "### Record": records._RECORD.format + "II",
     "### Entry": records._ENTRY.format,
-    "## Votes": small_files._VOTE.format + "I",
+    "## Votes": small_files._VOTE.format + "I" + small_files._MARK.format[1:] + "I",
 }
 
 
@@ -79,6 +79,8 @@ def test_the_file_names_are_those_of_the_code() -> None:
         small_files.IDENTITY,
         small_files.IDENTITY + ".tmp",
         *small_files.VOTES,
+        small_files.HALTED,
+        small_files.HALTED + ".tmp",
         *(f"{name}.tmp" for name in small_files.VOTES),
         f"{wal.PREFIX}%016d{wal.SUFFIX}",
         f"{snapshots.PREFIX}%020d-%016d{snapshots.SUFFIX}",
