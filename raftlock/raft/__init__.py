@@ -9,6 +9,7 @@ from raftlock.raft.messages import (
     AppendEntriesResult,
     InstallSnapshot,
     InstallSnapshotResult,
+    LogLost,
     Message,
     RequestVote,
     RequestVoteResult,
@@ -16,13 +17,16 @@ from raftlock.raft.messages import (
 )
 from raftlock.raft.peer_view import PeerView
 from raftlock.raft.ready import Outgoing, Ready, SnapshotChunk, SnapshotWanted
+from raftlock.raft.rollback import Diverged, RolledBack
 from raftlock.raft.state import RaftConfig, Role
 
 __all__ = [
     "AppendEntries",
     "AppendEntriesResult",
+    "Diverged",
     "InstallSnapshot",
     "InstallSnapshotResult",
+    "LogLost",
     "MembershipBusy",
     "Message",
     "NotLeader",
@@ -34,6 +38,7 @@ __all__ = [
     "RequestVote",
     "RequestVoteResult",
     "Role",
+    "RolledBack",
     "SnapshotChunk",
     "SnapshotWanted",
     "TimeoutNow",

@@ -4,12 +4,13 @@ import copy
 import hashlib
 from collections.abc import Sequence
 
-from raftlock.raft import election, replication, snapshots, transfer
+from raftlock.raft import election, replication, rollback, snapshots, transfer
 from raftlock.raft.messages import (
     AppendEntries,
     AppendEntriesResult,
     InstallSnapshot,
     InstallSnapshotResult,
+    LogLost,
     Message,
     RequestVote,
     RequestVoteResult,
@@ -19,7 +20,7 @@ from raftlock.raft.peer_view import PeerView, peer_views
 from raftlock.raft.ready import Ready
 from raftlock.raft.state import RaftConfig, RaftState, Rng, Role
 from raftlock_wire.entry import Entry, EntryKind, HardState, SnapshotMeta
-from raftlock_wire.ids import NO_NODE, Index, NodeId, Term
+from raftlock_wire.ids import NO_INDEX, NO_NODE, Index, NodeId, Term
 from raftlock_wire.invariant import check
 from raftlock_wire.membership import Membership
 
@@ -29,7 +30,7 @@ TERM_JUMP_MAX = 1 << 32
 One message with the largest number there is would otherwise be the end of the cluster: it is taken over, made durable,
 and there is no next term.
 """
-_OF_A_LEADER = (AppendEntries, InstallSnapshot)
+_OF_A_LEADER = (AppendEntries, InstallSnapshot, LogLost)
 
 
 class NotLeader(Exception):
@@ -53,6 +54,7 @@ class Raft:
         entries: Sequence[Entry],
         rng: Rng,
         now_us: int,
+        recovered_commit_index: Index = NO_INDEX,
     ) -> None:
         """Start from what was recovered and made durable again (decision 12).
 
@@ -66,6 +68,7 @@ class Raft:
             entries=entries,
             rng=rng,
             now_us=now_us,
+            recovered_commit_index=recovered_commit_index,
         )
         self._now_us = now_us
         self.contradicted_by = NO_NODE
@@ -74,7 +77,7 @@ class Raft:
     # input
 
     def step(self, sender: NodeId, message: Message, now_us: int) -> None:
-        """Take a message of a member."""
+        """Take a message of a member. Raise RolledBack or Diverged if it proves that this node must halt."""
         state = self._state
         self._now_us = now_us
         if self._contradicts(sender, message):
@@ -104,6 +107,9 @@ class Raft:
             case TimeoutNow():
                 if message.term == state.current_term and sender == state.leader_id:
                     transfer.on_timeout_now(state, now_us)
+            case LogLost():
+                if message.term == state.current_term:
+                    rollback.on_log_lost(state, sender, message)
 
     def is_echo(self, sender: NodeId, message: Message) -> bool:
         """Return whether a message commits nothing, and lets this leader send nothing more.
@@ -371,6 +377,17 @@ class Raft:
         return self._state.commit_index
 
     @property
+    def durable_commit_index(self) -> Index:
+        """Return the highest index that may be recorded on the disk as committed; 0 while the term is not durable.
+
+        After a restart in an earlier term, a deposed leader that lacks the entry would pass for a diverged one.
+        """
+        state = self._state
+        if state.hard_state_unsaved or state.hard_state_number > state.durable_number:
+            return NO_INDEX
+        return min(state.commit_index, state.durable_index)
+
+    @property
     def last_index(self) -> Index:
         """Return the index of the last entry."""
         return self._state.log.last_index
@@ -404,6 +421,11 @@ class Raft:
     def peer_views(self) -> list[PeerView]:
         """Return what this leader knows of each other member."""
         return peer_views(self._state, self._now_us)
+
+    @property
+    def rolled_back(self) -> set[NodeId]:
+        """Return the members that have lost entries which they acknowledged to this leader."""
+        return {peer for peer, progress in self._state.progress.items() if progress.rolled_back}
 
     @property
     def transferring(self) -> bool:

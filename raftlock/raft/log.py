@@ -6,6 +6,7 @@ It owns the entries since the last compaction. It must not know terms of office,
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
+from typing import NamedTuple
 
 from raftlock.raft.block import Block, compress, decompress, entry_size
 from raftlock_wire.entry import Entry, SnapshotMeta
@@ -19,6 +20,15 @@ COMPRESS_SLICE = 8
 """Blocks made in one call of `compress_before`: some milliseconds, and more than a turn usually applies."""
 FREE_SLICE = 5_000
 """Dropped entries freed in one call of `free`: about a millisecond. All of a long log at once are some hundred."""
+
+
+class Position(NamedTuple):
+    """What identifies an entry across the logs of members."""
+
+    index: Index  # type: ignore[assignment]  # the field's word; nobody calls tuple.index on it
+    term: Term
+    wall_us: int | None
+    """None: not known."""
 
 
 class Log:
@@ -77,6 +87,13 @@ class Log:
         if self.base_index < index <= self.last_index:
             return self._term_of(index)
         return self.base_term if index == self.base_index else None
+
+    def position(self, index: int) -> Position:
+        """Return the position of the base, or of an entry that the log holds."""
+        if index == self.base_index:
+            return Position(self.base_index, self.base_term, self.base_wall_us)
+        entry = self.entry(index)
+        return Position(entry.index, entry.term, entry.wall_us)
 
     def entry(self, index: int) -> Entry:
         """Return the entry at an index that the log holds."""

@@ -40,6 +40,8 @@ class AppendEntries(Struct, frozen=True, kw_only=True):
     entries: tuple[Entry, ...]
     leader_commit: Index
     round: int
+    prev_log_wall_us: int | None = None
+    """The wall time of the previous entry, while the leader probes for where the logs agree."""
 
 
 class AppendEntriesResult(Struct, frozen=True, kw_only=True):
@@ -85,6 +87,15 @@ class TimeoutNow(Struct, frozen=True, kw_only=True):
     term: Term
 
 
+class LogLost(Struct, frozen=True, kw_only=True):
+    """The leader tells a follower that it no longer has an entry that it acknowledged in this term."""
+
+    term: Term
+    index: Index
+    index_term: Term
+    """The term of that entry; 0 if the leader has compacted it."""
+
+
 type Message = (
     RequestVote
     | RequestVoteResult
@@ -93,4 +104,5 @@ type Message = (
     | InstallSnapshot
     | InstallSnapshotResult
     | TimeoutNow
+    | LogLost
 )

@@ -17,6 +17,8 @@ class PeerView(NamedTuple):
     """How long ago it answered; None: it has not, in this term."""
     keeps_up: bool
     """Whether entries are sent to it as they come, and it was heard within an election timeout."""
+    rolled_back: bool = False
+    """Whether it has lost entries that it acknowledged in this term."""
 
 
 def peer_views(state: RaftState, now_us: int) -> list[PeerView]:
@@ -29,9 +31,12 @@ def peer_views(state: RaftState, now_us: int) -> list[PeerView]:
         heard_us = max(0, now_us - progress.heard_us) if answered else None
         keeps_up = (
             progress.mode is Mode.REPLICATE
+            and not progress.rolled_back
             and heard_us is not None
             and heard_us <= state.config.election_min_us
         )
         behind = max(0, state.log.last_index - progress.match_index)
-        found.append(PeerView(peer, progress.match_index, behind, heard_us, keeps_up))
+        found.append(
+            PeerView(peer, progress.match_index, behind, heard_us, keeps_up, progress.rolled_back)
+        )
     return found

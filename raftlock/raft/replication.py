@@ -1,5 +1,7 @@
 """Replication: AppendEntries both ways, the window, commitment, and the quorum rounds (Raft 5.3, 5.4; thesis 6.4)."""
 
+from raftlock.raft import rollback
+from raftlock.raft.log import Position
 from raftlock.raft.messages import AppendEntries, AppendEntriesResult
 from raftlock.raft.quorum import quorum_value
 from raftlock.raft.state import Mode, Progress, RaftState, Role
@@ -20,7 +22,12 @@ def replicate(state: RaftState, now_us: int) -> None:
             # Lost on the way, or its answer was.
             progress.probe_from(progress.match_index + 1)
             progress.acked_us = now_us
-        if progress.mode is Mode.REPLICATE:
+        if progress.rolled_back:
+            # It still gets heartbeats: its answers show when it is started on the right directory.
+            sent = False
+            if heartbeat:
+                rollback.tell_follower(state, peer, progress)
+        elif progress.mode is Mode.REPLICATE:
             behind = progress.next_index <= state.log.last_index
             sent = behind and _send_window(state, peer, progress, now_us, made)
         elif progress.mode is Mode.PROBE:
@@ -115,6 +122,7 @@ def _append(state: RaftState, progress: Progress, *, with_entries: bool) -> Appe
         entries=entries,
         leader_commit=state.commit_index,
         round=state.round,
+        prev_log_wall_us=log.position(prev).wall_us if progress.mode is Mode.PROBE else None,
     )
 
 
@@ -125,6 +133,10 @@ def on_append_entries_result(
     progress = state.progress.get(sender)
     if progress is None:
         return
+    if progress.rolled_back or not message.success:
+        rollback.check_follower(state, progress, message)
+        if progress.rolled_back:
+            return
     progress.heard_us = now_us
     progress.round = max(progress.round, message.round)
     if not message.success:
@@ -134,6 +146,7 @@ def on_append_entries_result(
     progress.applied_index = message.applied_index
     if message.match_index > progress.match_index:
         progress.match_index = message.match_index
+        progress.match_round = state.round + 1
         progress.acked_us = now_us
     while progress.inflight and progress.inflight[0][0] <= message.match_index:
         progress.inflight_bytes -= progress.inflight.popleft()[1]
@@ -172,7 +185,9 @@ def advance_commit(state: RaftState) -> None:
         return
     if not is_peer_ahead(state) and len(state.voters) > 1:
         return
-    matched: dict[NodeId, int] = {peer: p.match_index for peer, p in state.progress.items()}
+    matched: dict[NodeId, int] = {
+        peer: p.match_index for peer, p in state.progress.items() if not p.rolled_back
+    }
     matched[state.config.node_id] = state.durable_index
     index = Index(min(quorum_value(state.voters, matched), state.log.last_index))
     if index > state.commit_index and state.log.term_at(index) == state.current_term:
@@ -217,12 +232,20 @@ def on_append_entries(
         _refuse(state, sender, message)
         return
     prev, entries = message.prev_log_index, message.entries
+    prev_term = log.term_at(prev)
+    if prev_term != message.prev_log_term or message.prev_log_wall_us is not None:
+        rollback.check_leader(
+            state, sender, Position(prev, message.prev_log_term, message.prev_log_wall_us)
+        )
+    if entries and prev < log.last_index:
+        for entry in entries[: log.last_index - prev]:
+            rollback.check_leader(state, sender, Position(entry.index, entry.term, entry.wall_us))
     if prev < log.base_index:
         # What lies before the base is committed and in the snapshot: it agrees.
         skip = log.base_index - prev
         entries = entries[skip:]
         prev = Index(min(prev + len(message.entries), log.base_index))
-    elif log.term_at(prev) != message.prev_log_term:
+    elif prev_term != message.prev_log_term:
         _refuse(state, sender, message)
         return
     match_index = Index(prev + len(entries))

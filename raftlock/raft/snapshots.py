@@ -1,5 +1,7 @@
 """Snapshots for laggards: chunks out, chunks in, with resume (Raft figure 13; decision 4)."""
 
+from raftlock.raft import rollback
+from raftlock.raft.log import Position
 from raftlock.raft.messages import InstallSnapshot, InstallSnapshotResult
 from raftlock.raft.ready import SnapshotChunk, SnapshotWanted
 from raftlock.raft.state import Incoming, Mode, Progress, RaftState
@@ -13,7 +15,7 @@ from raftlock_wire.membership import decode_membership
 def want_chunks(state: RaftState, now_us: int) -> None:
     """Ask the driver for the next part for each peer that needs one; ask again when no answer came."""
     for peer, progress in state.progress.items():
-        if progress.mode is not Mode.SNAPSHOT or state.snapshot is None:
+        if progress.mode is not Mode.SNAPSHOT or state.snapshot is None or progress.rolled_back:
             continue
         if progress.snapshot is None:
             progress.snapshot, progress.snapshot_offset, progress.snapshot_asked_us = (
@@ -63,7 +65,7 @@ def on_install_result(
 ) -> None:
     """Go on with the next part, or with the log when the peer has it all."""
     progress = state.progress.get(sender)
-    if progress is None:
+    if progress is None or progress.rolled_back:
         return
     progress.heard_us = now_us
     progress.round = max(progress.round, message.round)
@@ -72,6 +74,7 @@ def on_install_result(
         return
     if message.next_offset >= meta.size:
         _has_all(progress, meta)
+        progress.match_round = state.round + 1
     elif message.next_offset != progress.snapshot_offset:
         # Not for the answer to a second copy: each part after it would go twice as well, and once more with every timeout,
         # until the log waits behind their reads (the Sorcerer's Apprentice Syndrome, RFC 1123 4.2.3.1).
@@ -98,6 +101,7 @@ def on_install(state: RaftState, sender: NodeId, message: InstallSnapshot, now_u
     incoming = state.incoming
     if incoming is not None and incoming.installing:
         return
+    rollback.check_leader(state, sender, Position(meta.index, meta.term, meta.wall_us))
     if meta.index <= state.commit_index:
         _answer(state, sender, meta, meta.size, message.round)
         return

@@ -75,6 +75,10 @@ class Progress:
 
     next_index: Index
     match_index: Index = NO_INDEX
+    match_round: int = 0
+    """The first round that begins after `match_index` was acknowledged."""
+    rolled_back: bool = False
+    """Whether it has lost entries up to `match_index`. It then counts in no quorum."""
     applied_index: Index = NO_INDEX
     """As its last answer said."""
     mode: Mode = Mode.PROBE
@@ -138,6 +142,7 @@ class RaftState:
         entries: Sequence[Entry],
         rng: Rng,
         now_us: int,
+        recovered_commit_index: Index = NO_INDEX,
     ) -> None:
         self.config = config
         self.rng = rng
@@ -152,6 +157,8 @@ class RaftState:
         for entry in self.log.all_entries():
             self.note_membership(entry)
         self.commit_index = self.log.base_index
+        self.recovered_commit_index = recovered_commit_index
+        """What this node knew to be committed before it was started. It only serves to check leaders."""
         self.handed_index = self.log.base_index
         """The last entry handed out to be applied."""
         self.applied_index = self.log.base_index

@@ -59,6 +59,9 @@ def bootstrap(
     command = handshake.BootstrapSet(
         cluster_id, first.encode(), logged_renewal_ttl_ms, audit_full or AUDIT_FULL_OF_NEW_CLUSTERS
     )
+    if not all(t.cluster_id for t in told):
+        known = [_version_max(nodes[t.node_id], until, tls) for t in told]
+        command = command._replace(first_version=min(known))
     member = next((t for t in told if t.cluster_id), None)
     if member is not None and audit_full is None:
         command = _as_chosen_before(nodes[member.node_id], command, until, tls)
@@ -67,6 +70,19 @@ def bootstrap(
         if why := _refusal(nodes[t.node_id], command, until, tls):
             raise BootstrapError(f"node {t.node_id} at {nodes[t.node_id]} refused: {why}")
     return cluster_id
+
+
+def _version_max(address: str, until: float, tls: ssl.SSLContext | None) -> int:
+    """Return the newest state machine version that a node's build knows."""
+    try:
+        told = _ask(address, handshake.VersionAsk(), until, tls)
+    except BootstrapError as error:
+        raise BootstrapError(
+            f"the node at {address} does not say its version: it has stopped, or runs an older build, which must be upgraded first"
+        ) from error
+    if not isinstance(told, handshake.VersionTell):
+        raise BootstrapError(f"what answers at {address} is not {PEER_PORT}")
+    return told.state_machine_version_max
 
 
 def _as_chosen_before(

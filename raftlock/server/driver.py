@@ -26,7 +26,7 @@ from raftlock.server.disk_guard import DiskGuard, hand_over
 from raftlock.server.driver_config import DriverConfig
 from raftlock.server.effects import Effects, PeerFrame
 from raftlock.server.front import Front
-from raftlock.server.jobs import Job, ReadChunkJob, StoreChunkJob, WriteJob
+from raftlock.server.jobs import Job, NoteCommitJob, ReadChunkJob, StoreChunkJob, WriteJob
 from raftlock.server.jobs_done import JobsDone
 from raftlock.server.leading import Leading
 from raftlock.server.lease_clock import LeaseClock
@@ -38,6 +38,7 @@ from raftlock.server.removal import Removal
 from raftlock.server.snapshots import Snapshots
 from raftlock.server.stalls import Stalls
 from raftlock.server.standing import Standing
+from raftlock.server.table_limit import TableLimit
 from raftlock.server.ticks import Ticks
 from raftlock.server.versions import MemberVersions
 from raftlock.server.writing import Writing
@@ -49,6 +50,8 @@ from raftlock_wire.messages import Op
 
 CLOSED_AT_ONCE = 1_000
 """Connections that a new access file ends in one turn: ten thousand take a third of a second, and a leader could be lost."""
+NOTE_COMMIT_EVERY_US = 100_000
+"""How often the commit index is recorded on the disk, at most."""
 
 
 class Driver:
@@ -149,6 +152,11 @@ class Driver:
         self._audit_jobs_done: list[tuple[AuditJob, Any]] = []
         self._recovered_index = raft.last_index
         """The end of the log at the start."""
+        self._commit_noted = self._commit_noted_us = 0
+        self._rolled_back: set[NodeId] = set()
+        self._table_limit = TableLimit()
+        self._memory_sizes = {config.node_id: config.memory_size}
+        """What each member has said last, in bytes."""
         self._round_confirmed = 0
         self._read_index = Index(0)
         """What was committed when that round was confirmed: its reads wait until this is applied (thesis 6.4)."""
@@ -225,6 +233,8 @@ class Driver:
         """Learn by a member's hello that a link with it stands, and which version of the state machine it knows."""
         self.versions.said(peer, version_max)
         self._link_made = True
+        if self.config.memory_size and version_max >= peer_codec.EXTENDED_SINCE:
+            self.writing.send(PeerFrame(peer, peer_codec.encode_memory(self.config.memory_size)), 0)
 
     def link_lost(self, peer: NodeId) -> None:
         """Learn that the link from a peer, or ours to it, is closed or reset (decision 18)."""
@@ -233,6 +243,8 @@ class Driver:
 
     def job_done(self, job: Job, result: Any) -> bool:
         """Take a job back, done. Jobs come back in the order in which they were given. Return whether it wants a turn."""
+        if isinstance(job, NoteCommitJob):
+            return False
         self._jobs_done.add(job, result)
         if isinstance(job, WriteJob):
             return result.is_behind or self._waits_for_disk()
@@ -355,6 +367,7 @@ class Driver:
             self._may_be_due = self.leading.leases.has_due(stamp_us)
             if self.versions.version_max > table.version:
                 self._raise_version()
+            self._limit_table(table)
         if self.leading.of_members:
             self.members.turn(stamp_us=stamp_us, wall_us=wall_us)
         self.proposals.propose(table, stamp_us=stamp_us, wall_us=wall_us)
@@ -378,7 +391,10 @@ class Driver:
                 self.front.peer_lost(peer)
                 self.raft.link_lost(peer, now_us)
             elif isinstance(message, tuple):
-                self.front.forwarded(peer, message)
+                if message[0] == peer_codec.MEMORY:
+                    (self._memory_sizes[peer],) = message[1]
+                else:
+                    self.front.forwarded(peer, message)
             else:
                 if isinstance(message, AppendEntries) and peer == self.raft.leader_id:
                     durable_index = self.raft.state.durable_index
@@ -416,6 +432,7 @@ class Driver:
         self.front.elected(stamp_us)
         self.leading.begin(stamp_us)
         self.versions.begin()
+        self._table_limit.begin()
         self.leading.serves_from = self.raft.begin_term(
             stamp_us=stamp_us,
             wall_us=max(wall_us, self.raft.last_wall_us),
@@ -423,6 +440,9 @@ class Driver:
         if not self.table.initialised:
             ttl_ms = self.config.logged_renewal_ttl_ms
             self.leading.batcher.command((int(Op.GENESIS), 0, wall_us, ttl_ms))
+            if self.config.first_version > self.table.version:
+                self.versions.proposed = self.config.first_version
+                self.leading.batcher.command((int(Op.SET_VERSION), 0, self.config.first_version))
         self._effects.notice("elected", term=self.raft.term)
 
     def _raise_version(self) -> None:
@@ -432,6 +452,14 @@ class Driver:
         if version:
             self.leading.batcher.command((int(Op.SET_VERSION), 0, version))
             self._effects.notice("version_proposed", version=version)
+
+    def _limit_table(self, table: LockTable) -> None:
+        """Propose the default limit on the table's size when the smallest member's memory has changed."""
+        members = self.raft.membership.members
+        sizes = [self._memory_sizes.get(member.node_id, 0) for member in members]
+        if size := self._table_limit.to_propose(table, sizes):
+            self.leading.batcher.command((int(Op.SET_SETTINGS), 0, {"table_size_max_auto": size}))
+            self._effects.notice("table_limit_proposed", size=size)
 
     def _stepped_down(self) -> None:
         self.members.end()
@@ -456,7 +484,10 @@ class Driver:
             self.writing.write(ready.write, now_us)
         encoded: Message | None = None
         payload = b""
-        for to, message, after_write in ready.messages:
+        for to, whole, after_write in ready.messages:
+            message = peer_codec.understood(whole, self.versions.last_said(to))
+            if message is None:
+                continue
             if message is not encoded:
                 encoded, payload = message, peer_codec.encode(message)
             self.writing.send(PeerFrame(to, payload), after_write)
@@ -478,8 +509,25 @@ class Driver:
         if applied_index >= self._recovered_index or applied_index >= self.raft.last_index:
             self.auditing.at_limit(table.settings.audit_full)
         self.writing.seal(now_us)
+        if now_us - self._commit_noted_us >= NOTE_COMMIT_EVERY_US:
+            self._note_commit(now_us)
+        self._report_rollbacks()
         self._chores.turn(now_us)
         self._effects.audit_jobs += self.auditing.take_jobs(now_us)
+
+    def _note_commit(self, now_us: int) -> None:
+        """Record what is committed, so that after a restart this node still refuses a leader that lacks it."""
+        index = self.raft.durable_commit_index
+        if index > self._commit_noted:
+            self._commit_noted, self._commit_noted_us = index, now_us
+            self._effects.jobs.append(NoteCommitJob(index))
+
+    def _report_rollbacks(self) -> None:
+        """Log each member that this leader has newly found to be rolled back."""
+        found = self.raft.rolled_back
+        for member in found - self._rolled_back:
+            self._effects.notice("member_rolled_back", member=member)
+        self._rolled_back = found
 
     # the end
 
@@ -492,4 +540,5 @@ class Driver:
         for origin in list(self.clients.local.values()):
             self.front.close(origin, "stopping", "this node is being stopped")
         self.auditing.show()
+        self._note_commit(self._commit_noted_us)
         self.ticks.hasten()

@@ -21,8 +21,12 @@ class DriverConfig:
     audit: bool = False
     audit_ships: bool = False
     """Whether finished segments of the audit go to a store."""
-    audit_full: str = limits.AUDIT_FULL_DEFAULT
+    audit_full: str = limits.AUDIT_FULL_UNSTATED
     """What happens when the store lacks too much, as it was chosen at the bootstrap."""
+    first_version: int = 1
+    """The state machine version that the cluster begins with, as it was chosen at the bootstrap."""
+    memory_size: int = 0
+    """Bytes of memory that this process may use; 0: not known."""
     pid: int = 0
     trace: bool = False
     """Whether every frame of requests is noted, for a log at debug level."""

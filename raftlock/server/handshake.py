@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NodeId
-from raftlock_wire.limits import AUDIT_FULL_CHOICES, AUDIT_FULL_DEFAULT, PROTOCOL_VERSION
+from raftlock_wire.limits import AUDIT_FULL_CHOICES, AUDIT_FULL_UNSTATED, PROTOCOL_VERSION
 from raftlock_wire.membership import Membership, cluster_id_of, decode_membership
 
 HELLO = 64
@@ -19,6 +19,8 @@ BOOTSTRAP_SET = 68
 BOOTSTRAP_DONE = 69
 AUDIT_ASK = 70
 AUDIT_PART = 71
+VERSION_ASK = 72
+VERSION_TELL = 73
 ARRAY_MAX = 16
 """No first frame is a longer array: what one who is not known yet announces costs next to nothing."""
 
@@ -28,7 +30,7 @@ class PeerHello(NamedTuple):
 
     [64, version, from, incarnation, to, cluster_id, first, ttl, state_machine_version_max, membership]
 
-    and `audit_full` where it is not the default: a build that does not know it cannot be a member then.
+    then `audit_full` and `first_version`, as far as they differ from their defaults.
     """
 
     version: int
@@ -43,7 +45,8 @@ class PeerHello(NamedTuple):
     """The highest version of the state machine that the caller's build knows (decision 7)."""
     membership: bytes
     """The members that the caller knows now: who is new to the cluster, or was down meanwhile, knows others."""
-    audit_full: str = AUDIT_FULL_DEFAULT
+    audit_full: str = AUDIT_FULL_UNSTATED
+    first_version: int = 1
 
 
 class HelloAnswer(NamedTuple):
@@ -68,12 +71,24 @@ class BootstrapTell(NamedTuple):
 
 
 class BootstrapSet(NamedTuple):
-    """The command: [68, cluster_id, membership, logged_renewal_ttl_ms], and `audit_full` as in the hello."""
+    """The command: [68, cluster_id, membership, logged_renewal_ttl_ms], then the rest as in the hello."""
 
     cluster_id: str
     first_membership: bytes
     logged_renewal_ttl_ms: int
-    audit_full: str = AUDIT_FULL_DEFAULT
+    audit_full: str = AUDIT_FULL_UNSTATED
+    first_version: int = 1
+    """The state machine version that the cluster begins with: the newest that all founding members know."""
+
+
+class VersionAsk(NamedTuple):
+    """[72]: which state machine versions does this node's build know?"""
+
+
+class VersionTell(NamedTuple):
+    """[73, state_machine_version_max]"""
+
+    state_machine_version_max: int
 
 
 class BootstrapDone(NamedTuple):
@@ -143,19 +158,24 @@ type FirstFrame = (
     | BootstrapDone
     | AuditAsk
     | AuditPart
+    | VersionAsk
+    | VersionTell
     | None
 )
 _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
-    HELLO: (PeerHello, (int, int, str, int, str, bytes, int, int, bytes)),
+    HELLO: (PeerHello, (int, int, str, int, str, bytes, int, int, bytes, str, int)),
     HELLO_ANSWER: (HelloAnswer, (bool, str, str, int, bool)),
     BOOTSTRAP_TELL: (BootstrapTell, (int, str, str, str, str)),
-    BOOTSTRAP_SET: (BootstrapSet, (str, bytes, int)),
+    BOOTSTRAP_SET: (BootstrapSet, (str, bytes, int, str, int)),
     BOOTSTRAP_DONE: (BootstrapDone, (bool, str)),
     AUDIT_ASK: (AuditAsk, (int, str, int, str, int, int, int)),
     AUDIT_PART: (AuditPart, (int, int, bytes)),
+    VERSION_ASK: (VersionAsk, ()),
+    VERSION_TELL: (VersionTell, (int,)),
 }
-_CHOOSES = (HELLO, BOOTSTRAP_SET)
-"""Messages that may end with `audit_full`."""
+_FOUNDING = (PeerHello, BootstrapSet)
+_FOUNDING_DEFAULTS = (AUDIT_FULL_UNSTATED, 1)
+"""Their last fields are left out while they have these values: the builds of such a cluster may not know them."""
 _CODES = {shape: code for code, (shape, _) in _SHAPES.items()}
 
 
@@ -163,10 +183,18 @@ def encode(message: FirstFrame) -> bytes:
     """Return the payload; None asks a node who it is."""
     if message is None:
         return pack([BOOTSTRAP_ASK])
-    code, fields = _CODES[type(message)], tuple(message)
-    if code in _CHOOSES and fields[-1] == AUDIT_FULL_DEFAULT:
-        fields = fields[:-1]
-    return pack([code, *fields])
+    return pack([_CODES[type(message)], *_stated(message)])
+
+
+def _stated(message: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return the fields of a message that go on the wire."""
+    fields = tuple(message)
+    if isinstance(message, _FOUNDING):
+        for default in reversed(_FOUNDING_DEFAULTS):
+            if fields[-1] != default:
+                break
+            fields = fields[:-1]
+    return fields
 
 
 def decode(payload: bytes) -> FirstFrame:
@@ -177,13 +205,18 @@ def decode(payload: bytes) -> FirstFrame:
     # A code may be anything that msgpack knows, a map too.
     if type(array) is tuple and array and type(array[0]) is int and array[0] in _SHAPES:
         kind, types = _SHAPES[array[0]]
-        # The default is left out: one form for one meaning.
-        if array[0] in _CHOOSES and array[-1] in AUDIT_FULL_CHOICES[1:]:
-            types = (*types, str)
-        if tuple(map(type, array[1:])) == types:
-            message: FirstFrame = kind(*array[1:])
-            return message
+        fields = array[1:]
+        required = len(types) - (len(_FOUNDING_DEFAULTS) if kind in _FOUNDING else 0)
+        if tuple(map(type, fields)) == types[: max(required, len(fields))]:
+            message: FirstFrame = kind(*fields)
+            if not isinstance(message, _FOUNDING) or _is_canonical(message, fields):
+                return message
     raise BadFrame("not a first frame of the peer port")
+
+
+def _is_canonical(message: PeerHello | BootstrapSet, fields: tuple[Any, ...]) -> bool:
+    valid = message.audit_full in AUDIT_FULL_CHOICES and message.first_version >= 1
+    return valid and _stated(message) == fields
 
 
 def judge_hello(hello: PeerHello, callee: Callee) -> Refusal | None:

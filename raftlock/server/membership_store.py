@@ -73,6 +73,7 @@ class NodeStore:
         # 0 is a value: every renewal goes through the log.
         self.logged_renewal_ttl_ms = LOGGED_RENEWAL_TTL_MS_DEFAULT if known_ms is None else known_ms
         self.audit_full = recovered.audit_full
+        self.first_version = recovered.first_version
 
     def set_cluster(self, message: BootstrapSet) -> None:
         """Make the first membership durable. The caller has checked that it lists this node."""
@@ -82,11 +83,13 @@ class NodeStore:
             membership=first,
             logged_renewal_ttl_ms=message.logged_renewal_ttl_ms,
             audit_full=message.audit_full,
+            first_version=message.first_version,
         )
         self.cluster_id = message.cluster_id
         self.first_membership = first
         self.logged_renewal_ttl_ms = message.logged_renewal_ttl_ms
         self.audit_full = message.audit_full
+        self.first_version = message.first_version
 
     def hello(self, to_id: NodeId, membership: Membership, version_max: int) -> PeerHello:
         """Return the hello to a member, with the members that this node knows now."""
@@ -102,6 +105,7 @@ class NodeStore:
             version_max,
             membership.encode(),
             self.audit_full,
+            self.first_version,
         )
 
     def callee(self, membership: Membership, committed: Membership) -> Callee:
@@ -115,6 +119,7 @@ class NodeStore:
         now_us: int,
         rng: random.Random,
         versions: Versions = VERSIONS,
+        memory_size: int = 0,
     ) -> Driver:
         """Build the core from what the disk held, once. Raise UnknownVersion for a later build's state (decision 7)."""
         recovered = self._recovered
@@ -148,6 +153,7 @@ class NodeStore:
             entries=recovered.entries,
             rng=rng,
             now_us=now_us,
+            recovered_commit_index=self.store.commit_index,
         )
         # The core has the log now. Held here too, what it compacts would stay in memory for as long as the process lives.
         self._recovered = None
@@ -178,6 +184,8 @@ class NodeStore:
                 audit=self.audit is not None,
                 audit_ships=bool(config.audit_tier),
                 audit_full=self.audit_full,
+                first_version=self.first_version,
+                memory_size=memory_size,
                 pid=os.getpid(),
                 trace=config.log_level == "debug",
             ),

@@ -10,6 +10,7 @@ import time
 from typing import Any, Protocol
 
 from raftlock.locks import VERSIONS, UnknownVersion
+from raftlock.raft import Diverged, RolledBack
 from raftlock.server import garbage, handshake
 from raftlock.server.alarm import Alarm
 from raftlock.server.audit_threads import AuditThreads
@@ -26,6 +27,7 @@ from raftlock.server.http.server import HttpServer
 from raftlock.server.jobs import Job
 from raftlock.server.listening import listen
 from raftlock.server.membership_store import NodeStore
+from raftlock.server.memory import memory_limit
 from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.peer_listener import PeerListener
 from raftlock.server.peers import Peers
@@ -160,7 +162,9 @@ class Node:
 
     def start_driver(self) -> None:
         """Begin to take part in the cluster that the store knows."""
-        self._driver = self._store.make_driver(self._config, now_us=self._now_us(), rng=self._rng)
+        self._driver = self._store.make_driver(
+            self._config, now_us=self._now_us(), rng=self._rng, memory_size=memory_limit()
+        )
         self._driver.reaches = self._peers.can_ask
         self.reloader.attach(self._driver)
         self.runner = TimedRunner(self._store.store)
@@ -226,6 +230,9 @@ class Node:
         try:
             effects = self._driver.turn(began_us, time.time_ns() // 1_000)
             self._carry_out(effects)
+        except (RolledBack, Diverged) as error:
+            self.fail(error)
+            return
         except UnknownVersion as error:
             logs.event(log, "version_unknown", level=logging.ERROR, why=str(error))
             self.fail(error)

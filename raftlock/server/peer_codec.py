@@ -8,13 +8,14 @@ from typing import Annotated, Any, get_args
 
 from msgspec import Meta, MsgspecError
 from msgspec.msgpack import Decoder
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from raftlock.raft import (
     AppendEntries,
     AppendEntriesResult,
     InstallSnapshot,
     InstallSnapshotResult,
+    LogLost,
     Message,
     RequestVote,
     RequestVoteResult,
@@ -40,6 +41,9 @@ They share a place so that builds without the first stay members during an upgra
 INSTALL_SNAPSHOT = 5
 INSTALL_SNAPSHOT_RESULT = 6
 TIMEOUT_NOW = 7
+PROBE = 8
+"""The fields of APPEND_ENTRIES, then prev_log_wall_us."""
+LOG_LOST = 9
 FORWARD = 16
 """[16, [[conn_id, principal, address, frame], ...]]: requests of clients, sent on once (R7)"""
 FORWARD_RESULT = 17
@@ -48,9 +52,13 @@ FORWARD_CLOSED = 18
 """[18, [conn_id, ...]]: connections that are gone"""
 REFUSALS = 19
 """[19, [[since_us, [[status, reason, principal, address, count], ...]]]]: what a follower refused, for the audit"""
+MEMORY = 20
+"""[20, [bytes]]: how much memory the sender may use, after each hello"""
+EXTENDED_SINCE = 7
+"""Builds that know this state machine version understand PROBE, LOG_LOST and MEMORY. Earlier ones would close the link."""
 
 type Forwarded = tuple[int, tuple[Any, ...]]
-"""(code, items): one of the last four. Of a result each item is (conn_id, messages)."""
+"""(code, items): one of the last five. Of a result each item is (conn_id, messages)."""
 type Refused = tuple[int, str, str, str, int]
 """(status, reason, principal, address, count)"""
 
@@ -77,10 +85,13 @@ _SHAPES: dict[int, Any] = {
     INSTALL_SNAPSHOT: tuple[int, _N, _N, _Meta, _N, bytes, bool, _N],
     INSTALL_SNAPSHOT_RESULT: tuple[int, _N, _N, bytes, _N, _N],
     TIMEOUT_NOW: tuple[int, _N],
+    PROBE: tuple[int, _N, _N, _N, _N, _Entries, _N, _N, _N],
+    LOG_LOST: tuple[int, _N, _N, _N],
     FORWARD: tuple[int, Annotated[tuple[tuple[_N, str, str, bytes], ...], _MANY]],
     FORWARD_RESULT: tuple[int, Annotated[tuple[tuple[_N, bytes], ...], _MANY]],
     FORWARD_CLOSED: tuple[int, Annotated[tuple[_N, ...], _MANY]],
     REFUSALS: tuple[int, Annotated[tuple[tuple[_N, _Refusals], ...], _MANY]],
+    MEMORY: tuple[int, tuple[_N]],
 }
 _DECODERS = {
     array_header(len(get_args(shape))) + pack_own(code): Decoder(shape).decode
@@ -93,6 +104,7 @@ _KINDS: dict[int, type[Message]] = {
     INSTALL_SNAPSHOT: InstallSnapshot,
     INSTALL_SNAPSHOT_RESULT: InstallSnapshotResult,
     TIMEOUT_NOW: TimeoutNow,
+    LOG_LOST: LogLost,
 }
 """Those whose fields follow the code as they are."""
 _CODES = {kind: code for code, kind in _KINDS.items()}
@@ -105,6 +117,15 @@ def encode(message: Message) -> bytes:
     if isinstance(message, AppendEntriesResult):
         return _encode_result(message)
     return pack_own((_CODES[type(message)], *astuple(message)))
+
+
+def understood(message: Message, version_max: int) -> Message | None:
+    """Return as much of a message as a member understands whose build knows this version; None if nothing."""
+    if version_max >= EXTENDED_SINCE:
+        return message
+    if isinstance(message, AppendEntries) and message.prev_log_wall_us is not None:
+        return replace(message, prev_log_wall_us=None)
+    return None if isinstance(message, LogLost) else message
 
 
 def encode_forward(frames: list[tuple[int, str, str, bytes]]) -> bytes:
@@ -127,6 +148,11 @@ def encode_refusals(since_us: int, items: list[Refused]) -> bytes:
     return pack_own((REFUSALS, ((since_us, items),)))
 
 
+def encode_memory(size: int) -> bytes:
+    """Return the payload that tells a member how many bytes of memory this node may use."""
+    return pack_own((MEMORY, (size,)))
+
+
 def decode(payload: bytes) -> Message | Forwarded:
     """Decode a member's frame. Raise BadFrame unless it is one of raft's messages or of what is forwarded."""
     decoder = _DECODERS.get(payload[:2])
@@ -136,7 +162,7 @@ def decode(payload: bytes) -> Message | Forwarded:
         code, *fields = decoder(payload)
     except (MsgspecError, UnicodeDecodeError) as error:
         raise BadFrame(f"the fields of member message {payload[1]} do not fit: {error}") from error
-    if code == APPEND_ENTRIES:
+    if code in (APPEND_ENTRIES, PROBE):
         return _decode_append(fields)
     if code == APPEND_ENTRIES_RESULT:
         return _decode_result(fields)
@@ -168,22 +194,22 @@ def _messages(payload: bytes) -> tuple[Any, ...]:
 def _encode_append(message: AppendEntries) -> bytes:
     # An entry's index follows from prev_log_index: it is not sent.
     entries = [entry[1:] for entry in message.entries]
-    return pack_own(
-        (
-            APPEND_ENTRIES,
-            message.term,
-            message.leader_id,
-            message.prev_log_index,
-            message.prev_log_term,
-            entries,
-            message.leader_commit,
-            message.round,
-        )
+    fields = (
+        message.term,
+        message.leader_id,
+        message.prev_log_index,
+        message.prev_log_term,
+        entries,
+        message.leader_commit,
+        message.round,
     )
+    if message.prev_log_wall_us is None:
+        return pack_own((APPEND_ENTRIES, *fields))
+    return pack_own((PROBE, *fields, message.prev_log_wall_us))
 
 
 def _decode_append(fields: list[Any]) -> AppendEntries:
-    term, leader_id, prev_log_index, prev_log_term, sent, leader_commit, round_ = fields
+    term, leader_id, prev_log_index, prev_log_term, sent, leader_commit, round_, *probe = fields
     entries: list[Entry] = []
     for rest in sent:
         entry = Entry(prev_log_index + len(entries) + 1, *rest)
@@ -198,6 +224,7 @@ def _decode_append(fields: list[Any]) -> AppendEntries:
         entries=tuple(entries),
         leader_commit=leader_commit,
         round=round_,
+        prev_log_wall_us=probe[0] if probe else None,
     )
 
 

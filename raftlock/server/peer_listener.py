@@ -84,6 +84,8 @@ class PeerListener:
         match message:
             case None:
                 self._tell(connection)
+            case handshake.VersionAsk():
+                connection.send(handshake.encode(handshake.VersionTell(self._node.version_max)))
             case handshake.BootstrapSet():
                 self._set(connection, message)
             case handshake.PeerHello():
@@ -184,6 +186,7 @@ class PeerListener:
                     hello.first_membership,
                     hello.logged_renewal_ttl_ms,
                     hello.audit_full,
+                    hello.first_version,
                 )
             )
             refusal = handshake.Refusal("membership", why) if why else None

@@ -11,13 +11,15 @@ import uvloop
 
 from raftlock.audit import AUDIT_DIRECTORY, AuditDamaged
 from raftlock.locks import UnknownVersion
+from raftlock.raft import Diverged, RolledBack
 from raftlock.server.build import build_name
 from raftlock.server.config import ServerConfig
 from raftlock.server.files import raise_file_limit
+from raftlock.server.halting import halt, replace_advice
 from raftlock.server.membership_store import NodeStore, open_store
 from raftlock.server.node import Node
 from raftlock.server.variables import unread
-from raftlock.storage import OsDisk, StorageError
+from raftlock.storage import Damaged, OsDisk, StorageError
 from raftlock.telemetry import logs
 from raftlock_wire.ids import NodeId
 
@@ -44,6 +46,12 @@ def serve(config: ServerConfig) -> None:
     os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:2")
     try:
         uvloop.run(_serve(config, _open(config)))
+    except (RolledBack, Diverged) as cause:
+        halted = halt(config.data_dir, config.node_id, cause)
+        raise StorageError(f"data_dir {config.data_dir}: {halted}") from cause
+    except Damaged as error:
+        advice = replace_advice(config.node_id)
+        raise StorageError(f"data_dir {config.data_dir}: {error}. {advice}") from error
     except (StorageError, AuditDamaged, UnknownVersion) as error:
         # A version that this build does not know is an older build on a directory with which nothing is wrong.
         raise StorageError(f"data_dir {config.data_dir}: {error}") from error

@@ -16,12 +16,17 @@ class MemberVersions:
         self.version_max = version_max
         self._node_id = node_id
         self._said: dict[NodeId, int] = {}
+        self._said_last: dict[NodeId, int] = {}
         self.proposed = 0
         """The version that this leadership has proposed last: it is on its way, or in force."""
 
     def said(self, peer: NodeId, version_max: int) -> None:
         """Learn which version a member supports, from its hello or its answer to ours."""
-        self._said[peer] = version_max
+        self._said[peer] = self._said_last[peer] = version_max
+
+    def last_said(self, peer: NodeId) -> int:
+        """Return the version in a member's last hello. Nothing reaches a member that has sent none, so any will do then."""
+        return self._said_last.get(peer, self.version_max)
 
     def lost(self, peer: NodeId) -> None:
         """Forget a member whose link is lost: the process that calls again may be of an older build."""

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from raftlock.raft import (
     AppendEntries,
     AppendEntriesResult,
+    Diverged,
     NotLeader,
     RequestVote,
     RequestVoteResult,
@@ -13,7 +14,6 @@ from raftlock.raft import (
 )
 from raftlock_wire.entry import EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
-from raftlock_wire.invariant import InvariantViolation
 from tests.unit.raft.kit import append, elect, entry, leader, log_of, node, sent, settle, terms
 
 
@@ -221,7 +221,7 @@ def test_a_committed_entry_is_never_cut() -> None:
     raft = node(term=1, log=log)
     raft.step(NodeId(2), append(prev=(2, 1), commit=2), 0)
 
-    with pytest.raises(InvariantViolation, match="leader completeness"):
+    with pytest.raises(Diverged, match="committed history"):
         raft.step(NodeId(3), append(entry(2, 2), term=2, prev=(1, 1)), 0)
 
 

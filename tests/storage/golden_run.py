@@ -22,7 +22,7 @@ from unittest.mock import patch
 
 from raftlock.audit import AUDIT_DIRECTORY, CutRule
 from raftlock.audit.verify import verify
-from raftlock.locks import LockTable, changes
+from raftlock.locks import VERSIONS, LockTable, changes
 from raftlock.server.audit_jobs import AuditJob, AuditRunner
 from raftlock.server.config import ServerConfig
 from raftlock.server.driver import Driver
@@ -93,7 +93,12 @@ class LoneNode:
         )
         if self.store.cluster_id is None:
             first = membership([Member(NodeId(1), "1" * 32, "192.0.2.1:7411", "192.0.2.1:7401")])
-            command = BootstrapSet(cluster_id_of(first), first.encode(), LOGGED_RENEWAL_TTL_MS)
+            command = BootstrapSet(
+                cluster_id_of(first),
+                first.encode(),
+                LOGGED_RENEWAL_TTL_MS,
+                first_version=max(VERSIONS),
+            )
             self.store.set_cluster(command)
         self._runner = JobRunner(self.store.store)
         self.driver: Driver = self.store.make_driver(

@@ -54,6 +54,7 @@ def make_driver(
     now_us: int = 0,
     versions: Versions = VERSIONS,
     audit_ships: bool = False,
+    first_version: int = max(VERSIONS),
 ) -> Driver:
     """Return a node that has just been bootstrapped, and holds nothing."""
     of = members_of(count)
@@ -74,6 +75,7 @@ def make_driver(
         incarnation=f"{node_id:032x}",
         audit=audit_ships,
         audit_ships=audit_ships,
+        first_version=first_version,
     )
     return Driver(config=config, raft=raft, table=LockTable(versions), applied=None, membership=of)
 
@@ -97,7 +99,13 @@ class Nodes:
         self._count = count
         self._logged_renewal_ttl_ms = logged_renewal_ttl_ms
         self.drivers = {
-            i: make_driver(i, count, logged_renewal_ttl_ms=logged_renewal_ttl_ms, versions=versions)
+            i: make_driver(
+                i,
+                count,
+                logged_renewal_ttl_ms=logged_renewal_ttl_ms,
+                versions=versions,
+                first_version=min(max(versions), max(VERSIONS)),
+            )
             for i in range(1, count + 1)
         }
         self.cut: set[tuple[int, int]] = set()

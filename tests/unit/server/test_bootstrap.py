@@ -69,6 +69,8 @@ def test_a_new_cluster_keeps_unshipped_records_and_an_existing_one_keeps_its_cho
             chosen[node_id] = chosen[node_id] or command.audit_full
             accepted = chosen[node_id] == command.audit_full
             return handshake.BootstrapDone(accepted, "" if accepted else "audit_full differs")
+        if isinstance(command, handshake.VersionAsk):
+            return handshake.VersionTell(7)
         known = cluster_id if chosen[node_id] else ""
         return handshake.BootstrapTell(node_id, f"{node_id}" * 32, known, address, address)
 
@@ -96,3 +98,25 @@ def test_a_wrong_port_of_a_node_is_called_so(answer: bytes) -> None:
         with pytest.raises(BootstrapError, match=r"the peer port.*, 7411 by default"):
             ask_node(address, wait_s=0)
         thread.join()
+
+
+def test_a_cluster_begins_at_the_newest_version_that_all_founders_know(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Each node is told, so that whichever leads first knows it."""
+    told = []
+
+    def ask(address: str, message: handshake.FirstFrame, *_: object) -> handshake.FirstFrame:
+        node_id = NodeId(int(address[1]))
+        match handshake.decode(handshake.encode(message)):
+            case handshake.VersionAsk():
+                return handshake.VersionTell({1: 9, 2: 8, 3: 9}[node_id])
+            case handshake.BootstrapSet(first_version=version):
+                told.append(version)
+                return handshake.BootstrapDone(True, "")
+        return handshake.BootstrapTell(node_id, f"{node_id}" * 32, "", address, address)
+
+    monkeypatch.setattr(module, "_ask", ask)
+    bootstrap({i: f"n{i}:7411" for i in (1, 2, 3)})
+
+    assert told == [8, 8, 8]

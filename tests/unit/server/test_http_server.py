@@ -39,6 +39,7 @@ class BrokenNode:
         self.descriptors = Descriptors(files=1_024, tls=False)
         self.store = SimpleNamespace(cluster_id="c")
         self.certificates = SimpleNamespace(for_clients=lambda: None, ends_s={})
+        self.reloader = SimpleNamespace(failed={})
         self.driver = None
         self.meter = Meter()
 
@@ -225,7 +226,12 @@ async def test_a_node_that_is_being_stopped_is_not_ready(
     server: Server, stopping: bool, status: int
 ) -> None:
     """It hands over for up to a second, in which it takes no request: a balancer must know."""
-    driver = SimpleNamespace(ready=True, serving=True, raft=SimpleNamespace(leader_id=1))
+    driver = SimpleNamespace(
+        ready=True,
+        serving=True,
+        raft=SimpleNamespace(leader_id=1),
+        table=SimpleNamespace(refuses_ms=0),
+    )
     vars(server.node).update(driver=driver, stopping=stopping)
 
     answered, _, said = await server.ask("GET", "/readyz")
@@ -238,7 +244,9 @@ async def test_a_node_that_was_started_is_ready_once_it_has_caught_up(server: Se
     """Who restarts node after node goes by this. It stays ready if it falls behind later: it passes requests on."""
     applying = SimpleNamespace()
     raft = SimpleNamespace(leader_id=1)
-    driver = SimpleNamespace(ready=True, serving=False, raft=raft, applying=applying)
+    driver = SimpleNamespace(
+        ready=True, serving=False, raft=raft, applying=applying, table=SimpleNamespace(refuses_ms=0)
+    )
     vars(server.node).update(driver=driver, stopping=False)
     now_us, hour_us = time.monotonic_ns() // 1_000, 3_600_000_000
     answers = []

@@ -1,5 +1,6 @@
 """When a leader raises the version of the state machine: when every member has said that it knows it (decision 7)."""
 
+from raftlock.locks import VERSIONS
 from raftlock.server.versions import MemberVersions
 from raftlock.testing.next_version import NEXT, WITH_NEXT
 from raftlock_wire.ids import NodeId
@@ -64,7 +65,7 @@ def test_drivers_switch_when_the_last_member_has_said_so() -> None:
     nodes.run(200)
 
     states = {(d.table.applied_index, d.table.digest()) for d in nodes.drivers.values()}
-    assert (before, len(states)) == ([1, 1, 1], 1)
+    assert (before, len(states)) == ([NEXT - 1] * 3, 1)
 
 
 def test_a_lost_link_is_forgotten_at_once() -> None:
@@ -78,4 +79,13 @@ def test_a_lost_link_is_forgotten_at_once() -> None:
     driver.link_lost(NodeId(next(i for i in nodes.drivers if i != leader)))
     nodes.run(50)
 
-    assert versions_of(nodes) == [1, 1, 1]
+    assert versions_of(nodes) == [NEXT - 1] * 3
+
+
+def test_a_new_cluster_begins_at_the_newest_version_with_a_member_down() -> None:
+    """The bootstrap has learnt that every founding member knows it."""
+    nodes = Nodes()
+    nodes.frozen.add(3)
+    nodes.open(nodes.connect(nodes.lead()))
+
+    assert nodes.table().version == max(VERSIONS)
