@@ -51,6 +51,25 @@ groups:
           description: >-
             Somebody started a copy of its data directory. It votes twice, and locks may be lost. Stop the copy;
             peer_refused in the others' logs says which node it is, and where the two are.
+      - alert: RaftlockMemberRolledBack
+        expr: raftlock_member_rolled_back{job="raftlock"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.peer }} has lost log entries that it had acknowledged."
+          description: It was started on an older copy of its data directory. Remove it, and add it again with an empty one.
+      - alert: RaftlockRecoveryWait
+        expr: max(raftlock_recovery_wait_seconds{job="raftlock"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The recovered cluster grants no lock for another {{ $value | humanizeDuration }}."
+          description: It waits for the old cluster's leases to end. If you know that they end sooner, use raftlock shorten-wait.
+      - alert: RaftlockReloadFailed
+        expr: raftlock_reload_failed{job="raftlock"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload its {{ $labels.files }} files."
+          description: The previous ones stay in force, revoked keys included. access_unreadable or tls_unreadable in its log says why.
       - alert: RaftlockCertificateEnds
         expr: raftlock_tls_expiry_timestamp_seconds{job="raftlock"} - time() < 14 * 86400
         labels: {severity: warning}
@@ -79,6 +98,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses requests: its queues are full."
+      - alert: RaftlockTableNearlyFull
+        expr: max(raftlock_table_size_bytes{job="raftlock"} / (raftlock_table_size_max_bytes{job="raftlock"} > 0)) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The lock table is at {{ $value | humanizePercentage }} of its limit."
+          description: Look for leaked locks with raftlock list, and end them with raftlock force-release --owner, or add memory.
+      - alert: RaftlockTableFull
+        expr: max(raftlock_table_size_bytes{job="raftlock"} / (raftlock_table_size_max_bytes{job="raftlock"} > 0)) >= 0.99
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The lock table is full: new sessions and acquires are refused."
+          description: Look for leaked locks with raftlock list, and end them with raftlock force-release --owner, or add memory.
       - alert: RaftlockLateExpiry
         expr: raftlock_deadline_overdue_seconds{job="raftlock"} > 1
         for: 30s
@@ -161,13 +194,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} deleted audit segments that the store lacks."
-          description: audit_gap in its log names them. The store is away and audit_size is reached; another node may still have them.
+          description: audit_gap in its log names them. The store is away, audit_full is drop_oldest, and audit_size is reached or the disk is short; another node may still have them.
       - alert: RaftlockAuditFull
         expr: max(raftlock_audit_full{job="raftlock"} * on (instance) raftlock_serving{job="raftlock"}) > 0
         labels: {severity: critical}
         annotations:
           summary: Acquires are refused until the store has more of the audit.
-          description: audit_full is refuse_acquires, audit_size is reached and the store is away. ship_failed in the leader's log says why.
+          description: Segments that the store lacks have filled the leader's disk. ship_failed in its log says why. Bring the store back or enlarge the disk.
       - alert: RaftlockAuditFetchRefused
         expr: increase(raftlock_audit_fetch_refused_total{job="raftlock"}[15m]) > 0
         labels: {severity: critical}

@@ -5,27 +5,38 @@ import asyncio
 import click
 
 from raftlock.cli.asking import parse_endpoints
-from raftlock.cli.common import emit, fail, json_option, origin
+from raftlock.cli.common import Duration, emit, fail, json_option, origin
+from raftlock.cli.connection_flags import Inherited, tls_options
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
 from raftlock.cli.trouble import BOOTSTRAP_HINT, NO_CLUSTER, trouble_of
 from raftlock.client import Unavailable
 from raftlock.client.async_client import fetch_status
 
-TIMEOUT_S = 3.0
-
 
 @click.command()
 @click.option(
     "--endpoint",
+    "--endpoints",
+    "endpoints",
+    cls=Inherited,
     envvar="RAFTLOCK_CLIENT_ADDRESS",
     default="127.0.0.1:7401",
     show_default=True,
     metavar="HOST:PORT",
     help="The node's client address (also RAFTLOCK_CLIENT_ADDRESS, as the server reads it).",
 )
+@click.option(
+    "--timeout",
+    cls=Inherited,
+    type=Duration("100ms", "10m"),
+    default="3s",
+    show_default=True,
+    help="How long to wait for the answer.",
+)
+@tls_options
 @json_option
-def healthcheck(endpoint: str, as_json: bool) -> None:
+def healthcheck(endpoints: str, timeout: float, as_json: bool) -> None:
     """Ask one node whether it leads, or follows a leader. `raftlock status` asks all of them.
 
     \b
@@ -33,13 +44,13 @@ def healthcheck(endpoint: str, as_json: bool) -> None:
     Exit codes: 0 it does; 1 it knows no leader, has no cluster yet, or cannot
     be reached.
     """
-    where = origin("endpoint", "--endpoint", "RAFTLOCK_CLIENT_ADDRESS")
-    (address,) = parse_endpoints(endpoint, where)[:1]
+    where = origin("endpoints", "--endpoint", "RAFTLOCK_CLIENT_ADDRESS")
+    (address,) = parse_endpoints(endpoints, where)[:1]
     try:
-        with Progress(f"asking the node at {address}", of_s=TIMEOUT_S):
-            status = asyncio.run(fetch_status(address, timeout=TIMEOUT_S, tls=tls()))
+        with Progress(f"asking the node at {address}", of_s=timeout):
+            status = asyncio.run(fetch_status(address, timeout=timeout, tls=tls()))
     except (OSError, TimeoutError, Unavailable) as error:
-        why = trouble_of(error, address, TIMEOUT_S)
+        why = trouble_of(error, address, timeout)
         fail(f"{address}: {why}" + (f" ({BOOTSTRAP_HINT})" if why == NO_CLUSTER else ""))
     if not status.healthy:
         fail(

@@ -1,12 +1,15 @@
 """`raftlock status`: how each node is, and who leads."""
 
 import asyncio
+from datetime import UTC, datetime
 from typing import Any
 
 import click
 
 from raftlock.cli.asking import asking, endpoints_option, parse_endpoints, run
+from raftlock.cli.audit_times import shown
 from raftlock.cli.common import EXIT_UNAVAILABLE, emit, fail, json_option
+from raftlock.cli.health import warnings, why_nothing_is_granted
 from raftlock.cli.tls import tls
 from raftlock.cli.trouble import BOOTSTRAP_HINT, NO_CLUSTER, trouble_of
 from raftlock.client import NodeStatus, Unavailable
@@ -15,6 +18,7 @@ from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 
 TIMEOUT_S = 2.0
 """A node that does not say how it is within this time counts as unreachable."""
+ROLLED_BACK = "has lost data"
 COLUMNS = ("node", "address", "role", "term", "commit", "applied", "health")
 _NUMBERS = frozenset({"node", "term", "commit", "applied"})
 
@@ -27,22 +31,31 @@ def status(as_json: bool, endpoints: str, timeout: float) -> None:
 
     \b
     Example: raftlock status --endpoints 10.0.0.1:7401,10.0.0.2:7401,10.0.0.3:7401
-    Exit codes: 0 a node leads; 69 none does, or none can be reached.
+    Exit codes: 0 locks can be granted, also if there are warnings; 69 none can:
+    no node leads or can be reached, there is no room, or the cluster is in its
+    wait after `raftlock recover`.
     """
     asked = parse_endpoints(endpoints)
     timeout_s = min(timeout, TIMEOUT_S)
     answers = run(ask_all(asked, timeout_s), asking(timeout_s))
     rows = [_row(endpoint, answer) for endpoint, answer in answers.items()]
+    _mark_rolled_back(rows)
     text = table(rows)
     leader = next((r["id"] for r in rows if r["role"] == "leader" and r["healthy"]), None)
     if leader is None and (leader := _leader_elsewhere(answers)) is not None:
         text += f"\nnode {leader} leads; it is not among those that answered"
-    if leader is not None:
-        emit(as_json, {"status": "OK", "leader": leader, "nodes": rows}, text)
+    statuses = [answer for answer in answers.values() if isinstance(answer, NodeStatus)]
+    found = warnings(statuses)
+    text = "\n".join(
+        [text, *_audit_reach(statuses), *(click.style(f"warning: {w}", fg="yellow") for w in found)]
+    )
+    why = _why_none_leads(rows) if leader is None else why_nothing_is_granted(statuses)
+    if not why:
+        emit(as_json, {"status": "OK", "leader": leader, "nodes": rows, "warnings": found}, text)
         return
     if not as_json:
-        click.echo(table(rows))
-    fail(_why_none_leads(rows), EXIT_UNAVAILABLE, leader=None, nodes=rows)
+        click.echo(text)
+    fail(why, EXIT_UNAVAILABLE, leader=leader, nodes=rows, warnings=found)
 
 
 async def ask_all(endpoints: list[str], timeout_s: float) -> dict[str, NodeStatus | str]:
@@ -69,14 +82,14 @@ def table(rows: list[dict[str, Any]]) -> str:
         cells = ["-" if row[name] is None else str(row[name]) for name in names]
         lines.append((*cells, _health(row, way_in)))
     widths = [max(len(line[i]) for line in lines) for i in range(len(COLUMNS) - 1)]
-    shown = [
+    aligned = [
         "  ".join(
             cell.rjust(width) if name in _NUMBERS else cell.ljust(width)
             for name, cell, width in zip(COLUMNS, line, [*widths, 0], strict=True)
         )
         for line in lines
     ]
-    return "\n".join([*shown, *_apart(rows)])
+    return "\n".join([*aligned, *_apart(rows)])
 
 
 def _apart(rows: list[dict[str, Any]]) -> list[str]:
@@ -92,10 +105,27 @@ def _apart(rows: list[dict[str, Any]]) -> list[str]:
     return [click.style(text, fg="red")]
 
 
+def _audit_reach(statuses: list[NodeStatus]) -> list[str]:
+    """Return a line that says how far back the nodes' audit reaches, if they have one."""
+    first_us = min((one.audit_first_us for one in statuses if one.audit_first_us), default=0)
+    if not first_us:
+        return []
+    since = shown(datetime.fromtimestamp(first_us / 1e6, UTC))
+    return [f"the audit on these nodes reaches back to {since}"]
+
+
 def _leader_elsewhere(answers: dict[str, NodeStatus | str]) -> int | None:
     """Return the leader that a healthy follower has: --endpoints may name some of the nodes only."""
     known = (a.leader for a in answers.values() if isinstance(a, NodeStatus) and a.healthy)
     return next((leader for leader in known if leader), None)
+
+
+def _mark_rolled_back(rows: list[dict[str, Any]]) -> None:
+    """Overrule what a node says of itself where its leader knows that it has lost data."""
+    lost = {node for row in rows for node in (row["rolled_back"] or "").split(",")}
+    for row in rows:
+        if str(row["id"]) in lost:
+            row.update(healthy=False, problem=ROLLED_BACK)
 
 
 def _why_none_leads(rows: list[dict[str, Any]]) -> str:
@@ -119,6 +149,8 @@ def _health(row: dict[str, Any], way_in: str) -> str:
         if behind > PROMOTE_BEHIND_MAX:
             return click.style(f"catching up: {behind:,} entries to apply", fg="yellow")
         return click.style("ok", fg="green")
+    if row["problem"] == ROLLED_BACK:
+        return click.style(ROLLED_BACK, fg="red")
     if row["role"] == "removed":
         return click.style("removed from the cluster", fg="yellow")
     if row["problem"] == NO_CLUSTER:
@@ -140,6 +172,14 @@ def _row(endpoint: str, answer: NodeStatus | str) -> dict[str, Any]:
         "full",
         "refuses_ms",
         "cluster_id",
+        "table_size",
+        "table_size_max",
+        "voters",
+        "voters_up",
+        "rolled_back",
+        "reload_failed",
+        "audit_first_index",
+        "audit_first_us",
     )
     if isinstance(answer, str):
         return {

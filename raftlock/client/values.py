@@ -138,6 +138,19 @@ class NodeStatus:
     """What has no room on it, `disk` or `audit`: as the leader it then refuses new locks."""
     refuses_ms: int = 0
     """For how long the cluster refuses new locks, after a restore."""
+    table_size: int = 0
+    table_size_max: int = 0
+    """Bytes of the lock table, and its limit, at which new sessions and acquires are refused; 0: there is none."""
+    voters: int = 0
+    voters_up: int = 0
+    """Voters that keep up with this leader, or have links with this follower, itself included."""
+    rolled_back: str = ""
+    """On a leader: the ids, separated by commas, of members that have lost log entries which they had acknowledged."""
+    reload_failed: str = ""
+    """Which files have changed and cannot be used, so that the previous ones are in force: `access`, `tls` or `access,tls`."""
+    audit_first_index: int = 0
+    audit_first_us: int = 0
+    """Index and time (microseconds since 1970) of the oldest audit record on this node; 0: it has none."""
 
 
 def node_status(values: dict[str, Any]) -> NodeStatus:

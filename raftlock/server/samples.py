@@ -38,6 +38,9 @@ def node_samples(node: Node) -> Samples:
     found["raftlock_tls_expiry_timestamp_seconds"] = {
         (name,): end_s for name, end_s in node.certificates.ends_s.items()
     }
+    found["raftlock_reload_failed"] = {
+        (name,): int(failed) for name, failed in node.reloader.failed.items()
+    }
     found["raftlock_client_connections_open"] = {_ONE: node.connection_count}
     if node.driver is not None:
         _consensus(found, node, node.driver)
@@ -129,6 +132,9 @@ def _consensus(found: Found, node: Node, driver: Driver) -> None:
             (str(peer),): max(0, raft.last_index - progress.match_index)
             for peer, progress in raft.state.progress.items()
         }
+        found["raftlock_member_rolled_back"] = {
+            (str(view.node_id),): int(view.rolled_back) for view in raft.peer_views()
+        }
     found["raftlock_queue_length"] = {
         (name,): length for name, length in driver.standing.queue_lengths().items()
     }
@@ -141,6 +147,9 @@ def _table(found: Found, driver: Driver) -> None:
     found["raftlock_waiters"] = {_ONE: table.waiter_count}
     found["raftlock_sessions"] = {_ONE: table.session_count}
     found["raftlock_logged_leases"] = {_ONE: table.logged_count}
+    found["raftlock_recovery_wait_seconds"] = {_ONE: table.refuses_ms / 1_000}
+    found["raftlock_table_size_bytes"] = {_ONE: table.size}
+    found["raftlock_table_size_max_bytes"] = {_ONE: table.settings.size_limit}
 
 
 def _leases(found: Found, driver: Driver) -> None:
@@ -205,6 +214,8 @@ def _audit(found: Found, driver: Driver, audit: AuditLog | None) -> None:
     kept = audit.kept
     found["raftlock_audit_segments"] = {("segment",): kept.segments, ("gap",): kept.gaps}
     found["raftlock_audit_size_bytes"] = {_ONE: kept.size}
+    oldest_us = auditing.oldest.wall_us if auditing.oldest else 0
+    found["raftlock_audit_oldest_record_timestamp_seconds"] = {_ONE: oldest_us * _US}
     found["raftlock_audit_full"] = {_ONE: int(auditing.full)}
     found["raftlock_audit_segments_finished_total"] = {
         (kind,): count for kind, count in auditing.finished.items()

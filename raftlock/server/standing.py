@@ -18,12 +18,23 @@ class Standing:
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
+        self.reload_failed: list[str] = []
+        """Which of `access` and `tls` have changed on disk and cannot be used."""
 
     def status(self) -> dict[str, int | str | bool]:
         """Return the answer to NODE_STATUS."""
         driver = self._driver
         raft, table, config = driver.raft, driver.table, driver.config
         member = raft.membership.get(config.node_id)
+        oldest = driver.auditing.oldest
+        if_any: dict[str, int | str] = {
+            "full": self._full(),
+            "refuses_ms": table.refuses_ms,
+            "rolled_back": ",".join(map(str, sorted(raft.rolled_back))),
+            "reload_failed": ",".join(self.reload_failed),
+            "audit_first_index": oldest.entry_index if oldest else 0,
+            "audit_first_us": oldest.wall_us if oldest else 0,
+        }
         return {
             "id": config.node_id,
             "pid": config.pid,
@@ -39,21 +50,28 @@ class Standing:
             "waiters": table.waiter_count,
             "sessions": table.session_count,
             "longest_gap_us": driver.clock.longest_gap_us,
-            **self._full(),
-            **self._restored(),
+            "table_size": table.size,
+            "table_size_max": table.settings.size_limit,
+            "voters": len(raft.membership.voters),
+            "voters_up": self._voters_up(),
+            **{name: value for name, value in if_any.items() if value},
         }
 
-    def _full(self) -> dict[str, str]:
+    def _full(self) -> str:
         """Return what has no room, if anything has: while it leads, this node refuses acquires with that reason."""
         if not self._driver.writing.room:
-            return {"full": "disk"}
-        return {"full": AUDIT_FULL} if self._driver.auditing.full else {}
+            return "disk"
+        return AUDIT_FULL if self._driver.auditing.full else ""
 
-    def _restored(self) -> dict[str, int]:
-        """Return for how long acquires are refused after a restore (T2), if they are."""
-        table = self._driver.table
-        left_us = table.refuse_until_us - table.stamp_us
-        return {"refuses_ms": -(-left_us // 1_000)} if left_us > 0 else {}
+    def _voters_up(self) -> int:
+        """Return how many voters keep up with this leader, or have links with this follower, itself included."""
+        driver = self._driver
+        raft = driver.raft
+        if driver.is_leader:
+            up = {view.node_id for view in raft.peer_views() if view.keeps_up}
+        else:
+            up = set(filter(driver.reaches, raft.membership.voters))
+        return len(raft.membership.voters & {driver.config.node_id, *up})
 
     @property
     def role(self) -> str:

@@ -14,6 +14,8 @@ EVENTS = {
     "starting": "The process has read its configuration and opens its data directory. `build` is plain or compiled.",
     "variable_unread": "Nothing reads this RAFTLOCK_ variable; `nearest` is the field's that was meant, perhaps.",
     "listening": "The node takes connections.",
+    "insecure": "The node was started with `insecure`: anybody who reaches these `ports` may use them without authentication.",
+    "address_differs": "The membership gives out an `advertised` address for this node's `port`, but the node is `listening` at another. Unless that address leads here, clients and members are sent elsewhere: `raftlock members add` updates it.",
     "tls_read_again": "The TLS files have changed: new connections use what they hold now.",
     "tls_unreadable": "The TLS files have changed and cannot be used, and `why`: new connections use what they held before.",
     "tls_expires": "A certificate in this `file` ends within 14 days, or has ended: then no new connection comes about, between nodes neither. Once a day.",
@@ -27,6 +29,7 @@ EVENTS = {
     "elections_repeat": "Leaders were lost `times` times in the last `minutes`. `longest_stall_ms` is the longest that this process stood still since its start; where that is near `election_min_ms`, raise it and `election_max_ms`, or give the machine less to do. At most once a minute.",
     "members": "A change of the members was applied: who votes, and who learns.",
     "removed": "This node was removed from the cluster, its log or a member says: it can be stopped.",
+    "member_rolled_back": "This `member` has lost log entries that it had acknowledged, as on an older copy of its data directory. It counts in no quorum and is told to halt. Replace it.",
     "snapshot_saved": "The state was saved; the log before it is no longer needed.",
     "snapshot_waits": "This leader puts off its snapshot while a `member` catches up, which is so many entries `behind`. Its log grows meanwhile, to four times the usual size at most.",
     "snapshot_installed": "The leader's snapshot replaced this node's state.",
@@ -34,8 +37,8 @@ EVENTS = {
     "snapshot_refused": "What the leader sent was not the snapshot that it named.",
     "audit_segment": "A segment of the audit is complete and durable; its digest is the same on every node.",
     "audit_gap": "Entries are not in this node's audit, and `why`. Other nodes may have them; what was `deleted before it was shipped` they have most likely deleted too: that is a warning.",
-    "audit_full": "The audit is at its size limit, the store lacks what would have to go, and it may not (audit_full): a leader refuses new locks.",
-    "audit_has_room": "The store has more of the audit, and there is room again.",
+    "audit_full": "Audit segments that the store lacks have filled the disk and may not be deleted (audit_full): a leader refuses new locks.",
+    "audit_has_room": "The store has more of the audit, or the disk more room: new locks are granted again.",
     "audit_filled": "A segment that this node lacked came from another one, and is what the chain says: a gap is smaller.",
     "audit_fetch_refused": "What a node gave for a gap is not what the chain says: it was thrown away. Compare the nodes' digests.",
     "shipper_started": "The process that ships the audit was started.",
@@ -44,6 +47,7 @@ EVENTS = {
     "ships_not": "This node does not lead: its shipper stands by.",
     "shipped": "A segment of the audit is in the store.",
     "ship_failed": "A pass of the shipper did not end well: `kind` as metrics count it, `why` in words. At most one a minute of each kind.",
+    "table_limit_proposed": "The leader derived a new default limit on the table's `size` from the smallest member's memory.",
     "version_proposed": "Every member's build knows a later version of the state machine: the leader raises it.",
     "version_raised": "A later version of the state machine is in force from the next entry on.",
     "version_unknown": "This build does not know the version that is in force: the node ends. Start the newer build.",
@@ -60,8 +64,9 @@ EVENTS = {
     "disk_has_room": "There is room again.",
     "request": "At debug level: a frame of requests, where it came in, was sent on, or was let in at the leader.",
     "http_request": "At debug level: an HTTP request was answered.",
+    "http_refused": "An HTTP request was refused: `reason` is `overloaded` or `host`, `why` says it in words. Rate-limited like `client_refused`.",
     "http_failed": "A bug: a handler of HTTP raised; the caller got 500 with the `request_id`.",
-    "failed": "The node ends: a bug, or the disk.",
+    "failed": "The node ends, and `why`: a bug, a disk error, or a data directory that it must not use.",
     "stopping": "A signal asked the node to stop.",
     "stopped": "The node has stopped.",
 }
@@ -72,9 +77,11 @@ LEVELS: Mapping[str | tuple[str, object], int] = {
     "audit_full": logging.WARNING,
     "handing_over": logging.WARNING,
     "disk_full": logging.WARNING,
+    "member_rolled_back": logging.ERROR,
     "snapshot_no_room": logging.WARNING,
     "snapshot_refused": logging.WARNING,
     ("audit_gap", "deleted before it was shipped"): logging.WARNING,
+    ("audit_gap", "the disk was full"): logging.WARNING,
 }
 """Of the core's notices, by event or by event and `why`. All others are at info."""
 
@@ -142,7 +149,8 @@ class TextFormatter(logging.Formatter):
 
 def _word(value: object) -> str:
     text = str(value)
-    return json.dumps(text) if not text or any(c in text for c in ' \n\t"') else text
+    is_plain = text and text.isprintable() and " " not in text and '"' not in text
+    return text if is_plain else json.dumps(text)
 
 
 class JsonFormatter(logging.Formatter):

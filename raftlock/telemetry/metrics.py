@@ -45,11 +45,15 @@ METRICS = (
     Metric("raftlock_members", _G, "Members of the cluster, as this node knows them.", ("role",)),
     Metric("raftlock_peer_connected", _G, "1 while the link to the member is up.", ("peer",)),
     Metric("raftlock_replication_lag_entries", _G, "On a leader: entries that the member is behind.", ("peer",)),
+    Metric("raftlock_member_rolled_back", _G, "On a leader: 1 if the member has lost log entries that it had acknowledged.", ("peer",)),
     # the table
     Metric("raftlock_locks", _G, "Locks held or offered."),
     Metric("raftlock_waiters", _G, "Acquires that wait in queues."),
     Metric("raftlock_sessions", _G, "Sessions."),
     Metric("raftlock_logged_leases", _G, "Leases that are renewed through the log."),
+    Metric("raftlock_table_size_bytes", _G, "Size of the lock table, by the formula that its limit applies to."),
+    Metric("raftlock_table_size_max_bytes", _G, "Limit on the size of the lock table; 0 if there is none."),
+    Metric("raftlock_recovery_wait_seconds", _G, "How much longer acquires are refused after `raftlock recover`; 0 otherwise."),
     # requests
     Metric("raftlock_operations_total", _C, "Answers given by the state, by operation and status; of a renew: leases.", ("operation", "status")),
     Metric("raftlock_refusals_total", _C, "Attempts that this node did not take.", ("reason",)),
@@ -88,6 +92,7 @@ METRICS = (
     Metric("raftlock_audit_commands_total", _C, "Commands of the entries recorded."),
     Metric("raftlock_audit_segments", _G, "Finished segments on this node, and gaps: what is not.", ("kind",)),
     Metric("raftlock_audit_size_bytes", _G, "Bytes of the finished segments on this node."),
+    Metric("raftlock_audit_oldest_record_timestamp_seconds", _G, "The time of the oldest audit record on this node; 0 while it has none."),
     Metric("raftlock_audit_read_records_total", _C, "Records that were sent to those who asked for them."),
     Metric("raftlock_audit_read_bytes_total", _C, "Bytes of entries and results that were looked at for them."),
     Metric("raftlock_audit_segments_finished_total", _C, "Segments finished, gaps noted, and segments dropped before they were shipped.", ("kind",)),
@@ -113,6 +118,7 @@ METRICS = (
     Metric("raftlock_loop_longest_stall_seconds", _G, "The longest turn, or the latest that the event loop was with its timer, since the start."),
     # connections
     Metric("raftlock_tls_expiry_timestamp_seconds", _G, "When the first certificate in the file of this field ends: from then on no new connection comes about.", ("field",)),
+    Metric("raftlock_reload_failed", _G, "1 while the access file (access) or the TLS files (tls) have changed and cannot be used: the previous ones stay in force.", ("files",)),
     Metric("raftlock_client_connections_open", _G, "Clients: connections, and HTTP requests under way."),
     Metric("raftlock_client_connections_total", _C, "Client connections that came.", ("outcome",)),
     Metric("raftlock_client_connections_refused_total", _C, "Client connections that this node turned away or gave up.", ("reason",)),
@@ -168,7 +174,7 @@ PEER_REASONS = {
 }
 """The same for callers of the peer port, members, and this node's own calls to members."""
 HTTP_REASONS = {
-    "limit": "4,096 connections are open, or as many as the node may open files for",
+    "limit": "4,096 connections are open, or as many as the node may open files for: the one that has been without a complete request for longest is closed, or else the new one",
     "tls": "it came through no TLS handshake: it speaks none, or its certificate is missing or refused",
     "slow": "a request's headers did not come within 10 s",
     "bad_http": "it sent what is no HTTP",

@@ -10,6 +10,7 @@ import ssl
 import tempfile
 import time
 from collections.abc import Iterator
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -146,6 +147,13 @@ class Cluster:
             return asyncio.run(fetch_status(self.endpoint(node_id), timeout=1.0, tls=self.tls))
         except OSError, TimeoutError, Unavailable:
             return None
+
+    def get(self, node_id: int, path: str) -> tuple[int, str]:
+        """Return the status and the body of a node's answer to an HTTP GET."""
+        with contextlib.closing(HTTPConnection("127.0.0.1", self._ports[node_id][2])) as http:
+            http.request("GET", path)
+            answer = http.getresponse()
+            return answer.status, answer.read().decode()
 
     async def leader(self, *, other_than: int = 0) -> int:
         """Wait until a node leads and return its id."""

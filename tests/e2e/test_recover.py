@@ -58,9 +58,13 @@ async def test_a_cluster_begins_anew_with_the_disk_that_is_left(cluster: Cluster
                 with pytest.raises(Unavailable, match="restore"):
                     await client.acquire("order:1", ttl=10)
                 assert not await client.check("order:1", old.token)
+            assert cluster.get(leader, "/readyz")[0] == 503
+            assert "raftlock_recovery_wait_seconds 0.0" not in cluster.get(leader, "/metrics")[1]
             cluster.kill(leader)
     async with AsyncClient(cluster.endpoints) as client:
         new = await client.acquire("order:1", ttl=10)
+        assert cluster.get(leader, "/readyz")[0] == 200
+        assert "raftlock_recovery_wait_seconds 0.0" in cluster.get(leader, "/metrics")[1]
         cluster.start(other)
         await change(cluster, "add", cluster.peer(other), "--promote")
         members = await client.members()

@@ -57,6 +57,11 @@ class NodeHandlers:
             raise Problem("unavailable", "this node is being stopped")
         if not driver.ready:
             raise Problem("unavailable", "this node knows no leader that serves")
+        if wait_ms := driver.table.refuses_ms:
+            raise Problem(
+                "unavailable",
+                f"this cluster was recovered, and grants no lock for another {wait_ms / 1_000:.0f} s",
+            )
         if not self._has_caught_up:
             since_us = time.monotonic_ns() // 1_000 - CAUGHT_UP_US
             if not driver.serving and driver.applying.fresh_us < since_us:

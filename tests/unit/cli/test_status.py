@@ -234,4 +234,62 @@ def test_a_url_is_not_an_address(
 
     assert result.exit_code == 2
     assert f"Error: {where}: 'http" in result.stderr
-    assert "without http://" in result.stderr
+    assert "write it without http" in result.stderr
+
+
+def status_of(monkeypatch: pytest.MonkeyPatch, *changes: dict) -> Result:
+    """Run `status` on one node for each of `changes`, which say how it differs from a healthy leader."""
+    well = {
+        "pid": 1, "role": "leader", "term": 7, "leader": 1, "commit_index": 0, "applied_index": 0, "healthy": True,
+        "cluster_id": "c", "locks": 0, "waiters": 0, "sessions": 0, "voters": 3, "voters_up": 3,
+    }  # fmt: skip
+    nodes = {f"n{i}:7401": {"id": i, **well, **one} for i, one in enumerate(changes, 1)}
+
+    async def fetch(endpoint: str, **_: object) -> NodeStatus:
+        return NodeStatus(address=endpoint, **nodes[endpoint])
+
+    monkeypatch.setattr(status_module, "fetch_status", fetch)
+    return raftlock("status", "--endpoints", ",".join(nodes))
+
+
+@pytest.mark.parametrize(
+    ("nodes", "code", "says"),
+    [
+        ([{"full": "disk"}], 69, "no lock is granted: the leader's disk is full"),
+        ([{"full": "audit"}], 69, "no lock is granted: audit records"),
+        ([{"table_size": 100, "table_size_max": 100}], 69, "the lock table is full"),
+        ([{"table_size": 85, "table_size_max": 100}], 0, "warning: the lock table is at 85%"),
+        ([{"refuses_ms": 90_000}], 69, "no lock is granted for another 90 s"),
+        ([{"role": "follower", "refuses_ms": 90_000}], 69, "raftlock shorten-wait"),
+        ([{}, {"role": "follower", "full": "disk"}], 0, "no room (disk)"),
+    ],
+)
+def test_the_exit_code_says_whether_locks_can_be_granted(
+    monkeypatch: pytest.MonkeyPatch, nodes: list[dict], code: int, says: str
+) -> None:
+    """A leader that refuses every acquire is no better than none."""
+    result = status_of(monkeypatch, *nodes)
+
+    assert (result.exit_code, says in result.output) == (code, True), result.output
+
+
+@pytest.mark.parametrize(
+    ("voters", "up", "warns"),
+    [(3, 3, False), (3, 2, True), (5, 4, False), (5, 3, True), (4, 3, True)],
+)
+def test_it_warns_when_one_more_failure_would_stop_the_cluster(
+    monkeypatch: pytest.MonkeyPatch, voters: int, up: int, warns: bool
+) -> None:
+    """By the leader's count: a follower has links with members that are too far behind to help."""
+    follower = {"role": "follower", "voters": voters, "voters_up": voters}
+
+    result = status_of(monkeypatch, {"voters": voters, "voters_up": up}, follower)
+
+    assert (result.exit_code, "one more failure" in result.stdout) == (0, warns)
+
+
+def test_a_node_that_has_lost_data_is_not_ok(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Whatever it says of itself."""
+    result = status_of(monkeypatch, {"rolled_back": "2"}, {"role": "follower"})
+
+    assert result.stdout.splitlines()[2].endswith("  has lost data")

@@ -139,3 +139,69 @@ tests:
               summary: Syncs of a take more than 100 ms.
               description: >-
                 Every acquire waits for a majority's disks. One that outlasts an election timeout costs the leadership.
+
+  - name: a file that fails to reload
+    interval: 30s
+    input_series:
+      - series: 'raftlock_reload_failed{job="raftlock", instance="a", files="access"}'
+        values: "0 1 1 1 1"
+      - series: 'raftlock_reload_failed{job="raftlock", instance="a", files="tls"}'
+        values: "0 1 0 0 0"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: RaftlockReloadFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftlock, instance: a, files: access}
+            exp_annotations:
+              summary: "a cannot reload its access files."
+              description: The previous ones stay in force, revoked keys included. access_unreadable or tls_unreadable in its log says why.
+
+  - name: a member on an older copy, and the wait after a recovery
+    interval: 1m
+    input_series:
+      - series: 'raftlock_member_rolled_back{job="raftlock", instance="a", peer="2"}'
+        values: "0 1 0"
+      - series: 'raftlock_recovery_wait_seconds{job="raftlock", instance="a"}'
+        values: "120 60 0"
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftlockMemberRolledBack}
+      - eval_time: 1m
+        alertname: RaftlockMemberRolledBack
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftlock, instance: a, peer: "2"}
+            exp_annotations:
+              summary: Node 2 has lost log entries that it had acknowledged.
+              description: It was started on an older copy of its data directory. Remove it, and add it again with an empty one.
+      - eval_time: 1m
+        alertname: RaftlockRecoveryWait
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: The recovered cluster grants no lock for another 1m 0s.
+              description: It waits for the old cluster's leases to end. If you know that they end sooner, use raftlock shorten-wait.
+      - {eval_time: 2m, alertname: RaftlockRecoveryWait}
+
+  - name: a table that fills up, and one without a limit
+    interval: 10m
+    input_series:
+      - series: 'raftlock_table_size_bytes{job="raftlock", instance="a"}'
+        values: "50 90 100"
+      - series: 'raftlock_table_size_max_bytes{job="raftlock", instance="a"}'
+        values: "0 100 100"
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RaftlockTableFull}
+      - {eval_time: 14m, alertname: RaftlockTableFull}
+      - eval_time: 15m
+        alertname: RaftlockTableNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The lock table is at 90% of its limit.
+              description: Look for leaked locks with raftlock list, and end them with raftlock force-release --owner, or add memory.
+      - eval_time: 22m
+        alertname: RaftlockTableFull
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "The lock table is full: new sessions and acquires are refused."
+              description: Look for leaked locks with raftlock list, and end them with raftlock force-release --owner, or add memory.

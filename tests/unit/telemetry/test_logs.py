@@ -132,3 +132,13 @@ def test_every_event_is_documented() -> None:
 
     assert used == set(logs.EVENTS)
     assert re.findall(r"^\| `(\w+)` \| (.*) \|$", document, re.M) == list(logs.EVENTS.items())
+
+
+@pytest.mark.parametrize("text", ["a\x1b[2J", "a\rb", "a\x9bb", "a\u202eb"])
+def test_the_text_log_escapes_control_characters(text: str) -> None:
+    """A client's text cannot move the cursor or forge a line."""
+    fields = {"levelname": "INFO", "name": "n", "event": "client_refused", "fields": {"why": text}}
+
+    line = logs.TextFormatter().format(logging.makeLogRecord(fields))
+
+    assert (line.isprintable(), json.loads(line.partition("why=")[2])) == (True, text)
