@@ -2,6 +2,7 @@
 
 import os
 import stat
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,6 +10,8 @@ import pytest
 from click.testing import CliRunner
 
 from raftlock.cli.main import main
+from tests.e2e.node import server_command
+from tests.e2e.test_audit import wait_for
 from tests.unit.audit.ship_kit import FEW, node
 
 
@@ -83,3 +86,16 @@ def test_the_metrics_file_stays_readable_for_node_exporter(data: Path, tmp_path:
     ship(data, tmp_path / "store", "--metrics", tmp_path / "ship.prom")
 
     assert modes(tmp_path / "ship.prom") == {"-rw-r--r--"}
+
+
+@pytest.mark.e2e
+def test_a_new_data_directory_is_private(tmp_path: Path) -> None:
+    """With everything that a node creates in it."""
+    folder = tmp_path / "node"
+    with subprocess.Popen(server_command(folder), umask=0o022) as server:
+        try:
+            wait_for((folder / "audit").exists, "the node creates no audit directory")
+        finally:
+            server.kill()
+
+    assert modes(folder, *folder.rglob("*")) == {"drwx------", "-rw-------"}

@@ -10,6 +10,8 @@ from click.testing import CliRunner, Result
 from raftlock.audit.ages import parse_ages
 from raftlock.audit.tiers import parse_place
 from raftlock.cli.main import main
+from raftlock.server.config import config_from
+from raftlock.server.settings import ConfigError
 from tests.unit.audit.test_golden_store import GOLDEN
 
 STORE = GOLDEN / "839e07cc" / "store"
@@ -64,6 +66,18 @@ def test_a_bad_address_is_a_usage_error_with_its_cause(
     done = audit(verb[0], "--endpoint", NOWHERE, verb[1], *arguments)
 
     assert (done.exit_code, says in done.stderr, "sec/ret" in done.output) == (2, True, False)
+
+
+@pytest.mark.parametrize(
+    ("field", "value"), [("audit_endpoint", "minio:9000"), ("audit_region", "EU (Frankfurt)")]
+)
+def test_a_node_refuses_to_start_with_a_store_it_could_never_reach(field: str, value: str) -> None:
+    """Otherwise it would run and ship nothing. The rest of this configuration is accepted."""
+    values = {"node_id": 1, "data_dir": "x", "audit_tier": "S3://b", "audit_expire": 400}
+    assert config_from(values).audit_expire == 400
+
+    with pytest.raises(ConfigError, match=field):
+        config_from(values | {field: value})
 
 
 @pytest.mark.parametrize("typed", [DIGEST.upper(), f" {DIGEST}\r\n"])
