@@ -82,6 +82,7 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
         "Locks",
         (
             Panel("Locks", "short", "Held or offered.", ((f"max({now('raftlock_locks')})", "locks"), (f"max({now('raftlock_logged_leases')})", "with a logged lease"))),
+            Panel("Table size", "bytes", "At the limit, new sessions and acquires are refused.", ((f"max({now('raftlock_table_size_bytes')})", "size"), (f"max({now('raftlock_table_size_max_bytes')})", "limit"))),
             Panel("Waiters", "short", "Acquires in queues.", ((f"max({now('raftlock_waiters')})", "waiters"),)),
             Panel("Sessions", "short", "", ((f"max({now('raftlock_sessions')})", "sessions"),)),
             Panel("What came due", "ops", "Ends that the leader proposed.", ((rate("raftlock_expiries_total", "kind"), "{{kind}}"),)),
@@ -109,6 +110,7 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
             Panel("Not recorded yet", "short", "Entries applied and not recorded.", ((now("raftlock_audit_lag_entries"), "{{instance}}"),)),
             Panel("On the way", "bytes", "At 64 MiB apply waits.", ((now("raftlock_audit_under_way_bytes"), "{{instance}}"),)),
             Panel("Kept on the node", "bytes", "Finished segments.", ((now("raftlock_audit_size_bytes"), "{{instance}}"),)),
+            Panel("Reaches back", "s", "Age of the oldest record.", ((f"time() - ({now('raftlock_audit_oldest_record_timestamp_seconds')} > 0)", "{{instance}}"),)),
             Panel("Recorded", "ops", "Commands.", ((rate("raftlock_audit_commands_total", "instance"), "{{instance}}"),)),
             Panel("Segments and gaps", "short", "A gap is not on this node; others have it.", ((now("raftlock_audit_segments", "instance, kind"), "{{instance}} {{kind}}"),)),
         ),
