@@ -1,15 +1,37 @@
 """The commands about the settings of the cluster, which hold on all nodes: list, set."""
 
+import re
+from decimal import Decimal
+
 import click
 
 from raftlock.cli.asking import asking, connect, endpoints_option, run
 from raftlock.cli.commands import Group
 from raftlock.cli.common import emit, json_option
+from raftlock.cli.connection_flags import group_options
 from raftlock.client import BadRequest
+
+_BYTES = {"b": 1} | {
+    f"{prefix}{infix}": base**power
+    for power, prefix in enumerate("kmgt", 1)
+    for infix, base in (("b", 1_000), ("ib", 1_024), ("i", 1_024))
+}
+"""By unit. A bare G or M is left out: Kubernetes and systemd read it differently."""
+
+
+def _in_bytes(value: str) -> str:
+    """Return a size such as 4GiB as a number of bytes, and anything else as it is, for the cluster to judge."""
+    found = re.fullmatch(r"([0-9]{1,16}(?:\.[0-9]+)?) *([a-z]+)", value.lower())
+    if found is None:
+        return value
+    if found[2] not in _BYTES:
+        raise click.UsageError(f"{value!r} has no unit that is known: use MiB, GiB, MB or GB")
+    return str(int(Decimal(found[1]) * _BYTES[found[2]]))
 
 
 @click.group(name="settings", cls=Group)
-def settings_group() -> None:
+@group_options
+def settings_group(**_flags: str | None) -> None:
     """Look at the settings of the cluster, and change them while it runs.
 
     They are in the log, and so the same on all nodes. What is a node's own is in its configuration: `raftlock config`.
@@ -52,13 +74,15 @@ def settings_set(
     """Give SETTING another VALUE, on all nodes at once. Repeating it is harmless.
 
     `raftlock settings list` has the names. A wrong value is told what may stand there. The value that stood there before is
-    printed too.
+    printed too. `table_size_max` takes a size such as 4GiB, or `auto`.
 
     \b
     Example: raftlock settings set sessions_max 10000 --reason "too many"
 
     Exit codes: 0; 1 refused, with the reason; 2 no such setting or value; 69 no node leads.
     """
+    if setting == "table_size_max":
+        value = _in_bytes(value.strip())
 
     async def main() -> int | str | None:
         async with connect(endpoints, timeout) as client:
