@@ -23,7 +23,7 @@ _ENDED = int(Effect.ENDED)
 _HELD = int(GrantState.HELD)
 _FREE = packed(("", 0, 0, _HELD, "", 0, 0, 0, 0, 0, None, "", "", 0, 0, False, False))
 """Stands for the grant of a resource that has none. Without a ttl it takes the long way."""
-_resource_of, _token_of = itemgetter(3), itemgetter(4)
+_token_of = itemgetter(4)
 """Of an effect."""
 
 
@@ -42,11 +42,11 @@ def expire_all(
     group, done = len(applied.answers), 0
     effects, others = _end_plain(table, requests, group=group, first=first)
     for at in others:
-        _record(table, effects[done:at], applied)
+        _record(effects[done:at], applied)
         table.command_at = (group, first + at)
         table.command(requests[at], "", "", applied)
         done = at + 1
-    _record(table, effects[done:], applied)
+    _record(effects[done:], applied)
 
 
 def _end_plain(
@@ -89,10 +89,7 @@ def _end_plain(
     return effects, others
 
 
-def _record(table: LockTable, effects: list[Answer], applied: Applied) -> None:
-    """Tell the audit, a leader and the index of names of leases that have ended."""
+def _record(effects: list[Answer], applied: Applied) -> None:
+    """Tell the audit and a leader of leases that have ended."""
     applied.effects += effects
     applied.ended += map(_token_of, effects)
-    if table.index.exists:
-        for resource in map(_resource_of, effects):
-            table.index.touch(resource)

@@ -3,9 +3,14 @@
 It must not know what the dict holds. A copy would take one step as long as the dict, and one entry may change a thousand sessions.
 """
 
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Iterator, MutableMapping, Reversible
 from itertools import chain, filterfalse, takewhile, tee
-from typing import Any
+from typing import Any, cast
+
+
+def newest_first(mapping: MutableMapping[int, Any]) -> Iterator[int]:
+    """Iterate backwards over the keys of a dict or an overlay, which not every mapping can do."""
+    return reversed(cast("Reversible[int]", mapping))
 
 
 class Overlay[V](MutableMapping[int, V]):
@@ -35,6 +40,10 @@ class Overlay[V](MutableMapping[int, V]):
             next(self._front)
         self._front, keys = tee(self._front)
         return chain(filterfalse(is_deleted, keys), self._added)
+
+    def __reversed__(self) -> Iterator[int]:
+        kept = filterfalse(self._deleted.__contains__, newest_first(self._base))
+        return chain(reversed(self._added), kept)
 
     def __getitem__(self, key: int) -> V:
         if key in self._replaced:

@@ -51,6 +51,15 @@ class Head(Struct, array_like=True, gc=False):
     metadata: dict[str, str] | None
 
 
+class Owned(Struct, array_like=True, gc=False):
+    """A packed grant up to its owner."""
+
+    token: int
+    rev: int
+    state: int
+    owner: str
+
+
 class Lease(Struct, array_like=True, gc=False):
     """A packed grant for who asks when it ends, in a third of the time of a Grant. What is Any only keeps its place."""
 
@@ -73,6 +82,7 @@ class Lease(Struct, array_like=True, gc=False):
 
 
 _decode_heads = Decoder(list[Head]).decode
+_decode_owned = Decoder(list[Owned]).decode
 _decode_leases = Decoder(list[Lease]).decode
 
 
@@ -104,6 +114,12 @@ def heads_of(stored: Sequence[Any]) -> list[Head]:
     except TypeError:
         # Some are records. Where many are asked for, that is rare.
         return heads_of(packed_all(stored))
+
+
+def owners_of(stored: Sequence[Stored]) -> list[str]:
+    """Return the owner of each grant."""
+    joined = _REST_HEAD.join([array_header(len(stored)), *packed_all(stored)])
+    return [grant.owner for grant in _decode_owned(joined)]
 
 
 def leases_in(bucket: Mapping[str, Stored]) -> list[tuple[str, Lease]]:

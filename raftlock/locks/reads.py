@@ -1,17 +1,17 @@
-"""What the table answers without changing: renewals by class, checks, infos and lists, and the index of names."""
+"""What the table answers without changing: renewals by class, checks, infos and lists."""
 
-import heapq
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cache
-from itertools import dropwhile, islice
 from typing import TYPE_CHECKING, Any
 
-from sortedcontainers import SortedSet
-
+from raftlock.locks.name_index import NameIndex as NameIndex
+from raftlock.locks.name_index import owner_prefix
 from raftlock.locks.packing import fields_of_all
 from raftlock.locks.records import Grant, Session, Waiter
+from raftlock.locks.token_index import TokenIndex
+from raftlock_wire.limits import RESOURCE_SIZE_MAX
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
 
@@ -33,16 +33,10 @@ class Terms:
 type OwnLease = tuple[str, Terms]
 """The resource of a lease whose renewal is of the class OWN, and its terms."""
 
-DELTA_MAX = 100_000
-"""Names touched since the last merge; beyond it the index is dropped and built anew when a list asks for it."""
-LIST_MERGE_MAX = 5_000
-"""Names that a list may find missing in the index and bring up to date at once, at 2 us each."""
-SLICE_TOUCHED, SLICE_BUILT = 5_000, 1_000
-"""Names that a turn brings up to date for lists to come: more than it touches under full load, so that this ends."""
-SLICE_DROPPED = 1_000
-"""Names of a dropped index that a turn frees: under two milliseconds."""
-OWNER_STEPS_MAX = 1_000
-"""Names that one page of a list by owner looks at; a page may then be short, and its cursor goes on."""
+PAGE_STEPS_MAX = 4_000
+"""Entries of an index that one page reads. Where many are of locks that have ended, the page is short."""
+FROM_THE_START = "!" * (RESOURCE_SIZE_MAX + 1)
+"""The cursor of a list that has passed no name yet. It is too long to be one, and an empty cursor would end the list."""
 _TOKEN, _REV, _STATE, _TTL_MS, _PRINCIPAL = map(
     Grant._fields.index, ("token", "rev", "state", "ttl_ms", "principal")
 )
@@ -156,25 +150,39 @@ def list_page(
     table: LockTable, by: int, what: Any, cursor: str, limit: int
 ) -> tuple[list[Answer], str]:
     """Return one page in the order of names, or of a session's tokens, and the cursor of the next."""
-    if by == ListBy.SESSION:
-        session = table.session(what)
-        return (
-            ([], "")
-            if session is None or session.ended
-            else _session_page(table, session, cursor, limit)
-        )
-    prefix = what if by == ListBy.PREFIX else ""
+    if by != ListBy.SESSION:
+        return _names_page(table, by, what, "" if cursor == FROM_THE_START else cursor, limit)
+    session = table.session(what)
+    if session is None or session.ended:
+        return [], ""
+    return _session_page(table, session, cursor, limit)
+
+
+def _names_page(
+    table: LockTable, by: int, what: str, last: str, limit: int
+) -> tuple[list[Answer], str]:
+    """List the locks with a prefix, or of an owner, whose names follow `last`.
+
+    While the index is being built the page is empty and its cursor stays. Unlike a refusal, that shows the client that the
+    list goes on, so none times out however large the table is.
+    """
+    index = table.index.ready(table, by)
+    if index is None:
+        return [], last or FROM_THE_START
+    before_name = owner_prefix(what) if by == ListBy.OWNER else ""
+    prefix = before_name or what
+    start = max(prefix, f"{before_name}{last}\0")
     found: list[Answer] = []
-    after = cursor >= prefix and cursor != ""
-    names = table.index.names_from(table, max(cursor, prefix), after=after)
-    for steps, name in enumerate(names, 1):
-        if not name.startswith(prefix):
-            return found, ""
-        grant = table.lookup(name)
-        if grant is not None and (by == ListBy.PREFIX or grant.owner == what):
+    for key in index.keys_from(table, start, steps=PAGE_STEPS_MAX):
+        if key is None:
+            return found, last or FROM_THE_START
+        if not key.startswith(prefix):
+            break
+        last = key[len(before_name) :]
+        if grant := table.lookup(last):
             found.append(info(table, grant))
-        if len(found) >= limit or steps >= OWNER_STEPS_MAX:
-            return found, name
+            if len(found) >= limit:
+                return found, last
     return found, ""
 
 
@@ -190,17 +198,17 @@ def _session_page(
     # `isdigit` is true of "²" too, which `int` refuses: a client could end the node with it.
     after = int(cursor[1:]) if cursor[1:].isdecimal() else 0
     if not cursor.startswith("s"):
-        # `cut` is in the order of the cuts, which an administrator chose: a cursor is a place in that of the tokens.
-        cut = [(token, name) for token, name in sorted(session.cut.items()) if token > after]
-        # Tokens grow, and so `locks` is in their order. A session may have a million: what is over is passed in C.
-        tokens = dropwhile(after.__ge__, session.locks)
-        held = ((token, session.locks[token]) for token in tokens)
-        for token, resource in heapq.merge(held, cut):
-            grant = table.lookup(resource)
+        session.index = session.index or TokenIndex()
+        tokens = session.index.after(session, after, limit=PAGE_STEPS_MAX)
+        for token in tokens:
+            resource = session.locks.get(token) or session.cut.get(token)
+            grant = table.lookup(resource) if resource else None
             if grant is not None and grant.token == token:
                 found.append(info(table, grant))
             if len(found) >= limit:
                 return found, f"t{token}"
+        if len(tokens) == PAGE_STEPS_MAX:
+            return found, f"t{tokens[-1]}"
         after = -1
     for slot in sorted(session.waiting):
         if slot > after:
@@ -208,112 +216,3 @@ def _session_page(
             if len(found) >= limit:
                 return found, f"s{slot}"
     return found, ""
-
-
-class NameIndex:
-    """The names of all locks in order, kept lazily: apply only notes which names it touched (decision 9).
-
-    There is none until a list asks, and none long after the last one: most tables are never listed.
-    A list that finds too much missing is refused, and turns go on with the index in slices until the list comes again.
-    """
-
-    def __init__(self) -> None:
-        self.delta: dict[str, None] = {}
-        """Names touched since the last merge: none are noted while there is no index."""
-        self._names: SortedSet | None = None
-        self._buckets_left = 0
-        """How many buckets, the last ones of the table, are not in the index yet."""
-        self._asked = 0
-        """How many touched names are still brought up to date for the last list, and those that may follow it."""
-        self._dropped: list[SortedSet] = []
-        """Indexes that were dropped and are not freed yet."""
-
-    @property
-    def exists(self) -> bool:
-        """Return whether there is an index that must hear of names."""
-        return self._names is not None
-
-    def parts(self) -> list[Any]:
-        """Return the containers that it is made of."""
-        return [self.delta, *self._dropped, *([] if self._names is None else [self._names])]
-
-    def touch(self, name: str) -> None:
-        """Note that a name may have come or gone."""
-        if self._names is not None:
-            self.delta[name] = None
-
-    def bound(self) -> None:
-        """Drop the index when too many names were touched since it was merged."""
-        if len(self.delta) > DELTA_MAX:
-            self.drop()
-
-    def drop(self) -> None:
-        """Go on without an index until a list asks for one."""
-        self.delta.clear()
-        if self._names:
-            # Apply waits for this: to free a million names at once took 80 ms.
-            self._dropped.append(self._names)
-        self._names = None
-        self._asked = 0
-
-    def ask(self, table: LockTable) -> bool:
-        """Return whether a list may be answered now. If not, the index is worked on until one may."""
-        self._begin(table)
-        # Enough to build it and to keep it for a while, as more pages follow; not for ever, as that costs each command.
-        self._asked = 2 * (table.lock_count + DELTA_MAX)
-        return self._missing(table) <= LIST_MERGE_MAX
-
-    def wants_turn(self, table: LockTable) -> bool:
-        """Return whether a list was refused for what is missing."""
-        return self._asked > 0 and self._missing(table) > LIST_MERGE_MAX
-
-    def go_on(self, table: LockTable) -> None:
-        """Do a slice of what lists that were asked for need, and free one of what was dropped."""
-        if self._dropped:
-            names = self._dropped[-1]
-            for _ in range(min(len(names), SLICE_DROPPED)):
-                names.pop()
-            if not names:
-                self._dropped.pop()
-        if self._asked > 0 and (self.delta or self._buckets_left):
-            touched = min(len(self.delta), SLICE_TOUCHED)
-            self._asked -= touched
-            self._merge(table, touched + SLICE_BUILT * (self._buckets_left > 0))
-            if self._asked <= 0:
-                self.drop()
-
-    def _merge(self, table: LockTable, steps: int) -> bool:
-        """Bring some `steps` names up to date, the last bucket as a whole. Return whether any are left."""
-        assert self._names is not None
-        touched = list(islice(self.delta, steps))
-        for name in touched:
-            del self.delta[name]
-            if table.stored(name) is not None:
-                self._names.add(name)
-            else:
-                self._names.discard(name)
-        steps -= len(touched)
-        while steps > 0 and self._buckets_left:
-            bucket = table.buckets[-self._buckets_left]
-            self._names.update(bucket)
-            self._buckets_left -= 1
-            steps -= 1 + len(bucket)
-        return bool(self.delta or self._buckets_left)
-
-    def names_from(self, table: LockTable, start: str, *, after: bool) -> Any:
-        """Iterate over names from `start` on (or after it)."""
-        self._begin(table)
-        while self._merge(table, DELTA_MAX):
-            pass
-        assert self._names is not None
-        return self._names.irange(start, None, inclusive=(not after, True))
-
-    def _begin(self, table: LockTable) -> None:
-        if self._names is None:
-            self._names = SortedSet()
-            table.empty_nursery()
-            self._buckets_left = len(table.buckets)
-
-    def _missing(self, table: LockTable) -> int:
-        """Return about how many names are not up to date."""
-        return len(self.delta) + table.lock_count * self._buckets_left // len(table.buckets)

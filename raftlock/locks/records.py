@@ -8,6 +8,7 @@ with a member of an enum in it: the state is a number there.
 from collections.abc import Callable, MutableMapping
 from typing import Any, NamedTuple
 
+from raftlock.locks.token_index import TokenIndex
 from raftlock_wire import limits
 from raftlock_wire.messages import GrantState
 from raftlock_wire.status import Status
@@ -111,6 +112,7 @@ class Session:
         "count",
         "cut",
         "ended",
+        "index",
         "locks",
         "nonce",
         "principal",
@@ -147,6 +149,8 @@ class Session:
         """Those that were cut out of it and are not over yet, in the order of the cuts."""
         self.waiting: MutableMapping[int, str] = {}
         """Slot to resource of its acquires in queues."""
+        self.index: TokenIndex | None = None
+        """Made by the first list of this session."""
 
     def outcome(self, slot: int) -> Outcome | None:
         """Return what a slot remembers of its last acquire; None: it never had one."""

@@ -4,9 +4,10 @@ Apply refuses by this number, so it must not depend on the node, the interpreter
 A change of the formula needs a new version of the state machine. `python -m bench table-size` compares it with real memory.
 """
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from raftlock.locks.packing import heads_of, packed_all
+from raftlock.locks.packing import Stored, heads_of, packed_all
 from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Waiter
 from raftlock_wire.status import Status
 
@@ -74,7 +75,8 @@ def session_size(session: Session) -> int:
 def measure(table: LockTable) -> int:
     """Return the size of a table, counted anew. It reads every record: apply keeps `table.size` up to date instead."""
     size = 0
-    for grants in filter(None, (table.nursery, *table.buckets)):
+    homes: list[Mapping[str, Stored]] = [table.nursery, *table.buckets]
+    for grants in filter(None, homes):
         heads = heads_of(packed_all(grants.values()))
         size += LOCK_SIZE * len(heads)
         size += sum(

@@ -18,6 +18,7 @@ from raftlock.locks.changes import Changes
 from raftlock.locks.expiry import expire_all, expires_from
 from raftlock.locks.loader import SnapshotLoader
 from raftlock.locks.name_filter import NameFilter
+from raftlock.locks.name_index import NameIndex
 from raftlock.locks.nursery import Tenuring
 from raftlock.locks.packing import (
     Stored,
@@ -27,7 +28,7 @@ from raftlock.locks.packing import (
     grant_of,
     grants_in,
 )
-from raftlock.locks.reads import NameIndex, RenewalClass
+from raftlock.locks.reads import RenewalClass
 from raftlock.locks.records import Grant, Outcome, PlainGrant, Session, Settings
 from raftlock.locks.short_ways import leave_session, refuse
 from raftlock.locks.size import (
@@ -43,7 +44,7 @@ from raftlock.locks.versions import OWNERS_SINCE, VERSIONS, UnknownCommand, Vers
 from raftlock.locks.wait_queue import WaitQueue
 from raftlock_wire.invariant import check
 from raftlock_wire.limits import NUMBER_MAX
-from raftlock_wire.messages import GrantState, ListBy, Op
+from raftlock_wire.messages import GrantState, Op
 from raftlock_wire.status import Status
 
 BUCKETS = 4_096
@@ -214,8 +215,6 @@ class LockTable:
                             self.size -= extra_size(resource, held[4], held[10])
                         if held[8] >= logged_ttl_ms and held[8]:
                             self.logged_count -= 1
-                        if indexed:
-                            names[resource] = None
                         ended.append(token)
                         owners.append(held[4])
                         answers.append((request_id, _OK, True))
@@ -409,7 +408,6 @@ class LockTable:
         self.lock_count -= 1
         self.size -= lock_size(grant)
         self.logged_count -= self.is_logged_class(grant)
-        self.index.touch(grant.resource)
         applied.ended.append(grant.token)
         if grant.cut or not grant.ttl_ms:
             session = self.session_to_change(grant.session)
@@ -495,8 +493,9 @@ class LockTable:
         return reads.list_page(self, by, what, cursor, limit)
 
     def can_list(self, by: int) -> bool:
-        """Return whether a page can be made without a stall. If not, the index of names is worked on: ask again."""
-        return by == ListBy.SESSION or self.index.ask(self)
+        """Return True: a page never stalls."""
+        del by
+        return True
 
     def open_sweeps(self) -> list[tuple[Any, ...]]:
         """Return the Sweep commands that the state asks for (decision 9), the oldest first, a few at a time."""

@@ -3,7 +3,7 @@
 It owns the checks that need no table. It must not know who leads or what is in the log.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -324,15 +324,12 @@ def without_denied(
     return without(sorted_, {answer[0] for answer in refused}, refused) if refused else sorted_
 
 
-def without_pages(
-    sorted_: Sorted, left: int, can_list: Callable[[int], bool], *, serving: bool
-) -> tuple[Sorted, int]:
-    """Refuse the pages of lists beyond `left`, and those that this node answers and cannot yet. Return what is left then."""
+def without_pages(sorted_: Sorted, left: int, *_: Any, **__: Any) -> tuple[Sorted, int]:
+    """Refuse the pages of lists beyond `left`. Return what is left then."""
     excess = []
     for request in sorted_.others:
         if request[0] == Op.LIST:
-            here = serving or request[6]
-            if left and (not here or can_list(request[2])):
+            if left:
                 left -= 1
             else:
                 excess.append(request)

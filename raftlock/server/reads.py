@@ -211,9 +211,6 @@ def admin_answer(table: LockTable, request: Request, *, audit_full: str) -> tupl
     return (request[1], int(Status.OK), True, values)
 
 
-setting_refusal, setting_answer = admin_refusal, admin_answer
-
-
 def read_answer(
     table: LockTable, request: Request, *, age_ms: int, leases: Leases | None, now_us: int
 ) -> tuple[Any, ...]:

@@ -96,8 +96,7 @@ class Ticks:
         return leads and (self._proposals.wants_turn or self._leading.wants_turn)
 
     def _first_timer_us(self, now_us: int) -> int:
-        table = self._applying.table
-        if table.index.wants_turn(table):
+        if self._applying.table.index.wants_turn:
             return now_us
         wake_us = self._raft.next_deadline_us
         if self._leading.serves_from is not None:

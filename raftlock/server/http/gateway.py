@@ -168,7 +168,19 @@ class Gateway:
         return asked.answer[3:]
 
     async def page(self, page: Page, caller: Caller) -> Answer:
-        """Return (age_ms, infos, next cursor) of a list."""
+        """Return (age_ms, infos, next cursor) of a list.
+
+        Empty pages, as while the node builds its index, are passed over for a while: a caller that reads only the first
+        page would take one for "no locks".
+        """
+        until_s = self.clock() + ANSWER_S
+        while True:
+            age_ms, infos, cursor = await self._page_once(page, caller)
+            if infos or not cursor or self.clock() >= until_s:
+                return age_ms, infos, cursor
+            page = page._replace(cursor=cursor)
+
+    async def _page_once(self, page: Page, caller: Caller) -> Answer:
         asked = await self._once(
             lambda i: (
                 int(Op.LIST), i, int(page.by), page.what, page.cursor, page.limit, page.stale,

@@ -112,8 +112,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 "raftlock.locks.reads:_session_page",
-                "heapq.merge(held, cut)",
-                "held",
+                " or session.cut.get(token)",
+                "",
             ),
         ),
         directed="unit/locks/test_reads.py::test_a_list_by_session_shows_locks_offers_what_was_cut_out_and_waiters",

@@ -165,7 +165,7 @@ def test_an_index_that_is_built_anew_has_the_nursery() -> None:
     log = Log()
     log.acquire(log.open(), "r")
 
-    assert list(log.table.index.names_from(log.table, "", after=False)) == ["r"]
+    assert [info[0] for info in log.table.list_page(0, "", "", 9)[0]] == ["r"]
 
 
 def test_a_snapshot_keeps_a_packed_lease_that_is_released_meanwhile() -> None:

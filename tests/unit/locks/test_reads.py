@@ -6,9 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftlock.locks import LockTable, reads
-from raftlock_wire.limits import LIST_PAGE_MAX
-from raftlock_wire.messages import GrantState, ListBy, Op
+from raftlock.locks import LockTable
+from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
 from tests.unit.locks.kit import ADDRESS, ID, Log, wall
 
@@ -170,143 +169,6 @@ def test_a_lock_that_is_there_all_the_time_is_listed_whatever_else_changes(log: 
         ["e", "f"],
         "f",
     )
-
-
-def test_a_page_of_a_list_by_owner_looks_at_a_bounded_number_of_names(
-    log: Log, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A page may be short, even empty: its cursor goes on, and all pages together are complete (decision 17)."""
-    monkeypatch.setattr(reads, "OWNER_STEPS_MAX", 3)
-    session = log.open()
-    for slot in range(8):
-        log.acquire(session, f"r{slot}", slot=slot, owner="bob" if slot == 7 else "ann")
-
-    page = log.table.list_page(ListBy.OWNER, "bob", "", 5)
-
-    assert (page, [i[RESOURCE] for i in pages(log.table, ListBy.OWNER, "bob", 5)]) == (
-        ([], "r2"),
-        ["r7"],
-    )
-
-
-def test_a_page_by_owner_costs_no_more_than_one_by_prefix(
-    log: Log, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A turn answers several pages: each looks at as many names as a page may have rows, whoever holds them."""
-    fill(log, 3_000)
-    looked: list[str] = []
-    lookup = LockTable.lookup
-    monkeypatch.setattr(LockTable, "lookup", lambda t, name: looked.append(name) or lookup(t, name))
-
-    log.table.list_page(ListBy.OWNER, "nobody", "", LIST_PAGE_MAX)
-
-    assert len(looked) == LIST_PAGE_MAX
-
-
-# the lazy index
-
-
-def fill(log: Log, count: int) -> None:
-    """Let a session hold `count` locks, then release those with an odd number."""
-    session = log.open()
-    requests = [
-        (int(Op.ACQUIRE), ID, session, slot, 1, f"r{slot:02}", "ann", 1_000, 0, None)
-        for slot in range(count)
-    ]
-    log.entry(("", "", *requests))
-    log.entry(
-        (
-            "",
-            "",
-            *[(int(Op.RELEASE), ID, f"r{i:02}", log.token(f"r{i:02}")) for i in range(1, count, 2)],
-        )
-    )
-
-
-@pytest.mark.parametrize("delta_max", [4, 12, 100])
-def test_a_dropped_index_changes_no_list(
-    log: Log, delta_max: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Beyond delta_max touched names it is dropped, and the next list indexes the table anew."""
-    monkeypatch.setattr(reads, "DELTA_MAX", delta_max)
-    monkeypatch.setattr(reads, "OWNER_STEPS_MAX", 3)
-    log.table.can_list(ListBy.PREFIX)
-    fill(log, 20)
-
-    listed = [i[RESOURCE] for i in pages(log.table, ListBy.PREFIX, "r", 2)]
-    log.acquire(2 if log.table.session(2) else 1, "r01", slot=99)
-    again = [i[RESOURCE] for i in pages(log.table, ListBy.PREFIX, "r", 2)]
-
-    even = [f"r{i:02}" for i in range(0, 20, 2)]
-    assert (listed, again) == (even, sorted([*even, "r01"]))
-
-
-def test_a_table_that_nobody_lists_has_no_index(log: Log) -> None:
-    """No name is noted for it, and none is kept."""
-    fill(log, 20)
-    log.table.settle()
-
-    assert (log.table.index.exists, sum(map(len, log.table.index.parts()))) == (False, 0)
-
-
-def test_a_dropped_index_is_freed_in_slices(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Apply drops it, and would take 80 ms to free a million names: each turn frees some."""
-    monkeypatch.setattr(reads, "SLICE_DROPPED", 3)
-    fill(log, 20)
-    pages(log.table, ListBy.PREFIX, "", 100)
-    monkeypatch.setattr(reads, "DELTA_MAX", 4)
-    session = log.open()
-    for slot in range(5):
-        log.acquire(session, f"s{slot}", slot=slot)
-
-    left = []
-    while names := sum(map(len, log.table.index.parts())):
-        left.append(names)
-        log.table.settle()
-
-    assert left == [10, 7, 4, 1]
-
-
-def test_a_large_index_is_built_in_slices_while_names_come_and_go(
-    log: Log, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A list waits for it and does not build it at once; what changes meanwhile is in it, wherever the slices are."""
-    monkeypatch.setattr(reads, "DELTA_MAX", 50)
-    monkeypatch.setattr(reads, "LIST_MERGE_MAX", 5)
-    monkeypatch.setattr(reads, "SLICE_BUILT", 200)
-    fill(log, 100)
-    session = log.open()
-
-    slices = 0
-    while not log.table.can_list(ListBy.PREFIX):
-        log.table.settle()
-        log.release(f"r{2 * slices:02}", log.token(f"r{2 * slices:02}"))
-        log.acquire(session, f"s{slices:02}", slot=slices)
-        slices += 1
-    listed = [i[RESOURCE] for i in pages(log.table, ListBy.PREFIX, "", 7)]
-
-    assert (slices > 10, log.table.can_list(ListBy.SESSION), listed) == (
-        True,
-        True,
-        [f"r{i:02}" for i in range(2 * slices, 100, 2)] + [f"s{i:02}" for i in range(slices)],
-    )
-
-
-def test_an_index_is_kept_for_a_while_after_a_list_and_not_for_ever(
-    log: Log, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """More pages come soon; without any, it is dropped when twice DELTA_MAX names were touched."""
-    monkeypatch.setattr(reads, "DELTA_MAX", 10)
-    session = log.open()
-    log.table.can_list(ListBy.PREFIX)
-
-    seen = []
-    for slot in range(30):
-        log.acquire(session, f"r{slot:02}", slot=slot)
-        log.table.settle()
-        seen.append((log.table.index.exists, len(log.table.index.delta)))
-
-    assert seen == [(True, 0)] * 19 + [(False, 0)] * 11
 
 
 # lists by session

@@ -458,12 +458,12 @@ def test_pages_that_wait_for_a_leader_are_not_all_answered_at_once() -> None:
 
 
 @pytest.mark.parametrize("stale", [False, True])
-def test_a_list_of_very_many_locks_waits_until_their_names_are_in_order(
+def test_a_list_of_very_many_locks_goes_on_while_their_index_is_built(
     stale: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No page looks at all names: it is refused while turns put them in order, a slice each, without other input."""
-    for name, value in (("DELTA_MAX", 50), ("LIST_MERGE_MAX", 10), ("SLICE_BUILT", 500)):
-        monkeypatch.setattr(f"raftlock.locks.reads.{name}", value, raising=False)
+    """No page looks at all names: it is empty and has a cursor, while turns build the index without other input."""
+    for name, value in (("LIST_MERGE_MAX", 10), ("SLICE_ADDED", 20)):
+        monkeypatch.setattr(f"raftlock.locks.name_index.{name}", value)
     nodes = Nodes(3)
     leader = nodes.lead()
     conn = nodes.connect(leader)
@@ -474,11 +474,10 @@ def test_a_list_of_very_many_locks_waits_until_their_names_are_in_order(
     nodes.send(conn, *acquires)
     nodes.run(100)
     asking = nodes.connect(nodes.follower() if stale else leader)
-    request = (int(Op.LIST), 5, 0, "", "", 1_000, stale)
 
-    refused = nodes.ask(asking, request)
+    first = nodes.ask(asking, (int(Op.LIST), 5, 0, "", "", 1_000, stale))
     nodes.run(20)
-    answer = nodes.ask(asking, request)
+    answer = nodes.ask(asking, (int(Op.LIST), 6, 0, "", first[5], 1_000, stale))
 
-    assert refused[1:] == (Status.OVERLOADED, False, 50, "queue")
+    assert (first[1], first[4], bool(first[5]), answer[5]) == (Status.OK, (), True, "")
     assert [info[0] for info in answer[4]] == [f"r{i:02}" for i in range(100)]
