@@ -68,8 +68,9 @@ def host_and_port(value: str) -> tuple[str, int]:
     if not isinstance(value, str):
         raise refused("write it as a string, such as 'node1:7401'")
     if "://" in value:
-        scheme = value.partition("://")[0]
-        raise refused(f"write it without {scheme}://, and with the client port (7401 by default)")
+        raise refused(
+            "write it without http:// or any other scheme, and with the client port (7401 by default)"
+        )
     host, colon, port = value.rpartition(":")
     if not colon or value.endswith("]"):
         raise refused("add the client port (7401 by default)")

@@ -126,11 +126,6 @@ class AsyncClient(Questions):
             self._loop.call_soon_threadsafe(self._begin_close, CLOSE_TIMEOUT_S)
         warn("unclosed raftlock AsyncClient", ResourceWarning, stacklevel=1, source=self)
 
-    @property
-    def renews_locks(self) -> bool:
-        """Return whether it keeps any lock alive, by renewals or through its session."""
-        return any(handle.renews for handle in self._core.handles)
-
     def start(self) -> None:
         """Begin to connect. `async with` does it. Raise ClientClosed after `close`."""
         self._check_open()
@@ -440,3 +435,8 @@ class AsyncClient(Questions):
     def _check_open(self) -> None:
         if self._closing is not None:
             raise ClientClosed("the client is closed")
+
+
+def renews_locks(client: AsyncClient) -> bool:
+    """Return whether a client keeps any lock alive, by renewals or through its session."""
+    return any(handle.renews for handle in client._core.handles)

@@ -9,7 +9,7 @@ import warnings
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from raftlock.client.async_client import CLOSE_TIMEOUT_S, AsyncClient
+from raftlock.client.async_client import CLOSE_TIMEOUT_S, AsyncClient, renews_locks
 from raftlock.client.errors import ClientClosed
 from raftlock.client.loop_thread import Callbacks, LoopThread
 from raftlock.transport.resolver import THREAD_NAME as RESOLVER_THREAD_NAME
@@ -62,7 +62,7 @@ class Engine:
         """
 
         async def close() -> None:
-            while self.client.renews_locks:  # noqa: ASYNC110 - the core tells no one when its last lock ends
+            while renews_locks(self.client):  # noqa: ASYNC110 - the core tells no one when its last lock ends
                 await asyncio.sleep(IDLE_CHECK_S)
             await self._close(CLOSE_TIMEOUT_S)
 
@@ -110,7 +110,7 @@ def _close_at_exit() -> None:
     for engine in engines:
         if engine.closing:
             engine.join()
-    if any(not engine.closing and engine.client.renews_locks for engine in engines):
+    if any(not engine.closing and renews_locks(engine.client) for engine in engines):
         what = "unclosed raftlock Client at exit: other threads may still use its locks, so these are left to expire"
         warnings.warn(what, ResourceWarning, stacklevel=1)
 

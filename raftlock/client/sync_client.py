@@ -3,6 +3,7 @@
 It owns an Engine for each process that uses it. Everything else is AsyncClient's, on that engine's loop.
 """
 
+import builtins
 import os
 import sys
 import warnings
@@ -280,6 +281,24 @@ class Client:
         return self._ask(
             lambda client: client.list(prefix=prefix, owner=owner, session=session, stale=stale)
         )
+
+    def list_pages(
+        self,
+        *,
+        prefix: str = "",
+        owner: str | None = None,
+        session: int | None = None,
+        stale: bool = False,
+    ) -> Iterator[builtins.list[LockInfo]]:
+        """Yield what `list` returns, one page at a time. A page may be empty."""
+        engine = self._running()
+        pages = engine.client.list_pages(prefix=prefix, owner=owner, session=session, stale=stale)
+
+        async def next_page() -> builtins.list[LockInfo] | None:
+            return await anext(pages, None)
+
+        while (page := engine.run(next_page)) is not None:
+            yield page
 
     def force_release(self, resource: str, token: int, *, reason: str, now: bool = False) -> bool:
         """End a lock for an administrator. Return whether the token was held.

@@ -34,6 +34,8 @@ class Granting:
         """What every attempt to open a session is answered, if anything."""
         self.refuses_hello: tuple[Any, ...] = ()
         """What every hello is answered, if it is refused."""
+        self.cursors: dict[str, str] = {}
+        """For the cursor of a page of a list, that of the next. All pages are empty."""
         self.rev = 1
         """Of every lease."""
         self.count = 0
@@ -92,7 +94,7 @@ class Granting:
             case Op.GET:
                 return (int(Status.NOT_HELD), True, 0, None)
             case Op.LIST:
-                return (ok, True, 0, (), "")
+                return (ok, True, 0, (), self.cursors.get(request[4], ""))
             case Op.AUDIT_READ:
                 return (ok, True, 0, (), 1, 0, True, ())
             case Op.CANCEL:

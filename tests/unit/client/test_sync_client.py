@@ -492,3 +492,10 @@ def test_a_block_that_is_interrupted_at_its_edge_keeps_no_lock(
         node.wait_for(Op.RELEASE)
 
     assert len(node.seen(Op.RELEASE)) == 1
+
+
+def test_pages_are_fetched_as_they_are_read(client: Client, node: FakeNode) -> None:
+    """An empty page is not the end while it has a cursor."""
+    node.cursors = {"": "a", "a": "b"}
+
+    assert [len(node.seen(Op.LIST)) for _ in client.list_pages()] == [1, 2, 3]
