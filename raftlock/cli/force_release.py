@@ -38,7 +38,7 @@ class Counts:
     matched: int = 0
     ended: int = 0
     gone: int = 0
-    """Released or taken over between the listing and the release."""
+    """No longer held under the listed token. That includes a release that was repeated because its answer was lost."""
 
 
 def _not_empty(context: click.Context, param: click.Parameter, value: str | None) -> str | None:
@@ -156,7 +156,7 @@ def _summary(counts: Counts, now: bool) -> str:
         if now
         else f"{locks} can no longer be renewed; each ends with its lease, or at once with --now"
     )
-    return done + (f" ({counts.gone} more had ended meanwhile)" if counts.gone else "")
+    return done + (f" ({counts.gone} more were already gone)" if counts.gone else "")
 
 
 async def release_all(

@@ -309,7 +309,7 @@ def main(descriptor: int) -> None:
         if channel.closed:
             return
     plan = Plan(*messages[0])
-    if now() >= max([plan.deadline, *(at for kind, at in messages[1:] if kind == "deadline")]):
+    if now() >= dict(messages[1:]).get("deadline", plan.deadline):
         channel.answer(Outcome(lost=True))
         return
     try:
