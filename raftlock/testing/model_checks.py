@@ -72,6 +72,7 @@ class ModelChecks:
             (table.token, table.lock_count, table.waiter_count, table.session_count),
             (self.model.token, len(state.grants), len(state.waiters), len(state.sessions)),
         )
+        self._compare("size", table.size, self.model.size)
         for resource in state.grants:
             self._compare(resource, table.get_info(resource), state.get(resource))
 

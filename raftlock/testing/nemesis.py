@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raftlock.locks import SETTINGS_SINCE
+from raftlock.locks import SETTINGS_SINCE, SIZE_SINCE
 from raftlock.testing.faulty_disk import FaultyDisk
 from raftlock.testing.members import MemberChanges
 from raftlock.testing.network import NetworkFaults
@@ -394,6 +394,23 @@ class Nemesis:
         for command in commands:
             leader.driver.leading.batcher.command(command)
         leader.wake()
+
+    def _table_full(self, fault: Fault) -> None:
+        """For a while, limit the table to about the size that it has, or less."""
+        leader = self._cluster.leader()
+        if leader is not None and leader.driver is not None:
+            self._limit_table(1 + int(leader.driver.table.size * (0.6 + fault.pick / 2)))
+            self._world.after(_long(fault.amount, 300_000, 3_000_000), lambda: self._limit_table(0))
+
+    def _limit_table(self, size: int) -> None:
+        leader = self._cluster.leader()
+        if leader is None or leader.driver is None:
+            self._world.after(200_000, lambda: self._limit_table(size))
+        elif leader.driver.table.version >= SIZE_SINCE:
+            leader.driver.leading.batcher.command(
+                (int(Op.SET_SETTINGS), 0, {"table_size_max": size})
+            )
+            leader.wake()
 
     # versions: nothing where all nodes have the same build
 

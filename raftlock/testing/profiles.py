@@ -88,7 +88,7 @@ MEMBERSHIP = {
 }  # fmt: skip
 OVERLOAD = {
     "crash_leader": 2, "kill": 2, "slow_disk": 4, "disk_full": 3, "stall_leader": 3, "pause_leader": 2, "quota": 3,
-    "client_dies": 4, "client_pauses": 3, "abandon_leader": 2, "lossy": 2, "snapshot": 2,
+    "client_dies": 4, "client_pauses": 3, "abandon_leader": 2, "lossy": 2, "snapshot": 2, "table_full": 4,
 }  # fmt: skip
 
 

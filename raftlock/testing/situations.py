@@ -98,6 +98,8 @@ SITUATIONS: tuple[str, ...] = (
     "OVERLOADED for the queue",
     "OVERLOADED for the disk",
     "a quota is exceeded",
+    "the table is full",
+    "a cancel finds no room in the table",
     "a node's refusals come into the log",
     "a follower reports what it refused",
     "a count of renewals comes into the log",

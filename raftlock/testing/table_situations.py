@@ -164,7 +164,9 @@ def note_answer(world: World, request: tuple[Any, ...], answer: tuple[Any, ...])
         return
     status = answer[1]
     if status == Status.QUOTA_EXCEEDED:
-        world.saw("a quota is exceeded")
+        world.saw("the table is full" if answer[3] == "table_size" else "a quota is exceeded")
+    elif code == Op.CANCEL and status == Status.OVERLOADED:
+        world.saw("a cancel finds no room in the table")
     elif code == Op.CANCEL and status == Status.CANCELLED:
         if answer[4] == GRANT_WITHDRAWN:
             world.saw("a cancel releases a grant")

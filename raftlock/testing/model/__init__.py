@@ -1,4 +1,4 @@
-"""A reference model of the lock table: plain lists and loops, slow, and sharing no logic with `raftlock.locks`."""
+"""A reference model of the lock table: plain lists and loops, and slow. Of `raftlock.locks` it uses only the sizes of records."""
 
 from raftlock.testing.model.commands import Model
 from raftlock.testing.model.state import Answer, Request, State, Timer

@@ -4,13 +4,16 @@ The model has no fast path, no index and no snapshot. It does keep the bound on 
 clients can see it: a resource may be free for a moment while others wait for it.
 """
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 from unittest.mock import ANY
 
+from raftlock.locks import size
 from raftlock.testing.model.state import Answer, Claim, Request, Session, State, Timer
 from raftlock.testing.next_version import NEXT, PASS_OVER
+from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 
@@ -18,6 +21,8 @@ DONE: Answer = (Status.OK, True)
 SESSION_EXPIRED: Answer = (Status.SESSION_EXPIRED, True)
 FORBIDDEN: Answer = (Status.FORBIDDEN, True, ANY)
 LOST_ON_RELEASE_SINCE = 3
+BOUNDED_CANCEL_SINCE = 7
+AUTO = "auto"
 
 
 @dataclass(slots=True)
@@ -30,6 +35,15 @@ class Slot:
     status: Status
     detail: tuple[Any, ...] = ()
     """The token of a grant, or the fields of a refusal."""
+
+    @property
+    def size(self) -> int:
+        """Return what it counts in the table's size."""
+        if self.content is None:
+            return size.SLOT_SIZE
+        resource, owner, _, _, metadata = self.content
+        holder = self.detail[0] if self.status is Status.HELD else ""
+        return size.SLOT_SIZE + size.extra_size(resource, owner, metadata) + size.text_size(holder)
 
 
 class Model:
@@ -48,6 +62,11 @@ class Model:
         self._next_version = 1
         self._last_session = 0
         self._slots: dict[tuple[int, int], Slot] = {}
+        self._closed_slots: dict[int, int] = {}
+        """By session: the first of the slots that a CANCEL beyond `slots_max` has closed."""
+        self._unswept: set[int] = set()
+        """Ended sessions that still count in the table's size."""
+        self._refuse_until_us = 0
         self._index = self._stamp_us = self._wall_us = 0
         self._principal = self._address = ""
         self._handlers: dict[int, Callable[..., Answer | None]] = {
@@ -66,7 +85,9 @@ class Model:
             Op.SWEEP_RESOURCE: self._sweep_resource,
             Op.GENESIS: self._genesis,
             Op.SET_VERSION: self._set_version,
-            Op.SET_SETTINGS: self.state.settings.update,
+            Op.NEW_LIFE: self._new_life,
+            Op.SHORTEN_RECOVERY_WAIT: self._shorten_recovery_wait,
+            Op.SET_SETTINGS: self._set_settings,
             Op.CHANGE_SETTING: self._change_setting,
             PASS_OVER: self._pass_over,
             **dict.fromkeys((Op.REFUSALS, Op.RENEWALS, Op.MEMBER_CHANGE), lambda *_: None),
@@ -93,11 +114,56 @@ class Model:
     def _set_version(self, version: int) -> None:
         self._next_version = max(self._next_version, version)
 
+    def _new_life(self, token_floor: int, refuse_until_us: int) -> None:
+        self.token = max(self.token + 1, self._wall_us, token_floor)
+        self._refuse_until_us = refuse_until_us
+        self.state = State(settings=self.state.settings)
+        self._slots.clear()
+        self._unswept.clear()
+
+    def _shorten_recovery_wait(self, remaining_ms: int, _reason: str) -> Answer:
+        self._refuse_until_us = min(self._refuse_until_us, self._stamp_us + remaining_ms * 1_000)
+        return (
+            Status.OK,
+            True,
+            max(0, math.ceil((self._refuse_until_us - self._stamp_us) / 1_000)),
+        )
+
+    def _set_settings(self, changes: dict[str, int]) -> None:
+        self.state.settings.update(changes)
+        if changes.get("table_size_max") == 0:
+            self.state.settings["table_size_max"] = AUTO
+
     def _change_setting(self, name: str, value: str, _reason: str) -> None:
         self.state.settings[name] = int(value) if value.isdecimal() else value
 
     def _pass_over(self) -> None:
         self.token += 1
+
+    # the table's size
+
+    @property
+    def size(self) -> int:
+        """Return the table's size in bytes, counted from scratch (PROTOCOL.md, The size of the table)."""
+        state = self.state
+        total = size.SESSION_SIZE * (len(state.sessions) + len(self._unswept))
+        for claim in (*state.grants.values(), *state.waiters):
+            total += size.LOCK_SIZE if claim.token else size.WAITER_SIZE
+            total += size.extra_size(claim.resource, claim.owner, claim.metadata)
+        return total + sum(slot.size for slot in self._slots.values())
+
+    @property
+    def _size_limit(self) -> int:
+        chosen = self.state.settings.get("table_size_max", AUTO)
+        return int(self.state.settings.get("table_size_max_auto", 0) if chosen == AUTO else chosen)
+
+    def _table_full(self) -> Answer | None:
+        limit = self._size_limit
+        return (
+            (Status.QUOTA_EXCEEDED, False, "table_size", limit)
+            if limit and self.size >= limit
+            else None
+        )
 
     # sessions
 
@@ -108,19 +174,31 @@ class Model:
                 return self.state.attach(session_id, nonce, self._principal)
         if len(sessions) >= most:
             return (Status.QUOTA_EXCEEDED, True, "sessions", most)
+        if refusal := self._table_full():
+            return refusal
         session_id = self._last_session + 1
         self._last_session = session_id + (self.version >= NEXT)
         sessions[session_id] = Session(nonce, ttl_ms, self._index, self._principal, self._stamp_us)
         return (Status.OK, True, session_id, ttl_ms, 0)
 
     def _close_session(self, session_id: int) -> Answer:
-        return DONE if self.state.sessions.pop(session_id, None) else SESSION_EXPIRED
+        if self.state.sessions.pop(session_id, None) is None:
+            return SESSION_EXPIRED
+        self._unswept.add(session_id)
+        self._forget_if_swept(session_id)
+        return DONE
+
+    def _forget_if_swept(self, session_id: int) -> None:
+        locks = [grant for grant in self.state.grants.values() if not grant.ttl_ms]
+        if all(claim.session != session_id for claim in locks + self.state.waiters):
+            self._unswept.discard(session_id)
+            self._slots = {key: slot for key, slot in self._slots.items() if key[0] != session_id}
 
     def _expire_session(self, session_id: int, rev: int) -> None:
         session = self.state.sessions.get(session_id)
         if session is not None and session.rev == rev:
             self.expired.append(self.state.session_timer(session_id))
-            del self.state.sessions[session_id]
+            self._close_session(session_id)
 
     def _push(self, session_id: int, event: Event, *fields: Any) -> None:
         session = self.state.sessions.get(session_id)
@@ -139,13 +217,22 @@ class Model:
             if n < known.n or known.content not in (None, content):
                 return (Status.BAD_REQUEST, True, "n", ANY)
             return self._recorded(session_id, known, content[0])
-        if slot >= state.settings["slots_max"]:
-            return (Status.QUOTA_EXCEEDED, False, "slots", state.settings["slots_max"])
+        if slot >= self._slots_max(session_id):
+            return (Status.QUOTA_EXCEEDED, False, "slots", self._slots_max(session_id))
+        if self._stamp_us < self._refuse_until_us:
+            return (Status.OVERLOADED, False, ANY, "restore")
+        if refusal := self._table_full():
+            return refusal
         self._withdraw(session_id, slot)
         context = (self._principal, self._address, self._wall_us, self._stamp_us)
         claim = Claim._make((session_id, slot, n, *content, *context, 0, 0, False, False, False))
         known = self._slots[session_id, slot] = Slot(n, content, *self._admit(claim))
         return self._recorded(session_id, known, claim.resource)
+
+    def _slots_max(self, session_id: int) -> int:
+        return min(
+            int(self.state.settings["slots_max"]), self._closed_slots.get(session_id, SLOTS_MAX)
+        )
 
     def _admit(self, claim: Claim) -> tuple[Status, tuple[Any, ...]]:
         """Grant, queue or refuse a new acquire. Return what its slot remembers."""
@@ -198,7 +285,12 @@ class Model:
             return SESSION_EXPIRED
         known = self._slots.get((session_id, slot))
         withdrawn = token = 0
-        if known is None or n > known.n:
+        is_bounded, limit = known is None and self.version >= BOUNDED_CANCEL_SINCE, self._size_limit
+        if is_bounded and slot >= self._slots_max(session_id):
+            self._closed_slots[session_id] = min(slot, self._closed_slots.get(session_id, slot))
+        elif is_bounded and limit and self.size >= limit + limit // 16:
+            return (Status.OVERLOADED, False, ANY, "table_size")
+        elif known is None or n > known.n:
             self._withdraw(session_id, slot)
             self._slots[session_id, slot] = Slot(n, None, Status.CANCELLED)
         elif n == known.n:
@@ -260,6 +352,7 @@ class Model:
                 steps = self._end(grant.resource, steps)
         for waiter in [waiter for waiter in state.waiters if waiter.session == session_id][:steps]:
             state.waiters.remove(waiter)
+        self._forget_if_swept(session_id)
 
     def _sweep_resource(self, resource: str) -> None:
         if resource not in self.state.grants:
