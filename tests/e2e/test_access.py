@@ -131,7 +131,7 @@ def test_commands_show_a_key(guarded: Guarded, tmp_path: Path) -> None:
     assert [(r.returncode, "FORBIDDEN" in r.stderr) for r in hidden] == [(1, True)] * 2, hidden
     assert (member.returncode, "change the members" in member.stderr) == (1, True), member.stderr
     assert status.returncode == 0, status.stderr
-    assert (wrong.returncode, "is it the right one" in wrong.stderr) == (69, True), wrong.stderr
+    assert (wrong.returncode, "authentication failed" in wrong.stderr) == (1, True), wrong.stderr
     assert (missing.returncode, "/no/such: No such file" in missing.stderr) == (2, True)
 
 
