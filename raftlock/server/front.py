@@ -229,7 +229,7 @@ class Front:
             if self._leading.serving:
                 # Each was sorted out as if it had all the room that there is.
                 sorted_ = door.sort_again(sorted_, origin.attached, *self._room(origin))
-                sorted_ = self._without_pages(table, origin, sorted_)
+                sorted_ = self._without_pages(origin, sorted_)
                 if sorted_.refused:
                     self._refuse(origin, sorted_.refused)
             self._let_in(table, origin, sorted_, receipt_us)
@@ -329,7 +329,7 @@ class Front:
             origin.concealed.update(ids_to_conceal(requested, origin.rights))
         if sorted_.others:
             work = door.work(requests, sorted_.others)
-            sorted_ = self._without_pages(table, origin, sorted_)
+            sorted_ = self._without_pages(origin, sorted_)
             sorted_ = self._without_excess_renewals(origin, sorted_)
         if origin.local and not sorted_.plain:
             sorted_ = self._without_excess(table, origin, sorted_)
@@ -417,12 +417,10 @@ class Front:
         refused = [door.overloaded(request, "queue") for request in renewals]
         return door.without(sorted_, {answer[0] for answer in refused}, refused)
 
-    def _without_pages(self, table: LockTable, origin: Origin, sorted_: door.Sorted) -> door.Sorted:
+    def _without_pages(self, origin: Origin, sorted_: door.Sorted) -> door.Sorted:
         """Refuse pages beyond what one turn may answer: 20 bytes ask for a megabyte."""
         most = min(self._pages_left, limits.PAGES_PER_CONNECTION_MAX - self._pages_of[origin])
-        sorted_, left = door.without_pages(
-            sorted_, most, table.can_list, serving=self._leading.serving
-        )
+        sorted_, left = door.without_pages(sorted_, most)
         self._pages_left -= most - left
         self._pages_of[origin] += most - left
         return sorted_

@@ -11,7 +11,7 @@ from typing import Any
 
 from raftlock.locks import Applied, LockTable
 from raftlock.server.batcher import Batch, Batcher, Group
-from raftlock.server.door import Sorted, no_quorum, overloaded, unknown
+from raftlock.server.door import Sorted, no_quorum, unknown
 from raftlock.server.in_flight import can_affect_lease
 from raftlock.server.leases import Leases
 from raftlock.server.origin import Origin
@@ -276,9 +276,6 @@ class Leading:
             return table.check(request_id, request[2], request[3])
         if code == Op.LIST:
             self.pages -= 1
-            if not table.can_list(request[2]):
-                # Very many names were touched since it came.
-                return overloaded(request, "queue")
         return read_answer(table, request, age_ms=0, leases=self.leases, now_us=now_us)
 
     # what apply did
