@@ -93,6 +93,8 @@ def test_long_polls_leave_room_for_everybody_else(tmp_path: Path, files: int, po
         assert (refused.status_code, refused.headers["Connection"]) == (503, "close")
         assert (served, [answer.status_code for answer in answers]) == (SERVED, [200] * 9)
         assert refusals(cluster, "http_refused") == {"overloaded"}
+        refused_series = f'raftlock_http_requests_total{{code="503", route="{LOCKS}/acquire"}}'
+        becomes(cluster.http(1), refused_series, 1)
 
 
 def test_idle_http_connections_make_way_for_either_port(tmp_path: Path) -> None:
