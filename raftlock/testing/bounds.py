@@ -10,7 +10,16 @@ from contextlib import ExitStack, contextmanager
 from types import ModuleType
 from unittest.mock import patch
 
-from raftlock.locks import changes, handover, name_filter, nursery, packing, wait_queue
+from raftlock.locks import (
+    changes,
+    handover,
+    name_filter,
+    name_index,
+    nursery,
+    packing,
+    reads,
+    wait_queue,
+)
 from raftlock.locks import snapshot as table_snapshots
 from raftlock.raft import election
 from raftlock.raft import log as raft_log
@@ -104,6 +113,12 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (leases, "DUE_STEPS_PER_ENTRY_MAX", (1, 4, 500)),
     (timers, "BUCKET_MAX", (0, 2, 65_536)),
     (timers, "RUN", (1, 16)),
+    (name_index, "LEAF_MIN", (2,)),
+    (name_index, "LEAF_MAX", (4, 1_024)),
+    (name_index, "DELTA_MAX", (3, 100_000)),
+    (name_index, "LIST_MERGE_MAX", (2, 5_000)),
+    (name_index, "SLICE_ADDED", (2, 2_500)),
+    (reads, "PAGE_STEPS_MAX", (3, 4_000)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

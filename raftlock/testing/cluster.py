@@ -5,7 +5,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from raftlock.locks import UnknownVersion
+from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.server.config import ServerConfig
 from raftlock.server.effects import Effects
 from raftlock.server.handshake import BootstrapSet, judge_hello
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 FORWARD_FIRST = 16
 """Codes of frames between members from here on are streams: lost only with their link."""
+OLD_CLUSTERS = 0.25
+"""The share of runs whose cluster was founded at any version. The others begin at the newest, as new clusters do."""
 RESTART_US = 1_500_000
 """A process that ended by itself is started again by its supervisor."""
 
@@ -77,8 +79,13 @@ class SimCluster:
             Member(store.node_id, store.incarnation, f"node{i}:7411", f"node{i}:7401")
             for i, store in stores.items()
         )
+        rng = self.world.stream("first version")
+        version = rng.choice(list(VERSIONS)) if rng.random() < OLD_CLUSTERS else max(VERSIONS)
         self.bootstrap = BootstrapSet(
-            cluster_id_of(first), first.encode(), self.setup.logged_renewal_ttl_ms
+            cluster_id_of(first),
+            first.encode(),
+            self.setup.logged_renewal_ttl_ms,
+            first_version=version,
         )
         self.first_membership = first
         for store in stores.values():

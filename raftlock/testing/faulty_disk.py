@@ -15,11 +15,11 @@ from raftlock.storage.records import (
     SEGMENT_HEADER_SIZE,
     decode_record_header,
 )
+from raftlock.storage.small_files import MARK_OFFSET, VOTES
 from raftlock.storage.snapshots import read_meta
 from raftlock.testing.disk import SimDisk
 
 LOG_PREFIX = "wal-"
-VOTES = ("vote-a", "vote-b")
 
 
 class FaultyDisk(SimDisk):
@@ -42,12 +42,18 @@ class FaultyDisk(SimDisk):
         return [bytes(file.durable) for file in found if file is not None]
 
     def unsynced(self) -> list[str]:
-        """Return the files of log and vote that hold writes which are not on the disk, or have no durable name."""
+        """Return the files of log and vote that hold writes which are not on the disk, or have no durable name.
+
+        The log mark behind the first vote does not count: its commit index is written without a sync.
+        """
         return [
             name
             for name, file in self._files.items()
             if (name.startswith(LOG_PREFIX) or name in VOTES)
-            and (file.unsynced or self._durable_names.get(name) is not file)
+            and (
+                any((name, offset) != (VOTES[0], MARK_OFFSET) for offset, _ in file.unsynced)
+                or self._durable_names.get(name) is not file
+            )
         ]
 
     # rot

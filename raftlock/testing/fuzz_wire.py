@@ -9,6 +9,7 @@ from raftlock.raft import (
     AppendEntriesResult,
     InstallSnapshot,
     InstallSnapshotResult,
+    LogLost,
     Message,
     RequestVote,
     RequestVoteResult,
@@ -192,6 +193,11 @@ def _peer_seeds() -> list[bytes]:
         ),
         InstallSnapshotResult(term=term, meta_index=index, meta_sha256=bytes(32), next_offset=5, round=5),
         TimeoutNow(term=term),
+        AppendEntries(
+            term=term, leader_id=NodeId(1), prev_log_index=index, prev_log_term=term, entries=(),
+            leader_commit=index, round=5, prev_log_wall_us=20,
+        ),
+        LogLost(term=term, index=index, index_term=term),
     )  # fmt: skip
     return [
         *(peer_codec.encode(message) for message in messages),
@@ -199,6 +205,7 @@ def _peer_seeds() -> list[bytes]:
         peer_codec.encode_forward_result([(1, pack([1, (5, 0, True)]))]),
         peer_codec.encode_forward_closed([1, 2, 3]),
         peer_codec.encode_refusals(_TOKEN, [(11, "queue", "p", "h", 7)]),
+        peer_codec.encode_memory(1 << 30),
     ]
 
 
@@ -222,6 +229,9 @@ def _first_seeds() -> list[bytes]:
             handshake.HelloAnswer(False, "why", "2" * 32, 1, removed=True),
             handshake.BootstrapTell(NodeId(1), "1" * 32, "", "h:1", "h:2"),
             handshake.BootstrapSet(cluster, first, 60_000),
+            handshake.BootstrapSet(cluster, first, 60_000, "refuse_acquires", 7),
+            handshake.VersionAsk(),
+            handshake.VersionTell(7),
             handshake.BootstrapDone(True, ""),
             handshake.AuditAsk(NodeId(1), "1" * 32, NodeId(2), cluster, 0, 7, 0),
             handshake.AuditPart(1, 300, b"RLAUDIT1"),

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raftlock.client.handles import Handle
+from raftlock.testing.model import Model
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
 
@@ -23,10 +23,16 @@ class Questions:
     """One client's curiosity and mistakes. It may know any token, session id or nonce of the run."""
 
     def __init__(
-        self, client: SimClient, others: Sequence[SimClient], rng: random.Random, resources: int
+        self,
+        client: SimClient,
+        others: Sequence[SimClient],
+        model: Model,
+        rng: random.Random,
+        resources: int,
     ) -> None:
         self._client = client
         self._others = others
+        self._model = model
         self._rng = rng
         self._resources = [f"r{number}" for number in range(resources)]
         self._remembered = ("r0", 1)
@@ -45,20 +51,20 @@ class Questions:
         return self._client if self._rng.random() < 0.3 else self._rng.choice(self._others)
 
     def _lease(self) -> tuple[str, int]:
-        """Return a resource and a token: anybody's, or one that is over, never was, or is of another resource."""
+        """Return a resource and a token: of any grant or offer, or one that is over, never was, or is of another resource."""
         rng = self._rng
-        held: list[Handle] = [handle for other in self._others for handle in other.core.handles]
-        if not held or rng.random() < 0.15:
+        grants = list(self._model.state.grants.values())
+        if not grants or rng.random() < 0.15:
             return self._remembered
-        handle = rng.choice(held)
+        grant = rng.choice(grants)
         if rng.random() < 0.2:
-            self._remembered = (handle.resource, handle.token)
+            self._remembered = (grant.resource, grant.token)
         return rng.choice(
             [
-                (handle.resource, handle.token),
-                (handle.resource, handle.token),
-                (rng.choice(self._resources), handle.token),
-                (handle.resource, handle.token + rng.choice([-1, 1, 1_000])),
+                (grant.resource, grant.token),
+                (grant.resource, grant.token),
+                (rng.choice(self._resources), grant.token),
+                (grant.resource, grant.token + rng.choice([-1, 1, 1_000])),
             ]
         )
 

@@ -50,7 +50,9 @@ class SimClient:
             busy=setup.busy,
             hoards=number <= setup.hoarders,
         )
-        self._questions = Questions(self, cluster.clients, self._rng, setup.resources)
+        self._questions = Questions(
+            self, cluster.clients, self._monitor.models.model, self._rng, setup.resources
+        )
         self.core = self._new_core()
         self._link = SimLink(self)
         self._last_session = (1 << 40, bytes(16))

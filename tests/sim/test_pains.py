@@ -125,7 +125,7 @@ def test_released_locks_leave_nothing() -> None:
     log.acquire(session, "first", n=1)
     log.release("first", log.token("first"))
     before = size(log.table)
-    log.table.can_list(ListBy.PREFIX)
+    log.table.list_page(ListBy.PREFIX, "", "", 1)
     for n in range(2, 10_002):
         token = log.acquire(session, f"name:{n}", n=n)[4]
         log.table.settle()

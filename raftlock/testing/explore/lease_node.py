@@ -8,8 +8,8 @@ newer leader was elected, and it may hear of that late. Raft itself is searched 
 from typing import Any, NamedTuple
 
 from raftlock.locks import LockTable
+from raftlock.locks.name_index import NameIndex
 from raftlock.locks.packing import Stored
-from raftlock.locks.reads import NameIndex
 from raftlock.locks.snapshot import encode_state
 from raftlock.raft import PeerView, Ready, Role
 from raftlock.server.driver import Driver
