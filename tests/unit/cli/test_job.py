@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import os
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -253,7 +254,9 @@ def test_a_daemon_is_ended_when_the_command_is_killed(start: Start) -> None:
     assert end(process)[0] == -signal.SIGKILL
 
 
-@pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="needs a second user")
+@pytest.mark.skipif(
+    not shutil.which("setpriv") or os.geteuid() != 0, reason="needs root and setpriv"
+)
 def test_a_process_of_another_user_is_not_called_ended(start: Start, node: FakeNode) -> None:
     """Without CAP_KILL, root cannot signal other users, as a user cannot signal what sudo runs."""
     other = python("os.setuid(65534); print(os.getpid(), flush=True); sys.stdin.read()")
