@@ -84,6 +84,8 @@ class Cost:
     requests: int = 0
     records: int = 0
     """Entries of the log that were read from nodes."""
+    first: int = 0
+    """The first entry of the log that any source had; 0: none so far."""
     index: int = 0
     """Up to which entry of the log was looked, so far."""
     missing: list[tuple[int, int]] = field(default_factory=list)

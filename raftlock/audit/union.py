@@ -103,6 +103,7 @@ def rows(
             continue
         if one.first > behind + 1:
             yield from _hot_rows(nodes, question, cost, behind, one.first)
+        cost.first = cost.first or one.first
         try:
             for row in archive.rows(one) if archive is not None else ():
                 # Where two objects overlap, which `verify` reports, the seam is told once.
@@ -171,6 +172,7 @@ def _hot_rows(
         lost = 0 if position else _lost_from(nodes, 0)
         if position or were_there or lost:
             _miss(cost, max(position + 1, lost), span.first - 1)
+        cost.first = cost.first or span.first
         position = cost.index = span.last
         if span.record is None:
             yield from span.rows

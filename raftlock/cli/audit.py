@@ -3,6 +3,7 @@
 import click
 
 from raftlock.cli.commands import Commands, Group
+from raftlock.cli.connection_flags import group_options
 
 COMMANDS = {
     "verify": "audit_verify:verify_command",
@@ -21,7 +22,8 @@ COMMANDS = {
 
 
 @click.group(name="audit", cls=Group, commands=Commands(COMMANDS))
-def audit() -> None:
+@group_options
+def audit(**_flags: str | None) -> None:
     """Read the audit that a node keeps: every command of the log with its result, in a chain of hashes.
 
     tail, query, report and sql ask the nodes, or read a disk with --data; restore, diff and verify read a disk.

@@ -1,6 +1,5 @@
 """What the commands of `raftlock audit` share: where a node's segments are, and how a record is printed."""
 
-import json
 from pathlib import Path
 from typing import Any
 
@@ -9,11 +8,12 @@ import click
 from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.audit.paths import is_directory
 from raftlock.audit.reader import Directory
-from raftlock.cli.common import fail
+from raftlock.cli.audit_text import json_text
+from raftlock.cli.common import UserPath, fail
 
 data_option = click.option(
     "--data",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False, path_type=Path),
     envvar="RAFTLOCK_DATA_DIR",
     default=Path(".raftlock"),
     show_default=True,
@@ -32,4 +32,4 @@ def find(data: Path) -> Directory:
 def show(row: dict[str, Any]) -> None:
     """Print a row without the fields that say nothing."""
     said = {name: value for name, value in row.items() if value is not None and value != ""}
-    click.echo(json.dumps(said, ensure_ascii=False))
+    click.echo(json_text(said))

@@ -2,7 +2,6 @@
 
 import csv
 import io
-import json
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -14,6 +13,7 @@ import click
 from raftlock.audit.names import Row
 from raftlock.audit.whole_file import whole_file
 from raftlock.cli.audit_place import need_extra
+from raftlock.cli.audit_text import csv_cell, json_text
 from raftlock.cli.common import EXIT_USAGE, fail, printable
 
 FORMATS = ("table", "json", "jsonl", "csv", "parquet")
@@ -45,7 +45,7 @@ class Lines:
 
     def write(self, row: Row) -> None:
         """See Output."""
-        self._file.write(json.dumps(said(row), ensure_ascii=False).encode() + b"\n")
+        self._file.write(json_text(said(row)).encode() + b"\n")
 
     def end(self) -> None:
         """See Output."""
@@ -60,7 +60,7 @@ class Array:
 
     def write(self, row: Row) -> None:
         """See Output."""
-        self._file.write(self._between + json.dumps(said(row), ensure_ascii=False).encode())
+        self._file.write(self._between + json_text(said(row)).encode())
         self._between = b",\n"
 
     def end(self) -> None:
@@ -224,11 +224,9 @@ def flat(row: Row) -> Row:
     """Return a row in the columns of a CSV: what has no column of its own is JSON in `detail`."""
     found = {name: value for name, value in row.items() if name in _KNOWN}
     rest = {name: value for name, value in row.items() if name not in _KNOWN and value is not None}
-    if "metadata" in found:
-        found["metadata"] = json.dumps(found["metadata"], ensure_ascii=False)
     if rest:
-        found["detail"] = json.dumps(rest, ensure_ascii=False, sort_keys=True)
-    return found
+        found["detail"] = json_text(rest, sort_keys=True)
+    return {name: csv_cell(value) for name, value in found.items()}
 
 
 def write_all(

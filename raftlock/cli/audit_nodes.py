@@ -7,12 +7,13 @@ from typing import Any
 
 import click
 
+from raftlock.audit.beginning import Beginning, beginning_at
 from raftlock.audit.question import Question
 from raftlock.audit.remote import Remote
 from raftlock.audit.union import Span
 from raftlock.cli.access_key import access_key
 from raftlock.cli.asking import parse_endpoints
-from raftlock.cli.common import EXIT_ERROR, EXIT_UNAVAILABLE, EXIT_USAGE, fail
+from raftlock.cli.common import EXIT_ERROR, EXIT_UNAVAILABLE, EXIT_USAGE, fail, warn
 from raftlock.cli.tls import tls
 from raftlock.cli.trouble import trouble_of
 from raftlock.client import AuditPage, AuditQuestion, Forbidden, RaftlockError, Unavailable
@@ -89,6 +90,10 @@ class AnyNode:
                 self._last = address
                 return page
 
+    def beginning(self) -> Beginning | None:
+        """Return where the records begin of the node that answered last."""
+        return min(beginnings_of([self._nodes[self._last]], self._timeout_s), default=None)
+
     def _first_up(self, addresses: Iterable[str]) -> str:
         # Silent nodes must take one timeout together, and none where another one answers.
         found = list(addresses)
@@ -118,6 +123,23 @@ async def _look(address: str, timeout_s: float) -> tuple[str, str, str]:
     except (OSError, TimeoutError, Unavailable) as error:
         return address, f"{address}: {trouble_of(error, address, timeout_s)}", ""
     return address, "", status.cluster_id
+
+
+def beginnings_of(nodes: Iterable[AskedNode], timeout_s: float) -> list[Beginning]:
+    """Return where the records begin of the nodes that have told theirs."""
+
+    async def ask(address: str) -> Beginning | None:
+        try:
+            status = await fetch_status(address, timeout=timeout_s, tls=tls())
+        except OSError, TimeoutError, Unavailable:
+            return None
+        index = status.audit_first_index
+        return beginning_at(index, status.audit_first_us) if index else None
+
+    async def ask_all() -> list[Beginning | None]:
+        return await asyncio.gather(*(ask(node.address) for node in nodes if not node.trouble))
+
+    return list(filter(None, asyncio.run(ask_all())))
 
 
 def pass_over_silent(nodes: Sequence[AskedNode], timeout_s: float) -> None:
@@ -192,4 +214,4 @@ def say_trouble(nodes: Sequence[AskedNode]) -> None:
         forbidden = all(node.forbids for node in nodes)
         fail(problem, EXIT_ERROR if forbidden else EXIT_UNAVAILABLE, answered=True)
     for trouble in troubled:
-        click.echo(f"raftlock: {trouble}: the other nodes were asked", err=True)
+        warn(f"{trouble}: the other nodes were asked")

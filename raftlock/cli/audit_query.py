@@ -11,7 +11,7 @@ from raftlock.cli.audit_formats import FORMATS, format_options, write_all, writi
 from raftlock.cli.audit_nodes import operation_option
 from raftlock.cli.audit_sources import open_sources, reading, source_options
 from raftlock.cli.audit_times import span, times_options
-from raftlock.cli.common import Text, Whole
+from raftlock.cli.common import Text, UserPath, Whole
 
 
 @click.command()
@@ -26,7 +26,7 @@ from raftlock.cli.common import Text, Whole
 @click.option("--json", "form", flag_value="json", help="The same as --format json.")
 @click.option(
     "--out",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=UserPath(dir_okay=False, path_type=Path),
     help="Write to this file, whole or not at all.",
 )
 @click.option("--limit", type=Whole(1), help="Print at most this many records.")
@@ -44,7 +44,8 @@ def query(
 
     They come from the nodes (--endpoints), or with --data from a node's disk, or with --from from what was shipped. With
     --from and one of the others, both are read, and each record is printed once. `json` is one array, `jsonl` one object a
-    line; both leave out empty fields. Missing records are named on stderr.
+    line; both leave out empty fields. Missing records are named on stderr, and so is where the records begin if
+    the question reaches further back.
 
     \b
     Example: raftlock audit query --resource order:7 --since 2h
@@ -63,7 +64,8 @@ def query(
         found = sources.rows(question, spent)
         with writing(form, out) as output:
             write_all(found, output, limit=limit, look=look)
-    sources.say_missing(spent)
+        beginning = sources.beginning(question, spent)
+    sources.say_missing(spent, beginning)
     if cost:
         click.echo(cost_text(spent), err=True)
 

@@ -10,9 +10,9 @@ import click
 from raftlock.audit.question import Cost, Question
 from raftlock.audit.tally import Tally
 from raftlock.audit.whole_file import whole_file
-from raftlock.cli.audit_sources import open_sources, reading, source_options
-from raftlock.cli.audit_times import span, span_in_words, times_options
-from raftlock.cli.common import Text, Whole, emit, fail, json_option, printable
+from raftlock.cli.audit_sources import beginning_text, open_sources, reading, source_options
+from raftlock.cli.audit_times import shown, span, span_in_words, times_options
+from raftlock.cli.common import Text, UserPath, Whole, emit, fail, json_option, printable
 from raftlock.cli.report_page import Cell, in_words, page
 
 
@@ -28,7 +28,7 @@ from raftlock.cli.report_page import Cell, in_words, page
     help="Rows of each table, on the page too; 20 at most of the longest holds and waits.",
 )
 @click.option(
-    "--html", type=click.Path(dir_okay=False, path_type=Path), help="Write one page with plots too."
+    "--html", type=UserPath(dir_okay=False, path_type=Path), help="Write one page with plots too."
 )
 @json_option
 def report(
@@ -60,21 +60,30 @@ def report(
         for row in sources.rows(question, cost):
             tally.add((row,))
             look()
+        beginning = sources.beginning(question, cost)
     tally.finish()
     told = bool(tally.rows) or not sources.silent
     if html is not None and told:
         # An empty page must not take the place of yesterday's.
-        text = page(tally, source=sources.words, top=top, prefix=prefix or "", missing=cost.missing)
+        text = page(
+            tally,
+            source=sources.words,
+            top=top,
+            prefix=prefix or "",
+            missing=cost.missing,
+            begins=beginning_text(beginning) if beginning else "",
+        )
         try:
             with whole_file(html) as file:
                 file.write(text.encode())
         except OSError as error:
             fail(f"--html: {html}: {error.strerror or error}")
     missing = [{"first": first, "last": last or None} for first, last in cost.missing]
+    begins = beginning and {"index": beginning.entry_index, "time": shown(beginning.time)}
     if as_json or told:
         text = as_text(tally, top, asked=span_in_words(began, ended))
-        emit(as_json, {**as_values(tally, top), "missing": missing}, text)
-    sources.say_missing(cost)
+        emit(as_json, {**as_values(tally, top), "missing": missing, "begins": begins}, text)
+    sources.say_missing(cost, beginning)
 
 
 def as_values(tally: Tally, top: int) -> dict[str, Any]:

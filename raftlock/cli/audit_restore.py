@@ -1,5 +1,6 @@
 """`raftlock audit restore` and `diff`: the lock table as it was at a moment, from a node's data directory."""
 
+import io
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,9 +11,11 @@ import click
 
 from raftlock.audit import AuditDamaged
 from raftlock.audit.names import iso
+from raftlock.audit.whole_file import whole_file
 from raftlock.cli.audit_data import data_option, find
+from raftlock.cli.audit_text import json_text
 from raftlock.cli.audit_times import FORMS, parse_moment
-from raftlock.cli.common import EXIT_USAGE, counted, emit, fail, json_option, printable
+from raftlock.cli.common import EXIT_USAGE, UserPath, counted, emit, fail, json_option, printable
 from raftlock.cli.progress import Progress
 from raftlock.server.past import (
     CannotRestore,
@@ -63,7 +66,7 @@ class When(click.ParamType[Moment]):
 )
 @click.option(
     "--out",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False, path_type=Path),
     help="Make this directory, with the table as JSON and as a snapshot.",
 )
 @click.option(
@@ -178,17 +181,17 @@ def going(data: Path, what: str) -> Iterator[Past]:
 
 
 def _save(past: Past, out: Path, values: dict[str, Any]) -> None:
-    out.mkdir(parents=True, exist_ok=True)
+    out.mkdir(mode=0o700, parents=True, exist_ok=True)
     disk = OsDisk(out)
     try:
         past.save(disk)
     finally:
         disk.close()
-    with (out / TABLE_NAME).open("w", encoding="utf-8") as file:
+    with whole_file(out / TABLE_NAME) as raw, io.TextIOWrapper(raw, encoding="utf-8") as file:
         file.write(json.dumps(values)[:-1] + ', "list": [')
         between = "\n"
         for grant, waiters in locks_of(past.table):
-            file.write(between + json.dumps(as_values(grant, waiters), ensure_ascii=False))
+            file.write(between + json_text(as_values(grant, waiters)))
             between = ",\n"
         file.write("\n]}\n")
 

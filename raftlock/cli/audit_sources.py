@@ -10,6 +10,7 @@ import click
 from click.core import ParameterSource
 
 from raftlock.audit import AuditDamaged
+from raftlock.audit.beginning import Beginning, beginning_of_directory, beginning_of_tier
 from raftlock.audit.format import decode_header
 from raftlock.audit.names import Row
 from raftlock.audit.question import Cost, Question
@@ -20,13 +21,15 @@ from raftlock.cli.asking import endpoints_option
 from raftlock.cli.audit_data import find
 from raftlock.cli.audit_nodes import (
     AskedNode,
+    beginnings_of,
     check_question,
     open_nodes,
     pass_over_silent,
     say_trouble,
 )
 from raftlock.cli.audit_place import cluster_of, open_archive
-from raftlock.cli.common import EXIT_UNAVAILABLE, EXIT_USAGE, fail
+from raftlock.cli.audit_times import shown
+from raftlock.cli.common import EXIT_UNAVAILABLE, EXIT_USAGE, UserPath, fail, warn
 from raftlock.cli.progress import Progress
 from raftlock_wire.errors import BadFrame
 
@@ -70,11 +73,31 @@ class Sources:
                 pass_over_silent(self.asked, self.timeout_s)
         return _or_end(rows(question, cost, archive=archive, nodes=self.nodes))
 
-    def say_missing(self, cost: Cost) -> None:
+    def beginning(self, question: Question, cost: Cost) -> Beginning | None:
+        """Return where the records begin, if the question reaches further back. Call it after reading, within `reading`."""
+        if cost.first == 1:
+            return None
+        found = [
+            *map(beginning_of_directory, self.directories),
+            *beginnings_of(self.asked, self.timeout_s),
+            None if self.tier is None else beginning_of_tier(self.tier),
+        ]
+        first = min(filter(None, found), default=None)
+        return first if first is not None and first.cuts_off(question.since) else None
+
+    def say_missing(self, cost: Cost, beginning: Beginning | None) -> None:
         """Say on stderr what no source told: an answer must not look whole when it is not. End if no node told any."""
+        if beginning is not None:
+            warn(beginning_text(beginning))
         for first, last in cost.missing:
-            click.echo(f"raftlock: {missing_text(first, last)}", err=True)
+            warn(missing_text(first, last))
         say_trouble(self.asked)
+
+
+def beginning_text(beginning: Beginning) -> str:
+    """Say where the records begin, and that the answer does not cover the time before."""
+    when = f"{'in the hour after' if beginning.within else 'at'} {shown(beginning.time)}"
+    return f"the records begin {when} (index {beginning.entry_index}); older ones are not kept here"
 
 
 def _or_end(found: Iterator[Row]) -> Iterator[Row]:
@@ -105,7 +128,7 @@ def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
         endpoints_option,
         click.option(
             "--data",
-            type=click.Path(file_okay=False, path_type=Path),
+            type=UserPath(file_okay=False, path_type=Path),
             envvar="RAFTLOCK_DATA_DIR",
             multiple=True,
             help="Instead of asking nodes: a node's data directory, also while it runs (also RAFTLOCK_DATA_DIR); of a "

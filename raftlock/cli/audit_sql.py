@@ -1,7 +1,6 @@
 """`raftlock audit sql`: DuckDB over what was shipped and what nodes have."""
 
 import csv
-import json
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -33,6 +32,7 @@ from raftlock.cli.audit_sources import (
     reading,
     source_options,
 )
+from raftlock.cli.audit_text import csv_cell, json_text
 from raftlock.cli.audit_times import span, times_options
 from raftlock.cli.common import EXIT_USAGE, fail, printable
 
@@ -83,7 +83,8 @@ def sql(
         if result.description is not None:
             names = _each_once(column[0] for column in result.description)
             _print(form, names, _tuples(engine, result))
-    sources.say_missing(spent)
+        beginning = sources.beginning(question, spent)
+    sources.say_missing(spent, beginning)
     if cost:
         click.echo(cost_text(spent), err=True)
 
@@ -212,15 +213,15 @@ def _print(form: str, names: list[str], found: Iterator[tuple[Any, ...]]) -> Non
     out = sys.stdout
     if form == "csv":
         writer = csv.writer(out)
-        writer.writerow(names)
-        writer.writerows(["" if v is None else _plain(v) for v in values] for values in found)
+        writer.writerow(map(csv_cell, names))
+        writer.writerows([csv_cell(_plain(v)) for v in values] for values in found)
     elif form == "table":
-        _table(names, found)
+        _table(list(map(printable, names)), found)
     else:
         between = "[\n" if form == "json" else ""
         for values in found:
             row = dict(zip(names, map(_plain, values), strict=True))
-            out.write(between + json.dumps(row, ensure_ascii=False))
+            out.write(between + json_text(row))
             between = ",\n" if form == "json" else "\n"
         if form == "json":
             out.write("[]\n" if between == "[\n" else "\n]\n")

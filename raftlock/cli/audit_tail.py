@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from raftlock.audit import AuditDamaged
+from raftlock.audit.beginning import Beginning, beginning_of_directory
 from raftlock.audit.names import OPERATIONS, TIMERS, rows_of
 from raftlock.audit.question import Question
 from raftlock.audit.reader import Directory, Follower, missing_text
@@ -18,9 +19,9 @@ from raftlock.audit.remote import last_rows as last_rows_of_node
 from raftlock.cli.asking import asking, endpoints_option
 from raftlock.cli.audit_data import find, show
 from raftlock.cli.audit_nodes import AnyNode, check_question, open_nodes, operation_option
-from raftlock.cli.audit_sources import offline
+from raftlock.cli.audit_sources import beginning_text, offline
 from raftlock.cli.audit_times import FORMS, moment_or_none
-from raftlock.cli.common import EXIT_UNAVAILABLE, Text, Whole, fail
+from raftlock.cli.common import EXIT_UNAVAILABLE, Text, UserPath, Whole, fail, warn
 from raftlock.cli.progress import Progress
 from raftlock.client import Forbidden, RaftlockError
 from raftlock_wire.errors import BadFrame
@@ -31,7 +32,7 @@ LOOK_EVERY_S = 0.5
 @click.command()
 @click.option(
     "--data",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False, path_type=Path),
     envvar="RAFTLOCK_DATA_DIR",
     help="Instead of asking nodes: a node's data directory (also RAFTLOCK_DATA_DIR); of a `raftlock dev`, its first "
     "node's.",
@@ -99,6 +100,8 @@ def _tail_of_disk(
             rows, follower = last_rows(directory, lines, question, everything=everything)
         for row in rows:
             show(row)
+        if len(rows) < lines:
+            _say_beginning(beginning_of_directory(directory), question)
         # What is missing before the first row that is shown would not be shown either.
         begins = 0 if len(rows) < lines else rows[0]["index"] if rows else follower.position
         say_missing(directory, [gap for gap in follower.missing if not gap[1] or gap[1] > begins])
@@ -113,11 +116,17 @@ def _tail_of_disk(
         fail(f"{directory.path}: {error}")
 
 
+def _say_beginning(beginning: Beginning | None, question: Question) -> None:
+    """Say why fewer records were printed than asked for, if older ones are gone."""
+    if beginning is not None and beginning.cuts_off(question.since):
+        warn(beginning_text(beginning))
+
+
 def say_missing(directory: Directory, gaps: Sequence[tuple[int, int]]) -> None:
     """Say on stderr what is not there: what was printed must not look whole when it is not."""
     for first, last in gaps:
         text = f"{directory.path}: {missing_text(first, last)}"
-        click.echo(f"raftlock: {text} (`raftlock audit verify` says more)", err=True)
+        warn(f"{text} (`raftlock audit verify` says more)")
 
 
 def _tail_of_nodes(
@@ -129,11 +138,11 @@ def _tail_of_nodes(
             rows, place, is_all = last_rows_of_node(nodes.ask, question, lines)
         for row in rows:
             show(row)
+        if len(rows) < lines:
+            _say_beginning(nodes.beginning(), question)
         if not is_all:
             # Nobody leads since it was started, for one: the newest records look like what is shown here.
-            click.echo(
-                f"raftlock: {missing_text(place[0], 0)}: the node does not show them", err=True
-            )
+            warn(f"{missing_text(place[0], 0)}: the node does not show them")
         while follow:
             with asking(timeout_s):
                 page = nodes.ask(question, *place)

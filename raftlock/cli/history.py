@@ -1,6 +1,5 @@
 """`raftlock history`: the life of one lock in words."""
 
-import json
 from dataclasses import asdict
 from datetime import datetime
 from typing import Any
@@ -27,8 +26,9 @@ from raftlock.audit.story import (
     milliseconds,
 )
 from raftlock.cli.audit_sources import open_sources, reading, source_options
+from raftlock.cli.audit_text import json_text
 from raftlock.cli.audit_times import shown, span, span_in_words, times_options
-from raftlock.cli.common import EXIT_NOT_HELD, Text, counted, printable
+from raftlock.cli.common import EXIT_NOT_HELD, Text, counted, printable, warn
 
 _HELD = {
     RELEASED: "released",
@@ -72,8 +72,8 @@ def history(
              raftlock history order:7 --from s3://locks-audit/prod --since 7d \\
                  --format json
 
-    Exit codes: 0 told; 1 the store refused, or records are damaged; 2 a wrong flag; 3 nothing is recorded of it; 69 the
-    store or no node answers.
+    Exit codes: 0 told; 1 the store refused, or records are damaged; 2 a wrong flag; 3 the records have nothing of it;
+    69 the store or no node answers.
     """
     began, ended = span(since, until)
     question = Question(resource=resource, since=began, until=ended)
@@ -84,21 +84,27 @@ def history(
             look()
             if form == "json":
                 head = "[\n" if not count else ",\n"
-                click.echo(head + json.dumps(as_values(chapter), ensure_ascii=False), nl=False)
+                click.echo(head + json_text(as_values(chapter)), nl=False)
             else:
                 click.echo(in_words(chapter))
             count += 1
+        beginning = sources.beginning(question, cost)
     if form == "json":
         click.echo("\n]" if count else "[]")
-    sources.say_missing(cost)
+    sources.say_missing(cost, beginning)
     if not count:
-        said = f"nothing is recorded of {resource!r}{span_in_words(began, ended)}"
-        if began is not None:
+        if beginning is None:
+            said = f"nothing is recorded of {resource!r}{span_in_words(began, ended)}"
+        else:
+            said = f"the records that are kept have nothing of {resource!r}{span_in_words(began, ended)}"
+        if beginning is not None and sources.tier is None:
+            said += "; if older ones were shipped, add --from"
+        elif began is not None:
             # Who holds a lock for hours does nothing that is recorded.
             said += "; whoever held it all that time got it earlier"
         if not sources.nodes:
             said += "; the newest records are with the nodes alone: add --endpoints"
-        click.echo(f"raftlock: {said}", err=True)
+        warn(said)
         click.get_current_context().exit(EXIT_NOT_HELD)
 
 

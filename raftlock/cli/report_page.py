@@ -12,6 +12,7 @@ from html import escape
 
 from raftlock.audit.reader import missing_text
 from raftlock.audit.tally import SERIES, Tally
+from raftlock.cli.common import printable
 
 type Cell = str | int | float
 """Of a table: text, a count, or milliseconds."""
@@ -98,8 +99,12 @@ def page(
     top: int,
     prefix: str = "",
     missing: Sequence[tuple[int, int]] = (),
+    begins: str = "",
 ) -> str:
-    """Return the page, with tables of `top` rows. `prefix` is what the names of its locks begin with."""
+    """Return the page, with tables of `top` rows.
+
+    `prefix` is what the names of its locks begin with. `begins` says where the records begin, if that is later than asked.
+    """
     span = _span(tally)
     about = (
         f"{span}, {tally.rows:,} records from {source}" if tally.rows else f"{span} from {source}"
@@ -109,8 +114,10 @@ def page(
         "<!doctype html><html lang='en'><meta charset='utf-8'>",
         "<meta name='viewport' content='width=device-width, initial-scale=1'>",
         f"<title>Locks, {escape(span)}</title><style>{_STYLE}</style>",
-        f"<h1>What happened to the locks</h1><p class='soft'>{escape(about)}</p>",
+        f"<h1>What happened to the locks</h1><p class='soft'>{escape(printable(about))}</p>",
     ]
+    if begins:
+        parts.append(f"<p><b>{escape(begins[0].upper() + begins[1:])}.</b></p>")
     parts += [f"<p><b>{missing_text(first, last).capitalize()}.</b></p>" for first, last in missing]
     if tally.uses.cut:
         parts.append(
@@ -371,7 +378,7 @@ def _table(
     lines = []
     for row, words in zip(rows, in_words(rows), strict=True):
         cells = (
-            f"<td data-as='{name}' class='{_kind(cell)}'>{escape(said)}</td>"
+            f"<td data-as='{name}' class='{_kind(cell)}'>{escape(printable(said))}</td>"
             for name, cell, said in zip(head, row, words, strict=True)
         )
         lines.append(f"<tr>{''.join(cells)}</tr>")

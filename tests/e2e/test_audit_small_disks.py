@@ -2,23 +2,29 @@
 
 import asyncio
 import base64
+import json
 import random
 import struct
 import subprocess
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import msgpack
 import pytest
 
+from raftlock.audit.beginning import beginning_of_directory
 from raftlock.audit.reader import Directory
 from raftlock.audit.verify import verify
+from raftlock.cli.audit_times import shown
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.e2e.conftest import Cluster
-from tests.e2e.node import events, log_of
+from tests.e2e.node import events, log_of, wait_until
 from tests.e2e.raw import RawClient
-from tests.e2e.scrape import becomes
+from tests.e2e.scrape import becomes, scrape, settled
+from tests.e2e.test_audit import cli
 from tests.e2e.test_full_disks import on_small_disks
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("full_disks")]
@@ -46,7 +52,7 @@ def refusals(client: RawClient, session: int) -> Iterator[set[str]]:
         ]
         payload = msgpack.packb(requests)
         client.send_bytes(struct.pack(">I", len(payload)) + payload)
-        answers = []
+        answers: list[tuple[Any, ...]] = []
         while len(answers) < PER_FRAME:
             frame = client.frame()
             assert frame is not None
@@ -66,13 +72,31 @@ def hold(client: RawClient) -> tuple[int, int]:
     return session, token
 
 
+def says_where_records_begin(cluster: Cluster, directory: Directory) -> bool:
+    """Return whether the metric, HTTP, `status` and `history` all name the oldest record on the disk."""
+    beginning = beginning_of_directory(directory)
+    assert beginning is not None
+    with urllib.request.urlopen(f"{cluster.http(1)}/api/v1/audit?limit=1", timeout=20) as response:
+        oldest = json.load(response)["oldest"]
+    metric_s = scrape(cluster.http(1))["raftlock_audit_oldest_record_timestamp_seconds"]
+    asked = ("--endpoints", cluster.endpoint(1))
+    return (
+        (oldest["index"], metric_s)
+        == (beginning.entry_index, pytest.approx(beginning.time.timestamp(), abs=0.001))
+        and shown(beginning.time) in cli("status", *asked).stdout
+        and shown(beginning.time) in cli("history", "unknown", *asked).stderr
+    )
+
+
 def test_without_a_store_old_segments_make_room_and_no_acquire_is_refused(tmp_path: Path) -> None:
-    """The log never finds the disk full, and what is left of the audit has no gap."""
+    """The log never finds the disk full, and what is left of the audit has no gap, and the node says where that begins."""
     with on_small_disks(one_node(tmp_path), size_mib=DISK_MIB) as cluster:
         with RawClient(cluster.endpoint(asyncio.run(cluster.leader()))) as client:
             reasons = set().union(*refusals(client, hold(client)[0]))
-        cluster.kill(1)
-        report = verify(Directory(tmp_path / "node-1" / "audit"))
+        settled(cluster)
+        directory = Directory(tmp_path / "node-1" / "audit")
+        wait_until(lambda: says_where_records_begin(cluster, directory))
+        report = verify(directory)
 
     assert (reasons, events(log_of(cluster, 1), "disk_full")) == (set(), [])
     assert (report.first > 1, report.gaps) == (True, [])
