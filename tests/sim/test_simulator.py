@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -50,6 +51,13 @@ def test_a_seed_breaks_no_promise(profile: str) -> None:
     result = run_seed(26, profile)
 
     assert (result.failure, result.granted > 0) == ("", True), result
+
+
+def test_a_run_that_grants_nothing_has_not_passed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without clients no promise can be broken, and none is shown to hold."""
+    monkeypatch.setitem(PROFILES, "idle", replace(PROFILES["default"], clients=(0, 0)))
+
+    assert run_seed(26, "idle", faults=()).invariant == "enough was tried"
 
 
 def test_a_seed_decides_a_run() -> None:

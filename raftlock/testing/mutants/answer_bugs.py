@@ -3,6 +3,7 @@
 from raftlock.testing.mutants.planting import Edit, Mutant
 
 _READS = "raftlock.locks.reads"
+_LEASES = "raftlock.server.leases:Leases"
 _LEADING = "raftlock.server.leading:Leading"
 
 BUGS: tuple[Mutant, ...] = (
@@ -53,6 +54,70 @@ BUGS: tuple[Mutant, ...] = (
                 "hand_on(table, request[2], applied, STEPS_PER_COMMAND_MAX)",
                 "hand_on(table, request[2], applied, STEPS_PER_COMMAND_MAX)\n"
                 "        table.handing_on.pop(request[2], None)",
+            ),
+        ),
+    ),
+    Mutant(
+        name="a check that calls an offer held",
+        breaks="nobody holds an offer that was not taken up (L10)",
+        edits=(
+            Edit(
+                f"{_READS}:check_answer",
+                "Status.OFFERED if grant.offer else Status.OK",
+                "Status.OK",
+            ),
+        ),
+    ),
+    Mutant(
+        name="an attach that ignores the principal",
+        breaks="a session belongs to the principal that opened it (R8)",
+        edits=(
+            Edit(
+                "raftlock.server.reads:session_answer",
+                "if view.principal != read.origin.principal:",
+                "if False:",
+            ),
+        ),
+    ),
+    Mutant(
+        name="a refused attach that takes the events",
+        breaks="only who knows the nonce gets a session's events",
+        edits=(
+            Edit(
+                f"{_LEADING}._answer",
+                "self.forbidden.append((read.origin, answer))",
+                "self.forbidden.append((read.origin, answer))\n            self.routes.lead(request[2], read.origin)",
+            ),
+        ),
+    ),
+    Mutant(
+        name="a cohort that ignores the resource",
+        breaks="a renewal that names another resource extends the lease",
+        edits=(Edit("raftlock.server.renewing:Renewing._ordinary", "name == resource and ", ""),),
+    ),
+    Mutant(
+        name="a wait that lasts twice as long",
+        breaks="a wait times out after wait_ms (R5)",
+        edits=(Edit(f"{_LEASES}.waits_changed", "wait_ms * 1_000", "wait_ms * 2_000"),),
+    ),
+    Mutant(
+        name="a wait that ends early",
+        breaks="a wait lasts for wait_ms (R5)",
+        edits=(Edit(f"{_LEASES}.waits_changed", "wait_ms * 1_000", "wait_ms * 900"),),
+    ),
+    Mutant(
+        name="an offer that lasts for its whole ttl",
+        breaks="an offer that is not taken up passes on within 2 s (L10)",
+        edits=(Edit(f"{_LEASES}._arm_grant", "min(lease_ms, OFFER_MS_MAX)", "lease_ms"),),
+    ),
+    Mutant(
+        name="a get that keeps a lease alive",
+        breaks="a lease that is not renewed ends, whoever looks at it (guarantee 4)",
+        edits=(
+            Edit(
+                f"{_LEASES}.shown_ms",
+                "left_ms = self.expires_in_ms(token, now_us)",
+                "left_ms = self.expires_in_ms(token, now_us)\n    if left_ms and (grant := table.lookup(resource)) and not grant.offer:\n        self.locks.extend(token, now_us + grant.ttl_ms * 1_000)",
             ),
         ),
     ),

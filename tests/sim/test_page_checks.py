@@ -1,0 +1,49 @@
+"""The simulator's check of list pages: it must bear short pages and changes between them, and nothing else."""
+
+import pytest
+
+from raftlock.testing.model import Model, State
+from raftlock.testing.page_checks import PageChecks
+from raftlock_wire.messages import ListBy, Op
+
+
+def holding(names: str) -> State:
+    """Return a state in which each letter is a lock."""
+    model = Model(steps_max=500)
+    model.command((Op.OPEN_SESSION, 1, bytes(16), 10_000), "", "host")
+    for slot, name in enumerate(names):
+        model.command((Op.ACQUIRE, 1, 1, slot, 1, name, "owner", 0, 0, None), "", "host")
+    return model.state
+
+
+def fits(checks: PageChecks, state: State, cursor: str, shown: str, following: str) -> bool:
+    """Return whether a page of at most three locks passes."""
+    request = (Op.LIST, 1, ListBy.PREFIX, "", cursor, 3, False)
+    page = [state.get(name) or () for name in shown]
+    return checks.fits(request, page, following, state)
+
+
+@pytest.mark.parametrize(
+    ("held", "shown", "following", "passes"),
+    [
+        pytest.param("ace", "ce", "", True, id="the rest"),
+        pytest.param("ace", "", "more", True, id="an empty page that goes on"),
+        pytest.param("ae", "e", "", True, id="one was released"),
+        pytest.param("abce", "ce", "", True, id="a new one may lie before the cursor"),
+        pytest.param("acde", "ce", "", False, id="but not within a page"),
+        pytest.param("ace", "e", "", False, id="one is skipped"),
+        pytest.param("ace", "ace", "", False, id="one is repeated"),
+        pytest.param("ace", "c", "", False, id="it ends early"),
+        pytest.param("ace", "ec", "", False, id="out of order"),
+        pytest.param("acdef", "cdef", "", False, id="over the limit"),
+    ],
+)
+def test_a_second_page_goes_on_where_the_first_ended(
+    held: str, shown: str, following: str, passes: bool
+) -> None:
+    """The first page showed a, of a, c and e."""
+    checks = PageChecks()
+
+    first = fits(checks, holding("ace"), "", "a", "cursor")
+
+    assert (first, fits(checks, holding(held), "cursor", shown, following)) == (True, passes)
