@@ -1,7 +1,7 @@
 """The size of the table in bytes: a fixed formula over logged fields, calibrated against a leader's memory.
 
 Apply refuses by this number, so it must not depend on the node, the interpreter, or the form in which a grant is stored.
-A change of the formula needs a new version of the state machine. `python -m bench table-size` compares it with real memory.
+A change of the formula needs a new version of the state machine.
 """
 
 from collections.abc import Mapping

@@ -324,7 +324,7 @@ def without_denied(
     return without(sorted_, {answer[0] for answer in refused}, refused) if refused else sorted_
 
 
-def without_pages(sorted_: Sorted, left: int, *_: Any, **__: Any) -> tuple[Sorted, int]:
+def without_pages(sorted_: Sorted, left: int) -> tuple[Sorted, int]:
     """Refuse the pages of lists beyond `left`. Return what is left then."""
     excess = []
     for request in sorted_.others:

@@ -123,7 +123,6 @@ AUDIT_UNDER_WAY_SIZE_MAX = 64 << 20
 """Bytes that were applied and not yet recorded; beyond it apply waits for the audit."""
 AUDIT_FULL_UNSTATED = "drop_oldest"
 """What an identity, a hello or a bootstrap means when it does not state `audit_full`. Stored data depends on it."""
-AUDIT_FULL_DEFAULT = AUDIT_FULL_UNSTATED
 AUDIT_FULL_CHOICES = (AUDIT_FULL_UNSTATED, "refuse_acquires")
 """What happens when audit segments that the store lacks run out of room: chosen at bootstrap."""
 AUDIT_PART_SIZE_MAX = 256 << 10

@@ -4,24 +4,18 @@ from typing import Any
 
 import pytest
 
-from raftlock.locks import SETTINGS_SINCE, VERSIONS
-from raftlock_wire.ids import NodeId
+from raftlock.locks import SETTINGS_SINCE, SIZE_SINCE, VERSIONS
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
-from tests.unit.server.kit import Nodes, fail_over, versions_of
+from tests.unit.server.kit import Nodes, fail_over
 
 OLD = {number: commands for number, commands in VERSIONS.items() if number < SETTINGS_SINCE}
 
 
 def cluster() -> Nodes:
-    """Return nodes whose leader has raised the version in force: all members know how to change settings."""
+    """Return nodes with a leader."""
     nodes = Nodes()
     nodes.lead()
-    for node, driver in nodes.drivers.items():
-        for peer in nodes.drivers:
-            if peer != node:
-                driver.link_made(NodeId(peer), max(VERSIONS))
-    nodes.until(lambda: versions_of(nodes) == [max(VERSIONS)] * 3)
     return nodes
 
 
@@ -121,3 +115,19 @@ def test_nobody_waits_where_nobody_may() -> None:
     refused = nodes.acquire(conn, session, slot=1, wait_ms=1_000)
 
     assert refused == (3, Status.QUOTA_EXCEEDED, True, "waiters", 0)
+
+
+@pytest.mark.parametrize(
+    "asked", [change(5, "table_size_max", "auto"), (int(Op.SHORTEN_RECOVERY_WAIT), 5, 0, "because")]
+)
+def test_what_came_with_the_size_limit_waits_for_all_members(asked: tuple[Any, ...]) -> None:
+    """A member of the build before would stop at the entry, although it knows how to change other settings."""
+    nodes = Nodes(versions={number: VERSIONS[number] for number in range(1, SIZE_SINCE)})
+    conn = nodes.connect(nodes.lead())
+    other = nodes.ask(conn, change(4, "sessions_max", "7"))
+    index = nodes.table().applied_index
+
+    refused = nodes.ask(conn, asked)
+
+    assert (other[1], refused[:4]) == (Status.OK, (5, Status.REFUSED, True, "version"))
+    assert nodes.table().applied_index == index
