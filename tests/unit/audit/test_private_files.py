@@ -13,14 +13,23 @@ from raftlock.cli.main import main
 from tests.e2e.node import server_command
 from tests.e2e.test_audit import wait_for
 from tests.unit.audit.ship_kit import FEW, node
+from tests.unit.server.test_past import data as history
+
+__all__ = ["history"]
+
+
+@pytest.fixture(autouse=True)
+def usual_umask() -> Iterator[None]:
+    """One that lets everybody read."""
+    before = os.umask(0o022)
+    yield
+    os.umask(before)
 
 
 @pytest.fixture
-def data(tmp_path: Path) -> Iterator[Path]:
-    """A data directory with three days of segments, under the usual umask."""
-    before = os.umask(0o022)
-    yield node(tmp_path / "data" / "audit", FEW).path.parent
-    os.umask(before)
+def data(tmp_path: Path) -> Path:
+    """A data directory with three days of segments."""
+    return node(tmp_path / "data" / "audit", FEW).path.parent
 
 
 def audit(*arguments: object) -> None:
@@ -79,6 +88,15 @@ def test_an_export_is_private_until_its_owner_shares_it(
     audit(*command, out, "--data", data)
 
     assert (first, modes(out)) == ({"-rw-------"}, {"-rw-r-----"})
+
+
+def test_a_restored_table_is_private(history: Path, tmp_path: Path) -> None:
+    """It lists every lock with its token."""
+    out = tmp_path / "then"
+
+    audit("restore", "--at", 200, "--data", history, "--out", out)
+
+    assert modes(out, *out.iterdir()) == {"drwx------", "-rw-------"}
 
 
 def test_the_metrics_file_stays_readable_for_node_exporter(data: Path, tmp_path: Path) -> None:
