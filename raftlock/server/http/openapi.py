@@ -13,6 +13,8 @@ _NAME = {"type": "string", "minLength": 1, "maxLength": limits.RESOURCE_SIZE_MAX
 _OWNER = {"type": "string", "minLength": 1, "maxLength": limits.OWNER_SIZE_MAX}
 _TOKEN = {
     "type": "integer",
+    # Without it, generated clients use 32 bits.
+    "format": "int64",
     "minimum": 1,
     "maximum": limits.NUMBER_MAX,
     "description": "The fencing token. Each grant gets a larger one than every grant before it.",
@@ -29,8 +31,8 @@ _METADATA = {
     "maxProperties": limits.METADATA_KEYS_MAX,
     "description": f"At most {limits.METADATA_SIZE_MAX} bytes, encoded.",
 }
-_MS = {"type": ["integer", "null"], "minimum": 0}
-_MAYBE_TOKEN = {"type": ["integer", "null"], "minimum": 1}
+_MS = {"type": ["integer", "null"], "format": "int64", "minimum": 0}
+_MAYBE_TOKEN = {"type": ["integer", "null"], "format": "int64", "minimum": 1}
 
 
 def _object(properties: dict[str, Any], *, optional: tuple[str, ...] = ()) -> dict[str, Any]:
@@ -59,12 +61,12 @@ def _body(properties: dict[str, Any], *, optional: tuple[str, ...] = ()) -> dict
 _LOCK = {
     "resourceId": _NAME,
     "state": {"enum": [state.name for state in GrantState]},
-    "lockToken": {"type": "integer", "minimum": 0},
+    "lockToken": {"type": "integer", "format": "int64", "minimum": 0},
     "lockId": {"type": "string"},
     "clientId": _OWNER,
     "session": {"type": "integer"},
     "ttl": {"type": "number", "minimum": 0, "description": "0: the lock lives in its session."},
-    "acquiredAt": {"type": "integer", "description": "Milliseconds since 1970."},
+    "acquiredAt": {"type": "integer", "format": "int64", "description": "Milliseconds since 1970."},
     "principal": {
         "type": "string",
         "description": "The name in the certificate of who acquired it; empty where callers show none.",
@@ -231,7 +233,7 @@ SCHEMAS: dict[str, Any] = {
                 {
                     "clientId": {"type": "string"},
                     "lockToken": {"type": "integer"},
-                    "acquiredAt": {"type": "integer"},
+                    "acquiredAt": {"type": "integer", "format": "int64"},
                 }
             ),
         },
