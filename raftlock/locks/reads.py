@@ -6,7 +6,6 @@ from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from raftlock.locks.name_index import NameIndex as NameIndex
 from raftlock.locks.name_index import owner_prefix
 from raftlock.locks.packing import fields_of_all
 from raftlock.locks.records import Grant, Session, Waiter

@@ -492,11 +492,6 @@ class LockTable:
         """Return one page of a list and the cursor of the next, "" at the end."""
         return reads.list_page(self, by, what, cursor, limit)
 
-    def can_list(self, by: int) -> bool:
-        """Return True: a page never stalls."""
-        del by
-        return True
-
     def open_sweeps(self) -> list[tuple[Any, ...]]:
         """Return the Sweep commands that the state asks for (decision 9), the oldest first, a few at a time."""
         return handover.open_sweeps(self)

@@ -154,6 +154,30 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/locks/test_table_cancel.py::test_a_cancel_that_overtakes_its_acquire_is_what_the_acquire_gets",
     ),
     Mutant(
+        name="a cancel beyond slots_max that leaves the slot open",
+        breaks="once the limit is raised, the acquire that it overtook is granted to nobody (R3)",
+        edits=(
+            Edit(
+                f"{_COMMANDS}:cancel_bounded",
+                "session.slots_max = min(session.slots_max, slot)",
+                "pass",
+            ),
+        ),
+        directed="unit/locks/test_table_cancel.py::test_an_acquire_cancelled_beyond_the_limit_is_never_granted",
+    ),
+    Mutant(
+        name="a loaded grant released without its extra size",
+        breaks="a node that has restarted counts another size than its peers, and refuses other acquires",
+        edits=(
+            Edit(
+                "raftlock.locks.loader:SnapshotLoader.finish",
+                "self._table.extra_token = self._table.token",
+                "pass",
+            ),
+        ),
+        directed="unit/locks/test_size.py::test_the_size_is_the_same_however_a_table_came_about",
+    ),
+    Mutant(
         name="a cancel that leaves the grant",
         breaks="it says that it withdrew the acquire, and the lock is held (R3)",
         edits=(Edit(f"{_COMMANDS}:cancel", "end_grant(table, grant, applied)", "pass"),),

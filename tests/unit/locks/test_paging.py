@@ -112,6 +112,23 @@ def test_each_page_is_exact_while_locks_come_go_and_change_owners(
     assert (wrong, rows > 100) == ([], True)
 
 
+@pytest.mark.usefixtures("small_bounds")
+@pytest.mark.parametrize("heir", ["a", "z"])
+def test_locks_that_changed_owner_do_not_disorder_the_index(heir: str) -> None:
+    """Their old entries are still in the first owner's leaves when those fill up and split."""
+    log = Log()
+    session = log.open()
+    names = [f"r{k:03}" for k in range(300)]
+    passed_on, new = names[::2], names[1::2]
+    hold(log, session, passed_on, owner="m")
+    listed(log.table, ListBy.OWNER, "m")
+    free(log, passed_on)
+    hold(log, session, passed_on, owner=heir)
+    hold(log, session, new, owner="m")
+
+    assert [listed(log.table, ListBy.OWNER, owner) for owner in ("m", heir)] == [new, passed_on]
+
+
 def count_lookups(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
     """Count the names that are looked up in the table. Return what reads and resets the count."""
     counts: list[int] = []
