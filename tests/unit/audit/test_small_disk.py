@@ -95,9 +95,12 @@ def test_records_that_go_on_coming_to_a_full_node_never_take_the_room_of_the_log
     node.record(records())
 
     report = report_of(node.disk)
-    segments = [name for name in finished_files(node.disk) if name.endswith(".seg")]
+    before_gaps = [name for name in twin_files() if name < f"audit-{node.noted[0].first:020d}"]
     notes_size = sum(node.disk.size(name) for name in node.disk.list() if name.endswith(".gap"))
-    assert (problems(report), segments) == ([], list(twin_files())[: len(segments)])
+    assert (problems(report), list(finished_files(node.disk))[: len(before_gaps)]) == (
+        [],
+        before_gaps,
+    )
     assert node.full_at == list(range(node.full_at[0], len(records()) + 1))
     assert {one.reason for one in node.noted} == {DISK_FULL}
     assert node.noted[0].first > node.full_at[0]
