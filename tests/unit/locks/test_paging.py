@@ -119,14 +119,17 @@ def test_locks_that_changed_owner_do_not_disorder_the_index(heir: str) -> None:
     log = Log()
     session = log.open()
     names = [f"r{k:03}" for k in range(300)]
-    passed_on, new = names[::2], names[1::2]
+    passed_on, new, later = names[::3], names[1::3], names[2::3]
     hold(log, session, passed_on, owner="m")
     listed(log.table, ListBy.OWNER, "m")
     free(log, passed_on)
     hold(log, session, passed_on, owner=heir)
     hold(log, session, new, owner="m")
+    hold(log, session, later, owner=heir)
 
-    assert [listed(log.table, ListBy.OWNER, owner) for owner in ("m", heir)] == [new, passed_on]
+    found = [listed(log.table, ListBy.OWNER, owner) for owner in ("m", heir)]
+
+    assert found == [new, sorted(passed_on + later)]
 
 
 def count_lookups(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
