@@ -40,10 +40,14 @@ def fresh(log: Sequence[Entry] = (), *, version: int = max(VERSIONS)) -> LockTab
     return table
 
 
-def random_log(seed: int, length: int) -> list[Entry]:
-    """Return a log in which commands of every kind meet: it is made against a table, so that tokens fit."""
+def random_log(seed: int, length: int, *, sizes: bool = True) -> list[Entry]:
+    """Return a log in which commands of every kind meet: it is made against a table, so that tokens fit.
+
+    Without `sizes`, names are short and the table's size is never limited. The audit's tests depend on where that log
+    is cut into blocks and segments.
+    """
     rng = random.Random(seed)
-    table = fresh()
+    table = fresh() if sizes else LockTable()
     log = [genesis(logged_renewal_ttl_ms=5_000)]
     apply(table, log[0])
     sessions: list[int] = []
@@ -52,7 +56,10 @@ def random_log(seed: int, length: int) -> list[Entry]:
         index, stamp, wall = len(log) + 1, len(log) * 1_000, len(log) * 2_000
         groups = []
         for group in range(rng.randint(1, 2)):
-            requests = [_command(rng, table, sessions, next_n) for _ in range(rng.randint(1, 4))]
+            requests = [
+                _command(rng, table, sessions, next_n, sizes=sizes)
+                for _ in range(rng.randint(1, 4))
+            ]
             groups.append((rng.choice(("", "", "p")), f"host-{group}", *requests))
         entry = (index, stamp, wall, tuple(groups))
         applied = apply(table, entry)
@@ -62,9 +69,14 @@ def random_log(seed: int, length: int) -> list[Entry]:
 
 
 def _command(
-    rng: random.Random, table: LockTable, sessions: list[int], next_n: dict[tuple[int, int], int]
+    rng: random.Random,
+    table: LockTable,
+    sessions: list[int],
+    next_n: dict[tuple[int, int], int],
+    *,
+    sizes: bool = True,
 ) -> tuple[Any, ...]:
-    name = rng.choice(NAMES)
+    name = rng.choice(NAMES if sizes else [name[0] for name in NAMES])
     session = rng.choice(sessions[-5:] or [1])
     waiting = rng.choice([w[:3] for w in table.iter_waiters()] or [(session, 0, 1)])
     slot = rng.randrange(3)
@@ -87,7 +99,7 @@ def _command(
             slot,
             n,
             name,
-            f"o{session}" if session % 3 else "ö" * 20,
+            f"o{session}" if session % 3 or not sizes else "ö" * 20,
             ttl,
             wait,
             metadata,
@@ -107,8 +119,10 @@ def _command(
         (int(Op.SWEEP_SESSION), 0, session),
         (int(Op.SWEEP_RESOURCE), 0, name),
         (int(Op.SET_SETTINGS), request_id, {"slots_max": rng.choice((2, 4_096))}),
-        (int(Op.SET_SETTINGS), request_id, {"table_size_max": rng.choice((0, 0, 0, 0, 0, table.size))}),
     )  # fmt: skip
+    if sizes:
+        size_max = rng.choice((0, 0, 0, 0, 0, table.size))
+        others += ((int(Op.SET_SETTINGS), request_id, {"table_size_max": size_max}),)
     return rng.choice(others)
 
 

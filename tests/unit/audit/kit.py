@@ -29,7 +29,7 @@ def records(seed: int = 1, length: int = 300, *, long_way: bool = False) -> list
     table = LongWay() if long_way else LockTable()
     table.set_version(OWNERS_SINCE)
     found: list[Recorded] = []
-    for index, stamp_us, wall_us, groups in random_log(seed, length):
+    for index, stamp_us, wall_us, groups in random_log(seed, length, sizes=False):
         applied = table.apply(index, stamp_us, wall_us, groups)
         entry = Entry(Index(index), Term(1), EntryKind.BATCH, stamp_us, wall_us, pack(groups))
         results = encode_results(applied)

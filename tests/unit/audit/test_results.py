@@ -18,7 +18,7 @@ def test_what_is_read_is_what_was_answered(seed: int) -> None:
     table.set_version(1 + seed % 2)
     owners = 0
     brief = 0
-    for index, stamp_us, wall_us, groups in random_log(seed, 300):
+    for index, stamp_us, wall_us, groups in random_log(seed, 300, sizes=False):
         applied = table.apply(index, stamp_us, wall_us, groups)
         brief += len(groups) - applied.brief.count(None)
 

@@ -31,7 +31,7 @@ def digests() -> list[bytes]:
     """Return the digest of the live table behind each entry; that of index 0 first."""
     table = LockTable()
     found = [table.digest()]
-    for entry in random_log(1, LENGTH):
+    for entry in random_log(1, LENGTH, sizes=False):
         table.apply(*entry)
         found.append(table.digest())
     return found
@@ -58,7 +58,7 @@ def cut(data: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
         if not file.name.endswith(".seg") or int(file.name[27:47]) > SNAPSHOT:
             (folder / "audit" / file.name).write_bytes(file.read_bytes())
     table = LockTable()
-    for entry in random_log(1, LENGTH)[:SNAPSHOT]:
+    for entry in random_log(1, LENGTH, sizes=False)[:SNAPSHOT]:
         table.apply(*entry)
     meta = SnapshotMeta(Index(SNAPSHOT), Term(1), table.stamp_us, table.wall_us, b"", 0, b"")
     writer = SnapshotWriter(OsDisk(folder), meta)
@@ -103,7 +103,7 @@ def test_a_snapshot_is_read_while_its_node_adds_an_increment(cut: Path, tmp_path
 @given(wall_us=st.integers(0, 2_000 * LENGTH))
 def test_a_time_is_the_last_entry_that_is_not_later(data: Path, wall_us: int) -> None:
     """Entries are 2,000 µs apart, the first but one at 2,000."""
-    last = max(e[0] for e in random_log(1, LENGTH) if e[2] <= wall_us)
+    last = max(e[0] for e in random_log(1, LENGTH, sizes=False) if e[2] <= wall_us)
 
     assert restored(data, Moment(wall_us=wall_us)).digest() == digests()[last]
 
