@@ -441,8 +441,7 @@ class Driver:
             ttl_ms = self.config.logged_renewal_ttl_ms
             self.leading.batcher.command((int(Op.GENESIS), 0, wall_us, ttl_ms))
             if self.config.first_version > self.table.version:
-                self.versions.proposed = self.config.first_version
-                self.leading.batcher.command((int(Op.SET_VERSION), 0, self.config.first_version))
+                self._propose_version(self.config.first_version)
         self._effects.notice("elected", term=self.raft.term)
 
     def _raise_version(self) -> None:
@@ -450,8 +449,12 @@ class Driver:
         members = (member.node_id for member in self.raft.membership.members)
         version = self.versions.to_raise(members, self.table.version)
         if version:
-            self.leading.batcher.command((int(Op.SET_VERSION), 0, version))
-            self._effects.notice("version_proposed", version=version)
+            self._propose_version(version)
+
+    def _propose_version(self, version: int) -> None:
+        self.versions.proposed = version
+        self.leading.batcher.command((int(Op.SET_VERSION), 0, version))
+        self._effects.notice("version_proposed", version=version)
 
     def _limit_table(self, table: LockTable) -> None:
         """Propose the default limit on the table's size when the smallest member's memory has changed."""

@@ -85,7 +85,8 @@ def read_identity(disk: Disk) -> Identity:
     try:
         values: Any = unpack(data[8:-4])
         node_id, incarnation, cluster_id, first, ttl_ms, *stated = values
-        audit_full, first_version = (*stated, *(AUDIT_FULL_UNSTATED, 1)[len(stated) :])
+        defaults: list[Any] = [AUDIT_FULL_UNSTATED, 1]
+        audit_full, first_version = stated + defaults[len(stated) :]
         membership = decode_membership(first) if first is not None else None
     except (BadFrame, TypeError, ValueError) as error:
         raise Damaged(file=IDENTITY, offset=8, problem=str(error)) from error
