@@ -265,6 +265,8 @@ def _work(node: LoneNode, prefix: str) -> int:
         if answer[1] == Status.OK and i % 9 == 3:
             node.ask(Op.FORCE_RELEASE, resource, answer[4], "it is stuck", i % 2 == 0)
     node.ask(Op.CHANGE_SETTING, "slots_max", "500", prefix)
+    node.ask(Op.CHANGE_SETTING, "table_size_max", str(1 << 30), prefix)
+    node.ask(Op.SHORTEN_RECOVERY_WAIT, 1_000, prefix)
     node.ask(Op.CANCEL, sessions[2], 900, 1)
     node.ask(Op.CLOSE_SESSION, sessions[0])
     node.run(700)

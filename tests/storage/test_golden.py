@@ -44,7 +44,7 @@ def expected(release: str) -> dict[str, Any]:
 def test_each_release_has_one() -> None:
     """From the first one on; what follows would pass for want of directories."""
     assert {"v0.1", "version-1", "version-6"} <= set(RELEASES)
-    assert [expected(f"version-{n}")["opens_to"]["version"] for n in (1, 6)] == [1, 6]
+    assert [expected(f"version-{n}")["opens_to"]["version"] for n in (1, 6, 7)] == [1, 6, 7]
     assert expected("version-6")["increments"] > 0
 
 
