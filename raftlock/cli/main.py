@@ -54,6 +54,7 @@ OF_THE_SERVER = (
     "crc32c",
     "msgspec",
     "rbloom",
+    "sortedcontainers",
     "lz4",
     "aiohttp",
     "prometheus_client",
