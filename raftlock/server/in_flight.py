@@ -22,7 +22,10 @@ def can_affect_lease(table: LockTable, principal: str, command: tuple[Any, ...])
         return False
     if code in (_CHANGE_TTL, _RELEASE) and grant.principal != principal:
         return False
-    return code != _CHANGE_TTL or rest[1] == grant.rev or rest[1] > table.applied_index
+    if code != _CHANGE_TTL:
+        return True
+    rev: int = rest[1]
+    return rev == grant.rev or rev > table.applied_index
 
 
 class InFlight:
