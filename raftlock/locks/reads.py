@@ -6,7 +6,7 @@ from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from raftlock.locks.name_index import owner_prefix
+from raftlock.locks.index import owner_prefix
 from raftlock.locks.packing import fields_of_all
 from raftlock.locks.records import Grant, Session, Waiter
 from raftlock.locks.token_index import TokenIndex
@@ -165,7 +165,7 @@ def _names_page(
     While the index is being built the page is empty and its cursor stays. Unlike a refusal, that shows the client that the
     list goes on, so none times out however large the table is.
     """
-    index = table.index.ready(table, by)
+    index = table.index.ready(table, by, what)
     if index is None:
         return [], last or FROM_THE_START
     before_name = owner_prefix(what) if by == ListBy.OWNER else ""

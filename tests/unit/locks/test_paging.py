@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftlock.locks import LockTable, name_index, reads, snapshot
+from raftlock.locks import LockTable, index, name_index, reads, snapshot
 from raftlock_wire.messages import ListBy, Op
 from tests.unit.locks.kit import ID, Log, reloaded
 
@@ -15,14 +15,14 @@ from tests.unit.locks.kit import ID, Log, reloaded
 def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make a table of a few hundred locks a large one."""
     bounds = {
-        "LEAF_MIN": 4,
-        "LEAF_MAX": 8,
         "LIST_MERGE_MAX": 10,
         "SLICE_ADDED": 20,
         "SLICE_BUILT": 20,
     }
     for name, value in bounds.items():
         monkeypatch.setattr(name_index, name, value)
+    monkeypatch.setattr(index, "LEAF_MIN", 4)
+    monkeypatch.setattr(index, "LEAF_MAX", 8)
     monkeypatch.setattr(reads, "PAGE_STEPS_MAX", 12)
 
 
@@ -64,13 +64,13 @@ def entries(table: LockTable) -> int:
 
 
 @pytest.mark.usefixtures("small_bounds")
-@pytest.mark.parametrize("by", list(ListBy))
+@pytest.mark.parametrize(("by", "scoped_max"), [*((by, 2) for by in ListBy), (ListBy.OWNER, 0)])
 @pytest.mark.parametrize("seed", range(4))
 def test_each_page_is_exact_while_locks_come_go_and_change_owners(
-    by: ListBy, seed: int, monkeypatch: pytest.MonkeyPatch
+    by: ListBy, scoped_max: int, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A page has the next locks in order, as of its moment, through builds, splits, drops, cuts and a snapshot under way."""
-    monkeypatch.setattr(name_index, "DELTA_MAX", 60)
+    monkeypatch.setattr(name_index, "SCOPED_MAX", scoped_max)
     monkeypatch.setattr(snapshot, "COPIED_MAX", 0)
     rng, log = random.Random(seed), Log()
     session, owners = log.open(), ("a", "ab", "é")
@@ -93,18 +93,12 @@ def test_each_page_is_exact_while_locks_come_go_and_change_owners(
             )
             due = [item for item in fitting if item[0] > last]
             wrong += [page] * (page != [name for _, name in due[: len(page)]])
-            last, rows, left = (
-                due[len(page) - 1][0] if page else last,
-                rows + len(page),
-                due[len(page) :],
-            )
+            last = due[len(page) - 1][0] if page else last
+            rows, left = rows + len(page), due[len(page) :]
+            # Now and then the next entries drop the indexes.
+            monkeypatch.setattr(name_index, "DELTA_MAX", 0 if rng.random() < 0.01 else 1_000)
             free(log, [grant.resource for grant in rng.sample(grants, 2)])
-            hold(
-                log,
-                session,
-                rng.sample(names, 70 if rng.random() < 0.02 else 4),
-                owner=rng.choice(owners),
-            )
+            hold(log, session, rng.sample(names, 4), owner=rng.choice(owners))
             cut = rng.choice(names)
             log.force(cut, log.token(cut), now=False)
         wrong += left
@@ -114,8 +108,11 @@ def test_each_page_is_exact_while_locks_come_go_and_change_owners(
 
 @pytest.mark.usefixtures("small_bounds")
 @pytest.mark.parametrize("heir", ["a", "z"])
-def test_locks_that_changed_owner_do_not_disorder_the_index(heir: str) -> None:
+def test_locks_that_changed_owner_do_not_disorder_the_index(
+    heir: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Their old entries are still in the first owner's leaves when those fill up and split."""
+    monkeypatch.setattr(name_index, "SCOPED_MAX", 0)
     log = Log()
     session = log.open()
     names = [f"r{k:03}" for k in range(300)]
@@ -151,8 +148,9 @@ def count_lookups(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
 
 @pytest.mark.usefixtures("small_bounds")
 @pytest.mark.parametrize(("by", "what"), [(ListBy.PREFIX, "m"), (ListBy.OWNER, "bob")])
+@pytest.mark.parametrize("scoped_max", [0, 1])
 def test_a_list_reads_what_it_returns_and_not_the_table(
-    by: ListBy, what: str, monkeypatch: pytest.MonkeyPatch
+    by: ListBy, what: str, scoped_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first list gets empty pages while turns build the index. After that three locks of 2,000 take one short page."""
     log = Log()
@@ -161,11 +159,33 @@ def test_a_list_reads_what_it_returns_and_not_the_table(
     hold(log, session, ["m1", "m2", "m3"], owner="bob")
     table, lookups = reloaded(log.table), count_lookups(monkeypatch)
 
+    monkeypatch.setattr(name_index, "SCOPED_MAX", scoped_max)
+
     first = [(page, lookups()) for page in pages(table, by, what)]
     again = list(pages(table, by, what))
 
     assert ([name for page, _ in first for name in page], again[0]) == (["m1", "m2", "m3"],) * 2
-    assert (len(first) > 50, max(count for _, count in first) < 100, lookups() < 50) == (True,) * 3
+    assert (len(first) > 20, max(count for _, count in first) < 100, lookups() < 50) == (True,) * 3
+
+
+@pytest.mark.usefixtures("small_bounds")
+@pytest.mark.parametrize("by", [ListBy.PREFIX, ListBy.OWNER])
+def test_a_few_lists_index_only_their_locks_and_many_lists_all(by: ListBy) -> None:
+    """With the index of all locks, a list that nobody asked before needs no scan of the table."""
+    log = Log()
+    session, letters = log.open(), "abcdefgh"
+    for letter in letters:
+        hold(log, session, (f"{letter}{k}" for k in range(50)), owner=letter)
+    table = reloaded(log.table)
+
+    counts = [len(listed(table, by, "a"))]
+    kept = entries(table)
+    counts += [len(listed(table, by, letter)) for letter in letters[1:-1]]
+    for _ in range(300):
+        table.settle()
+    unasked = next(pages(table, by, "h"))
+
+    assert (counts, kept, entries(table), unasked[:2]) == ([50] * 7, 50, 400, ["h0", "h1"])
 
 
 @pytest.mark.usefixtures("small_bounds")
