@@ -14,6 +14,7 @@ from raftlock.testing.model import Answer, Request, State
 from raftlock.testing.model_checks import Command, ModelChecks
 from raftlock.testing.node import SimNode
 from raftlock.testing.page_checks import PageChecks
+from raftlock.testing.pending_checks import PendingChecks
 from raftlock.testing.quorum_contact import QuorumContact
 from raftlock.testing.world import World
 from raftlock_wire.codec import unpack
@@ -57,10 +58,13 @@ class Connection:
 class AnswerChecks:
     """All client connections of one run."""
 
-    def __init__(self, world: World, models: ModelChecks, expiries: ExpiryChecks) -> None:
+    def __init__(
+        self, world: World, models: ModelChecks, expiries: ExpiryChecks, pending: PendingChecks
+    ) -> None:
         self._world = world
         self._models = models
         self._expiries = expiries
+        self._pending = pending
         self.quorum = QuorumContact(world)
         self._pages = PageChecks()
         self._connections: dict[int, Connection] = {}
@@ -81,6 +85,7 @@ class AnswerChecks:
         connection, requests = self._connections[conn_id], unpack(payload)
         self._expiries.arrived(node, connection.principal, requests, connection.sessions)
         for request in requests if connection.greeted else ():
+            self._pending.arrived(node, conn_id, connection.address, request)
             connection.attempts[request[1]] = Attempt(
                 request=request,
                 arrived_us=self._world.now_us,
@@ -110,11 +115,6 @@ class AnswerChecks:
         request = attempt.request
         if request[0] in NEED_ATTACHED and request[2] not in connection.sessions:
             self._fail("answers follow the model", connection, attempt, "a foreign session")
-
-    def unanswered(self, conn_id: int, before_us: int) -> list[Request]:
-        """Return the requests of a connection that arrived before that time and have no answer."""
-        attempts = self._connections[conn_id].attempts.values()
-        return [a.request for a in attempts if a.told is None and a.arrived_us < before_us]
 
     # answers
 
@@ -156,6 +156,7 @@ class AnswerChecks:
                 "answers follow the model", f"{connection.address} did not ask for {message}"
             )
         attempt.told = told = message[1:]
+        self._pending.answered(connection.address, message[0])
         code = attempt.request[0]
         if told == (Status.UNKNOWN, False):
             return

@@ -114,11 +114,12 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (timers, "BUCKET_MAX", (0, 2, 65_536)),
     (timers, "RUN", (1, 16)),
     (name_index, "LEAF_MIN", (2,)),
-    (name_index, "LEAF_MAX", (4, 1_024)),
+    (name_index, "LEAF_MAX", (4,)),
     (name_index, "DELTA_MAX", (3, 100_000)),
     (name_index, "LIST_MERGE_MAX", (2, 5_000)),
     (name_index, "SLICE_ADDED", (2, 2_500)),
-    (reads, "PAGE_STEPS_MAX", (3, 4_000)),
+    # A page must be able to pass a whole leaf, or its cursor would never move.
+    (reads, "PAGE_STEPS_MAX", (7, 4_000)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (limits, "ORDINARY_REQUESTS_MAX", (3, 8)),

@@ -282,12 +282,8 @@ class SimCluster:
     def close_connection(self, node_id: int, conn_id: int) -> None:
         """Carry the end of a connection to the node."""
         if self._connections.pop(conn_id, None) is not None:
+            self.monitor.pending.closed(conn_id)
             self._tell_node(node_id, conn_id)
-
-    @property
-    def open_connections(self) -> list[int]:
-        """Return the ids of the client connections that neither end has closed."""
-        return list(self._connections)
 
     def _tell_node(self, node_id: int, conn_id: int) -> None:
         node = self.nodes[node_id]
@@ -310,6 +306,7 @@ class SimCluster:
     def _lose(self, conn_id: int) -> None:
         connection = self._connections.pop(conn_id, None)
         if connection is not None:
+            self.monitor.pending.closed(conn_id)
             client = connection[0]
             self.world.after(self.network.delay_us(50, 5_000), lambda: client.lost(conn_id))
 

@@ -4,8 +4,10 @@ Deadlines are worked out from the model and from the frames that nodes receive a
 not consulted, so a deadline that it sets wrongly shows, whether or not any client is harmed by it in this run.
 """
 
+from bisect import bisect_left
 from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Any
 
 from raftlock.server import peer_codec
@@ -14,7 +16,7 @@ from raftlock.server.lease_clock import STALL_US
 from raftlock.testing.invariants import Violation
 from raftlock.testing.lease_checks import LATE_US, ROUNDING_US
 from raftlock.testing.model import Request, State, Timer
-from raftlock.testing.model_checks import ModelChecks
+from raftlock.testing.model_checks import Command, ModelChecks
 from raftlock.testing.node import SimNode
 from raftlock.testing.profiles import RATE_SPREAD
 from raftlock.testing.world import World
@@ -23,6 +25,9 @@ from raftlock_wire.messages import Op
 
 OF_SESSION = frozenset({Op.KEEP_ALIVE, Op.ACQUIRE, Op.CANCEL})
 """Requests that may keep their session alive."""
+CHORES = frozenset(
+    {Op.EXPIRE_LOCK, Op.EXPIRE_SESSION, Op.WAIT_TIMEOUT, Op.SWEEP_SESSION, Op.SWEEP_RESOURCE}
+)
 SCAN_EVERY_US = 20_000
 COMMIT_US_MAX = 15_000
 """A leader that takes longer to commit and apply an entry counts as held up. Without faults it takes about 2 ms."""
@@ -58,11 +63,15 @@ class ExpiryChecks:
         """The real time at which the last renewal arrived that was answered OK."""
         self._expired: dict[Lease, tuple[Timer, int]] = {}
         self._leaderships: dict[int, Leadership] = {}
+        self._chores_us: list[int] = []
+        """The log times of the entries in which a leader ended or swept something."""
 
     # never early
 
-    def applied(self, stamp_us: int) -> None:
+    def applied(self, stamp_us: int, commands: Iterable[Command]) -> None:
         """Check what the newest entry, of this log time, has ended."""
+        if any(command.request[0] in CHORES for command in commands):
+            self._chores_us.append(stamp_us)
         for timer in self._models.model.expired:
             if stamp_us < timer.stamp_us + timer.length_ms * 1_000:
                 raise Violation("never early", f"{timer} is ended at {stamp_us} us of log time")
@@ -157,8 +166,12 @@ class ExpiryChecks:
         arming = driver.leading.leases.wants_turn
         return arming or driver.raft.transferring or not driver.writing.room
 
-    @staticmethod
-    def _scan(leadership: Leadership, state: State, now_us: int) -> None:
+    def _backlog_us(self, since_us: int) -> int:
+        """Return the time that went to ending things in one entry after another: a run may let an entry hold only one."""
+        stamps = self._chores_us[bisect_left(self._chores_us, since_us) :]
+        return sum(b - a for a, b in pairwise(stamps) if b - a <= 2 * COMMIT_US_MAX)
+
+    def _scan(self, leadership: Leadership, state: State, now_us: int) -> None:
         seen = leadership.seen_us
         leadership.seen_us = {timer: seen.get(timer, now_us) for timer in state.timers()}
         for timer, seen_us in leadership.seen_us.items():
@@ -170,7 +183,8 @@ class ExpiryChecks:
             else:
                 from_us = seen_us
             due_us = max(from_us + timer.length_ms * 1_000, seen_us, leadership.held_up_us)
-            if now_us > due_us + LATE_US:
+            late_us = now_us - due_us - LATE_US
+            if late_us > 0 and late_us > self._backlog_us(due_us):
                 raise Violation(
                     "bounded late", f"{timer} has not ended {now_us - due_us} us after it was due"
                 )

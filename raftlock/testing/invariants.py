@@ -57,7 +57,7 @@ LIVENESS: dict[str, str] = {
     "leader within bounded time": "after the faults stop, a leader serves within bounded time",
     "no spinning": "a node does not take turn after turn at once without doing anything (decision 17)",
     "audit goes on": "what was applied over more than one segment's span of wall time finishes audit segments",
-    "all answered": "after the faults stop, every request of every client is answered",
+    "all answered": "no node drops a request, and after the faults stop every request is answered",
     "all caught up": "after the faults stop, every member that runs applies what its leader has applied",
     "enough was tried": "a run grants locks and checks answers: one that does neither proves nothing",
     "all drained": "when nobody wants anything any more, no lock, waiter or session is left (guarantee 7)",

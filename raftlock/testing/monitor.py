@@ -13,6 +13,7 @@ from raftlock.testing.history import History
 from raftlock.testing.lease_checks import LeaseChecks
 from raftlock.testing.model_checks import ModelChecks
 from raftlock.testing.node import SimNode
+from raftlock.testing.pending_checks import PendingChecks
 from raftlock.testing.promise_checks import PromiseChecks
 from raftlock.testing.raft_checks import RaftChecks
 from raftlock.testing.table_checks import TableChecks
@@ -33,7 +34,8 @@ class Monitor:
         self.table = TableChecks(world, self._applied_first)
         self.models = ModelChecks()
         self.expiries = ExpiryChecks(world, self.models)
-        self.answers = AnswerChecks(world, self.models, self.expiries)
+        self.pending = PendingChecks(world)
+        self.answers = AnswerChecks(world, self.models, self.expiries, self.pending)
         self.leases = LeaseChecks(world, nodes, self._in_office)
         self.promises = PromiseChecks(nodes)
         self.history = History()
@@ -56,6 +58,7 @@ class Monitor:
         """Check what a turn is about to write and send."""
         self.raft.before_frames(node, effects)
         self.answers.turned(node, effects.client_frames)
+        self.pending.turned(node, effects.peer_frames)
 
     def started(self, node: SimNode) -> None:
         """Check the disk of a node that is about to take part."""
@@ -72,7 +75,8 @@ class Monitor:
         self.expiries.after_turn(node)
 
     def _applied_first(self, table: LockTable, groups: Sequence[Any], applied: Applied) -> None:
-        for command in self.models.applied(table, groups, applied):
+        commands = self.models.applied(table, groups, applied)
+        for command in commands:
             self.answers.logged(command)
             request = command.request
             forces = request[0] == Op.FORCE_RELEASE and request[5]
@@ -84,7 +88,7 @@ class Monitor:
                 # Its holder may go on believing in it until it hears of this (guarantee 3).
                 self.leases.forced.add(request[3])
                 self.history.forced.add(request[3])
-        self.expiries.applied(table.stamp_us)
+        self.expiries.applied(table.stamp_us, commands)
 
     # clients
 

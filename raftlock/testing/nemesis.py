@@ -471,6 +471,8 @@ class Nemesis:
             node.disk.capacity = None
             node.tear_next_turn = False
         cluster.heal()
+        # The command that lifted the limit may have been lost with its leader.
+        self._limit_table(0)
         for node in cluster.nodes.values():
             if node.paused:
                 node.resume()

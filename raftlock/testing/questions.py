@@ -1,6 +1,6 @@
 """What a simulated client asks beside its own locking: reads of every kind, and wrong or foreign requests.
 
-Nothing here looks at an answer to judge it. `answer_checks` does that, for every request alike.
+Answers are judged by `answer_checks`, for every request alike. Only that a list ends is checked here.
 """
 
 import random
@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from raftlock.testing.invariants import Violation
 from raftlock.testing.model import Model
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
@@ -15,6 +16,8 @@ from raftlock_wire.status import Status
 if TYPE_CHECKING:
     from raftlock.testing.sim_client import SimClient
 
+PAGES_MAX = 1_000
+"""Far more than the few locks of a run take, with the empty pages of an index that is being built."""
 REV_OF_NO_LEASE = 1
 """The first entry of a log grants nothing."""
 
@@ -97,10 +100,15 @@ class Questions:
         )
         self._page((int(by), what), "", rng.choice([1, 2, 3, 100]), stale=rng.random() < 0.25)
 
-    def _page(self, query: tuple[int, Any], cursor: str, limit: int, *, stale: bool) -> None:
+    def _page(
+        self, query: tuple[int, Any], cursor: str, limit: int, *, stale: bool, page: int = 1
+    ) -> None:
+        if page > PAGES_MAX:
+            raise Violation("all answered", f"the list {query} does not get past {cursor!r}")
+
         def go_on(answer: tuple[Any, ...]) -> None:
             if answer[1] == Status.OK and answer[5] and not self._client.stopping:
-                self._page(query, answer[5], limit, stale=stale)
+                self._page(query, answer[5], limit, stale=stale, page=page + 1)
 
         self._client.ask(Op.LIST, *query, cursor, limit, stale, then=go_on)
 

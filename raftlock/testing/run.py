@@ -211,13 +211,9 @@ def _catch_up(cluster: SimCluster) -> None:
 
 def _check_end(cluster: SimCluster) -> None:
     """Look at the whole once more: states, budgets and histories."""
-    quiet_us = cluster.world.now_us
-    cluster.world.run(max(quiet_us, cluster.network.streams_until_us()) + 500_000)
+    cluster.world.run(cluster.world.now_us + 500_000)
     monitor = cluster.monitor
-    # A client asks again when no answer comes, which would hide a request that a node has dropped.
-    for conn_id in cluster.open_connections:
-        if requests := monitor.answers.unanswered(conn_id, quiet_us - REST_US):
-            raise Violation("all answered", f"connection {conn_id} got no answer to {requests}")
+    monitor.pending.check_none_left(cluster.world.now_us - REST_US)
     if not monitor.granted or not monitor.answers.checked:
         raise Violation("enough was tried", "no lock was granted, or no answer was checked")
     for node in cluster.nodes.values():

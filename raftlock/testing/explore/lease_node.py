@@ -49,6 +49,7 @@ class AbstractLog:
         self._handed = 0
         self._elected = self._stepped_down = False
         self.transferring = self.disk_lags = False
+        self.rolled_back: frozenset[NodeId] = frozenset()
         self.next_deadline_us = 1 << 62
 
     # by the world

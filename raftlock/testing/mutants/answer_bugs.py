@@ -121,4 +121,10 @@ BUGS: tuple[Mutant, ...] = (
             ),
         ),
     ),
+    Mutant(
+        name="a deposed leader that drops its reads",
+        breaks="their clients wait for a timeout instead of asking the next leader (R4)",
+        edits=(Edit(f"{_LEADING}.end", "*self.reads.drain()", "*self.reads.drain()[:0]"),),
+        profiles=("network",),
+    ),
 )
