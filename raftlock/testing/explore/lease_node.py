@@ -50,6 +50,8 @@ class AbstractLog:
         self._elected = self._stepped_down = False
         self.transferring = self.disk_lags = False
         self.rolled_back: frozenset[NodeId] = frozenset()
+        self.durable_commit_index = Index(0)
+        """No node of these worlds restarts, so none records what is committed."""
         self.next_deadline_us = 1 << 62
 
     # by the world
