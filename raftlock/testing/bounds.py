@@ -13,6 +13,7 @@ from unittest.mock import patch
 from raftlock.locks import (
     changes,
     handover,
+    index,
     name_filter,
     name_index,
     nursery,
@@ -113,8 +114,8 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (leases, "DUE_STEPS_PER_ENTRY_MAX", (1, 4, 500)),
     (timers, "BUCKET_MAX", (0, 2, 65_536)),
     (timers, "RUN", (1, 16)),
-    (name_index, "LEAF_MIN", (2,)),
-    (name_index, "LEAF_MAX", (4,)),
+    (index, "LEAF_MIN", (2,)),
+    (index, "LEAF_MAX", (4,)),
     (name_index, "DELTA_MAX", (3, 100_000)),
     (name_index, "LIST_MERGE_MAX", (2, 5_000)),
     (name_index, "SLICE_ADDED", (2, 2_500)),
