@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from sortedcontainers import SortedDict
 
-from raftlock.locks.packing import Stored, owners_of
+from raftlock.locks.packing import Stored, may_be_owned, owners_of
 from raftlock_wire.messages import ListBy
 
 if TYPE_CHECKING:
@@ -63,6 +63,10 @@ class Index:
         scope = self.scope
         if self.by != ListBy.OWNER:
             return [(name, name) for name in names if not scope or name.startswith(scope)]
+        if scope is not None:
+            # A search of the bytes is several times as fast as decoding them.
+            wanted = may_be_owned(grants, scope)
+            names, grants = list(compress(names, wanted)), list(compress(grants, wanted))
         return [
             (owner_prefix(owner) + name, name)
             for owner, name in zip(owners_of(grants), names, strict=True)

@@ -122,6 +122,12 @@ def owners_of(stored: Sequence[Stored]) -> list[str]:
     return [grant.owner for grant in _decode_owned(joined)]
 
 
+def may_be_owned(stored: Sequence[Stored], owner: str) -> list[bool]:
+    """Return for each grant whether it may be this owner's. False is certain; True may come from another field."""
+    encoded = pack_own(owner)
+    return [type(one) is not bytes or one.find(encoded) >= 0 for one in stored]
+
+
 def leases_in(bucket: Mapping[str, Stored]) -> list[tuple[str, Lease]]:
     """Return (resource, lease) of each grant of a bucket."""
     if not bucket:
