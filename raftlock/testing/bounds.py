@@ -116,7 +116,7 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (timers, "RUN", (1, 16)),
     (index, "LEAF_MIN", (2,)),
     (index, "LEAF_MAX", (4,)),
-    (name_index, "DELTA_MAX", (3, 100_000)),
+    (name_index, "SCOPED_MAX", (0, 1, 4)),
     (name_index, "LIST_MERGE_MAX", (2, 5_000)),
     (name_index, "SLICE_ADDED", (2, 2_500)),
     # A page must be able to pass a whole leaf, or its cursor would never move.
