@@ -2,11 +2,23 @@
 
 from unittest.mock import call, patch
 
+from msgspec.structs import replace
+
 from raftlock.raft.ready import SnapshotWanted
+from raftlock.server import peer_codec
 from raftlock.server.driver import Driver
-from raftlock.server.jobs import InstallJob, ReadChunkJob, StoreChunkJob, WriteDone, WriteJob
-from raftlock_wire.entry import HardState, SnapshotMeta, Write
+from raftlock.server.jobs import (
+    InstallJob,
+    Job,
+    NoteCommitJob,
+    ReadChunkJob,
+    StoreChunkJob,
+    WriteDone,
+    WriteJob,
+)
+from raftlock_wire.entry import Entry, EntryKind, HardState, SnapshotMeta, Write
 from raftlock_wire.ids import Index, NodeId, Term
+from tests.unit.raft.kit import append, entry
 from tests.unit.server.kit import make_driver, members_of, replaces_a_method
 
 
@@ -67,3 +79,23 @@ def test_another_read_that_was_asked_for_meanwhile_comes_next() -> None:
         given.append(reads_for(driver))
 
     assert (given, send.called) == ([[read_of(2, 0)], [], [], [read_of(2, 8)]], False)
+
+
+def test_notes_of_the_commit_index_do_not_pile_up_on_a_slow_disk() -> None:
+    """A follower's commit index goes on rising while its disk stands still."""
+    driver = make_driver(2, 3, logged_renewal_ttl_ms=60_000)
+
+    def hear(now_us: int, commit: int, *entries: Entry) -> list[Job]:
+        prev = (0, 0) if entries else (9, 1)
+        message = replace(append(*entries, prev=prev, commit=commit), leader_id=1)
+        driver.peer_frame(1, peer_codec.encode(message))
+        return driver.turn(now_us, now_us).jobs
+
+    (write,) = hear(0, 0, *(entry(i, 1, b"", EntryKind.NOOP) for i in range(1, 10)))
+    driver.job_done(write, WriteDone(write.writes[-1].number, True))
+
+    jobs = [job for commit in range(1, 10) for job in hear(commit * 120_000, commit)]
+    driver.job_done(NoteCommitJob(1), None)
+    jobs += hear(1_200_000, 9)
+
+    assert [job.commit_index for job in jobs if isinstance(job, NoteCommitJob)] == [1, 9]
