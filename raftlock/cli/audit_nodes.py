@@ -210,8 +210,9 @@ def say_trouble(nodes: Sequence[AskedNode]) -> None:
     troubled = [node.trouble for node in nodes if node.trouble]
     if nodes and len(troubled) == len(nodes):
         hint = "--endpoints takes the nodes' addresses, --data a node's directory, --from what was shipped"
-        problem = f"no node told its records: {'; '.join(troubled)} ({hint})"
-        forbidden = all(node.forbids for node in nodes)
-        fail(problem, EXIT_ERROR if forbidden else EXIT_UNAVAILABLE, answered=True)
+        problem = f"no node told its records: {'; '.join(troubled)}"
+        if all(node.forbids for node in nodes):
+            fail(problem, EXIT_ERROR, answered=True)
+        fail(f"{problem} ({hint})", EXIT_UNAVAILABLE, answered=True)
     for trouble in troubled:
         warn(f"{trouble}: the other nodes were asked")
