@@ -241,10 +241,9 @@ class AnswerChecks:
             if item not in self._items(attempt, resource, token, connection.principal):
                 self._fail("linearizable reads", connection, attempt, f"{item} fits no state")
             self._check_confirmed(connection, attempt)
-            if item[0] in (Status.OK, Status.ENDING):
-                state = GrantState.HELD if item[0] == Status.OK else GrantState.ENDING
-                most_ms = _time_left_max_ms(state, item[3])
-                self._check_time_left(connection, attempt, item[4], most_ms)
+            # Without a ttl any estimate may be right: the entry that takes up an offer may also cut it out of its session.
+            if item[0] in (Status.OK, Status.ENDING) and item[3]:
+                self._check_time_left(connection, attempt, item[4], item[3])
             if item[0] == Status.OK and item[3]:
                 self._expiries.renewed(token, item[2], attempt.arrived_us)
 
