@@ -59,6 +59,7 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (20, 20, 1, 0, "order:1", "order:", "me", _TOKEN, "acquire", 0, 1, 100),
     (21, 21),
     (22, 22, "sessions_max", "1000", "operator asked"),
+    (23, 23, 60_000, "operator asked"),
 )
 check({int(request[0]) for request in REQUESTS} == set(CHECKS), "every request is a seed")
 MEMBERS = Membership(

@@ -16,7 +16,7 @@ from itertools import islice, product
 from typing import NamedTuple
 
 from raftlock.storage import Damaged, Recovered, StorageError, Store
-from raftlock.storage.small_files import IDENTITY, VOTES
+from raftlock.storage.small_files import IDENTITY, MARK_OFFSET, VOTES
 from raftlock.testing.disk import SECTOR_SIZE
 from raftlock.testing.memory_disk import MemoryDisk, overwritten
 from raftlock.testing.storage_crashes import STEPS, crash_cases
@@ -132,8 +132,8 @@ def _judge_torn(torn: Torn, kept: tuple[tuple[int, int], ...]) -> Verdict:
     # Not acknowledged, so both are right: the state before the write and, if all of it was kept, the one after.
     whole = sum(end - begin for begin, end in kept) == len(torn.data)
     right = (torn.before, torn.after) if whole else (torn.before,)
-    if torn.name == VOTES[1]:
-        # The other copy was written before.
+    if torn.name == VOTES[1] or (torn.name in VOTES and torn.offset == MARK_OFFSET):
+        # The other copy, or the record that the mark is about, was written before.
         right = (torn.after,)
     return judge(torn.files | {torn.name: file}, right)
 
