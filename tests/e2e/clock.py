@@ -29,12 +29,15 @@ class WallClock:
             environment |= {"LD_PRELOAD": str(library), "WALL_OFFSET": str(self._offset)}
 
     def start_all(self) -> None:
-        """Start and bootstrap the nodes. A segment is of one version: one raised after an hour had passed would end another."""
+        """Start and bootstrap the nodes, and wait for the first entry of the newest version.
+
+        A segment is of one version, so the founding entries make one of their own: n hours finish n + 1 segments.
+        """
         self.cluster.start_all()
         logs = [self.cluster.folder / f"node-{i}.log" for i in self.cluster.ids]
         wait_for(
-            lambda: any(events(log.read_text(), "version_proposed") for log in logs),
-            "the version is not raised",
+            lambda: any(events(log.read_text(), "table_limit_proposed") for log in logs),
+            "no limit is proposed for the table",
         )
 
     def hour(self) -> None:

@@ -128,7 +128,7 @@ async def test_while_the_store_is_away_the_lag_grows_and_then_goes_back(shipped:
     leader = await shipped.cluster.leader()
     root = shipped.cluster.http(leader)
     shipped.hours(2)
-    becomes(root, 'raftlock_audit_ship_segments{tier="shipped"}', 2)
+    becomes(root, 'raftlock_audit_ship_segments{tier="shipped"}', 3)
     away = shipped.place.with_name("away")
     shipped.place.rename(away)
     shipped.place.write_text("no directory")

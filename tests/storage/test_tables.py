@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from raftlock.storage import small_files
 from raftlock.storage.records import RecordHeader
 from raftlock.storage.small_files import VoteFile
 from raftlock.storage.wal import Segment, Wal
@@ -121,7 +122,9 @@ def test_a_planted_bug_is_seen(
     target: type, name: str, bug: Callable[..., None], task: Task
 ) -> None:
     """Each of these makes a case wrong, which is counted and described."""
-    with patch.object(target, name, bug):
+    # Without the log mark, as in a directory of an earlier build: it would refuse a short segment by itself.
+    unmarked = patch.object(small_files, "_newest_mark", lambda _: small_files.LogMark())
+    with patch.object(target, name, bug), unmarked:
         counted = run_task(task)
 
     assert (counted.counts[WRONG] > 0, bool(counted.examples)) == (True, True)

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from raftlock.audit.reader import Directory
-from raftlock.cli import healthcheck as health
 from raftlock.cli import progress as module
 from raftlock.cli.main import main
 from raftlock.cli.progress import Progress
@@ -105,11 +104,10 @@ def test_a_cluster_that_is_slow_to_answer_is_waited_for_in_the_open(
 def test_a_healthcheck_shows_that_it_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     """One node is asked, and named."""
     terminal = impatient(monkeypatch)
-    monkeypatch.setattr(health, "TIMEOUT_S", 0.3)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoint = f"127.0.0.1:{silent.getsockname()[1]}"
         with pytest.raises(SystemExit) as ended:
-            main(["healthcheck", "--endpoint", endpoint])
+            main(["healthcheck", "--endpoint", endpoint, "--timeout", "300ms"])
 
     shown, _, said = terminal.getvalue().rpartition("\r\x1b[K")
     assert ended.value.code == 1

@@ -220,7 +220,8 @@ def identity_of(body: bytes) -> MemoryDisk:
         (pack([1, "i", None, None, "9"]), "logged_renewal_ttl_ms is '9'"),
         (pack([1, "i", None, None, 9, 5]), "audit_full is 5"),
         (pack([1, "i", None, None, 9, "other"]), "audit_full is 'other'"),
-        (pack([1, "i", None, None, 9, "refuse_acquires", 1]), "too many values"),
+        (pack([1, "i", None, None, 9, "refuse_acquires", "7"]), "first_version is '7'"),
+        (pack([1, "i", None, None, 9, "refuse_acquires", 7, 1]), "too many values"),
     ],
 )
 def test_an_identity_of_other_fields_is_refused(body: bytes, problem: str) -> None:
