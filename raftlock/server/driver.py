@@ -22,6 +22,7 @@ from raftlock.server.audit_jobs import AuditJob
 from raftlock.server.auditing import Auditing
 from raftlock.server.chores import Chores
 from raftlock.server.clients import UNKNOWN_KEY, Clients
+from raftlock.server.commit_notes import CommitNotes
 from raftlock.server.disk_guard import DiskGuard, hand_over
 from raftlock.server.driver_config import DriverConfig
 from raftlock.server.effects import Effects, PeerFrame
@@ -50,8 +51,6 @@ from raftlock_wire.messages import Op
 
 CLOSED_AT_ONCE = 1_000
 """Connections that a new access file ends in one turn: ten thousand take a third of a second, and a leader could be lost."""
-NOTE_COMMIT_EVERY_US = 100_000
-"""How often the commit index is recorded on the disk, at most."""
 
 
 class Driver:
@@ -152,10 +151,7 @@ class Driver:
         self._audit_jobs_done: list[tuple[AuditJob, Any]] = []
         self._recovered_index = raft.last_index
         """The end of the log at the start."""
-        self._commit_noted = 0
-        self._note_commit_us = 0
-        """From when on the commit index may be recorded again."""
-        self._noting_commit = False
+        self._commit_notes = CommitNotes(raft=raft, effects=self._effects)
         self._rolled_back: set[NodeId] = set()
         self._table_limit = TableLimit()
         self._memory_sizes = {config.node_id: config.memory_size}
@@ -247,7 +243,7 @@ class Driver:
     def job_done(self, job: Job, result: Any) -> bool:
         """Take a job back, done. Jobs come back in the order in which they were given. Return whether it wants a turn."""
         if isinstance(job, NoteCommitJob):
-            self._noting_commit = False
+            self._commit_notes.written()
             return False
         self._jobs_done.add(job, result)
         if isinstance(job, WriteJob):
@@ -516,20 +512,10 @@ class Driver:
         if applied_index >= self._recovered_index or applied_index >= self.raft.last_index:
             self.auditing.at_limit(table.settings.audit_full)
         self.writing.seal(now_us)
-        # One at a time: on a slow disk they would pile up in front of the log's writes.
-        if now_us >= self._note_commit_us and not self._noting_commit:
-            self._note_commit_us = now_us + NOTE_COMMIT_EVERY_US
-            self._note_commit()
+        self._commit_notes.tick(now_us)
         self._report_rollbacks()
         self._chores.turn(now_us)
         self._effects.audit_jobs += self.auditing.take_jobs(now_us)
-
-    def _note_commit(self) -> None:
-        """Record what is committed, so that after a restart this node still refuses a leader that lacks it."""
-        index = self.raft.durable_commit_index
-        if index > self._commit_noted:
-            self._commit_noted, self._noting_commit = index, True
-            self._effects.jobs.append(NoteCommitJob(index))
 
     def _report_rollbacks(self) -> None:
         """Log each member that this leader has newly found to be rolled back."""
@@ -549,5 +535,5 @@ class Driver:
         for origin in list(self.clients.local.values()):
             self.front.close(origin, "stopping", "this node is being stopped")
         self.auditing.show()
-        self._note_commit()
+        self._commit_notes.write()
         self.ticks.hasten()

@@ -48,7 +48,7 @@ PURE = [
     *(
         f"raftlock/server/{name}.py"
         for name in (
-            "applying", "audit_jobs", "auditing", "batcher", "chores", "clients", "column", "concealing", "in_flight", "table_limit", "door", "due_window", "driver", "effects", "fair_queue", "far_timers", "first_revs", "front",
+            "applying", "audit_jobs", "auditing", "batcher", "chores", "clients", "column", "commit_notes", "concealing", "in_flight", "table_limit", "door", "due_window", "driver", "effects", "fair_queue", "far_timers", "first_revs", "front",
             "handshake", "jobs", "leaderless", "leading", "lease_clock", "leases", "members", "origin", "outbox", "peer_codec", "proposals", "reads",
             "records", "refusals", "remains", "removal", "sending_on", "singles", "snapshots", "standing", "ticks", "timers", "versions", "writing",
         )
