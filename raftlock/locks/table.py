@@ -47,6 +47,8 @@ from raftlock_wire.limits import NUMBER_MAX
 from raftlock_wire.messages import GrantState, Op
 from raftlock_wire.status import Status
 
+EXTRAS_MAX = 16_384
+"""Cached extra sizes beyond which the cache is emptied."""
 BUCKETS = 4_096
 _MASK = BUCKETS - 1
 SESSION_BUCKETS = 256
@@ -74,6 +76,7 @@ class LockTable:
         "command_at",
         "ending",
         "extra_token",
+        "extras",
         "filter",
         "handing_on",
         "index",
@@ -140,6 +143,8 @@ class LockTable:
         """Bytes of locks, waiters, sessions and slots by the formula of `size.py`. It is kept under every version."""
         self.extra_token = 0
         """No grant with a greater token has an `extra_size`, so apply need not look at its texts. Not part of the state."""
+        self.extras: dict[int, int] = {}
+        """A cache of the `extra_size` of recent grants, by token. Not part of the state."""
         self.command_at = (0, 0)
         """Group and position of the command that is being applied, if it is not one of the hot path: for its effects."""
         self.index = NameIndex()
@@ -184,6 +189,9 @@ class LockTable:
         session_id = 0
         plain, slots_max = self._is_plain(), self.settings.slots_max
         size_limit = self.settings.size_limit or NUMBER_MAX
+        extras = self.extras
+        if len(extras) > EXTRAS_MAX:
+            extras.clear()
         # A small table is all in the nursery, until a command takes the long way: no bucket need be looked into.
         no_buckets = self.lock_count == len(nursery)
         for group in groups:
@@ -212,7 +220,9 @@ class LockTable:
                         self.lock_count -= 1
                         self.size -= LOCK_SIZE
                         if token <= self.extra_token:
-                            self.size -= extra_size(resource, held[4], held[10])
+                            self.size -= extras.get(token) or extra_size(
+                                resource, held[4], held[10]
+                            )
                         if held[8] >= logged_ttl_ms and held[8]:
                             self.logged_count -= 1
                         ended.append(token)
@@ -266,8 +276,11 @@ class LockTable:
                                 self.size += LOCK_SIZE
                             else:
                                 if extra := extra_size(resource, owner, metadata):
-                                    self.extra_token = token
-                                growth = SLOT_SIZE + extra - slot_size(known)
+                                    self.extra_token, extras[token] = token, extra
+                                if type(known) is tuple and (old := extras.pop(known[1], 0)):
+                                    growth = extra - old
+                                else:
+                                    growth = SLOT_SIZE + extra - slot_size(known)
                                 session.size += growth
                                 self.size += LOCK_SIZE + extra + growth
                             if not ttl_ms:
