@@ -15,11 +15,11 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 _BY_PACKAGE = {
     "raft": (
-        "block", "core", "election", "log", "quorum", "ready", "replication", "snapshots", "state", "transfer",
+        "block", "core", "election", "log", "quorum", "ready", "replication", "rollback", "snapshots", "state", "transfer",
     ),
     "server": (
-        "applying", "auditing", "batcher", "chores", "clients", "cohorts", "column", "disk_guard", "door", "driver",
-        "due_window", "effects", "fair_queue", "far_timers", "first_revs", "front", "jobs_done", "key_ranges", "leaderless",
+        "applying", "auditing", "batcher", "chores", "clients", "cohorts", "column", "commit_notes", "disk_guard", "door", "driver",
+        "due_window", "effects", "fair_queue", "far_timers", "first_revs", "front", "in_flight", "jobs_done", "key_ranges", "leaderless",
         "leading", "lease_clock", "leases", "origin", "outbox", "peer_codec", "proposals", "reads", "records", "remains",
         "removal", "renewing", "routes", "sending_on", "singles", "snapshots", "stalls", "ticks", "timers", "writing",
     ),
