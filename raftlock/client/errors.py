@@ -68,6 +68,14 @@ class Unauthenticated(Forbidden):
 class QuotaExceeded(Refused):
     """A limit of the cluster is reached."""
 
+    def __str__(self) -> str:
+        if self.details[:1] == ("table_size",):
+            return (
+                f"{super().__str__()}: the cluster's lock table is full. Release locks, look for leaked ones "
+                "with `raftlock list`, or raise the setting table_size_max"
+            )
+        return super().__str__()
+
 
 class Overloaded(Refused):
     """The cluster takes no more for now; it was tried again until the time was up."""

@@ -187,6 +187,7 @@ def test_a_lock_that_is_being_ended_is_not_called_free(node: FakeNode) -> None:
         ((Status.OVERLOADED, False, 10, "queue"), 69, "overloaded"),
         ((Status.ENDING, True, 0), 69, "ENDING"),
         ((Status.QUOTA_EXCEEDED, True, "waiters", 10), 1, "QUOTA_EXCEEDED"),
+        ((Status.QUOTA_EXCEEDED, False, "table_size", 1 << 30), 1, "lock table is full"),
         ((Status.HELD, True, 0, "\x1b[2Jalice", 7, 0), 75, r"is held by '\x1b[2Jalice' (token 7)"),
     ],
 )  # fmt: skip
