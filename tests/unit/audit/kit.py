@@ -10,7 +10,7 @@ from raftlock.audit.format import HEADER_SIZE, parse_name
 from raftlock.audit.reader import Directory
 from raftlock.audit.verify import Report, verify
 from raftlock.locks import LockTable
-from raftlock.locks.versions import OWNERS_SINCE
+from raftlock.locks.versions import VERSIONS
 from raftlock.testing.audit import SimSource
 from raftlock.testing.disk import SimDisk
 from raftlock_wire.codec import pack
@@ -27,7 +27,7 @@ RULE = CutRule(block_size=700, segment_size=3_000, span_us=150_000)
 def records(seed: int = 1, length: int = 300, *, long_way: bool = False) -> list[Recorded]:
     """Return a random log's entries with their results. `long_way`: nothing takes the table's hot path."""
     table = LongWay() if long_way else LockTable()
-    table.set_version(OWNERS_SINCE)
+    table.set_version(max(VERSIONS))
     found: list[Recorded] = []
     for index, stamp_us, wall_us, groups in random_log(seed, length, sizes=False):
         applied = table.apply(index, stamp_us, wall_us, groups)

@@ -9,6 +9,7 @@ import random
 from pathlib import Path
 from typing import Any
 
+from raftlock.locks import VERSIONS
 from raftlock.server.audit_jobs import AuditRunner
 from raftlock.server.config import ServerConfig
 from raftlock.server.driver import Driver
@@ -78,7 +79,9 @@ class Served:
             Member(NodeId(i), f"{i:032x}", config.peer_address, config.client_address)
             for i, config in configs.items()
         )
-        command = BootstrapSet(cluster_id_of(first), first.encode(), LOGGED_RENEWAL_TTL_MS)
+        command = BootstrapSet(
+            cluster_id_of(first), first.encode(), LOGGED_RENEWAL_TTL_MS, first_version=max(VERSIONS)
+        )
         for i, store in stores.items():
             store.set_cluster(command)
             self._runners[i] = JobRunner(store.store)
