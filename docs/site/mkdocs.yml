@@ -11,6 +11,7 @@ hooks: [hooks.py]
 # What stands beside the pages and is none of them. Examples are shown as the files that they are.
 exclude_docs: |
   site/
+  generate/
   clients/javascript/
   examples/ruff.toml
   __pycache__/
