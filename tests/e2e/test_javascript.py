@@ -16,7 +16,7 @@ from tests.e2e.conftest import Cluster
 from tests.e2e.test_tls import Secured
 
 ROOT = Path(__file__).parents[2]
-CLIENT = ROOT / "docs" / "clients" / "javascript"
+CLIENT = ROOT / "wire" / "clients" / "javascript"
 NODE_MAJOR_MIN = 26
 INSTALL_S_MAX = 120
 FILE_MS_MAX = 120_000

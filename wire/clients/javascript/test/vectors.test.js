@@ -11,7 +11,7 @@ import { answerFields, EVENT_FIELDS, Limits } from "../src/protocol.js";
 import { checkRequest } from "../src/requests.js";
 
 const folder =
-  process.env.RAFTLOCK_VECTORS ?? new URL("../../../../wire/vectors", import.meta.url).pathname;
+  process.env.RAFTLOCK_VECTORS ?? new URL("../../../vectors", import.meta.url).pathname;
 
 /** Bytes stand as {"hex": …} in the JSON. */
 const revived = (_key, value) =>
