@@ -8,8 +8,7 @@ import os
 import shutil
 import subprocess
 import sys
-import sysconfig
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -17,8 +16,6 @@ EXIT_NO_ENGINE = 77
 """No engine works here: neither success nor failure (automake's code for a skipped test)."""
 BASE = "python:3.14-slim-bookworm"
 """As in the Dockerfile."""
-LIBRARY = "docker.io/library"
-"""Where a name without a registry is from."""
 BUILD_TIMEOUT_S = 900
 CALL_TIMEOUT_S = 120
 
@@ -99,50 +96,29 @@ class Engine:
         return int(self.call("image", "inspect", "--format={{.Size}}", tag).stdout)
 
 
-def working_engine(fallback: Path | None) -> Engine:
-    """Return the first engine that runs a container of the image's base. Raise NoEngine with what each said."""
+def working_engine() -> Engine:
+    """Return the first engine that can run the base image. Raise NoEngine with the error of each."""
     problems: list[str] = []
-    for command in _candidates(fallback):
+    for command in _candidates():
         engine = Engine(command)
         try:
             engine.call("info")
-            if fallback is not None and command == [str(fallback / "docker")]:
-                _stand_in_for_base(engine)
-            # Some engines answer, and can run nothing.
+            # Some engines answer `info` but cannot start a container.
             engine.call("run", "--rm", BASE, "true", timeout_s=BUILD_TIMEOUT_S)
         except EngineError as error:
             problems.append(f"{engine}: {error}")
         else:
             return engine
-    raise NoEngine("no container engine works here\n  " + "\n  ".join(problems or ["none found"]))
+    raise NoEngine(
+        "no working container engine: install Docker or Podman, or set CONTAINER_ENGINE\n  "
+        + "\n  ".join(problems or ["neither docker nor podman is on the PATH"])
+    )
 
 
-def _candidates(fallback: Path | None) -> Iterator[list[str]]:
-    chosen = os.environ.get("CONTAINER_ENGINE")
-    if chosen:
-        yield chosen.split()
-        return
-    for name in ("docker", "podman"):
-        if shutil.which(name):
-            yield [name]
-    if fallback is not None and (fallback / "docker").exists():
-        subprocess.run([fallback / "setup"], check=False, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)  # fmt: skip
-        yield [str(fallback / "docker")]
-
-
-def _stand_in_for_base(engine: Engine) -> None:
-    """Give an engine that reaches no registry the base: this interpreter, on the image of another Python that it has."""
-    images = engine.call("images", "--format={{.Repository}}:{{.Tag}}").stdout.split()
-    pythons = [image for image in images if image.startswith(f"{LIBRARY}/python:")]
-    if not pythons or f"{LIBRARY}/{BASE}" in pythons:
-        return
-    home = Path(sys.base_prefix).resolve()
-    if not BASE.startswith(f"python:{sysconfig.get_python_version()}-") or home == Path("/usr"):
-        raise EngineError(f"it has no {BASE}, and the Python in {home} cannot stand in for that")
-    # In the same place as here: its scripts name that.
-    recipe = f"FROM {pythons[0]}\nCOPY . {home}\nENV PATH={home}/bin:$PATH\n"
-    tag = f"--tag={LIBRARY}/{BASE}"
-    engine.call("build", tag, "--file=-", str(home), text=recipe, timeout_s=BUILD_TIMEOUT_S)
+def _candidates() -> list[list[str]]:
+    if chosen := os.environ.get("CONTAINER_ENGINE"):
+        return [chosen.split()]
+    return [[name] for name in ("docker", "podman") if shutil.which(name)]
 
 
 def _version() -> str:
@@ -167,17 +143,13 @@ def arguments(doc: str) -> argparse.ArgumentParser:
     """Return a parser with what all commands here take."""
     parser = argparse.ArgumentParser(description=doc)
     parser.add_argument("--tag", default="raftlock", help="the image's name")
-    parser.add_argument(
-        "--fallback", type=Path, help="a folder with `setup` and `docker`, tried last"
-    )
     return parser
 
 
 def engine_or_exit(options: argparse.Namespace) -> Engine:
     """Build the image with an engine that works. Where there is none exit with EXIT_NO_ENGINE, and with 1 if it cannot be built."""
-    fallback = options.fallback.resolve() if options.fallback else None
     try:
-        engine = working_engine(fallback)
+        engine = working_engine()
         sys.stderr.write(
             f"building the image {options.tag} with {engine}: a minute or so the first time\n"
         )

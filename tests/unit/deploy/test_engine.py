@@ -1,8 +1,6 @@
 """Which container engine is taken, and what is told apart: no engine here, or an image that cannot be built."""
 
 import re
-import sys
-import sysconfig
 from pathlib import Path
 
 import pytest
@@ -12,6 +10,7 @@ from deploy.engine import (
     EXIT_NO_ENGINE,
     ROOT,
     Engine,
+    NoEngine,
     arguments,
     engine_or_exit,
     working_engine,
@@ -54,30 +53,21 @@ def test_what_is_chosen_for_the_image_reaches_its_build(
     assert chosen == ["--build-arg=BUILD=compiled"]
 
 
-@pytest.mark.parametrize("has_base", [False, True])
-def test_a_fallback_without_the_base_gets_this_python_in_its_place(
-    has_base: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_podman_is_tried_after_docker_unless_an_engine_is_chosen(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else it would count as no engine, and the gate would leave the containers out."""
-    base = f"python:{sysconfig.get_python_version()}-slim"
-    has = f"docker.io/library/{base if has_base else 'python:3.8-slim'}"
-    recipe = tmp_path / "recipe"
-    recipe.touch()
-    for name, script in {
-        "setup": "",
-        "docker": f'case "$1" in images) echo {has};; build) {{ echo "$2"; cat; }} >{recipe};; esac',
-    }.items():
-        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+    """A chosen engine that fails is an error: the image must not end up in another engine's store."""
+    for name, code in {"docker": 1, "podman": 0}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\nexit {code}\n")
         (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv("CONTAINER_ENGINE", raising=False)
-    monkeypatch.setattr("shutil.which", lambda _: None)
-    monkeypatch.setattr("deploy.engine.BASE", base)
-    monkeypatch.setattr(sys, "base_prefix", str(tmp_path))
 
-    working_engine(tmp_path)
+    assert str(working_engine()) == "podman"
 
-    made = [f"--tag=docker.io/library/{base}", f"FROM {has}", f"COPY . {tmp_path}"]
-    assert recipe.read_text().splitlines()[:3] == ([] if has_base else made)
+    monkeypatch.setenv("CONTAINER_ENGINE", "docker")
+    with pytest.raises(NoEngine, match="docker: `info`"):
+        working_engine()
 
 
 def test_the_image_has_the_python_that_is_tested() -> None:
