@@ -304,7 +304,10 @@ def test_a_directory_of_other_things_is_refused(opened: Opened) -> None:
 
 
 def test_a_directory_in_use_is_neither_opened_nor_formatted(opened: Opened) -> None:
-    """A second process is refused, before it has written anything, whether the first has formatted yet or not."""
+    """A second process is refused before it writes anything, whether or not the first has formatted the directory.
+
+    If two processes both formatted one empty directory, one would lose its vote.
+    """
     opened.disk.lock()
     other = opened.beside()
     refused = []

@@ -93,7 +93,11 @@ def test_a_snapshot_at_every_index_is_the_state_there(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize(("version", "logged_ttl_ms"), [(1, 5_000), (max(VERSIONS), 0)])
 def test_the_hot_path_and_the_long_way_are_one(seed: int, version: int, logged_ttl_ms: int) -> None:
-    """The in-line acquire and release give the answers, effects and state of the functions that they stand for."""
+    """The fast paths of acquire and release give the same responses, effects and state as the general path.
+
+    A node takes the general path while it saves a snapshot. Any difference, such as ignoring a lowered `slots_max`,
+    makes replicas of one log diverge.
+    """
     log = [genesis(logged_renewal_ttl_ms=logged_ttl_ms), *random_log(seed, 400)[1:]]
     fast, slow = LockTable(), LongWay()
     fast.set_version(version)

@@ -92,7 +92,11 @@ def test_a_chunk_that_got_lost_is_asked_for_again() -> None:
 
 
 def test_a_chunk_that_was_sent_twice_is_followed_by_one() -> None:
-    """Both copies are answered. A chunk for each answer would double all that follow (seed 1189 of `everything`)."""
+    """Both copies of a retransmitted chunk are acknowledged, but only one next chunk is sent.
+
+    One chunk per acknowledgement would double all later chunks, each timeout would add a copy, and their reads would
+    delay the leader's log writes.
+    """
     raft = lagging_leader()
     settle(raft)
     stored = InstallSnapshotResult(
@@ -147,7 +151,7 @@ def test_chunks_are_stored_in_order_and_never_mixed() -> None:
 
 
 def test_no_chunk_is_taken_while_one_of_another_snapshot_is_stored() -> None:
-    """A leader that compacts again and again would fill a slow disk's queue with beginnings (seed 1017 of `everything`)."""
+    """A leader that compacts repeatedly must not fill a slow follower's disk queue with the first chunk of each snapshot."""
     raft = node(term=1)
     later = install(0, b"zz", of=meta(5, 1, sha=b"z" * 32), done=False)
     raft.step(NodeId(2), install(0, b"aaaa", of=meta(4, 1), done=False), 0)

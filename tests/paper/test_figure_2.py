@@ -318,7 +318,10 @@ def test_a_follower_keeps_the_leader_of_its_term() -> None:
 
 
 def test_an_absurd_term_is_not_taken_over() -> None:
-    """A term so far ahead is no member's that keeps to the protocol; after it there would be no next one."""
+    """A term too far ahead to come from a correct member is ignored.
+
+    Once persisted it would have no successor, so one frame would crash the node and prevent its restart.
+    """
     raft = node()
 
     raft.step(

@@ -1,6 +1,6 @@
-"""What the simulator found, in this project's code and in itself: each with its seed, as the smallest story that shows it.
+"""Regression tests for bugs that the simulator found, in the server and in its own checks.
 
-None runs its seed: after a change of the server a seed is another run, and may pass with its bug put back.
+Each builds its situation by hand. A seed gives a different run after any change to the server, so it guards nothing.
 """
 
 import random
@@ -85,9 +85,9 @@ def alone() -> Driver:
 
 
 def test_a_take_up_answered_after_the_lease_makes_no_handle() -> None:
-    """overload, seed 0: the renewal that takes an offer up is answered when its lease may be over, so it is asked again.
+    """If the renewal that accepts an offer is answered after the lease may have expired, the client asks again.
 
-    The client was told that it held the lock, 40 ms after the server had given it to the next.
+    Otherwise it reports holding a lock that the server has already granted to the next waiter.
     """
     results: list[Any] = []
     server = Server()
@@ -108,9 +108,9 @@ def test_a_take_up_answered_after_the_lease_makes_no_handle() -> None:
 
 
 def test_a_node_does_not_spin_while_its_disk_is_slow() -> None:
-    """default, seed 1: after 20 ms without a finished write the seal is due, but not while the next write is under way.
+    """A seal is due 20 ms after the last finished write, but must not wake the node while another write is in progress.
 
-    The node took turn after turn at once until the disk was done, which starves what else runs on its machine.
+    Otherwise the event loop spins on a whole CPU core until the disk is done.
     """
     node = alone()
     write = node.turn(300_000, 0).jobs[-1]
@@ -124,10 +124,10 @@ def test_a_node_does_not_spin_while_its_disk_is_slow() -> None:
 
 
 def test_an_idle_leader_arms_its_leases_without_a_pause(monkeypatch: pytest.MonkeyPatch) -> None:
-    """everything, seed 15: with small bounds and nothing to do, a new leader still armed leases 20 s after its election.
+    """A new leader with nothing else to do arms its lease timers without sleeping between slices.
 
-    It armed one slice a turn, and an idle leader turns every 30 ms: locks of dead holders outlived them by as much, with
-    ten million locks by minutes.
+    An idle leader wakes every 30 ms. At one slice per wake-up, the locks of dead holders would outlive a failover by
+    minutes in a table of ten million.
     """
     monkeypatch.setattr(leases, "ARM_SLICE", 100)
     node = alone()
@@ -155,10 +155,9 @@ def quiet_cluster() -> tuple[SimCluster, MemberChanges]:
 
 
 def test_a_learner_that_was_added_by_a_replaced_leader_is_heard() -> None:
-    """everything, seed 1390: a node that knows only the first members calls back a leader that came later.
+    """Simulated links, like real ones, let a node answer a leader that is not in the membership it knows.
 
-    The simulator's links kept to the members that the caller knows, and production's do not: the learner heard its leader
-    for 40 s, never answered, and clients of it were never answered either.
+    Otherwise a learner that knows only the first members hears its leader but never replies.
     """
     cluster, changes = quiet_cluster()
     replaced, learner = cluster.nodes[1], cluster.nodes[4]
@@ -177,9 +176,9 @@ def test_a_learner_that_was_added_by_a_replaced_leader_is_heard() -> None:
 
 
 def test_an_outage_may_leave_one_audit_segment_open() -> None:
-    """everything, seed 1681: nothing is committed for 25 s, and then the leader's wall clock is behind the log's.
+    """The audit check expects a finished segment only if the applied entries span more than one segment's time.
 
-    Only what was applied over more than a segment's span must have finished one.
+    After an outage the leader's wall clock can be behind the log's, and the segment rightly stays open.
     """
     cluster, _ = quiet_cluster()
     check_audit(cluster.nodes)
@@ -207,10 +206,7 @@ def looker(leader: int, driver: Driver) -> Callable[[], None]:
 
 
 def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
-    """everything, seed 2815: a slow disk took 0.3 s for one write, and nothing is proposed meanwhile.
-
-    What was late before that write began still is.
-    """
+    """The lease check allows for a slow log write, during which nothing is proposed. A lease that was late before it still is."""
     nodes, leader, conn, _ = with_lock(ttl_ms=1_000, count=1)
     nodes.run(900)
     nodes.slow_disks.add(leader)
@@ -227,7 +223,7 @@ def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
 
 
 def test_nor_is_it_late_as_soon_as_that_write_is_over() -> None:
-    """everything, seed 436: the next entry had room for two Expires. The time of that write is taken off, and no more."""
+    """The next entry may not fit every Expire, so the check subtracts the duration of the slow write, and no more."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
     driver = nodes.drivers[leader]
     check = looker(leader, driver)
@@ -252,7 +248,7 @@ def test_nor_is_it_late_as_soon_as_that_write_is_over() -> None:
 
 
 def test_a_lease_is_not_late_before_its_entry_is_applied() -> None:
-    """everything, seeds 6041 and 6103: a commit took a second, and its leases were over when the leader learned of them."""
+    """After a slow commit a lease can be over when the leader first learns of it. Lateness counts from then."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
     driver = nodes.drivers[leader]
     look = looker(leader, driver)
@@ -269,7 +265,7 @@ def test_a_lease_is_not_late_before_its_entry_is_applied() -> None:
 
 
 def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
-    """everything, seed 161: it is armed again at 0, and was called late by the age of the cluster. If it stays there, it is."""
+    """A lease that did not fit into an entry is re-armed at time 0. It is late only if it stays there."""
     nodes, leader, _, token = with_lock(ttl_ms=60_000, count=1)
     driver = nodes.drivers[leader]
     look = looker(leader, driver)
@@ -285,7 +281,7 @@ def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
 
 @pytest.mark.parametrize("under_way_us", [0, 2_700_000])
 def test_a_dead_clients_keep_alive_may_still_be_under_way(under_way_us: int) -> None:
-    """everything, seed 52: one that a follower passed on took 2.7 s. The lease counts from its arrival, and no longer."""
+    """A forwarded keep-alive can arrive seconds after its client died. The check counts the lease from its arrival."""
     world, held = World(0), Mock(resource="r", token=TOKEN)
     network = Network(world, NetworkFaults(delay_min_us=under_way_us, delay_max_us=under_way_us, tail=0))  # fmt: skip
     cluster = Mock(world=world, network=network)
@@ -301,7 +297,7 @@ def test_a_dead_clients_keep_alive_may_still_be_under_way(under_way_us: int) -> 
 
 
 def test_an_answer_about_members_may_come_through_a_follower() -> None:
-    """versions, seed 6009: the node that was asked led no more, and passed on an OK before it knew of the commit itself."""
+    """A former leader may forward the OK for a membership change before it learns of the commit itself."""
     cluster, changes = quiet_cluster()
     leader: Any = cluster.leader()
     follower = next(node for node in cluster.nodes.values() if node is not leader)
@@ -318,7 +314,7 @@ def test_an_answer_about_members_may_come_through_a_follower() -> None:
 def test_the_term_of_a_removed_node_unsettles_nobody(
     voters: tuple[int, ...], settled: bool
 ) -> None:
-    """everything, seed 173: it never heard of its removal, and won a pre-vote. No member listens to it any more."""
+    """A node that never learned of its removal may reach a higher term. Members ignore it, so the cluster counts as settled."""
     nodes = {number: Mock() for number in (1, 2, 3)}
     for number, term in ((1, 9), (2, 9), (3, 10)):
         nodes[number].driver.raft.term = term

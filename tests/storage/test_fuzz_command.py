@@ -120,7 +120,7 @@ def test_the_kept_corpus_is_small() -> None:
      [0, "", "", "", False], [70_000, "", "", "", False], [1, "", "", False]],
 )  # fmt: skip
 def test_a_member_is_of_the_right_types_or_bad(member: list[Any]) -> None:
-    """A number, three texts and a bool, as they are: nothing is converted, and infinity is no OverflowError."""
+    """A member is an integer, three strings and a bool. Nothing is coerced, and infinity raises no OverflowError."""
     with pytest.raises(BadFrame, match="not a membership"):
         decode_membership(msgpack.packb([member]))
 
@@ -130,7 +130,11 @@ def test_a_member_is_of_the_right_types_or_bad(member: list[Any]) -> None:
     "request_", [b"\x94\x0c\x01%s\x00\xc2", b"\x93\x08\x01%s\x00", b"\x92%s\x00\x01"]
 )
 def test_a_nest_in_a_request_is_refused(request_: bytes, depth: int) -> None:
-    """It is a BadField like any other: msgpack reads deeper nests than Python can show, and the node lives on."""
+    """A field nested a thousand deep is an ordinary BadField.
+
+    msgpack decodes deeper nesting than Python can repr, so quoting the value in the error would let a 1 kB frame crash
+    a node.
+    """
     with pytest.raises(BadField):
         check_request(codec.unpack(request_ % (b"\x91" * depth)))
 
@@ -143,13 +147,13 @@ def test_a_member_stands_in_a_membership_once() -> None:
 
 @pytest.mark.parametrize("term", [-1, 1 << 63])
 def test_a_members_number_fits_the_log(term: int) -> None:
-    """What the log could not write closes the link, and does not end the node later."""
+    """A node id that is negative or too large for the log closes the link, instead of crashing the node that writes it."""
     with pytest.raises(BadFrame, match=r">= 0|<= 9007199254740991"):
         peer_codec.decode(msgpack.packb([peer_codec.TIMEOUT_NOW, term]))
 
 
 def test_the_membership_of_a_snapshot_is_looked_at_when_it_arrives() -> None:
-    """Not in the turn that installs it, which could only end the node."""
+    """A snapshot's membership is validated on arrival: at installation, an error could only crash the node."""
     meta = [9, 2, 7, 8, b"\x91\x01", 100, bytes(32)]
     with pytest.raises(BadFrame, match="not a membership"):
         peer_codec.decode(
@@ -177,7 +181,7 @@ def test_a_long_first_frame_is_refused() -> None:
     ],
 )
 def test_a_configuration_that_is_none_is_told_in_a_line(text: str, problem: str) -> None:
-    """A ConfigError that names the file, whatever Python's parser raises, and soon."""
+    """Huge numbers, deep nesting and keys with thousands of dots promptly give a ConfigError that names the file."""
     with pytest.raises(ConfigError, match=problem):
         parse(text.encode("latin-1"), where="here")
 
@@ -193,20 +197,20 @@ def test_a_mark_before_the_text_is_passed_over() -> None:
     ids=["number", "port"],
 )
 def test_a_value_too_long_to_be_shown_is_not_shown(values: dict[str, Any]) -> None:
-    """Python writes and reads no number of more than 4,300 digits; the field is named all the same."""
+    """Python refuses to convert integers of over 4,300 digits to or from text; the error still names the field."""
     with pytest.raises(ConfigError, match=r"^(node_id|client_address): .{1,150}$"):
         config_from({"data_dir": "/d", **values})
 
 
 @pytest.mark.parametrize("results", [b"\x01", b"\x91\x90", b"\x92\x90\x01", b"\x92\x91\x90\x90"])
 def test_results_of_a_batch_are_a_pair_or_bad(results: bytes) -> None:
-    """BadFrame, as its docstring says."""
+    """Malformed results raise BadFrame, so `audit verify` reports damage instead of a traceback."""
     with pytest.raises(BadFrame):
         decode_results(results, (), 1)
 
 
 def test_a_block_says_no_size_that_lz4_cannot_have() -> None:
-    """A few bytes that promise 128 MiB are damage, and nothing is allocated for them."""
+    """A few bytes that claim to decompress to 128 MiB are damage, and nothing is allocated for them."""
     block = encode_block(b"abc")
     packed = block[16:]
     head = block[:4] + struct.pack(">II", 1 << 27, len(packed))
@@ -217,7 +221,7 @@ def test_a_block_says_no_size_that_lz4_cannot_have() -> None:
 
 
 def test_a_gap_holds_what_a_gap_says() -> None:
-    """Also under a right checksum: two indexes, a digest and a text."""
+    """A gap that is not two indexes, a digest and a string is damage, even with a valid checksum."""
     forged = encode_gap(Gap("1", 9, bytes(32), "why"))  # type: ignore[arg-type]
     with pytest.raises(AuditDamaged, match="what a gap says"):
         decode_gap(forged, file="gap")
@@ -225,13 +229,16 @@ def test_a_gap_holds_what_a_gap_says() -> None:
 
 @pytest.mark.parametrize("data", [b"[" * 100_000, b'{"objects": 1}', b"9" * 5_000])
 def test_a_manifest_that_is_none_is_damage(data: bytes) -> None:
-    """Whatever the JSON parser raises."""
+    """An invalid manifest is reported as damage, whichever exception the JSON parser raises."""
     with pytest.raises(AuditDamaged, match="it is no manifest"):
         decode_manifest(data, file="manifests/day=2026-11-25.json")
 
 
 def test_a_vote_whose_number_has_no_next_is_not_whole() -> None:
-    """Also under a right checksum: it could not be written again."""
+    """A vote whose sequence number cannot be incremented is damaged, even with a valid checksum.
+
+    It could not be rewritten, so the start would end in a traceback instead of an error that names the file.
+    """
     data = struct.pack(">8sQQQ", b"RLVOTE01", (1 << 64) - 1, 3, 2)
     copy = data + crc32c(data).to_bytes(4, "big")
     with pytest.raises(Damaged, match="neither copy"):

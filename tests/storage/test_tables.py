@@ -33,7 +33,11 @@ from raftlock_wire.entry import HardState
 
 @pytest.mark.parametrize(("table", "row"), rows())
 def test_no_case_of_a_row_is_wrong(table: str, row: str) -> None:
-    """A share of each row: never a wrong state, never a refusal that names nothing, never a traceback."""
+    """A sample of each row never gives a wrong state, a refusal that names no file, or a traceback.
+
+    One such case: a process killed between writing and syncing the first copy of its vote has the newest vote only in
+    the page cache. If the restart overwrites either copy in place and the power fails, no intact copy may be left.
+    """
     counted = run_task(Task(table, row, step=29 if table == INTERRUPTED else 331))
 
     assert (counted.counts[WRONG], counted.examples) == (0, [])
@@ -121,7 +125,11 @@ def _no_rewrite(self: Wal) -> None:
 def test_a_planted_bug_is_seen(
     target: type, name: str, bug: Callable[..., None], task: Task
 ) -> None:
-    """Each of these makes a case wrong, which is counted and described."""
+    """Each planted storage bug makes some case wrong, and the case is counted and described.
+
+    They include both orders of overwriting the vote's copies in place, and taking a truncated last segment for an
+    unused one, which loses its entries silently.
+    """
     # Without the log mark, as in a directory of an earlier build: it would refuse a short segment by itself.
     unmarked = patch.object(small_files, "_newest_mark", lambda _: small_files.LogMark())
     with patch.object(target, name, bug), unmarked:

@@ -113,7 +113,7 @@ def test_a_neighbour_in_a_pipeline_does_not_stop_the_renewals(
 def test_ctrl_z_does_not_leave_a_command_without_its_lock(
     on_terminal: Callable[[str], Terminal], tmp_path: Path
 ) -> None:
-    """Whoever renews goes on as the command does; a shell with job control sees no stopped job."""
+    """Ctrl-Z must not suspend the renewing process while its command keeps running; the shell sees no stopped job."""
     go = tmp_path / "go"
     script = f"echo up; while ! test -e {go}; do sleep 0.05; done"
     terminal = on_terminal(f"set -m; LOCK sh -c '{script}'; echo '<'$?'>'")

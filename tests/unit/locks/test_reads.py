@@ -242,7 +242,7 @@ def test_a_waiting_acquire_is_shown_with_its_key(log: Log) -> None:
     "cursor", ["t", "s", "x", "tx", "s-1", "t99999999999999999999", "t²", "s①"]
 )
 def test_a_cursor_that_is_none_is_harmless(log: Log, cursor: str) -> None:
-    """A client may send any text: the list begins somewhere, and ends."""
+    """Any string is a safe LIST cursor. "t²" passes `isdigit` but not `int`, and must not crash one leader after another."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)
 

@@ -240,7 +240,7 @@ def test_a_clone_has_no_snapshot_under_way() -> None:
     ],
 )
 def test_a_chunk_that_is_none_is_refused(chunk: bytes) -> None:
-    """Whatever is wrong with it, the error is one that says so: bad bytes, or a chunk of no known shape."""
+    """A malformed chunk, such as one with a map where a lock belongs, raises a typed error even with valid checksums."""
     loader = LockTable.loader()
     loader.feed(chunks_of(full_table())[0])
 

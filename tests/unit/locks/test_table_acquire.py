@@ -437,7 +437,10 @@ def test_a_session_closed_in_an_entry_acquires_nothing_after_it(log: Log) -> Non
 
 
 def test_a_refused_place_in_a_queue_is_recorded() -> None:
-    """A full queue is the outcome of that key: a late duplicate gets it too, and the acquire before is forgotten."""
+    """A refusal by a full queue replaces the slot's previous outcome, and a late duplicate gets the same refusal.
+
+    If the outcome of the dropped waiter stayed, retrying that acquire would raise in apply and crash every node.
+    """
     log = Log()
     log.do(Op.SET_SETTINGS, {"waiters_per_resource_max": 1})
     session, other = log.open(), log.open()

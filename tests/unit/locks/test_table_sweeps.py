@@ -67,7 +67,10 @@ class Counted(dict[int, str]):
 
 
 def test_a_sweep_looks_once_for_where_the_locks_begin(log: Log) -> None:
-    """Python passes over all that was deleted before the first: 200,000 places, once a lock, stalled every node."""
+    """A sweep creates one iterator over a session's locks, not one per lock.
+
+    A new dict iterator skips all deleted entries first. With 200,000 locks that stalls apply on every node at once.
+    """
     session = with_locks(log, STEPS)
     log.close(session)
     ended = log.table.session(session)

@@ -73,7 +73,10 @@ def test_a_version_is_in_force_from_the_next_entry_on() -> None:
 def test_a_session_hears_of_a_lock_that_another_connection_released(
     version: int, address: str, told: list[tuple[object, ...]]
 ) -> None:
-    """From version 3 on: its holder would believe in it beside the next one, for as long as the session lives (L9)."""
+    """From version 3, a session is told when one of its locks is released by token from elsewhere (L9).
+
+    Otherwise its holder believes that it holds the lock, alongside the next holder, for as long as the session lives.
+    """
     log = Log(version=version)
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)

@@ -29,7 +29,11 @@ def committed(count: int, freed: Counter[str]) -> Raft:
 
 
 def test_entries_with_next_to_no_data_are_dropped_too() -> None:
-    """An idle cluster with one long lock writes two stamps a second, of a byte each: they do not pile up for months."""
+    """Log retention counts an entry's memory, not only its payload.
+
+    An idle cluster with one long-lived lock writes two one-byte entries per second, which would otherwise accumulate
+    for months.
+    """
     raft = committed(100, Counter())
 
     raft.compact(meta(90))

@@ -33,7 +33,11 @@ def asks(raft: Raft, now_us: int) -> bool:
 def test_who_would_serve_late_lets_others_go_first(
     *, applied: int, at_once: bool, closed: bool
 ) -> None:
-    """With more than a MiB to apply, after a lost link and after silence; then it campaigns like any other."""
+    """A node with much of its log still to apply delays its candidacy.
+
+    If a freshly restarted node wins the election, the cluster serves nothing until it has replayed its log, which can
+    take seconds.
+    """
     raft = follower(applied=applied)
     if closed:
         raft.link_lost(NodeId(2), 0)

@@ -39,7 +39,12 @@ def part(done: bool) -> InstallSnapshot:
 
 @pytest.mark.parametrize("ends", ["stored", "installed", "rejected"])
 def test_a_new_leader_is_not_told_the_round_of_the_last_one(ends: str) -> None:
-    """Each leader counts its own: it would take it for an answer to all that it asks from now on (thesis 6.4)."""
+    """A follower does not echo the previous leader's ReadIndex round to a new leader (thesis 6.4).
+
+    This can happen when the leader changes while the follower stores a snapshot chunk. Each leader numbers its own
+    rounds, so it would take the high number as an acknowledgement of all future ones, and confirm renewals while
+    partitioned: two holders.
+    """
     raft = node(3)
     raft.step(NodeId(2), part(done=ends != "stored"), 0)
     settle(raft)
@@ -85,7 +90,10 @@ def lead(terms: Iterable[int], *, term: int, base: int) -> Raft:
 
 
 def test_one_that_led_before_and_comes_back_to_a_round_catches_up() -> None:
-    """Its refusals name where its own term began, which lies before what a heartbeat has shown to match."""
+    """A former leader that rejoins during a ReadIndex round catches up without another election.
+
+    Its rejections point to the start of its own term, which is before the index that a heartbeat has already matched.
+    """
     leader = lead([5] * 30 + [6], term=7, base=20)
     own = [entry(i, 5) for i in range(31, 34)]
     follower = node(2, term=5, snapshot=meta(10, 5), log=[*log_of(*[5] * 30)[10:], *own])

@@ -62,7 +62,10 @@ def first_commit_us(seed: int, *, sync_us: int, until_us: int) -> int:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_a_leader_is_found_where_a_vote_takes_longer_than_a_timeout(seed: int) -> None:
-    """With disks of 400 ms and timeouts of 150 to 300 ms, some term has a leader that commits, within 20 s."""
+    """With 400 ms disk writes and election timeouts of 150 to 300 ms, a leader commits within 20 s.
+
+    Without backoff, each candidate times out before its votes are durable, and terms rise forever.
+    """
     assert first_commit_us(seed, sync_us=400_000, until_us=20_000_000) > 0
 
 

@@ -85,7 +85,10 @@ def decoded(requests: tuple[Any, ...]) -> tuple[bytes, tuple[Any, ...]]:
 def test_the_short_way_and_the_careful_one_agree(
     requests: tuple[Any, ...], attached: set[int] | None, room: int
 ) -> None:
-    """Whatever a frame holds, `sort_out` gives what looking at each request with every care gives."""
+    """For any frame, the fast path of `sort_out` agrees with validating each request in full.
+
+    A malformed request that slips through the fast path can crash the node.
+    """
     payload, found = decoded(requests)
 
     assert door.sort_out(payload, found, attached, room, "queue") == door._sort_slowly(

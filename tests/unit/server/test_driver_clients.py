@@ -123,7 +123,10 @@ real = st.sampled_from(
 @settings(max_examples=300, deadline=None)
 @given(frames=st.lists(st.lists(st.one_of(odd, real), min_size=1, max_size=6), max_size=4))
 def test_no_input_ends_a_node(frames: list[list[Any]]) -> None:
-    """Whatever a client sends in well-formed msgpack, with one id for all of it, the node goes on serving others."""
+    """No well-formed msgpack from a client stops the node from serving others.
+
+    This includes a map where a request belongs, and one id used for several requests.
+    """
     nodes, conn = one_node()
     for frame in frames:
         nodes.send(conn, *frame)

@@ -157,7 +157,7 @@ def test_a_new_leader_answers_nothing_before_it_has_applied_an_entry_of_its_own(
 
 @pytest.mark.parametrize(("slow", "hands_over"), [("its own", True), ("all", False)])
 def test_a_leader_hands_over_for_its_disk_only_to_a_faster_one(slow: str, hands_over: bool) -> None:
-    """Where every disk is slow the next leader would do the same: an election a second, without end (decision 17)."""
+    """If every disk is slow, each leader would hand over to the next: one election per second, forever (decision 17)."""
     nodes, old, conn, token = with_lock(ttl_ms=60_000)
     slow_ones = {old} if slow == "its own" else set(nodes.drivers)
     for _ in range(8):
@@ -269,7 +269,11 @@ def test_stamps_go_on_while_a_logged_lease_exists() -> None:
 
 
 def test_a_new_leader_continues_the_clock_of_its_log() -> None:
-    """Not its own, which ran on while the cluster's stood still (L7; seed 0 of the simulator)."""
+    """A node that leads for a second time resumes cluster time from its log, not from its own clock (L7).
+
+    Its own clock keeps running while the cluster has no leader. Using it would expire leases early by that much, which
+    can give a lock two holders.
+    """
     nodes, old, _, _ = with_lock(ttl_ms=5_000, logged_renewal_ttl_ms=1_000)
     nodes.run(700)
     new = fail_over(nodes)

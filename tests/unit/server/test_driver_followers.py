@@ -204,7 +204,10 @@ def clients_of_followers() -> tuple[Nodes, int, list[int], list[int], list[int]]
 def test_what_waited_for_a_leader_is_bounded_like_all_else(
     monkeypatch: pytest.MonkeyPatch, full: bool, in_the_log: int, statuses: set[Status]
 ) -> None:
-    """The next leader has frames of its own clients, each sorted out as if it had all the room (decisions 15 and 16)."""
+    """Requests that queued up during an election count against the new leader's admission limit (decisions 15 and 16).
+
+    Admitting each frame as if it had the whole allowance would put any number of requests into the log at once.
+    """
     nodes, old, others, conns, sessions = clients_of_followers()
     monkeypatch.setattr(limits, "ORDINARY_REQUESTS_MAX", 2)
     nodes.frozen = {old}

@@ -114,7 +114,11 @@ def test_nothing_can_be_taken_out_of_an_empty_queue() -> None:
 def test_what_is_dropped_is_as_if_it_had_never_waited(
     lines: Costs, dropped: set[str], data: st.DataObject
 ) -> None:
-    """Whoever it was, and also where it sends something again afterwards."""
+    """Dropping a connection's queued requests leaves the queue as if they had never come, even if it sends again.
+
+    A lost follower drops thousands of connections at once, so a drop must also be cheap, or the leader stalls and loses
+    its leadership.
+    """
     queue = filled(lines)
     for _ in range(data.draw(st.integers(0, len(queue) - 1))):
         queue.charge(queue.take(SHARE)[0], 7)

@@ -90,7 +90,11 @@ def test_a_lease_that_was_renewed_before_it_was_looked_at_again_keeps_its_deadli
 
 
 def test_a_lease_that_is_forced_while_its_end_is_in_flight_is_not_taken_for_a_found_one() -> None:
-    """It was armed again, from the election: overdue by the age of the leadership, and ended twice (L3)."""
+    """A lease that an administrator forces to run out while its Expire is in flight is not armed again (L3).
+
+    Mistaken for a lease inherited at the election, it would get a second Expire and be reported overdue by the age of
+    the leadership.
+    """
     log = Log()
     session = log.open(ttl_ms=300_000)
     leases = elected(log)

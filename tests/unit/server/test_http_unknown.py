@@ -32,7 +32,10 @@ OFFERED = (Status.OFFERED, True, 1, TOKEN, 5)
 def test_what_the_log_has_is_never_called_not_taken(
     key: str | None, scripts: dict[str, list[Any]]
 ) -> None:
-    """The leader is lost after it took an acquire: the lock may be held, whatever later attempts were told (guarantee 9)."""
+    """If the leader is lost after accepting an acquire, the outcome is unknown, whatever later attempts are told (guarantee 9).
+
+    Answering `not_taken` would leave the lock held for its whole TTL without the caller knowing.
+    """
 
     async def main() -> NotServed:
         core = ScriptedCore(**scripts)

@@ -67,7 +67,7 @@ def test_an_offer_that_passed_on_is_no_grant() -> None:
 
 
 def test_who_may_not_take_up_an_offer_any_more_is_told_so() -> None:
-    """The access file changed while he waited: the whole renewal is refused, and what he got is withdrawn."""
+    """A waiter whose access is revoked during an HTTP wait gets an error, and its grant is withdrawn instead of left held."""
 
     async def main() -> None:
         core = ScriptedCore(

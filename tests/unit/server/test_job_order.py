@@ -23,7 +23,10 @@ from tests.unit.server.kit import make_driver, members_of, replaces_a_method
 
 
 def test_a_term_is_written_before_a_snapshot_of_it_is_installed() -> None:
-    """When a write and the last chunk are done in one turn, the waiting write with the term goes first (decision 13)."""
+    """When a write and the last snapshot chunk finish together, the pending write of the term goes first (decision 13).
+
+    In the other order, a power failure leaves a snapshot from a term that the node does not remember.
+    """
     driver = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
     under_way = Write(1, HardState(Term(1), NodeId(2)), ())
     waiting = Write(2, HardState(Term(7), NodeId(0)), ())
@@ -58,7 +61,10 @@ def reads_for(driver: Driver, *wanted: ReadChunkJob) -> list[ReadChunkJob]:
 
 @replaces_a_method
 def test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for() -> None:
-    """Else each timeout adds one, which makes the next read later still (seed 1016 of `everything`)."""
+    """A leader has at most one snapshot read queued per peer.
+
+    Otherwise each timeout adds a read, which delays the next one further, and log writes wait behind them all.
+    """
     driver = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
     given = [reads_for(driver, read_of(2, 0), read_of(3, 0)) for _ in range(2)]
     driver.job_done(read_of(2, 0), b"0123")

@@ -129,7 +129,7 @@ class Passes(list[PlainGrant]):
 
 
 def test_the_leases_of_an_entry_are_gone_through_once_whatever_their_ttls() -> None:
-    """One legal frame has 4,000 acquires, each with another ttl: a pass for each ttl took a second."""
+    """A valid frame can hold 4,000 acquires with 4,000 different TTLs. One pass per TTL would stall the leader for a second."""
     log = Log()
     session = log.open()
     requests = [
@@ -283,7 +283,10 @@ def test_an_entry_carries_few_expiries_with_long_queues(monkeypatch: pytest.Monk
 @given(st.lists(st.tuples(st.integers(1, 8), st.integers(0, 4)), max_size=12), st.integers(1, 8))
 @example([(1, 1), (1, 1), (2, 0)], 2)
 def test_leases_end_in_the_order_of_their_deadlines(held: list[tuple[int, int]], most: int) -> None:
-    """Also those that an entry had no room for, because of the waiters of others before them (guarantee 4)."""
+    """Leases expire in deadline order, including those that did not fit into an entry (guarantee 4).
+
+    If those went to the back, their waiters would wait for the whole of a mass expiry.
+    """
     log = Log()
     session, waiter = log.open(ttl_ms=60_000), log.open(ttl_ms=60_000)
     for slot, (ttl_s, waiters) in enumerate(held):
@@ -329,7 +332,11 @@ def test_an_expire_without_effect_leaves_the_lease_due(kind: str) -> None:
 def test_an_expire_of_an_offer_that_met_its_first_renewal_leaves_no_deadline_of_the_offer(
     ttl_ms: int,
 ) -> None:
-    """The lock lives in its session, or has its lease, from that renewal on: its end was proposed a second time (L3, L10)."""
+    """An offer's deadline is dropped once its first renewal is applied (L3, L10).
+
+    With a slow quorum, the renewal and the offer's Expire are both in the log before either is applied. The Expire has
+    no effect. If the deadline stayed, a second Expire would end the lock while its session is alive: two holders.
+    """
     log, _ = table_with()
     log.acquire(log.open(ttl_ms=30_000), "r", ttl_ms=ttl_ms, wait_ms=9_000)
     leases = elected(log)
@@ -488,7 +495,10 @@ def test_a_wait_is_armed_and_forgotten_by_its_key() -> None:
 def test_a_wait_that_ended_before_a_new_leader_came_to_it_hides_no_later_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It is armed from a copy of the queue all the same; the slot's next wait ends at its own time, as itself (R5)."""
+    """A new leader arms waits from a copy of the queue, including one that has ended since (R5).
+
+    The slot's next wait must replace that timer, or it never times out.
+    """
     monkeypatch.setattr(module, "ARM_SLICE", 1)
     log, session = table_with()
     log.queue(session, "r", slot=1)

@@ -57,7 +57,7 @@ def a_node(folder: Path) -> tuple[Node, BootstrapSet]:
 async def test_a_bootstrap_before_the_node_listens_everywhere_starts_one_core(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The peers' port is open first. A node that began once more had two cores on one disk, and ended."""
+    """The peer port opens first, so a bootstrap can arrive during startup. It must not start a second core on the same disk."""
     node, command = a_node(tmp_path)
     cores = []
 
@@ -98,7 +98,7 @@ async def test_a_node_that_fails_while_it_stops_ends_all_the_same(
 async def test_a_bootstrap_that_fails_halfway_ends_the_node(
     error: Exception, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Half of it would look like a whole one to the command, which asks again, and the node would never take part."""
+    """A node that cannot store its new cluster exits, so `raftlock bootstrap` does not report success."""
     node, command = a_node(tmp_path)
     monkeypatch.setattr(node, "start_driver", Mock(side_effect=error))
     said = []

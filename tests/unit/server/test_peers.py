@@ -139,7 +139,10 @@ def ssl_hello() -> bytes:
 async def test_a_member_with_an_emptied_disk_makes_no_cluster_of_its_own(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Clients know its address as one of three: beside the others it would grant what they have granted."""
+    """A member whose disk was wiped refuses `bootstrap`.
+
+    Clients still know its address, so a second cluster there would grant the same locks as the first.
+    """
     now_s = [0.0]
     monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: now_s[0])
     emptied = "f" * 32

@@ -111,7 +111,10 @@ def test_no_second_snapshot_is_saved_at_the_index_of_the_leaders() -> None:
 
 
 def test_no_second_snapshot_is_saved_at_the_index_of_an_own_one() -> None:
-    """One had found no room, and the disk has room again while the next is being saved."""
+    """One snapshot fails on a full disk, and space returns while the next is being saved.
+
+    A second snapshot at the same index would replace the file while Raft still holds the hash of the first.
+    """
     node = Saving()
     node.disk.fail_once("fdatasync", errno.ENOSPC)
     node.step()

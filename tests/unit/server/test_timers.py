@@ -198,7 +198,10 @@ TestOverflowing.settings = TestAgainstTwin.settings
 def test_what_is_overdue_comes_in_the_order_of_its_deadlines(
     from_us: int, armed: list[tuple[int, int]], kept: list[int]
 ) -> None:
-    """To a bucket (guarantee 4): also what was extended, what was armed from far away, and what was put back."""
+    """Overdue timers come in deadline order, to within a bucket, even if extended, armed far ahead or put back (guarantee 4).
+
+    Otherwise some waiters wait for the whole of a mass expiry.
+    """
     overdue: Timers[str] = Timers()
     deadlines = [from_us + first + more for first, more in armed]
     for key, (first, _) in enumerate(armed):
@@ -296,7 +299,10 @@ def _from_columns(some: Timers[int], count: int, deadline_us: int) -> None:
 def test_no_bucket_holds_all_that_is_due_at_one_moment(
     arm: Callable[[Timers[int], int, int], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After an election that is every lease of one ttl. A dict grows in one step: with millions the leader stood still."""
+    """After an election all leases of one TTL share a deadline, and are spread over several buckets.
+
+    A dict resizes in one step, which with millions of entries stalls the leader for 100 ms or more.
+    """
     for name, value in (("BUCKET_MAX", 150), ("RUN", 1), ("NEAR_MAX", 0), ("SETTLE_EVERY_US", 0)):
         monkeypatch.setattr(timers, name, value)
     some: Timers[int] = Timers()
@@ -395,7 +401,10 @@ def test_a_bucket_that_looks_empty_while_it_is_tidied_is_due_in_time(
 def test_what_was_given_back_keeps_no_room_until_its_deadline(
     staying: int, near_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Leases of an hour are held for two seconds, behind one that is due sooner. Each cost 37 bytes for that hour."""
+    """A released lease frees its timer's memory before its deadline, even behind a lease that is due sooner.
+
+    Otherwise locks with a TTL of an hour that are held for seconds accumulate until the leader runs out of memory.
+    """
     monkeypatch.setattr(timers, "NEAR_MAX", near_max)
     some: Timers[str] = Timers()
     some.arm(-1, "", 100_000_000)

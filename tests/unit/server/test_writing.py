@@ -61,7 +61,10 @@ class Node:
 
 
 def test_a_disk_with_room_for_half_a_segment_is_full_until_there_is_room_for_all_of_it() -> None:
-    """A new try gives back what the last one had filled: that is no news, and it comes once a second."""
+    """Each retry, once a second, first frees what the last one allocated. That space does not end the disk-full state.
+
+    Otherwise the state flaps, and new locks are admitted in between.
+    """
     disk = sim_disk()
     node = Node(disk)
     segment_size = SLICES * SLICE_SIZE

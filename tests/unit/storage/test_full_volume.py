@@ -30,7 +30,7 @@ def test_a_start_removes_leftovers() -> None:
 
 
 def test_a_start_takes_the_room_of_the_next_segment() -> None:
-    """The votes and the last segment are written anew where the preallocated one was."""
+    """A node restarts on a full disk: the votes and the last segment are rewritten in the space of the preallocated segment."""
     disk = sim_disk()
     run = run_on(disk)
     run.append(10, 20)

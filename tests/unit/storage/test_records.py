@@ -78,7 +78,7 @@ def test_entries_that_leave_a_gap_are_refused() -> None:
 
 
 def test_an_unknown_kind_is_refused() -> None:
-    """A kind that this version does not know is never passed over (decision 7)."""
+    """A record of an unknown kind is an error. Skipping it would silently lose what it holds (decision 7)."""
     payload = bytearray(encode_entries([entry(5)]))
     payload[16] = 9
 

@@ -107,7 +107,10 @@ async def test_last_words_arrive_although_input_is_left() -> None:
 
 
 async def test_one_that_sends_without_end_lets_the_others_have_their_turn() -> None:
-    """A read takes so much and no more of one; all of it comes in the end, and in order."""
+    """Each read from a connection is bounded, and all its data still arrives in order.
+
+    Otherwise a few clients that send without pause take all of the leader's time.
+    """
     one = (5).to_bytes(4, "big") + b"count"
     greedy, modest = Recorder(), Recorder()
     first, sends_much = await pair(greedy, read_size_max=900)
@@ -143,7 +146,7 @@ async def test_a_frame_of_a_few_reads_comes_in_one_go(size: int, in_one_turn: bo
 
 
 async def test_an_answer_after_the_last_words_is_dropped() -> None:
-    """What was under way when a connection was closed goes nowhere, and ends nothing else in the same turn."""
+    """A response to a connection that was just closed is dropped, without costing other clients their responses."""
     recorder = Recorder()
     connection, other = await pair(recorder)
     connection.send(b"goodbye")
@@ -208,7 +211,11 @@ class BusyRecorder(Recorder):
 
 
 def test_a_link_given_up_as_it_comes_about_is_lost(monkeypatch: pytest.MonkeyPatch) -> None:
-    """uvloop closes such a connection and tells nobody: a node went on sending to it, and each turn failed (chaos, seed 4061)."""
+    """A link that is closed while it is being established is reported as lost.
+
+    uvloop closes such a connection without a callback. A node that kept sending on it would fail in every iteration of
+    its loop.
+    """
     monkeypatch.setattr(connections, "CONNECT_TIMEOUT_S", 0.1)
 
     async def run() -> list[str]:

@@ -110,7 +110,10 @@ async def test_the_systems_reason_is_told_without_its_number() -> None:
 
 
 async def test_lookups_do_not_pile_up(server: NameServer) -> None:
-    """While the name server does not answer there is one lookup, however often a link tries."""
+    """While DNS does not answer, a name has one lookup in progress, however often a link reconnects.
+
+    One lookup per attempt would fill the thread pool, and keep healthy members apart long after DNS recovers.
+    """
     server.open.clear()
     names = Resolver(server.lookup)
     for _ in range(20):
