@@ -54,6 +54,7 @@ class Meter:
         self.notices: dict[str, int] = {}
         """Events of the core (elected, stepped_down, leader, snapshot_saved, ...) by name."""
         self.snapshot_size = 0
+        self.snapshots = Histogram(DURATION_US)
         self._watch: asyncio.TimerHandle | None = None
 
     def turn(self, began_us: int, ended_us: int, counters: Counters | None) -> None:
@@ -70,11 +71,14 @@ class Meter:
         """Return how many frames clients and members have sent. Any thread may ask."""
         return self.from_clients.frames + self.from_peers.frames
 
-    def notice(self, event: str, fields: dict[str, int | str]) -> None:
+    def notice(self, event: str) -> None:
         """Count an event of the core."""
         self.notices[event] = self.notices.get(event, 0) + 1
-        if event == "snapshot_saved":
-            self.snapshot_size = int(fields["size"])
+
+    def snapshot_saved(self, size: int, took_us: int) -> None:
+        """Record a snapshot on the loop, where it is counted, so that every scrape is consistent."""
+        self.snapshot_size = size
+        self.snapshots.observe(took_us)
 
     # the loop
 
@@ -105,7 +109,8 @@ class TimedRunner(JobRunner):
         self.written_bytes = 0
         self.others: dict[str, Histogram] = {}
         """By the job's name: seal, prepare, save_snapshot, compact, ..."""
-        self.snapshots = Histogram(DURATION_US)
+        self.snapshot_took_us = 0
+        """The duration of the latest snapshot. The next cannot begin before the loop has seen its end."""
         self._snapshot_began_ns = 0
 
     def run(self, job: Job) -> Any:
@@ -130,7 +135,7 @@ class TimedRunner(JobRunner):
             if job.first is not None:
                 self._snapshot_began_ns = began_ns
             if job.last:
-                self.snapshots.observe((time.monotonic_ns() - self._snapshot_began_ns) // 1_000)
+                self.snapshot_took_us = (time.monotonic_ns() - self._snapshot_began_ns) // 1_000
         return result
 
 

@@ -297,8 +297,10 @@ class Node:
                 self.meter.clients_refused[str(fields["reason"])] += 1
                 self.complaints.say(event, **fields)
                 continue
-            self.meter.notice(event, fields)
+            self.meter.notice(event)
             logs.notice(log, event, fields)
+            if event == "snapshot_saved" and self.runner is not None:
+                self.meter.snapshot_saved(int(fields["size"]), self.runner.snapshot_took_us)
             if event == "leader":
                 self._count_elections(int(fields["term"]), int(fields["leader"]))
 

@@ -102,6 +102,7 @@ def _wiring(found: Found, meter: Meter) -> None:
         for outcome in ("saved", "installed", "refused")
     }
     found["raftlock_snapshot_size_bytes"] = {_ONE: meter.snapshot_size}
+    found["raftlock_snapshot_duration_seconds"] = {_ONE: (meter.snapshots, _US)}
 
 
 def _consensus(found: Found, node: Node, driver: Driver) -> None:
@@ -194,7 +195,6 @@ def _disk(found: Found, node: Node, runner: TimedRunner) -> None:
     found["raftlock_disk_job_duration_seconds"] = {
         (name,): (histogram, _US) for name, histogram in runner.others.items()
     }
-    found["raftlock_snapshot_duration_seconds"] = {_ONE: (runner.snapshots, _US)}
 
 
 def _audit(found: Found, driver: Driver, audit: AuditLog | None) -> None:

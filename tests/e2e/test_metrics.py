@@ -177,7 +177,8 @@ def test_a_snapshot_is_timed_and_measured(tmp_path: Path) -> None:
             saved = 'raftlock_snapshots_total{outcome="saved"}'
             until = time.monotonic() + PATIENCE_S
             n = 0
-            while scrape(cluster.http(1))[saved] < 2:
+            while (found := scrape(cluster.http(1)))[saved] < 2:
+                assert found["raftlock_snapshot_duration_seconds_count"] == found[saved]
                 assert time.monotonic() < until
                 n += 1
                 fields = (session, 0, n, f"s:{n}", "o", 30_000, 0, {"k": "x" * 900})
