@@ -20,35 +20,31 @@ from typing import Any, cast
 
 import uvloop
 
-from bench import failover, floor, goals, native, one_lock, overview, singles
+from bench import failover, floor, native, one_lock
 from bench.faults import Kill
 from bench.gaps import pooled
 from bench.peers.base import Peer, Replicated, add_peer_options, alone, at_hand
 from bench.peers.etcd import Etcd
 from bench.peers.footing import closed_loop, warmed
-from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.peers.redis import Redis
-from bench.peers.skeleton import Skeleton
 from bench.peers.zookeeper import ZooKeeper
 from bench.ratios import OURS, QUICK_KEYS, figure, keys_of
 from bench.report import add_common, count, document, earlier, machine, machine_line, table, write
 from bench.rounds import interleaved, shares, spread
-from bench.singles import SINGLES
 from bench.throughput import WORKLOADS, summary
 
-HELP = "the same work on raftlock, etcd, ZooKeeper, Redis and PySyncObj, in interleaved rounds"
+HELP = "the same work on raftlock, etcd, ZooKeeper and Redis, in interleaved rounds"
 PEERS: dict[str, Callable[[], Peer]] = {
     "etcd": Etcd,
     "redis": lambda: Redis(aof=True),
     "redis_memory": lambda: Redis(aof=False),
     "zookeeper": ZooKeeper,
-    "pysyncobj": PySyncObj,
 }
-QUICK_PEERS = "etcd,redis,zookeeper,pysyncobj"
+QUICK_PEERS = "etcd,redis,zookeeper"
 MORE = ("failover_ms", "contended", "after_release_ms", "native")
 """On the systems of the run; what else there is are commands of their own (`bench.singles`)."""
-ALL = (*WORKLOADS, *MORE, *SINGLES)
+ALL = (*WORKLOADS, *MORE)
 KILLS, QUICK_KILLS = 5, 3
 QUICK_WARM_UP_S = 10.0
 QUICK_S, QUICK_LIMIT_S = 1.5, 110.0
@@ -93,15 +89,9 @@ def run(options: argparse.Namespace) -> int:
     peers = chosen(options)
     if names is None or peers is None:
         return 2
-    if options.skeleton and WORKLOADS.keys().isdisjoint(names):
-        print(f"--skeleton needs one of {', '.join(WORKLOADS)} in --workloads", file=sys.stderr)
-        return 2
     systems = [Raftlock(), *peers]
     parts = parts_of(names, systems, options, began + QUICK_LIMIT_S if options.quick else None)
-    about = {
-        peer.name: {"version": peer.version, "differs": peer.differs}
-        for peer in with_skeleton(systems, options)
-    }
+    about = {peer.name: {"version": peer.version, "differs": peer.differs} for peer in systems}
     results = cut_off(options, about, parts) or {"systems": about, "parts": {}}
     for name, measure in parts.items():
         if name in results["parts"]:
@@ -109,17 +99,7 @@ def run(options: argparse.Namespace) -> int:
             continue
         results["parts"][name] = {"failed": measure(results), "machine": machine()}
         write(options, results, keys_of(results, ALL))
-    documents = [document("compare", options, results), *(results[n] for n in SINGLES if n in names)]  # fmt: skip
-    print(overview.show(results))
-    print(goals.show(documents, all_of_them=options.workloads == "all"))
-    if options.skeleton:
-        print(goals.beside_skeleton(documents))
     return 1 if any(part["failed"] for part in results["parts"].values()) else 0
-
-
-def with_skeleton(systems: Sequence[Peer], options: argparse.Namespace) -> Sequence[Peer]:
-    """Return the systems of the closed loops."""
-    return [*systems, Skeleton()] if options.skeleton else systems
 
 
 def parts_of(
@@ -128,16 +108,13 @@ def parts_of(
     """Return what measures the workloads that are named, in the order of a run."""
     parts: dict[str, Part] = {}
     if options.curve or any(name in WORKLOADS for name in names):
-        parts["closed"] = partial(closed, names, with_skeleton(systems, options), options)
+        parts["closed"] = partial(closed, names, systems, options)
     if "contended" in names or "after_release_ms" in names:
         parts["one_lock"] = partial(one_lock.measure, names, systems, options.rounds)
     if "native" in names:
         parts["native"] = partial(native.measure, systems, options.rounds)
     if "failover_ms" in names:
         parts["failover"] = partial(kills, systems, options, until)
-    for name in SINGLES:
-        if name in names:
-            parts[name] = partial(singles.measure, name, systems, options.rounds)
     return parts
 
 
@@ -175,7 +152,7 @@ def closed(
     floors = []
     warm_up_s = QUICK_WARM_UP_S if options.quick else math.inf
     for order in interleaved(systems, options.rounds):
-        if goals.ONE in shapes:
+        if "closed_1" in shapes:
             floors.append(floor.measure())
         for peer in order:
             with warmed(peer, at_most_s=warm_up_s) as running:
@@ -294,11 +271,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--curve",
         action="store_true",
         help=f"also {CURVE_CONNECTIONS} connections with {', '.join(map(str, CURVE_DEPTHS))} in flight, for the plot",
-    )
-    parser.add_argument(
-        "--skeleton",
-        action="store_true",
-        help="the closed loops also on three nodes that only sync and answer: which goals this machine allows",
     )
     parser.add_argument(
         "--quick",

@@ -28,7 +28,6 @@ from bench.logged import OF_FAILOVER, following, logged
 from bench.peers.base import LOOPBACK, Replicated, Running, add_peer_options, at_hand
 from bench.peers.etcd import Etcd
 from bench.peers.footing import closed_loop, leader_first, leader_of, unmeasured
-from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.peers.zookeeper import ZooKeeper
 from bench.process import statuses
@@ -44,9 +43,7 @@ SYSTEMS: dict[str, Callable[[], Replicated]] = {
     "raftlock": Raftlock,
     "etcd": Etcd,
     "zookeeper": ZooKeeper,
-    "pysyncobj": PySyncObj,
 }
-INSIDE = "its clients live in the nodes: those of the leader stand still with it"
 CLIENTS = 8
 WARM_UP_S = 1.0
 SERVED_WITHIN_S = 30.0
@@ -175,9 +172,6 @@ def measure(
                 unmeasured(system, uvloop.run(load))
                 time.sleep(options.rest or 0)
                 for fault in names:
-                    if isinstance(system, PySyncObj) and fault != "kill":
-                        print(f"{name} {fault}: left out, {INSIDE}")
-                        continue
                     measured = struck(
                         system,
                         running,
@@ -291,7 +285,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--victims", choices=("leader", "all"), default="leader", help="default: leader"
     )
     parser.add_argument(
-        "--peers", default="etcd", help="of etcd, zookeeper, pysyncobj; '' for none (default: etcd)"
+        "--peers", default="etcd", help="of etcd, zookeeper; '' for none (default: etcd)"
     )
     add_peer_options(parser)
     parser.add_argument(

@@ -14,7 +14,6 @@ from bench import contended
 from bench.contest import CLIENTS, CONTEST_S, on_one_lock
 from bench.peers.base import Peer, Queued, Running
 from bench.peers.footing import leader_first, rehearsed, warmed
-from bench.peers.pysyncobj import PySyncObj
 from bench.peers.raftlock import Raftlock
 from bench.ratios import OURS, figure
 from bench.report import table
@@ -69,8 +68,6 @@ def _show_waits(measured: dict[str, list[Result]]) -> dict[str, Any]:
 
 
 async def _round(peer: Peer, running: Running, names: Collection[str]) -> Result:
-    if isinstance(peer, PySyncObj):
-        return await peer.on_one_lock(names)
     leader, *_ = await leader_first(peer, running)
     if isinstance(peer, Raftlock) and "contended" in names:
         contest = await contended.measure([leader], clients=CLIENTS, seconds=CONTEST_S)

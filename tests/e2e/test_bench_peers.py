@@ -1,9 +1,7 @@
 """What the comparison takes for a lock on other systems is one, on their real servers. Those not installed are skipped."""
 
 import asyncio
-import importlib
 import os
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any
@@ -13,14 +11,11 @@ import redis.asyncio
 
 from bench.compare import PEERS
 from bench.contest import connected
-from bench.peers.base import Running, Waiter, alone, free_ports
+from bench.peers.base import Running, Waiter, alone
 from bench.peers.calls import Refused, callers
 from bench.peers.footing import leader_first
-from bench.peers.many_leases import KEPT_TTL_S, Leases
-from bench.peers.pysyncobj_leases import CLIENT, ManagerLeases
-from bench.peers.pysyncobj_node import Inside
+from bench.peers.many_leases import Leases
 from bench.peers.raftlock import Raftlock
-from bench.peers.skeleton import Skeleton
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bench peers")]
 type System = tuple[Any, Running]
@@ -39,7 +34,7 @@ def system(name: str, systems: tuple[ExitStack, dict[str, System]]) -> System:
     """Return a peer, and its servers."""
     stack, started = systems
     if name not in started:
-        peer = {**PEERS, "raftlock": Raftlock, "skeleton": Skeleton}[name]()
+        peer = {**PEERS, "raftlock": Raftlock}[name]()
         if why := peer.missing():
             pytest.skip(why)
         started[name] = peer, stack.enter_context(alone(peer))
@@ -137,61 +132,6 @@ async def test_those_who_wait_for_one_lock_have_it_one_at_a_time(system: System)
         assert await held_in_turn(waiters) == ["in", "out"] * 3
 
 
-@pytest.fixture
-def ttl_s() -> float:
-    """Return the manager's ttl."""
-    return 600
-
-
-@pytest.fixture
-def manager(ttl_s: float) -> Iterator[Any]:
-    """Give the lock manager of a PySyncObj node in this process. A node alone is the real library too."""
-    locks = importlib.import_module("pysyncobj.batteries").ReplLockManager(autoUnlockTime=ttl_s)
-    node = importlib.import_module("pysyncobj").SyncObj(f"127.0.0.1:{free_ports(1)[0]}", [], consumers=[locks])  # fmt: skip
-    yield locks
-    locks.destroy()
-    node.destroy()
-
-
-@pytest.mark.parametrize("ttl_s", [1])
-async def test_pysyncobjs_leases_end_each_by_itself(manager: Any, ttl_s: float) -> None:
-    """Whatever the manager's own ttl is, and although it prolongs its own locks."""
-    assert await renewed_and_left(ManagerLeases(manager, ttl_s)) == (3, 3)
-
-
-async def test_a_renewal_on_pysyncobj_moves_the_deadline(manager: Any, ttl_s: float) -> None:
-    """Of that lease alone."""
-    leases = ManagerLeases(manager, ttl_s)
-    await leases.take(range(2), KEPT_TTL_S / 2)
-    later = time.time() + KEPT_TTL_S * 3 / 4
-
-    await leases.renew(range(1))
-
-    assert [manager._consumer().isAcquired(n, CLIENT, later) for n in range(2)] == [True, False]
-
-
-async def test_those_who_ask_pysyncobj_for_one_lock_have_it_one_at_a_time(manager: Any) -> None:
-    """They share a manager, whose own calls would let all of them in."""
-    async with connected(Inside(manager), "", 3) as waiters:
-        assert await held_in_turn(waiters) == ["in", "out"] * 3
-
-
-async def test_an_acquire_of_pysyncobjs_open_loop_is_in_its_table_when_it_counts(
-    manager: Any,
-) -> None:
-    """And so is a release: their latencies are those of replicated calls. What another client holds is refused."""
-    inside = Inside(manager)
-    grant = await inside.acquire("one")
-    held = manager.isAcquired("one")
-    await inside.release("one", grant)
-    assert (held, manager.isAcquired("one")) == (True, False)
-
-    (other,) = await inside.waiters("", "one", 1)
-    await other.lock()
-    with pytest.raises(Refused, match="not acquired"):
-        await inside.acquire("one")
-
-
 @pytest.mark.parametrize(("name", "log"), [("redis", "yes"), ("redis_memory", "no")])
 async def test_redis_syncs_before_each_answer_where_the_table_says_so(
     system: System, log: str
@@ -202,14 +142,3 @@ async def test_redis_syncs_before_each_answer_where_the_table_says_so(
         said = await client.config_get("append*")
 
     assert (said["appendonly"], said["appendfsync"]) == (log, "always")
-
-
-@pytest.mark.parametrize("name", ["skeleton"])
-async def test_the_skeletons_three_processes_answer_a_load(system: System) -> None:
-    """It ends only when all its requests have their answers."""
-    peer, running = system
-
-    seen = await peer.measure(running.addresses[0], connections=3, depth=4, seconds=0.1)
-
-    alive = [process.poll() for process in running.servers.processes]
-    assert (seen["errors"], seen["token_errors"], alive) == ({}, 0, [None] * 3)

@@ -51,14 +51,6 @@ def test_json_has_the_chief_figures_at_its_top(tmp_path: Path) -> None:
     assert set(read) == {"command", "options", "commit", "machine", "results", *QUICK_KEYS}
 
 
-def test_workloads_are_named_or_all() -> None:
-    """`all` is every workload, the single commands too."""
-    assert (compare.names_of("all"), compare.names_of("native,expiry")) == (
-        list(compare.ALL),
-        ["native", "expiry"],
-    )
-
-
 def peer_that_is_missing(name: str) -> object:
     """Return a peer that is not installed."""
 

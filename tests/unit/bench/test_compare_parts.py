@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from bench import compare, native, one_lock, overview, report
+from bench import compare, native, one_lock, report
 from bench.__main__ import main
 
 PARTS = ["one_lock", "native"]
@@ -47,7 +47,6 @@ def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Runs:
     monkeypatch.setattr(one_lock, "measure", lambda *given: runs.measure("one_lock", given[-1]))
     monkeypatch.setattr(native, "measure", lambda *given: runs.measure("native", given[-1]))
     monkeypatch.setattr(compare, "chosen", lambda _: [SimpleNamespace(name="etcd", version=runs.version, differs="")])  # fmt: skip
-    monkeypatch.setattr(overview, "show", lambda _: "")
     monkeypatch.setattr(report, "commit", lambda: runs.commit)
     monkeypatch.setattr(report, "machine", lambda: {"cpu": runs.cpu})
     return runs

@@ -1,7 +1,6 @@
 """A bench that is told to end does, and one that cannot begin says why."""
 
 import asyncio
-import os
 import signal
 import socket
 import subprocess
@@ -12,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 import uvloop
 
-from bench import overview
+from bench import plot
 from bench.__main__ import leave, main
 
 ROOT = Path(__file__).parents[3]
@@ -51,22 +50,10 @@ def test_without_its_packages_it_says_what_to_install() -> None:
     assert (done.returncode, "hdrh" in line, "make setup" in line) == (1, True, True)
 
 
-def test_it_ends_without_a_word_when_its_reader_has_gone() -> None:
-    """As other commands do before `head`."""
-    command = [sys.executable, "-m", "bench", "overview", "bench/results/compare-quick.json"]
-    reading, writing = os.pipe()
-    os.close(reading)
-
-    with os.fdopen(writing, "wb") as pipe:
-        done = subprocess.run(command, cwd=ROOT, stdout=pipe, stderr=subprocess.PIPE)
-
-    assert (done.returncode, done.stderr) == (141, b"")
-
-
 @pytest.mark.usefixtures("capfd")
 def test_another_broken_pipe_is_not_hidden(monkeypatch: pytest.MonkeyPatch) -> None:
     """Such as that to a server."""
-    monkeypatch.setattr(overview, "run", Mock(side_effect=BrokenPipeError))
+    monkeypatch.setattr(plot, "run", Mock(side_effect=BrokenPipeError))
 
     with pytest.raises(BrokenPipeError):
-        main(["overview", "any.json"])
+        main(["plot", "any.json"])

@@ -142,7 +142,7 @@ def test_a_wrong_value_ends_the_run_before_it_begins(
     assert (ended.value.code, problem in capsys.readouterr().err) == (2, True)
 
 
-@pytest.mark.parametrize("command", ["throughput", "ceiling", "compare"])
+@pytest.mark.parametrize("command", ["throughput", "compare"])
 def test_unknown_workload_names_what_is_allowed(
     command: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

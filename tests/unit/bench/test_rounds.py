@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bench import compare, failover, goals, native, one_lock, singles, singles_on_peers
+from bench import compare, failover, native, one_lock
 from bench.gaps import Probe, Struck, Witness, summary
 from bench.peers.etcd import Etcd
 from bench.peers.raftlock import Raftlock
@@ -68,53 +68,6 @@ def scripted(order: list[str], **rounds: list[Any]) -> Callable[[str], Any]:
     return turn
 
 
-def renewed(rate: int) -> dict[str, Any]:
-    """Return a result of `renew`."""
-    return {"leases": 5, "renewals_per_second": rate, "errors": {}}
-
-
-@pytest.mark.parametrize(
-    ("second", "failed", "line"),
-    [
-        ({"results": renewed(20)}, False, "raftlock 5 20 - none 100%"),
-        ({"failed": "exit code 1"}, True, "raftlock 5 10 - none 100%, 1 of 3 without a figure"),
-        ({"results": {"not_kept": 4}}, False, "raftlock 5 10 - none 100%, 1 of 3 without a figure"),
-    ],
-)
-def test_a_command_of_its_own_takes_turns_with_the_peers(
-    second: dict[str, Any],
-    failed: bool,
-    line: str,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    """The goals are judged on the round that the table shows, and a failure in any round fails the run."""
-    order: list[str] = []
-    ours = [{"results": renewed(30)}, second, {"results": renewed(10)}]
-    turn = scripted(order, raftlock=ours, etcd=[{"left_out": "no"}] * 3)
-    monkeypatch.setattr(singles, "run_single", lambda _: turn("raftlock"))
-    monkeypatch.setattr(singles_on_peers, "measure", lambda _, peer: turn(peer.name))
-    results: dict[str, Any] = {}
-
-    bad = singles.measure("renew", SYSTEMS, 3, results)
-
-    lines = [" ".join(said.split()) for said in capsys.readouterr().out.splitlines()]
-    assert (order, bad, lines[1:]) == (IN_TURNS, failed, [line, "etcd: left out: no"])
-    assert results["renew"] == {"results": renewed(int(line.split()[2]))}
-
-
-def test_an_open_loop_that_gave_up_on_raftlock_is_shown_as_a_peers_is(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """It fails the run all the same."""
-    document = {"failed": "exit code 1", "results": [{"overflowed": True}]}
-    monkeypatch.setattr(singles, "run_single", lambda _: document)
-
-    bad = singles.measure("open_67000", SYSTEMS[:1], 1, {})
-
-    assert (bad, "given up: the rate is beyond it" in capsys.readouterr().out) == (True, True)
-
-
 @pytest.mark.parametrize("overtaken", [0, 1])
 def test_one_lock_has_the_median_of_each_figure(
     overtaken: int, monkeypatch: pytest.MonkeyPatch
@@ -164,10 +117,8 @@ def test_native_generators_take_turns(
 
     bad = native.measure([ZooKeeper(), Raftlock(), Redis(aof=True)], 3, results)
 
-    judged = goals.judged([{"command": "compare", "results": results}])
     assert bad == bool(erred)
     assert order == ["raftlock", "redis", "raftlock", "redis", "redis", "raftlock"]
-    assert [figure for goal, figure, _ in judged if "redis-benchmark" in goal.text] == [0.5]
 
 
 @given(st.integers(1, 30), st.integers(1, 9))

@@ -17,7 +17,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from matplotlib.figure import Figure
 
-from bench import goals, plot, plot_scale, process, scale
+from bench import plot, plot_scale, process, scale
 from bench.cluster import OwnCluster
 from bench.hold import Held
 from bench.leases import Renewals
@@ -148,20 +148,6 @@ def test_the_picture_has_the_cost_of_whole_cycles_as_a_speed() -> None:
 
     *speeds, _ = figure.axes[1].get_lines()
     assert [line.get_ydata() for line in speeds] == [[1.0], [0.5], [0.25]]
-
-
-@pytest.mark.parametrize(
-    ("locks", "judged"),
-    [(1_000_000, (0.1, "met")), (999_999, (None, "not met: not all were kept"))],
-)
-def test_leases_that_were_lost_do_not_pass_for_cheap(locks: int, judged: tuple[Any, str]) -> None:
-    """Those that ran out cost nothing to keep. No figure is made up for them."""
-    one = size(locks, keeping={"of_throughput": 0.1})
-    goal = goals.Goal(
-        "", "", 0.2, goals.while_kept("renewed", "keeping", "of_throughput"), at_most=True
-    )
-
-    assert goal.judge({"scale": {"renewed": {"1000000": one}}}) == judged
 
 
 def test_a_drifting_machine_leaves_the_ratio_to_the_twin_alone(monkeypatch: Any) -> None:

@@ -17,7 +17,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from matplotlib.figure import Figure
 
-from bench import goals, heap, plot_scale, soak
+from bench import heap, plot_scale, soak
 from bench.__main__ import main
 from bench.arithmetic import slope
 from bench.open_loop import OpenTally
@@ -339,18 +339,6 @@ def test_the_picture_of_a_soak_has_all_that_is_judged() -> None:
 
     drawn = [[line.get_ydata() for line in axes.get_lines()[:2]] for axes in figure.axes]
     assert drawn == [[[100], [60]], [[30]], [[2.0], [9.0]]]
-
-
-@pytest.mark.parametrize(
-    ("minutes", "rate", "found"), [(30, None, 2), (29, None, None), (30, 9, None)]
-)
-def test_false_elections_count_after_half_an_hour_of_full_load(
-    minutes: int, rate: int | None, found: int | None
-) -> None:
-    """A shorter or a lighter soak says nothing of that goal."""
-    samples = [sample(n, rate=rate) for n in range(minutes)]
-
-    assert goals.false_elections({"soak": {"samples": samples, "elections": 2}}) == found
 
 
 @pytest.fixture(params=["reaped", "not yet"])
