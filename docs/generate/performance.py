@@ -1,0 +1,166 @@
+"""The tables of docs/performance.md, from the result files in bench/results."""
+
+import json
+from functools import reduce
+from operator import getitem
+from statistics import median
+from typing import Any
+
+from docs.generate import DOCS, table
+
+RESULTS = DOCS.parent / "bench" / "results"
+SYSTEMS = {"raftlock": "raftlock", "etcd": "etcd", "zookeeper": "ZooKeeper", "redis": "Redis"}
+CLOSED_LOOPS = {
+    "pipelined": "Pipelined",
+    "closed_1000": "1,000 connections",
+    "closed_64": "64 connections",
+    "closed_1": "One connection",
+}
+FAULTS = {"kill": "`kill -9`", "stop": "SIGSTOP", "cut": "Partition"}
+SCALE_ROWS = (
+    ("locks", 100_000, "locks"),
+    ("locks", 1_000_000, "locks"),
+    ("locks", 10_000_000, "locks"),
+    ("in-sessions", 1_000_000, "locks in 1,000 sessions"),
+    ("renewed", 1_000_000, "leases being renewed"),
+    ("waiters", 1_000_000, "waiters"),
+    ("waiters-of-few", 1_000_000, "waiters for ten locks"),
+    ("sessions", 100_000, "sessions"),
+    ("connections", 10_000, "connections"),
+)
+WARM_UP_MINUTES = 3
+"""A soak's verdict leaves these out too: the in-memory log is still growing to its size."""
+
+type Result = dict[str, Any]
+
+
+def _results(name: str) -> Result:
+    results: Result = json.loads((RESULTS / f"{name}.json").read_text(encoding="utf-8"))["results"]
+    return results
+
+
+def _figure(value: float | None) -> str:
+    """Round to three significant digits, or two below 100: the runs are no more precise than that."""
+    if value is None:
+        return "n/a"
+    rounded = float(f"{value:.{3 if value >= 100 else 2}g}")
+    return f"{rounded:,g}" if rounded < 100 else f"{rounded:,.0f}"
+
+
+def _closed_loops(name: str) -> str:
+    latency = _results(name)["latency"]
+    rows = []
+    for workload, label in CLOSED_LOOPS.items():
+        runs = [latency[workload][system] for system in SYSTEMS]
+        cells = [f"{_figure(r['operations_per_second'])} ({_figure(r['p50_ms'])})" for r in runs]
+        rows.append([label, *cells])
+    return table(["ops/s (p50 in ms)", *SYSTEMS.values()], rows)
+
+
+def _waiting() -> str:
+    results = _results("compare")
+    rows = [
+        [label, *(_figure(results[workload].get(system)) for system in SYSTEMS)]
+        for label, workload in (
+            ("64 clients, one lock: handovers per second", "contended"),
+            ("From a release to the next holder, ms", "after_release_ms"),
+            ("Gap after `kill -9` of the leader, ms", "failover_ms"),
+        )
+    ]
+    return table(["Workload", *SYSTEMS.values()], rows)
+
+
+def _timed_workloads() -> str:
+    results = _results("compare")
+
+    def of(workload: str, *path: str) -> str:
+        rounds = results[f"{workload}_rounds"]["raftlock"]
+        return _figure(median(reduce(getitem, path, one) for one in rounds))
+
+    rows = [
+        [
+            "`latency --rate 67000 --seconds 60`",
+            f"p50 {of('open_67000', 'p50_ms')} ms, p99 {of('open_67000', 'p99_ms')} ms",
+        ],
+        [
+            "`renew --leases 1000000 --seconds 30`",
+            f"{of('renew', 'renewals_per_second')} renewals per second, as many as 10 s leases need",
+        ],
+        [
+            "`expiry --leases 1000000 --fill 50`",
+            f"The last lease ends {of('expiry', 'last_late_ms')} ms late; other clients' p99 is "
+            f"{of('expiry', 'others_meanwhile', 'p99_ms')} ms meanwhile",
+        ],
+    ]
+    return table(["`python -m bench`", "Median of three runs"], rows)
+
+
+def _failover() -> str:
+    rows = []
+    for label, name, system in (
+        ("raftlock", "failover", "raftlock"),
+        ("etcd", "failover", "etcd"),
+        ("raftlock at 67,000 ops/s †", "failover-loaded", "raftlock"),
+        ("raftlock with a million locks †", "failover-held", "raftlock"),
+        ("The same, right after taking them †", "failover-held-at-once", "raftlock"),
+    ):
+        runs = map(_results(name)["systems"][system].get, FAULTS)
+        cells = [
+            f"{_figure(r['gap_median_ms'])} ({_figure(r['gap_max_ms'])})" if r else "not run"
+            for r in runs
+        ]
+        rows.append([label, *cells])
+    return table(["Median (longest) gap in ms", *FAULTS.values()], rows)
+
+
+def _scale() -> str:
+    results = _results("scale") | _results("scale-renewed")
+    rows = []
+    for kind, size, label in SCALE_ROWS:
+        run = results[kind][str(size)]
+        figures = (
+            run["peak_rss_bytes"] / 1e6,
+            run["rss_bytes_per_item"],
+            run["longest_stall_ms"],
+            run["restart_s"],
+            run["catch_up_s"],
+        )
+        rows.append([f"{size:,} {label}", *map(_figure, figures)])
+    header = ["State", "Peak RSS, MB", "Bytes each", "Longest stall, ms", "Restart, s", "Join, s"]
+    return table(header, rows)
+
+
+def _turnover() -> str:
+    run = _results("turnover")
+    keys = ("operations_per_second", "p50_ms", "p99_ms", "peak_mb")
+    row = [f"{run['locks']:,} †", *(_figure(run[key]) for key in keys)]
+    return table(["Locks held", "ops/s", "p50, ms", "p99, ms", "Peak RSS, MB"], [row])
+
+
+def _soak() -> str:
+    rows = []
+    for label, name in (("Half", "soak-half-load"), ("Full", "soak-full")):
+        run = _results(name)
+        minutes = run["samples"]
+        first, last = (round(minutes[at]["rss_bytes"] / 2**20) for at in (WARM_UP_MINUTES, -1))
+        operations = sum(minute["operations"] for minute in minutes)
+        counts = (len(minutes), f"{operations / 1e6:.0f} million", run["elections"])
+        rows.append(
+            [label, *map(str, counts), str(sum(run["errors"].values())), f"{first} to {last}"]
+        )
+    header = ["Load", "Minutes", "Operations", "Elections", "Errors", "MiB, minute 3 to end"]
+    return table(header, rows)
+
+
+def sections() -> dict[str, str]:
+    """Return the tables by section name."""
+    return {
+        "throughput": _closed_loops("compare"),
+        "throughput-fast-hour": _closed_loops("compare-fast-hour"),
+        "waiting": _waiting(),
+        "timed-workloads": _timed_workloads(),
+        "failover": _failover(),
+        "scale": _scale(),
+        "turnover": _turnover(),
+        "soak": _soak(),
+    }
