@@ -14,11 +14,12 @@ from raftlock.server.settings import ConfigError
 
 @click.group(name="access", cls=Group)
 def access_group() -> None:
-    """Make access keys, and look at an access file: who may do what.
+    """Create API keys and inspect access files.
 
     \b
-    Example: raftlock access key billing
-             raftlock access show /etc/raftlock/access.toml
+    Examples:
+      raftlock access key billing
+      raftlock access show /etc/raftlock/access.toml
     """
 
 
@@ -26,21 +27,26 @@ def access_group() -> None:
 @click.argument("name", type=Text())
 @json_option
 def access_key(name: str, as_json: bool) -> None:
-    """Make a new access key for NAME: the client gets the key, the access file of each node its hash.
+    """Create an API key for the client NAME.
 
-    The key is shown this once, and kept nowhere.
+    Give the key to the client, and add its hash to the access file on every
+    node. The key is printed once and is not stored anywhere.
 
     \b
-    Example: raftlock access key billing
+    Examples:
+      raftlock access key billing
+      raftlock access key billing --json
     """
     name = name.strip()
     if name == EVERYBODY:
-        raise click.BadParameter(f"{EVERYBODY} stands for everybody", param_hint="'NAME'")
+        raise click.BadParameter(
+            f"{EVERYBODY} is reserved: in a rule it matches every client", param_hint="'NAME'"
+        )
     if problem := problem_of_name(name):
         raise click.BadParameter(problem, param_hint="'NAME'")
     key = new_key()
     line = f'{_quoted(name)} = "sha256:{digest_of(key)}"'
-    text = f"The client shows this key (RAFTLOCK_ACCESS_KEY):\n{key}\n\nEach node's access file has, below [keys]:\n{line}"
+    text = f"Give this key to the client (RAFTLOCK_ACCESS_KEY):\n{key}\n\nAdd this line under [keys] in every node's access file:\n{line}"
     emit(as_json, {"name": name, "key": key, "line": line}, text)
 
 
@@ -48,11 +54,16 @@ def access_key(name: str, as_json: bool) -> None:
 @click.argument("file", type=UserPath(exists=True, dir_okay=False, path_type=Path))
 @json_option
 def access_show(file: Path, as_json: bool) -> None:
-    """Read an access FILE as a node does, and show who may do what.
+    """Validate an access file and list each client's permissions.
 
     \b
-    Example: raftlock access show /etc/raftlock/access.toml
-    Exit codes: 0 it is fine; 2 it is not.
+    Examples:
+      raftlock access show /etc/raftlock/access.toml
+
+    \b
+    Exit codes:
+      0   the file is valid
+      2   the file is invalid or unreadable
     """
     try:
         access = read_access(str(file))

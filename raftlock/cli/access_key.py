@@ -26,11 +26,11 @@ def access_key() -> str | None:
     except OSError as error:
         raise click.UsageError(f"{where}: {error.strerror}") from error
     except UnicodeDecodeError as error:
-        raise click.UsageError(f"{where}: it holds no access key: save it as UTF-8") from error
+        raise click.UsageError(f"{where}: not a valid API key: save the file as UTF-8") from error
 
 
 def _checked(text: str, where: str) -> str | None:
     try:
         return arguments.access_key(text)
     except ValueError as error:
-        raise click.UsageError(f"{where}: it holds no access key") from error
+        raise click.UsageError(f"{where}: not a valid API key") from error

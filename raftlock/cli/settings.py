@@ -17,8 +17,6 @@ from raftlock.server.toml_file import read_file
 def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add --config, and a flag for each field of the configuration."""
     for setting in reversed(SETTINGS):
-        nothing = "none" if setting.default == "" else setting.default
-        default = "required" if setting.default is None else f"default: {nothing}"
         bare: dict[str, Any] = {"is_flag": False, "flag_value": "on"} if setting.switch else {}
         command = click.option(
             setting.option,
@@ -29,20 +27,27 @@ def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
             envvar=setting.variable,
             **bare,
             metavar=_metavar(setting),
-            help=f"{setting.doc} {setting.allowed_first}; {default}.",
+            help=_help(setting),
         )(command)
     return click.option(
         "--config",
         "config_file",
         type=UserPath(exists=True, dir_okay=False, path_type=Path),
         envvar="RAFTLOCK_CONFIG",
-        help="A TOML file (`raftlock config example`). Flags win over variables, variables over it.",
+        help="A TOML configuration file (see `raftlock config example`). Flags override environment variables, which override the file.",
     )(command)
 
 
+def _help(setting: Setting) -> str:
+    """Return the description and the default. Click adds the range, and the metavar shows the choices."""
+    if setting.default is None:
+        return f"{setting.doc} Required."
+    return setting.doc if setting.default == "" else f"{setting.doc} Default: {setting.default}."
+
+
 def _metavar(setting: Setting) -> str | None:
-    if setting.switch:
-        return "[on|off]"
+    if setting.choices:
+        return f"[{'|'.join(setting.choices)}]"
     if setting.address:
         return "HOST:PORT"
     if setting.path:

@@ -16,7 +16,7 @@ def tls() -> ssl.SSLContext | None:
             raise click.UsageError("--tls-cert and --tls-key need --tls-ca to verify the nodes")
         return None
     if bool(cert) != bool(key):
-        raise click.UsageError("--tls-cert and --tls-key go together")
+        raise click.UsageError("--tls-cert and --tls-key must be given together")
     try:
         return calling(ca, cert, key)
     except BadPem as error:

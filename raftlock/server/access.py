@@ -100,7 +100,7 @@ def denied(
     return checks.get(request[0], _unlisted)(request, rights, attached)
 
 
-_NO_SUCH_LOCK = "the access file lets this client take no lock of that name"
+_NO_SUCH_LOCK = "the access file does not allow this client to acquire this lock"
 
 
 def _unlisted(_: Request, __: Rights, ___: Collection[int]) -> str:
@@ -112,7 +112,7 @@ def _anybody(_: Request, __: Rights, ___: Collection[int]) -> str:
 
 
 def _open_session(_: Request, rights: Rights, __: Collection[int]) -> str:
-    return "" if rights.lock else "the access file lets this client take no locks"
+    return "" if rights.lock else "the access file does not allow this client to acquire any lock"
 
 
 def _acquire(request: Request, rights: Rights, _: Collection[int]) -> str:
@@ -130,7 +130,7 @@ def _renew(request: Request, rights: Rights, _: Collection[int]) -> str:
 
 def _read(request: Request, rights: Rights, _: Collection[int]) -> str:
     fine = request[2].startswith(rights.read)
-    return "" if fine else "the access file does not show this client that name"
+    return "" if fine else "the access file does not allow this client to read this lock"
 
 
 def _list(request: Request, rights: Rights, attached: Collection[int]) -> str:
@@ -139,31 +139,37 @@ def _list(request: Request, rights: Rights, attached: Collection[int]) -> str:
         fine = what.startswith(rights.read)
     else:
         fine = "" in rights.read or (by == ListBy.SESSION and what in attached)
-    return "" if fine else "the access file does not show this client all of these names"
+    return "" if fine else "the access file does not allow this client to read all of these locks"
 
 
 def _audit_read(request: Request, rights: Rights, _: Collection[int]) -> str:
     _, _, _, _, resource, prefix, *_ = request
     # A record fits only if it fits both.
     fine = any((asked or "").startswith(rights.read) for asked in (resource, prefix))
-    return "" if fine else "the access file does not show this client all of these names"
+    return "" if fine else "the access file does not allow this client to read all of these locks"
 
 
 def _force_release(request: Request, rights: Rights, _: Collection[int]) -> str:
     fine = request[2].startswith(rights.force)
-    return "" if fine else "the access file lets this client end no lock of that name"
+    return "" if fine else "the access file does not allow this client to force-release this lock"
 
 
 def _members(_: Request, rights: Rights, __: Collection[int]) -> str:
-    return "" if rights.members else "the access file does not let this client change the members"
+    return (
+        "" if rights.members else "the access file does not allow this client to change the members"
+    )
 
 
 def _settings(_: Request, rights: Rights, __: Collection[int]) -> str:
-    return "" if rights.members else "the access file does not let this client change the settings"
+    return (
+        ""
+        if rights.members
+        else "the access file does not allow this client to change the settings"
+    )
 
 
 def _recovery_wait(_: Request, rights: Rights, __: Collection[int]) -> str:
-    why = "the access file does not let this client shorten the wait after a recovery"
+    why = "the access file does not allow this client to shorten the wait after a recovery"
     return "" if rights.members else why
 
 

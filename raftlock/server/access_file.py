@@ -95,16 +95,16 @@ def access_of(content: Mapping[str, Any], *, where: str) -> Access:
     _only_known(content, ("keys", "allow"), "the file", wrong)
     keys, allow = content.get("keys", {}), content.get("allow", [])
     if not isinstance(keys, dict):
-        raise wrong("keys", 'it is no table: write [keys], and below it NAME = "sha256:…"')
+        raise wrong("keys", 'expected a table: write [keys], and below it NAME = "sha256:…"')
     if not isinstance(allow, list) or not all(isinstance(rule, dict) for rule in allow):
-        raise wrong("allow", "it is no list of tables: begin each rule with [[allow]]")
+        raise wrong("allow", "expected an array of tables: begin each rule with [[allow]]")
     owners: dict[str, str] = {}
     for name, said in keys.items():
         _check_name(name, f"keys.{name}", wrong)
         for one in said if isinstance(said, list) else [said]:
             digest = _digest(one, f"keys.{name}", wrong)
             if owners.setdefault(digest, name) != name:
-                raise wrong(f"keys.{name}", f"it is the key of {owners[digest]}, too")
+                raise wrong(f"keys.{name}", f"{owners[digest]} has the same key")
     rules = [_rule(rule, f"allow {number}", wrong) for number, rule in enumerate(allow, 1)]
     return Access(owners, rules)
 
@@ -115,17 +115,17 @@ _Wrong = Callable[[str, str], ConfigError]
 def _digest(said: Any, place: str, wrong: _Wrong) -> str:
     """Return the hash of a key in lower case. No message repeats what was written: it may be the key itself."""
     if isinstance(said, dict):
-        raise wrong(place, 'it is a table: put a name with dots in quotes, as "a.b" = "sha256:…"')
+        raise wrong(place, 'a name with dots needs quotes, as in "a.b" = "sha256:…"')
     if isinstance(said, str) and KEY_BEGINS in said:
-        problem = "it is the key itself: write its hash, as `raftlock access key` prints it"
+        problem = "this is the key itself: use the hash that `raftlock access key` prints"
         raise wrong(place, problem)
     found = _DIGEST.fullmatch(said) if isinstance(said, str) else None
     if found is None:
-        problem = "it is not sha256: and 64 hex digits, as `raftlock access key` prints it"
+        problem = "expected sha256: and 64 hex digits, as printed by `raftlock access key`"
         raise wrong(place, problem)
     digest = found[1].lower()
     if digest in _EMPTY_DIGESTS:
-        raise wrong(place, "it is the hash of an empty key")
+        raise wrong(place, "this is the hash of an empty key")
     return digest
 
 
@@ -138,17 +138,17 @@ def _rule(said: Mapping[str, Any], place: str, wrong: _Wrong) -> Rule:
     for field, value in said.items():
         texts = [value] if isinstance(value, str) else value
         if not isinstance(texts, list) or not all(isinstance(text, str) for text in texts):
-            raise wrong(f"{place}, {field}", 'it is no list of texts, as ["billing"]')
+            raise wrong(f"{place}, {field}", 'expected a list of strings, such as ["billing"]')
         fields[field] = texts
     for name in fields["who"]:
         _check_name(name, f"{place}, who", wrong)
     may = [word.strip().lower() for word in fields["may"]]
     for word in may:
         if word not in MAY:
-            raise wrong(f"{place}, may", f"{word!r} is none of {', '.join(MAY)}")
+            raise wrong(f"{place}, may", f"{word!r} is not one of {', '.join(MAY)}")
     for begins in fields.get("locks", ()):
         if "*" in begins:
-            problem = f"{begins!r} has a *: write what the names begin with, and no more"
+            problem = f"{begins!r} contains a *: write a plain prefix, without wildcards"
             raise wrong(f"{place}, locks", problem)
     locks = tuple(fields.get("locks", ("",)))
     return Rule(frozenset(fields["who"]), frozenset(may), locks)
@@ -160,7 +160,7 @@ def _only_known(said: Mapping[str, Any], known: Sequence[str], place: str, wrong
             if isinstance(value, str) and _DIGEST.fullmatch(value):
                 raise wrong(place, f"the key of {field!r} is misplaced: move its line below [keys]")
             near = difflib.get_close_matches(field, known, 1)
-            hint = f"did you mean {near[0]}?" if near else f"there are {', '.join(known)}"
+            hint = f"did you mean {near[0]}?" if near else f"the fields are {', '.join(known)}"
             raise wrong(place, f"{field!r} is not known; {hint}")
 
 
@@ -172,4 +172,4 @@ def _check_name(name: str, place: str, wrong: _Wrong) -> None:
 def problem_of_name(name: str) -> str:
     """Return why nobody can have this name; "" if somebody can."""
     fits = 1 <= len(name.encode()) <= PRINCIPAL_SIZE_MAX
-    return "" if fits else f"a name has 1 to {PRINCIPAL_SIZE_MAX} bytes"
+    return "" if fits else f"a name must be 1 to {PRINCIPAL_SIZE_MAX} bytes long"

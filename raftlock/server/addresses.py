@@ -28,7 +28,7 @@ def split_advertised(address: str) -> tuple[str, int]:
     host, port = split_address(address)
     if is_wildcard(host):
         raise ValueError(
-            'is no address to connect to: name this host, and set listen_host = "0.0.0.0"'
+            'is a wildcard, which others cannot connect to: use the real address, and set listen_host = "0.0.0.0"'
         )
     return host, port
 

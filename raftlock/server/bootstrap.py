@@ -51,7 +51,7 @@ def bootstrap(
     for t in told:
         if t.cluster_id not in ("", cluster_id):
             raise BootstrapError(
-                f"node {t.node_id} is of cluster {t.cluster_id}, which these nodes do not make: "
+                f"node {t.node_id} already belongs to cluster {t.cluster_id}, which was bootstrapped with other nodes: "
                 f"list the nodes of that cluster, or replace the node with an empty one"
             )
     if not any(t.cluster_id for t in told):
@@ -78,10 +78,10 @@ def _version_max(address: str, until: float, tls: ssl.SSLContext | None) -> int:
         told = _ask(address, handshake.VersionAsk(), until, tls)
     except BootstrapError as error:
         raise BootstrapError(
-            f"the node at {address} does not say its version: it has stopped, or runs an older build, which must be upgraded first"
+            f"the node at {address} did not report its version: it has stopped, or it runs an older release and must be upgraded first"
         ) from error
     if not isinstance(told, handshake.VersionTell):
-        raise BootstrapError(f"what answers at {address} is not {PEER_PORT}")
+        raise BootstrapError(f"{address} is not {PEER_PORT}")
     return told.state_machine_version_max
 
 
@@ -99,7 +99,7 @@ def _refusal(
     """Send the command to a node. Return why it refused, or empty text."""
     done = _ask(address, command, until, tls)
     if not isinstance(done, handshake.BootstrapDone):
-        return "it did not answer as a node does"
+        return "its reply was not a bootstrap response"
     return "" if done.accepted else done.why
 
 
@@ -109,8 +109,8 @@ def _check_client_addresses(told: list[handshake.BootstrapTell]) -> None:
     for t in told:
         if t.client_address in first:
             raise BootstrapError(
-                f"nodes {first[t.client_address]} and {t.node_id} both say that clients reach them at {t.client_address}: "
-                "give each its own client_address (where it listens is listen_host)"
+                f"nodes {first[t.client_address]} and {t.node_id} both advertise the client address {t.client_address}: "
+                "give each its own client_address (use listen_host to choose where it listens)"
             )
         first[t.client_address] = t.node_id
 
@@ -129,7 +129,7 @@ def ask_node(
 def _told(address: str, until: float, tls: ssl.SSLContext | None) -> handshake.BootstrapTell:
     told = _ask(address, None, until, tls)
     if not isinstance(told, handshake.BootstrapTell):
-        raise BootstrapError(f"what answers at {address} is not {PEER_PORT}")
+        raise BootstrapError(f"{address} is not {PEER_PORT}")
     return told
 
 
@@ -138,7 +138,7 @@ def _tell(
 ) -> handshake.BootstrapTell:
     told = _told(address, until, tls)
     if told.node_id != node_id:
-        raise BootstrapError(f"the node at {address} is {told.node_id}, not {node_id}")
+        raise BootstrapError(f"the node at {address} has ID {told.node_id}, not {node_id}")
     return told
 
 
@@ -155,11 +155,11 @@ def _ask(
             if time.monotonic() >= until or isinstance(error, ssl.SSLCertVerificationError):
                 closed = isinstance(error, ConnectionResetError | BrokenPipeError)
                 hint = (
-                    f" (is this {PEER_PORT}? does it ask for TLS, or for a certificate of its tls_ca?)"
+                    f" (is this {PEER_PORT}? does it require TLS, or a certificate signed by its tls_ca?)"
                     if closed
                     else ""
                 )
                 raise BootstrapError(f"no answer from {address}: {why_of(error)}{hint}") from error
             time.sleep(RETRY_S)
         except BadFrame as error:
-            raise BootstrapError(f"what answers at {address} is not {PEER_PORT}") from error
+            raise BootstrapError(f"{address} is not {PEER_PORT}") from error

@@ -64,7 +64,7 @@ class ServerConfig:
             check_host("listen_host", self.listen_host)
         for pattern in self.http_host_patterns:
             if not is_host(pattern.replace("*", "x")):
-                problem = f"{pattern!r:.60} is not a host name without a scheme or a port"
+                problem = f"{pattern!r:.60} is not a host name (leave out the scheme and the port)"
                 raise ConfigError("http_hosts", problem)
         self._check_ports()
         if self.tls_cert or self.tls_key or self.tls_ca or self.tls_client_ca:
@@ -79,7 +79,7 @@ class ServerConfig:
         if self.election_max_ms <= self.election_min_ms:
             raise ConfigError(
                 "election_max_ms",
-                f"{self.election_max_ms} is not more than election_min_ms, which is {self.election_min_ms}",
+                f"{self.election_max_ms} must be greater than election_min_ms, which is {self.election_min_ms}",
             )
         if self.audit_tier:
             check_tier(self.audit_tier, audit=self.audit, put=self.put_options)
@@ -90,7 +90,9 @@ class ServerConfig:
         for (first, one), (name, other) in combinations(self.listeners.items(), 2):
             hosts = {canonical(one[0]), canonical(other[0])}
             if one[1] == other[1] and (len(hosts) == 1 or "0.0.0.0" in hosts):
-                problem = f"{getattr(self, name)} is {first}, too: each needs a port of its own"
+                problem = (
+                    f"{getattr(self, name)} is already used by {first}: each needs its own port"
+                )
                 raise ConfigError(name, problem)
 
     def _check_store_access(self) -> None:
@@ -154,14 +156,16 @@ def config_from(values: Mapping[str, Any]) -> ServerConfig:
         if name not in known:
             near = difflib.get_close_matches(name.lower(), known, 1)
             hint = (
-                f"did you mean {near[0]}" if near else f"the fields are {', '.join(sorted(known))}"
+                f"did you mean {near[0]}"
+                if near
+                else f"the settings are {', '.join(sorted(known))}"
             )
-            raise ConfigError(name, f"is not a field; {hint}{'?' if near else ''}")
+            raise ConfigError(name, f"is not a known setting; {hint}{'?' if near else ''}")
     for setting in SETTINGS:
         if setting.default is None and setting.name not in values:
             raise ConfigError(
                 setting.name,
-                f"is required: in the file, as {setting.option} or as {setting.variable}",
+                f"is required: set it in the file, with {setting.option} or with {setting.variable}",
             )
     values = {name: known[name].parse(value) for name, value in values.items()}
     known["data_dir"].check(values["data_dir"])

@@ -46,7 +46,7 @@ def check_exposure(config: ServerConfig) -> None:
     raise ConfigError(
         "insecure",
         f"this node would listen beyond loopback without authentication ({where}), "
-        f"so anybody who reaches it could take or end any lock. Set {', and '.join(remedies)}. "
+        f"so anyone who can reach it could acquire or release any lock. Set {', and '.join(remedies)}. "
         "If you trust every host on the network, pass --insecure (RAFTLOCK_INSECURE=true)",
     )
 

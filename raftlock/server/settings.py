@@ -4,12 +4,14 @@
 """
 
 import re
+import textwrap
 from dataclasses import dataclass
 from typing import Any
 
 from raftlock.server.addresses import is_host, split_address, split_advertised
 from raftlock.server.user_paths import data_directory, expand
 
+EXAMPLE_WIDTH = 100
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("auto", "text", "json")
 ON_OFF = ("on", "off")
@@ -108,13 +110,18 @@ class Setting:
 
 SETTINGS = (
     Setting(
-        name="node_id", kind=int, low=1, high=65_535, doc="Different for each node of the cluster."
+        name="node_id",
+        kind=int,
+        low=1,
+        high=65_535,
+        doc="The node's ID, which must be unique in the cluster.",
     ),
     Setting(
         name="data_dir",
         path=True,
         kind=str,
-        doc="The folder where this node keeps its state. It is set up at the first start. No other process may use it.",
+        doc="The directory for the node's WAL, snapshots and audit log. It is initialized on the "
+        "first start and cannot be shared.",
     ),
     Setting(
         name="client_address",
@@ -123,7 +130,7 @@ SETTINGS = (
         address=True,
         told=True,
         default="127.0.0.1:7401",
-        doc="Where clients connect to this node. Clients and other nodes are told this address.",
+        doc="The address that clients connect to. The node listens on it and advertises it.",
     ),
     Setting(
         name="peer_address",
@@ -132,7 +139,7 @@ SETTINGS = (
         address=True,
         told=True,
         default="127.0.0.1:7411",
-        doc="Where the other nodes connect to this node. They are told this address.",
+        doc="The address that the other nodes connect to. The node listens on it and advertises it.",
     ),
     Setting(
         name="http_address",
@@ -140,7 +147,7 @@ SETTINGS = (
         kind=str,
         address=True,
         default="127.0.0.1:7421",
-        doc="Where HTTP is served: locks for curl, metrics, health.",
+        doc="The address of the HTTP API, the metrics and the health checks.",
     ),
     Setting(
         name="http",
@@ -148,61 +155,67 @@ SETTINGS = (
         kind=str,
         choices=ON_OFF,
         default="on",
-        doc="Whether HTTP is served.",
+        doc="Whether to open the HTTP port.",
     ),
     Setting(
         name="http_hosts",
         kind=str,
         default="",
-        doc="More domain names under which HTTP is served without TLS or an access key, separated by commas: locks.example.com, *.example.com.",
+        doc="Additional Host header values to accept on requests without TLS or an API key, "
+        "separated by commas, such as locks.example.com or *.example.com.",
     ),
     Setting(
         name="metrics",
         kind=str,
         choices=ON_OFF,
         default="on",
-        doc="Whether the node counts what it does, and serves /metrics.",
+        doc="Whether to collect metrics and serve /metrics.",
     ),
     Setting(
         name="listen_host",
         kind=str,
         default="",
-        doc="Listen at this host for clients and nodes, and not at those of client_address and peer_address (0.0.0.0: everywhere).",
+        doc="Bind the client and peer ports to this host instead of the advertised ones; 0.0.0.0 "
+        "means all interfaces. It does not affect the HTTP port.",
     ),
     Setting(
         name="tls_cert",
         path=True,
         kind=str,
         default="",
-        doc="The node's certificate and the intermediate ones: a PEM file. With it all ports speak TLS; if empty, none does.",
+        doc="A PEM file with the node's certificate, followed by any intermediates. Setting it "
+        "enables TLS on all ports.",
     ),
     Setting(
         name="tls_key",
         path=True,
         kind=str,
         default="",
-        doc="Its private key, a PEM file without a password.",
+        doc="A PEM file with the certificate's private key, which must not be encrypted.",
     ),
     Setting(
         name="tls_ca",
         path=True,
         kind=str,
         default="",
-        doc="The CA that signs the nodes' certificates: a PEM file. Only nodes with such a certificate can be members.",
+        doc="A PEM file with the CA of the node certificates. Any certificate that it signs can act "
+        "as a member.",
     ),
     Setting(
         name="tls_client_ca",
         path=True,
         kind=str,
         default="",
-        doc="The CA that signs the clients' certificates: a PEM file. If empty, clients need no certificate.",
+        doc="A PEM file with the CA of the client certificates. Setting it requires a certificate "
+        "from every client (mTLS).",
     ),
     Setting(
         name="access",
         path=True,
         kind=str,
         default="",
-        doc="Who may do what: a TOML file with keys and rules. Empty: whoever is let in may do everything. The same on every node.",
+        doc="A TOML file with API key hashes and access rules, identical on every node. Without it, "
+        "any client that can connect may do anything.",
     ),
     Setting(
         name="insecure",
@@ -210,7 +223,8 @@ SETTINGS = (
         choices=ON_OFF,
         switch=True,
         default="off",
-        doc="Start although a port beyond loopback has no authentication, so that anybody who reaches it may do everything.",
+        doc="Start even if a non-loopback port has no authentication. Anyone who can reach that "
+        "port has full control.",
     ),
     Setting(
         name="heartbeat_ms",
@@ -218,7 +232,7 @@ SETTINGS = (
         low=1,
         high=10_000,
         default=30,
-        doc="How often a leader says that it is there. Milliseconds.",
+        doc="The interval between the leader's heartbeats, in milliseconds.",
     ),
     Setting(
         name="election_min_ms",
@@ -226,7 +240,8 @@ SETTINGS = (
         low=2,
         high=60_000,
         default=250,
-        doc="A leader that is not heard for a random time from here to election_max_ms is replaced. At least two heartbeats.",
+        doc="The lower bound of the randomized election timeout, in milliseconds. It must be at "
+        "least twice heartbeat_ms.",
     ),
     Setting(
         name="election_max_ms",
@@ -234,7 +249,8 @@ SETTINGS = (
         low=3,
         high=120_000,
         default=500,
-        doc="See election_min_ms; longer than that.",
+        doc="The upper bound of the randomized election timeout, in milliseconds. It must exceed "
+        "election_min_ms.",
     ),
     Setting(
         name="segment_size",
@@ -242,7 +258,7 @@ SETTINGS = (
         low=1 << 20,
         high=1 << 30,
         default=64 << 20,
-        doc="Bytes of one preallocated segment of the log.",
+        doc="The size of each preallocated WAL segment, in bytes.",
     ),
     Setting(
         name="snapshot_log_size",
@@ -250,16 +266,18 @@ SETTINGS = (
         low=1 << 12,
         high=1 << 40,
         default=128 << 20,
-        doc="Bytes of log after which a snapshot is saved: from an eighth of it on while snapshots are small, or "
-        "the log grows slowly. A whole one waits for a quarter of the last one, if that is more. Half of this size stays in "
-        "memory for members that are late.",
+        doc="The log growth, in bytes, that triggers a snapshot. With a small table or a light "
+        "load, an eighth of it is enough; a full snapshot also waits until the log reaches a "
+        "quarter of the previous snapshot's size. Half of this amount of log stays in memory "
+        "for lagging followers.",
     ),
     Setting(
         name="audit",
         kind=str,
         choices=ON_OFF,
         default="on",
-        doc="Keep every applied command with its result in audit segments. The same on every node.",
+        doc="Whether to record every applied command and its result in the audit log. Use the same "
+        "value on every node.",
     ),
     Setting(
         name="audit_size",
@@ -267,7 +285,9 @@ SETTINGS = (
         low=1 << 20,
         high=1 << 50,
         default=10 << 30,
-        doc="Bytes of finished audit segments on this node; beyond it, or when the disk runs short, the oldest are deleted. Segments that audit_tier lacks stay, unless audit_full is drop_oldest.",
+        doc="The disk space for finished audit segments, in bytes. The oldest are deleted beyond "
+        "it, or when the disk runs low. Segments not yet shipped to audit_tier are kept, unless "
+        "the cluster setting audit_full is drop_oldest.",
     ),
     Setting(
         name="audit_hours",
@@ -275,95 +295,103 @@ SETTINGS = (
         low=1,
         high=876_000,
         default=168,
-        doc="Hours after which a finished audit segment is deleted. Under load audit_size is reached much sooner.",
+        doc="How long to keep a finished audit segment, in hours. Under load, audit_size is reached "
+        "much sooner.",
     ),
     Setting(
         name="audit_tier",
         kind=str,
         default="",
-        doc="Where finished audit segments are shipped, while this node leads: s3://BUCKET/PREFIX or file:///DIRECTORY. Empty: nowhere. The same on every node.",
+        doc="Where the leader ships finished audit segments: s3://BUCKET/PREFIX or "
+        "file:///DIRECTORY. Use the same value on every node.",
     ),
     Setting(
         name="audit_endpoint",
         kind=str,
         default="",
-        doc="The endpoint of an S3 store that is not AWS's.",
+        doc="The endpoint URL of an S3-compatible object store other than AWS.",
     ),
-    Setting(name="audit_region", kind=str, default="", doc="The region of the bucket."),
+    Setting(name="audit_region", kind=str, default="", doc="The bucket's region."),
     Setting(
         name="audit_every_s",
         kind=int,
         low=1,
         high=3_600,
         default=10,
-        doc="How often the shipper looks for finished segments. Seconds.",
+        doc="How often the shipper checks for finished segments, in seconds.",
     ),
     Setting(
         name="audit_encryption",
         kind=str,
         choices=AUDIT_ENCRYPTIONS,
         default="default",
-        doc="Server-side encryption of what is shipped to S3; default: as the bucket has it.",
+        doc="The server-side encryption of shipped objects; default leaves it to the bucket.",
     ),
     Setting(
         name="audit_kms_key",
         kind=str,
         default="",
-        doc="The key's id or ARN for aws:kms. Empty: the account's own key for S3.",
+        doc="The ID or ARN of the key for aws:kms. Without it, S3 uses the account's AWS managed "
+        "key.",
     ),
     Setting(
         name="audit_storage_class",
         kind=str,
         choices=AUDIT_CLASSES,
         default="STANDARD",
-        doc="The storage class that records are shipped in.",
+        doc="The S3 storage class of shipped audit records.",
     ),
     Setting(
         name="audit_bandwidth",
         kind=int,
         high=1 << 40,
         default=0,
-        doc="Bytes a second that the shipper sends at most; from 16384, or 0: no limit.",
+        doc="The shipper's upload limit in bytes per second: at least 16384, or 0 for no limit.",
     ),
     Setting(
         name="audit_part_size",
         kind=int,
         high=5 << 30,
         default=0,
-        doc="Objects larger than this are shipped in parts of this size (multipart); from 5242880, or 0: always in one piece.",
+        doc="The part size of multipart uploads, in bytes: at least 5242880, or 0 to upload every "
+        "object in one request.",
     ),
     Setting(
         name="audit_move",
         kind=str,
         default="90:GLACIER_IR",
-        doc="When objects move to which storage class: DAYS:CLASS, several with spaces between. The bucket does it, by the rules that `raftlock audit init-bucket --config` puts on it.",
+        doc="Lifecycle transitions, as DAYS:CLASS separated by spaces. `raftlock audit init-bucket "
+        "--config` applies them to the bucket.",
     ),
     Setting(
         name="audit_expire",
         kind=int,
         high=36_500,
         default=0,
-        doc="Days after which the bucket deletes an object, by the same rules; 0: never.",
+        doc="The age in days at which the bucket deletes an object, or 0 for never. Applied like "
+        "audit_move.",
     ),
     Setting(
         name="audit_object_lock",
         kind=str,
         default="",
-        doc="For how long nobody can delete an object: governance:DAYS or compliance:DAYS, by the same command.",
+        doc="The S3 Object Lock retention: governance:DAYS or compliance:DAYS. Applied like "
+        "audit_move.",
     ),
     Setting(
         name="log_level",
         kind=str,
         choices=LOG_LEVELS,
         default="info",
-        doc="What is logged, to stderr.",
+        doc="The lowest severity that is logged. The log goes to stderr.",
     ),
     Setting(
         name="log_format",
         kind=str,
         choices=LOG_FORMATS,
         default="auto",
-        doc="How: text for people, one JSON object a line for programs; auto is text on a terminal.",
+        doc="The log format: text, or one JSON object per line; auto uses text on a terminal and "
+        "JSON otherwise.",
     ),
 )
 
@@ -371,11 +399,18 @@ SETTINGS = (
 def example() -> str:
     """Return a whole configuration file, each field with its meaning, what is allowed and its default."""
     lines = [
-        "# The configuration of one raftlock node. A flag wins over a variable, a variable over this file.",
+        "# The configuration of one raftlock node.",
+        "# Flags override environment variables, which override this file.",
         "",
     ]
     for setting in SETTINGS:
-        lines.append(f"# {setting.doc}")
+        lines += textwrap.wrap(
+            setting.doc,
+            EXAMPLE_WIDTH,
+            initial_indent="# ",
+            subsequent_indent="# ",
+            break_on_hyphens=False,
+        )
         lines.append(f"# {setting.allowed_first}. {setting.option}, {setting.variable}.")
         if setting.default is None:
             value = "1" if setting.kind is int else '"/var/lib/raftlock"'
@@ -398,7 +433,9 @@ def check_address(name: str, value: str, *, advertised: bool = True) -> None:
 def check_host(name: str, value: str) -> None:
     """Accept a name or an IP address, with brackets or without."""
     if not is_host(value):
-        raise ConfigError(name, f"{_show(value)} is not a host without a port")
+        raise ConfigError(
+            name, f"{_show(value)} is not a host name or IP address (leave out the port)"
+        )
 
 
 def _show(value: Any) -> str:
@@ -406,7 +443,7 @@ def _show(value: Any) -> str:
         text = repr(value)
     except ValueError:
         # Python writes no number of thousands of digits.
-        return "a number of that size"
+        return "a number this large"
     except RecursionError:
         return "a value that is nested too deeply"
     return text if len(text) <= 60 else text[:57] + "..."

@@ -30,7 +30,7 @@ def parse(data: bytes, *, where: str) -> dict[str, Any]:
         text = data.decode("utf-8-sig")  # Windows' editors put a mark before it.
         for number, line in enumerate(text.split("\n"), 1):
             if line.count(".") > DOTS_MAX and not line.lstrip().startswith("#"):
-                problem = f"line {number} has {line.count('.')} dots, and {DOTS_MAX} are the most"
+                problem = f"line {number} has {line.count('.')} dots; the limit is {DOTS_MAX}"
                 raise ConfigError("config", f"{where}: {problem}")
         return tomllib.loads(text)
     except RecursionError:

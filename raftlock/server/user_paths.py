@@ -5,9 +5,9 @@ from pathlib import Path
 
 _SHELL_SYNTAX = {
     "~": "names a home directory that does not exist",
-    "$": "starts with a variable that nothing has expanded",
-    '"': "starts with a quote that nothing has removed",
-    "'": "starts with a quote that nothing has removed",
+    "$": "starts with an unexpanded shell variable",
+    '"': "starts with a literal quote",
+    "'": "starts with a literal quote",
 }
 
 

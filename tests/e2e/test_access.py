@@ -90,7 +90,10 @@ def test_without_a_key_nothing_is_locked(guarded: Guarded) -> None:
     """It is said at once, and not after the time for a request."""
     with (
         Client(guarded.cluster.endpoints) as client,
-        pytest.raises(Forbidden, match="UNAUTHENTICATED: the access file lets this client take no"),
+        pytest.raises(
+            Forbidden,
+            match="UNAUTHENTICATED: the access file does not allow this client to acquire",
+        ),
     ):
         client.acquire("billing/1", ttl=10)
 
@@ -154,7 +157,10 @@ def test_http_takes_the_key_as_a_bearer_s_token(guarded: Guarded) -> None:
 
     with grows(guarded.cluster.http(2), 'raftlock_refusals_total{reason="forbidden"}'):
         assert [get("billing/9", billing)[0], get("orders/9", billing)[0]] == [404, 403]
-    assert get("billing/9", None) == (401, "the access file does not show this client that name")
+    assert get("billing/9", None) == (
+        401,
+        "the access file does not allow this client to read this lock",
+    )
     assert get("billing/9", "wrong") == (
         401,
         "the hello was refused: the access file does not know this access key",

@@ -141,7 +141,7 @@ def test_a_node_of_another_cluster_takes_no_part(cluster: Cluster, tmp_path: Pat
     own_folder.rename(tmp_path / "own")
     foreign.rename(own_folder)
     cluster.start(other)
-    with pytest.raises(BootstrapError, match="which these nodes do not make"):
+    with pytest.raises(BootstrapError, match="which was bootstrapped with other nodes"):
         bootstrap({i: cluster.peer(i) for i in cluster.ids}, wait_s=60)
     wait_until(lambda: events(log_of(cluster, leader), "refused_by_peer"))
     with grows(cluster.http(leader), f'raftlock_refused_by_peer_total{{peer="{other}"}}'):
@@ -166,16 +166,19 @@ def test_a_node_of_another_cluster_takes_no_part(cluster: Cluster, tmp_path: Pat
             "node_id = 'one'\ndata_dir = 'x'\n",
             "{path}, line 1: node_id: 'one' is not a whole number from 1 to 65535",
         ),
-        ("nodeid = 1\n", "{path}, line 1: nodeid: is not a field; did you mean node_id?"),
+        ("nodeid = 1\n", "{path}, line 1: nodeid: is not a known setting; did you mean node_id?"),
         ("node_id = \n", "config: {path}: Invalid value (at line 1, column 11)"),
-        ("node_id = 1\n", "data_dir (--data-dir): is required: in the file, as --data-dir"),
+        (
+            "node_id = 1\n",
+            "data_dir (--data-dir): is required: set it in the file, with --data-dir",
+        ),
         (
             "node_id = 1\ndata_dir = 'x'\nclient_address = '7401'\n",
             "{path}, line 3: client_address: '7401' is not host:port with a port from 1 to 65535",
         ),
         (
             'node_id = 1\ndata_dir = "d"\npeer_address = "0.0.0.0:7411"\n',
-            "{path}, line 3: peer_address: '0.0.0.0:7411' is no address to connect to: name this host, and set "
+            "{path}, line 3: peer_address: '0.0.0.0:7411' is a wildcard, which others cannot connect to: use the real address, and set "
             'listen_host = "0.0.0.0"',
         ),
         (

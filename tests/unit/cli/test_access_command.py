@@ -31,7 +31,7 @@ def test_no_key_is_made_for_everybody() -> None:
     """No rule could name its owner alone."""
     result = access("key", "*")
 
-    assert (result.exit_code, "stands for everybody" in result.stderr) == (2, True)
+    assert (result.exit_code, "matches every client" in result.stderr) == (2, True)
 
 
 def test_show_escapes_control_characters(tmp_path: Path) -> None:

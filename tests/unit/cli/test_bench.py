@@ -60,7 +60,7 @@ def test_an_empty_key_file_is_named(tmp_path: Path) -> None:
 
     assert (result.exit_code, result.stderr.rpartition("file: ")[2]) == (
         2,
-        f"{file}: it holds no access key\n",
+        f"{file}: not a valid API key\n",
     )
 
 

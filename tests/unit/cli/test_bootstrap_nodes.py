@@ -24,7 +24,7 @@ def test_separators_and_spaces_do_not_matter(text: str) -> None:
         ("0=127.0.0.1:1", "an id is a number from 1 to 65535"),
         ("1=127.0.0.1:70000", "with a port from 1 to 65535"),
         ("1=http://127.0.0.1:1", "without the scheme"),
-        ("1=0.0.0.0:1", "no address to connect to"),
+        ("1=0.0.0.0:1", "is a wildcard, which others cannot connect to"),
         ("1=127.0.0.1:1,1=127.0.0.1:2", "node 1 is listed twice"),
         ("1=127.0.0.1:1,2=127.0.0.1:1", "127.0.0.1:1 is listed twice"),
     ],

@@ -88,4 +88,6 @@ def test_the_nodes_get_the_timing_that_dev_was_given() -> None:
         "--election-min-ms", "600", "--election-max-ms", "900",
     ]  # fmt: skip
     assert refused.exit_code == 2
-    assert "election_max_ms: 500 is not more than election_min_ms, which is 500" in refused.stderr
+    assert (
+        "election_max_ms: 500 must be greater than election_min_ms, which is 500" in refused.stderr
+    )

@@ -21,15 +21,21 @@ def check(*flags: str, env: dict[str, str] | None = None) -> str:
     [
         ("# audit\n\nhttp = 2\n", "line 3: http: 2 is not one of on, off"),
         ("log_level = true\n", "line 1: log_level: True is not one of debug, info"),
-        ("LOG_LEVEL = 'info'\n", "line 1: LOG_LEVEL: is not a field; did you mean log_level?"),
+        (
+            "LOG_LEVEL = 'info'\n",
+            "line 1: LOG_LEVEL: is not a known setting; did you mean log_level?",
+        ),
         (
             "data_directory = 'x'\n",
-            "line 1: data_directory: is not a field; did you mean data_dir?",
+            "line 1: data_directory: is not a known setting; did you mean data_dir?",
         ),
-        ("\n[loglevel]\nx = 1\n", "line 2: loglevel: is not a field; did you mean log_level?"),
+        (
+            "\n[loglevel]\nx = 1\n",
+            "line 2: loglevel: is not a known setting; did you mean log_level?",
+        ),
         (
             "zebra = 1\n",
-            "line 1: zebra: is not a field; the fields are access, audit, audit_bandwidth",
+            "line 1: zebra: is not a known setting; the settings are access, audit, audit_bandwidth",
         ),
         ('audit_hours = """\naudit_hours = 1\n"""\n', "a.toml: audit_hours: 'audit_hours = 1"),
     ],
@@ -115,8 +121,8 @@ def test_the_help_says_that_a_number_s_default_is_0() -> None:
     """It said "none" of what 0 switches off, which may not be written there."""
     shown = " ".join(CliRunner().invoke(main, ["server", "--help"]).output.split())
 
-    assert "from 0 to 36500; default: 0." in shown
-    assert "may do everything. The same on every node. Text; default: none." in shown
+    assert "Default: 0. [0<=x<=36500]" in shown
+    assert "may do anything. --insecure" in shown  # An empty default is not shown.
 
 
 @pytest.mark.parametrize("command", ["server", "config check"])

@@ -199,23 +199,23 @@ def test_a_file_is_read_as_people_write_it(tmp_path: Path, clean: str, typed: st
         (None, "No such file or directory"),
         ("", "it is empty"),
         ("keys = ", "Invalid value"),
-        ("keys = 1", 'keys: it is no table: write [keys], and below it NAME = "sha256:…"'),
-        ("[keys]\na = 'secret'", "keys.a: it is not sha256: and 64 hex digits, as `raftlock access key` prints it"),
-        (f"[keys]\na = 'sha256:{'0' * 64}'\nb = ['sha256:{'0' * 64}']", "keys.b: it is the key of a, too"),
-        ("[keys]\na = 'raftlock_secret'", "keys.a: it is the key itself"),
-        (f"[keys]\na = 'sha256:{digest_of('')}'", "keys.a: it is the hash of an empty key"),
-        (f"[keys]\na.b = 'sha256:{'0' * 64}'", "keys.a: it is a table: put a name with dots in quotes"),
-        (f"[keys]\na = 'sha256:{'a' * 64}'\nb = 'sha256:{'A' * 64}'", "keys.b: it is the key of a, too"),
+        ("keys = 1", 'keys: expected a table: write [keys], and below it NAME = "sha256:…"'),
+        ("[keys]\na = 'secret'", "keys.a: expected sha256: and 64 hex digits, as printed by `raftlock access key`"),
+        (f"[keys]\na = 'sha256:{'0' * 64}'\nb = ['sha256:{'0' * 64}']", "keys.b: a has the same key"),
+        ("[keys]\na = 'raftlock_secret'", "keys.a: this is the key itself"),
+        (f"[keys]\na = 'sha256:{digest_of('')}'", "keys.a: this is the hash of an empty key"),
+        (f"[keys]\na.b = 'sha256:{'0' * 64}'", "keys.a: a name with dots needs quotes"),
+        (f"[keys]\na = 'sha256:{'a' * 64}'\nb = 'sha256:{'A' * 64}'", "keys.b: a has the same key"),
         (f"[[allow]]\nwho = []\nmay = []\na = 'sha256:{'0' * 64}'", "allow 1: the key of 'a' is misplaced: move its line below [keys]"),
         ("[kyes]", "the file: 'kyes' is not known; did you mean keys?"),
-        ("[allow]", "allow: it is no list of tables: begin each rule with [[allow]]"),
+        ("[allow]", "allow: expected an array of tables: begin each rule with [[allow]]"),
         ("[[allow]]\nwho = ['a']", "allow 1: may is missing"),
         ("[[allow]]\nmay = ['lock']", "allow 1: who is missing"),
-        ("[[allow]]\nwho = 1\nmay = []", "allow 1, who: it is no list of texts, as [\"billing\"]"),
-        ("[[allow]]\nwho = ['']\nmay = []", "allow 1, who: a name has 1 to 256 bytes"),
-        ("[[allow]]\nwho = []\nmay = ['write']", "allow 1, may: 'write' is none of lock, read, force, members"),
+        ("[[allow]]\nwho = 1\nmay = []", "allow 1, who: expected a list of strings, such as [\"billing\"]"),
+        ("[[allow]]\nwho = ['']\nmay = []", "allow 1, who: a name must be 1 to 256 bytes long"),
+        ("[[allow]]\nwho = []\nmay = ['write']", "allow 1, may: 'write' is not one of lock, read, force, members"),
         ("[[allow]]\nwho = []\nmay = []\nlock = ['x']", "allow 1: 'lock' is not known; did you mean locks?"),
-        ("[[allow]]\nwho = []\nmay = []\nlocks = ['x/*']", "allow 1, locks: 'x/*' has a *: write what the names begin with, and no more"),
+        ("[[allow]]\nwho = []\nmay = []\nlocks = ['x/*']", "allow 1, locks: 'x/*' contains a *: write a plain prefix, without wildcards"),
     ],
 )  # fmt: skip
 def test_what_is_wrong_in_a_file_is_named(tmp_path: Path, text: str | None, problem: str) -> None:
@@ -350,7 +350,7 @@ def test_who_has_no_name_is_told_to_say_one(guarded: Guarded) -> None:
 
     assert nodes.ask(nobody, (int(Op.NODE_STATUS), 2))[1] == Status.OK
     assert nodes.ask(nobody, (GET, 3, "billing/1", True))[1:] == (
-        Status.UNAUTHENTICATED, False, "the access file does not show this client that name",
+        Status.UNAUTHENTICATED, False, "the access file does not allow this client to read this lock",
     )  # fmt: skip
 
 
@@ -486,7 +486,7 @@ def test_refusals_are_in_the_audit(guarded: Guarded) -> None:
     found = counts._take()
 
     assert found == [
-        (Status.FORBIDDEN, "the access file does not show this client that name", "billing", f"c{conn}", 5)
+        (Status.FORBIDDEN, "the access file does not allow this client to read this lock", "billing", f"c{conn}", 5)
     ]  # fmt: skip
 
 

@@ -35,7 +35,9 @@ def test_nodes_that_send_clients_to_one_address_make_no_cluster(
     if known:
         assert bootstrap({1: "n1:7411", 2: "n2:7411"}) == cluster_id
     else:
-        with pytest.raises(BootstrapError, match=r"nodes 1 and 2 both say .* at 127\.0\.0\.1:7401"):
+        with pytest.raises(
+            BootstrapError, match=r"nodes 1 and 2 both advertise .* 127\.0\.0\.1:7401"
+        ):
             bootstrap({1: "n1:7411", 2: "n2:7411"})
 
     assert bool(sent) == known

@@ -25,7 +25,10 @@ def test_a_host_to_listen_at(said: str, host: str) -> None:
 @pytest.mark.parametrize("said", ["0.0.0.0:7401", "http://0.0.0.0", "[::]:7401", "n1:"])
 def test_a_host_has_no_port(said: str) -> None:
     """The check of the configuration says so: at the start it was a name that is not known."""
-    with pytest.raises(ConfigError, match=r"^listen_host: .* is not a host without a port$"):
+    with pytest.raises(
+        ConfigError,
+        match=r"^listen_host: .* is not a host name or IP address \(leave out the port\)$",
+    ):
         ServerConfig(node_id=1, data_dir=Path("x"), listen_host=said)
 
 
@@ -76,8 +79,8 @@ def test_a_tilde_is_the_home_directory_in_every_path(home: Path) -> None:
     [
         ("data_dir", "", "is empty"),
         ("data_dir", " ", "is empty"),
-        ("data_dir", "$HOME/x", "a variable that nothing has expanded"),
-        ("data_dir", '"/var/lib/raftlock"', "a quote that nothing has removed"),
+        ("data_dir", "$HOME/x", "an unexpanded shell variable"),
+        ("data_dir", '"/var/lib/raftlock"', "a literal quote"),
         ("data_dir", "~no-such-user/x", "home directory that does not exist"),
         ("access", "a\0b", "NUL"),
         ("http_address", "http://127.0.0.1:7421", "without the scheme"),
@@ -85,9 +88,9 @@ def test_a_tilde_is_the_home_directory_in_every_path(home: Path) -> None:
         ("client_address", "n1:7401,n2:7401", "neither a name nor an IP address"),
         ("client_address", "${HOST}:7401", "neither a name nor an IP address"),
         ("client_address", "n1..example:7401", "neither a name nor an IP address"),
-        ("peer_address", "[::0]:7411", "no address to connect to"),
-        ("http_address", "0.0.0.0:7401", "is client_address, too"),
-        ("http_hosts", "https://locks.example.com", "without a scheme or a port"),
+        ("peer_address", "[::0]:7411", "is a wildcard, which others cannot connect to"),
+        ("http_address", "0.0.0.0:7401", "is already used by client_address"),
+        ("http_hosts", "https://locks.example.com", "leave out the scheme and the port"),
     ],
 )
 def test_a_value_that_cannot_be_meant_is_refused(field: str, written: str, says: str) -> None:
