@@ -1,7 +1,4 @@
-"""Bytes that are no protocol: each ends its own connection, with a word, and others are served meanwhile.
-
-docs/faults.md has the table of these tests.
-"""
+"""Bytes that are no protocol: each ends its own connection, with a word, and others are served meanwhile."""
 
 import random
 import struct

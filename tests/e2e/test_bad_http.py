@@ -1,7 +1,4 @@
-"""What callers of HTTP do wrong.
-
-docs/faults.md has the table of these tests.
-"""
+"""What callers of HTTP do wrong."""
 
 import contextlib
 import json

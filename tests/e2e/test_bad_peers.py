@@ -1,7 +1,4 @@
-"""The port of the nodes: strangers, and callers that are no members.
-
-docs/faults.md has the table of these tests.
-"""
+"""The port of the nodes: strangers, and callers that are no members."""
 
 import contextlib
 import socket

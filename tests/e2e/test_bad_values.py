@@ -1,7 +1,4 @@
-"""Values that are not allowed: each gets an answer that names the field, the value and the range.
-
-docs/faults.md has the table of these tests.
-"""
+"""Values that are not allowed: each gets an answer that names the field, the value and the range."""
 
 from typing import Any
 

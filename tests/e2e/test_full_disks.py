@@ -1,4 +1,4 @@
-"""Nodes whose disks are full: what is refused, what goes on, and how they start. docs/faults.md has the table of these tests."""
+"""Nodes whose disks are full: what is refused, what goes on, and how they start."""
 
 import asyncio
 import contextlib

@@ -1,7 +1,7 @@
 """Hosts that vanish without a word: their connections are half open, and a node gives them up in the time it says.
 
 Each test has a network of its own (a namespace of this thread, whose packets a rule drops), so that nothing else on
-this machine notices. docs/faults.md has the table of these tests.
+this machine notices.
 """
 
 import asyncio

@@ -1,7 +1,4 @@
-"""Too much of what is allowed: connections, waiters, lists, answers that nobody reads.
-
-docs/faults.md has the table of these tests.
-"""
+"""Too much of what is allowed: connections, waiters, lists, answers that nobody reads."""
 
 import asyncio
 import resource as rlimits

@@ -4,8 +4,8 @@
 listens to what the leader says; it calls them and lies. It prints one JSON object when it has ended: for each lie how
 often it was told, and how often the link was closed for it.
 
-What it leaves out is what no Raft resists (docs/proof-chaos.md): entries of its own in the name of a leader, and
-acknowledgements of what is not on its disk.
+It leaves out what Raft cannot tolerate: forging entries in the name of a leader, and acknowledging entries that are not
+on its disk.
 """
 
 import argparse

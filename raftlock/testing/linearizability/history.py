@@ -3,9 +3,15 @@
     {"process": 3, "type": "invoke", "f": "acquire", "value": {"resource": "r", ...}, "time_ns": 17, "node": 1}
     {"process": 3, "type": "ok", "f": "acquire", "value": {"status": "OK", "token": 41, "deadline_ns": 99}, "time_ns": 23, ...}
 
-A process has one operation at a time. `ok` and `fail` are final; `info` means that the operation may take effect at any
-later time, or never. `time_ns` is one monotonic clock for all processes, and so is `deadline_ns`: until when the client
-counts on the lock (guarantee 10).
+A process has one operation at a time. `type` is `invoke`, followed by `ok` or `fail`, which are final, or by `info`: the
+operation may take effect at any later time, or never. `f` is one of FUNCTIONS. All times are on one monotonic clock.
+
+An invocation's `value` has `resource` and, where they apply, `owner`, `session`, `slot`, `n`, `token`, `ttl_ms` (null for a
+lock in a session) and `wait_ms`. A release adds `held_until_ns`: until when its client relied on the lock.
+
+A response's `value` has `status` and, where they apply, `token`, `holder_token`, `deadline_ns` (until when the client relies on
+the lock; guarantee 10), `queued_ns` (when it learned that it was queued) and `keys` (how many request keys an acquire may have
+used; 1 by default).
 """
 
 import json
