@@ -39,15 +39,17 @@ def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _help(setting: Setting) -> str:
-    """Return the description and the default. Click adds the range, and the metavar shows the choices."""
+    """Return the description, the choices and the default. Click adds a number's range."""
     if setting.default is None:
         return f"{setting.doc} Required."
+    if setting.choices:
+        return f"{setting.doc} {setting.allowed_first}; default: {setting.default}."
     return setting.doc if setting.default == "" else f"{setting.doc} Default: {setting.default}."
 
 
 def _metavar(setting: Setting) -> str | None:
-    if setting.choices:
-        return f"[{'|'.join(setting.choices)}]"
+    if setting.switch:
+        return "[on|off]"
     if setting.address:
         return "HOST:PORT"
     if setting.path:
