@@ -160,9 +160,13 @@ class Acquiring:
         if answer[1] == Status.SESSION_EXPIRED or _not_attached(answer):
             if self._keyed:
                 # A grant under this key may be one that the caller has been told of: it is not ours to release.
-                raise NotServed(unknown=True, why="the session of this Idempotency-Key ran out")
+                raise NotServed(
+                    unknown=True, why="the session for this Idempotency-Key has expired"
+                )
             await self._look(until_s=self._clock() + ANSWER_S)
-            raise Problem("cancelled", "the session of this request ran out before it was granted")
+            raise Problem(
+                "cancelled", "the request's session expired before the lock was granted; try again"
+            )
         refusal_of_attempt = not answer[2] and self._attempts > 1
         if answer[1] == Status.ENDING or refusal_of_attempt:
             # An earlier attempt may yet take effect, or did and must not last (R4).
@@ -216,7 +220,10 @@ class Acquiring:
                 await self._cancel()
                 raise self._timed_out()
             if left_s <= -ANSWER_S:
-                raise NotServed(unknown=True, why="the end of the wait is not known")
+                raise NotServed(
+                    unknown=True,
+                    why="the cluster has not confirmed how the wait ended; retry with the same Idempotency-Key",
+                )
             event = await self._lane.event(min(poll_s, max(left_s, 0.05)))
             if self._lane.closed_because:
                 raise NotServed(unknown=True, why=self._lane.closed_because)
@@ -308,20 +315,26 @@ def refused(answer: Answer) -> Problem:
         case Status.HELD:
             _, _, _, _, owner, token, since_us = answer
             if not token:
-                return Problem("held", "it is being handed on to somebody who waits for it")
+                return Problem("held", "the lock is being handed over to the next waiter")
             holder = _holder(owner=owner, token=token, since_us=since_us)
             return Problem("held", f"held by {owner!r}", holder=holder)
         case Status.NOT_HELD:
             token = answer[-1]
             return Problem(
-                "not-held", "the grant of this request is over", currentToken=token or None
+                "not-held",
+                "the lock that this request acquired has since been released or has expired; acquire it again (with a new Idempotency-Key, if you use one)",
+                currentToken=token or None,
             )
         case Status.ENDING:
-            return Problem("ending", "an administrator lets this lease run out")
+            return Problem(
+                "ending", "the lock was force-released, and is freed when its lease expires"
+            )
         case Status.TIMEOUT:
-            return Problem("timeout", "the wait ended before the resource was free")
+            return Problem("timeout", "the timeout passed before the lock became free")
         case Status.CANCELLED:
-            return Problem("cancelled", "the acquire was withdrawn")
+            return Problem(
+                "cancelled", "the acquire was cancelled before the lock was granted; try again"
+            )
         case Status.QUOTA_EXCEEDED:
             return Problem("quota", ": ".join(str(field) for field in answer[3:]))
         case Status.UNAUTHENTICATED:
@@ -329,7 +342,10 @@ def refused(answer: Answer) -> Problem:
         case Status.FORBIDDEN:
             return Problem("forbidden", str(answer[3]))
         case Status.BAD_REQUEST if answer[3] == "n":
-            return Problem("key-reused", "the Idempotency-Key was used with another body")
+            return Problem(
+                "key-reused",
+                "the Idempotency-Key was already used with a different body; use a new key",
+            )
         case Status.BAD_REQUEST:
             return Problem("bad-request", f"{answer[3]}: {answer[4]}", field=answer[3])
         case _:
@@ -341,10 +357,15 @@ def refused_item(item: Answer) -> Problem:
     if item[0] == Status.NOT_HELD:
         current = item[1] if len(item) > 1 else 0
         return Problem(
-            "not-held", "the token is not the current grant", currentToken=current or None
+            "not-held",
+            "the token does not hold the lock; stop any work that relies on it",
+            currentToken=current or None,
         )
     if item[0] == Status.ENDING:
-        return Problem("ending", "an administrator lets this lease run out: nothing was renewed")
+        return Problem(
+            "ending",
+            "the lock was force-released and cannot be renewed; stop before its lease expires",
+        )
     if item[0] == Status.FORBIDDEN:
         return Problem("forbidden", str(item[1]))
     return Problem("bad-request", f"refused with {Status(item[0]).name}")

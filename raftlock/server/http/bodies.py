@@ -16,13 +16,13 @@ from raftlock_wire.messages import ListBy
 WAIT_S_DEFAULT = 30
 LIST_LIMIT_DEFAULT = 100
 
-NAME = f"text of 1 to {limits.RESOURCE_SIZE_MAX} bytes of UTF-8"
-OWNER = f"text of 1 to {limits.OWNER_SIZE_MAX} bytes of UTF-8"
-REASON = f"text of 1 to {limits.REASON_SIZE_MAX} bytes of UTF-8; the audit keeps it"
+NAME = f"a string of 1 to {limits.RESOURCE_SIZE_MAX} bytes of UTF-8"
+OWNER = f"a string of 1 to {limits.OWNER_SIZE_MAX} bytes of UTF-8"
+REASON = f"a string of 1 to {limits.REASON_SIZE_MAX} bytes of UTF-8"
 TTL = f"seconds, a number from {limits.TTL_MS_MIN / 1_000} to {limits.TTL_MS_MAX // 1_000}"
 WAIT = f"seconds, a number from 0 to {limits.HTTP_WAIT_S_MAX}"
 TOKEN = f"a whole number from 1 to {limits.NUMBER_MAX}"
-METADATA = f"an object of at most {limits.METADATA_KEYS_MAX} texts, {limits.METADATA_SIZE_MAX} bytes in all"
+METADATA = f"an object of at most {limits.METADATA_KEYS_MAX} strings, {limits.METADATA_SIZE_MAX} bytes in total"
 LIMIT = f"a whole number from 1 to {limits.LIST_PAGE_MAX}"
 IDEMPOTENCY_KEY = f"1 to {limits.HTTP_IDEMPOTENCY_KEY_SIZE_MAX} printable ASCII characters"
 BOOLEAN = "true or false"
@@ -84,7 +84,7 @@ def decode(data: bytes) -> dict[str, Any]:
     except RecursionError:
         raise bad_field("body", "it is nested too deeply", "one JSON object") from None
     except ValueError as error:
-        raise bad_field("body", f"not JSON: {error}", "one JSON object") from None
+        raise bad_field("body", f"invalid JSON: {error}", "one JSON object") from None
     if type(value) is not dict:
         raise bad_field("body", f"{show(value)} is not an object", "one JSON object")
     return value
@@ -93,7 +93,7 @@ def decode(data: bytes) -> dict[str, Any]:
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
     if len(found) != len(pairs):
-        raise ValueError("an object has the same key twice")
+        raise ValueError("an object has a duplicate key")
     return found
 
 
@@ -109,7 +109,7 @@ def acquire_order(body: Mapping[str, Any]) -> Order:
     ttl_ms = _milliseconds(body, "ttl", limits.TTL_MS_MIN, limits.TTL_MS_MAX, TTL)
     blocking = body.get("blocking", False)
     if type(blocking) is not bool:
-        raise bad_field("blocking", f"{show(blocking)} is neither", BOOLEAN)
+        raise bad_field("blocking", f"{show(blocking)} is not a boolean", BOOLEAN)
     wait_ms = 0
     if blocking and "timeout" in body:
         wait_ms = _milliseconds(body, "timeout", 0, limits.HTTP_WAIT_S_MAX * 1_000, WAIT)
@@ -130,13 +130,13 @@ def ending(body: Mapping[str, Any]) -> Ending:
     body = _given(body, ENDING_FIELDS)
     if "lockId" in body and "lockToken" not in body:
         # The caller means one grant. Ignoring lockId would end whichever grant holds the lock now.
-        raise bad_field("lockToken", "it is missing, and lockId does not replace it", TOKEN)
+        raise bad_field("lockToken", "this field is required if you send lockId", TOKEN)
     token = _token(body) if "lockToken" in body else None
     resource = _text(body, "resourceId", limits.RESOURCE_SIZE_MAX, NAME)
     reason = _text(body, "reason", limits.REASON_SIZE_MAX, REASON)
     now = body.get("now", False)
     if type(now) is not bool:
-        raise bad_field("now", f"{show(now)} is neither", BOOLEAN)
+        raise bad_field("now", f"{show(now)} is not a boolean", BOOLEAN)
     return Ending(resource, token, reason, now)
 
 
@@ -145,7 +145,7 @@ def resource_in_path(raw: str) -> str:
     try:
         name = unquote_to_bytes(raw).decode()
     except UnicodeDecodeError:
-        raise bad_field("resourceId", "its bytes are not UTF-8", NAME) from None
+        raise bad_field("resourceId", "not valid UTF-8", NAME) from None
     check_text(name, "resourceId", limits.RESOURCE_SIZE_MAX, NAME)
     return name
 
@@ -155,7 +155,7 @@ def query_of(raw: str) -> dict[str, str]:
     try:
         return dict(parse_qsl(raw, keep_blank_values=True, errors="strict"))
     except UnicodeDecodeError:
-        raise bad_field("query", "its bytes are not UTF-8", "percent-encoded UTF-8") from None
+        raise bad_field("query", "not valid UTF-8", "percent-encoded UTF-8") from None
 
 
 def page(query: Mapping[str, str]) -> Page:
@@ -165,13 +165,13 @@ def page(query: Mapping[str, str]) -> Page:
         # A form or a template sends its unused parameters empty.
         query = {name: text for name, text in query.items() if text}
     if "prefix" in query and "owner" in query:
-        raise bad_field("owner", "a list is by prefix or by owner, not by both", OWNER)
+        raise bad_field("owner", "filter by prefix or by owner, not both", OWNER)
     by = ListBy.OWNER if "owner" in query else ListBy.PREFIX
     what = query.get("owner", query.get("prefix", ""))
     name = "owner" if by is ListBy.OWNER else "prefix"
     check_text(what, name, limits.RESOURCE_SIZE_MAX, NAME, low=0)
     cursor = query.get("cursor", "")
-    check_text(cursor, "cursor", limits.CURSOR_SIZE_MAX, "the cursor of the page before", low=0)
+    check_text(cursor, "cursor", limits.CURSOR_SIZE_MAX, "the cursor from the previous page", low=0)
     text = query.get("limit") or str(LIST_LIMIT_DEFAULT)
     if not (text.isascii() and text.isdigit() and len(text) <= 4):
         raise bad_field("limit", f"{show(text)} is not allowed", LIMIT)
@@ -184,7 +184,7 @@ def stale(query: Mapping[str, str]) -> bool:
     """Return whether a query allows an answer of this node's own state."""
     text = query.get("stale", "false")
     if text.lower() not in ("true", "false"):
-        raise bad_field("stale", f"{show(text)} is neither", BOOLEAN)
+        raise bad_field("stale", f"{show(text)} is not a boolean", BOOLEAN)
     return text.lower() == "true"
 
 
@@ -208,7 +208,7 @@ def bearer(header: str | None) -> str | None:
         or not 1 <= len(token) <= limits.AUTH_SIZE_MAX
         or not token.isascii()
     ):
-        raise Problem("unauthenticated", "Authorization: only `Bearer TOKEN` is known")
+        raise Problem("unauthenticated", "the Authorization header must be `Bearer API_KEY`")
     return token
 
 
@@ -219,7 +219,7 @@ def only(names: Iterable[str], known: tuple[str, ...]) -> None:
     """Refuse fields that are not known."""
     for name in names:
         if name not in known:
-            raise bad_field(_show_name(name), "it is not a field here", ", ".join(known))
+            raise bad_field(_show_name(name), "unknown field", ", ".join(known))
 
 
 def _given(body: Mapping[str, Any], applicable: tuple[str, ...]) -> dict[str, Any]:
@@ -231,7 +231,7 @@ def _given(body: Mapping[str, Any], applicable: tuple[str, ...]) -> dict[str, An
 
 def _present(body: Mapping[str, Any], field: str, allowed: str) -> Any:
     if field not in body:
-        raise bad_field(field, "it is missing", allowed)
+        raise bad_field(field, "this field is required", allowed)
     return body[field]
 
 
@@ -245,7 +245,7 @@ def _token(body: Mapping[str, Any]) -> int:
 def _text(body: Mapping[str, Any], field: str, size_max: int, allowed: str) -> str:
     value = _present(body, field, allowed)
     if type(value) is not str:
-        raise bad_field(field, f"{show(value)} is not text", allowed)
+        raise bad_field(field, f"{show(value)} is not a string", allowed)
     check_text(value, field, size_max, allowed)
     return value
 
@@ -254,9 +254,9 @@ def check_text(value: str, field: str, size_max: int, allowed: str, *, low: int 
     """Refuse a text that is too short, too long, or no UTF-8."""
     size = _size(value)
     if size is None:
-        raise bad_field(field, "it holds half of a surrogate pair", allowed)
+        raise bad_field(field, "it contains an unpaired surrogate", allowed)
     if not low <= size <= size_max:
-        raise bad_field(field, f"it has {size} bytes", allowed)
+        raise bad_field(field, f"it is {size} bytes long", allowed)
 
 
 def _size(value: str) -> int | None:
@@ -286,7 +286,7 @@ def _metadata(body: Mapping[str, Any]) -> dict[str, str] | None:
         if type(text) is not str or _size(key) is None or _size(text) is None:
             raise bad_field("metadata", f"{show(key)}: {show(text)} is not allowed", METADATA)
     if len(pack(value)) > limits.METADATA_SIZE_MAX:
-        raise bad_field("metadata", f"{len(pack(value))} bytes encoded", METADATA)
+        raise bad_field("metadata", f"it is {len(pack(value))} bytes long when encoded", METADATA)
     return value
 
 

@@ -157,7 +157,7 @@ class Guard(asyncio.Protocol):
             self._transport = None
             if is_silence(exc):
                 self._guards.refused(
-                    self, "silent", f"its host is silent for {CLIENT_SILENCE_MS} ms"
+                    self, "silent", f"its host has been silent for {CLIENT_SILENCE_MS} ms"
                 )
             self._inner.connection_lost(exc)
 

@@ -51,21 +51,21 @@ class NodeHandlers:
         if driver is None:
             raise Problem(
                 "unavailable",
-                "this node has no cluster yet: `raftlock bootstrap` or `raftlock members add` gives it one",
+                "this node has no cluster yet: run `raftlock bootstrap` or `raftlock members add`",
             )
         if self._node.stopping:
             raise Problem("unavailable", "this node is being stopped")
         if not driver.ready:
-            raise Problem("unavailable", "this node knows no leader that serves")
+            raise Problem("unavailable", "this node has no leader that can serve requests")
         if wait_ms := driver.table.refuses_ms:
             raise Problem(
                 "unavailable",
-                f"this cluster was recovered, and grants no lock for another {wait_ms / 1_000:.0f} s",
+                f"this cluster was recovered and grants no locks for another {wait_ms / 1_000:.0f} s",
             )
         if not self._has_caught_up:
             since_us = time.monotonic_ns() // 1_000 - CAUGHT_UP_US
             if not driver.serving and driver.applying.fresh_us < since_us:
-                raise Problem("unavailable", "this node is catching up after its start")
+                raise Problem("unavailable", "this node is still catching up after starting")
             self._has_caught_up = True
         return answer({"status": "ready", "leader": driver.raft.leader_id})
 
@@ -97,7 +97,7 @@ class NodeHandlers:
     async def metrics(self, request: web.Request) -> web.Response:
         """GET /metrics: Prometheus' text format, or OpenMetrics for who asks for it."""
         if self._exposition is None:
-            raise Problem("not-found", 'metrics are switched off on this node (metrics = "off")')
+            raise Problem("not-found", 'metrics are disabled on this node (metrics = "off")')
         text, content_type = self._exposition.render(request.headers.get("Accept", ""))
         return web.Response(body=text, headers={"Content-Type": content_type, **NO_STORE})
 

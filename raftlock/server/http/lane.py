@@ -132,7 +132,7 @@ class Lane:
 
     def close(self) -> None:
         """Learn that the core ends the conversation: what has no answer will get none."""
-        self.closed_because = self.closed_because or "the node ended the conversation"
+        self.closed_because = self.closed_because or "the node dropped the request"
         waiting, self._waiting = self._waiting, {}
         for future in waiting.values():
             if not future.done():
@@ -163,7 +163,7 @@ class Lane:
         backoff_s = BACKOFF_MIN_S
         attempts = 0
         unknown = False
-        why = "no answer"
+        why = "the cluster did not respond"
         retry_after_ms = 0
         first_s = self._clock()
         while not self.closed_because:
@@ -177,7 +177,7 @@ class Lane:
             pause_s = backoff_s * (0.5 + self._jitter())
             if answer is None or _maybe_taken(answer):
                 unknown = True
-                why = self.closed_because or "the answer was lost"
+                why = self.closed_because or "the cluster did not confirm the request in time"
             else:
                 why, retry_after_ms = _why(answer)
                 pause_s = max(pause_s, retry_after_ms / 1_000)
@@ -246,4 +246,4 @@ def _why(answer: Answer) -> tuple[str, int]:
         return f"overloaded ({answer[4]})", int(answer[3])
     if answer[1] == Status.NO_QUORUM:
         return str(answer[3]), 0
-    return "this node does not lead any more", 0
+    return "this node is no longer the leader", 0

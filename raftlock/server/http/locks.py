@@ -86,7 +86,7 @@ class LockHandlers:
         stale = bodies.stale(bodies.query_of(request.rel_url.raw_query_string))
         age_ms, info = await self._gateway.get(resource, caller_of(request), stale=stale)
         if info is None:
-            raise Problem("not-found", f"nobody holds {resource!r}", ageMs=age_ms)
+            raise Problem("not-found", f"{resource!r} is not held", ageMs=age_ms)
         return answer({**lock_of(info), "ageMs": age_ms})
 
     async def list(self, request: web.Request) -> web.Response:
@@ -143,12 +143,15 @@ async def read(request: web.Request) -> dict[str, Any]:
         )
     if "Origin" in request.headers:
         # A page whose host name leads to this machine by now (DNS rebinding) may send JSON: to the browser it is its own site.
-        raise Problem("forbidden", "Origin: a page in a browser may not change locks")
+        raise Problem(
+            "forbidden",
+            "requests with an Origin header are refused, so that web pages cannot change locks",
+        )
     encoding = request.headers.get("Content-Encoding", "identity")
     if encoding.lower() != "identity":
         raise Problem(
             "unsupported-media-type",
-            f"Content-Encoding is {encoding!a}: send the body as it is",
+            f"Content-Encoding is {encoding!a}: send the body uncompressed",
             field="Content-Encoding",
             allowed="identity",
         )
@@ -157,7 +160,7 @@ async def read(request: web.Request) -> dict[str, Any]:
             data = await request.read()
     except TimeoutError:
         raise bad_field(
-            "body", f"it did not come within {HTTP_HEADER_TIMEOUT_S} s", "one JSON object"
+            "body", f"it was not received within {HTTP_HEADER_TIMEOUT_S} s", "one JSON object"
         ) from None
     return bodies.decode(data)
 

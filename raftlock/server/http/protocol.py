@@ -53,9 +53,11 @@ class Protocol(web.RequestHandler):
         else:
             self._bad_http()
             first_line = (message or str(exc)).strip().partition("\n")[0]
-            problem = Problem("bad-request", f"this is no HTTP: {first_line:.200}", field="request")
+            problem = Problem(
+                "bad-request", f"malformed HTTP request: {first_line:.200}", field="request"
+            )
         if request.writer is not None and request.writer.output_size > 0:
-            raise ConnectionError("the answer has begun already")
+            raise ConnectionError("the response has already started")
         response = as_response(problem, request_id)
         response.force_close()
         return response
@@ -97,7 +99,7 @@ class Protocol(web.RequestHandler):
             path=f"{request.path:.200}",
             request_id=request_id,
         )
-        why = f"a bug in this node; its log has the event http_failed with the request id {request_id}"
+        why = f"this is a bug in raftlock; see the http_failed event with request ID {request_id} in the node's log"
         return Problem("internal", why)
 
 

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
 PATH = "/api/v1/audit"
 LIMIT_DEFAULT = 100
-FROM = "INDEX or INDEX.POSITION, as `nextFrom` said"
-MOMENT = "a time such as 2026-11-25T13:00:00Z, or 90s, 2h, 7d ago"
+FROM = "INDEX or INDEX.POSITION, such as the `nextFrom` of the previous page"
+MOMENT = "a timestamp such as 2026-11-25T13:00:00Z, or an age such as 90s, 2h or 7d"
 LIMIT = f"a whole number from 1 to {limits.AUDIT_PAGE_MAX}"
 TOKEN = f"a whole number from 1 to {limits.NUMBER_MAX}"
 _TEXTS = {
@@ -96,10 +96,12 @@ def records_page(query: Mapping[str, str]) -> RecordsPage:
     texts = {name: query.get(name) for name in _TEXTS}
     for name, text in texts.items():
         if text is not None:
-            check_text(text, name, _TEXTS[name], f"text of 1 to {_TEXTS[name]} bytes of UTF-8")
+            check_text(text, name, _TEXTS[name], f"a string of 1 to {_TEXTS[name]} bytes of UTF-8")
     operation = texts["operation"]
     if operation is not None and operation not in OPERATIONS:
-        raise bad_field("operation", f"{show(operation)} is not one", ", ".join(OPERATIONS))
+        raise bad_field(
+            "operation", f"{show(operation)} is not a known operation", ", ".join(OPERATIONS)
+        )
     begin = query.get("from", "1")
     match = re.fullmatch(r"(\d{1,16})(?:\.(\d{1,16}))?", begin, re.ASCII)
     index, position = (int(match[1]), int(match[2] or 0)) if match else (0, 0)

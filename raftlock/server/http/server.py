@@ -184,8 +184,8 @@ class HttpServer:
         requests_max = descriptors.http_requests_max(priority)
         if descriptors.http_requests < requests_max:
             return
-        what = "blocking acquires" if priority is Priority.WAIT else "this request"
-        why = f"{requests_max} requests are under way on this node, which is its limit for {what}"
+        what = "blocking acquires" if priority is Priority.WAIT else "this kind of request"
+        why = f"{requests_max} requests are in progress on this node, which is its limit for {what}"
         self._node.complaints.say(
             "http_refused", address=caller.address, reason="overloaded", why=why
         )
@@ -199,7 +199,7 @@ class HttpServer:
         host = request.headers.get("Host", "")
         if self._hosts.allows(host, request.path, has_key="Authorization" in request.headers):
             return
-        why = f"Host: this node does not answer to {show(host)}; add the name to its http_hosts"
+        why = f"Host: {show(host)} is not an allowed host name; add it to the node's http_hosts"
         address = "unknown" if request.transport is None else address_text(request.transport)
         self._node.complaints.say("http_refused", address=address, reason="host", why=why)
         raise Problem("forbidden", why, field="Host")
@@ -260,15 +260,19 @@ def _problem_of(error: web.HTTPException, request: web.Request) -> Problem:
         case web.HTTPRequestEntityTooLarge():
             return Problem(
                 "too-large",
-                f"the body has more than {HTTP_BODY_SIZE_MAX} bytes",
+                f"the body is larger than {HTTP_BODY_SIZE_MAX} bytes",
                 field="body",
                 allowed=f"at most {HTTP_BODY_SIZE_MAX} bytes",
             )
         case web.HTTPMethodNotAllowed():
             allowed = ", ".join(sorted(error.allowed_methods))
-            return Problem("method-not-allowed", f"{request.method!a}", allowed=allowed)
+            return Problem(
+                "method-not-allowed",
+                f"{request.method!a} is not supported on this path; use {allowed}",
+                allowed=allowed,
+            )
         case web.HTTPNotFound():
-            there = "GET /api/v1/openapi.json says what there is"
+            there = "GET /api/v1/openapi.json lists the endpoints"
             return Problem("not-found", f"no such path: {request.path!a}; {there}")
         case _:
             raise error

@@ -256,7 +256,11 @@ async def test_a_node_that_was_started_is_ready_once_it_has_caught_up(server: Se
         status, _, said = await server.ask("GET", "/readyz")
         answers.append((status, said.get("detail")))
 
-    assert answers == [(503, "this node is catching up after its start"), (200, None), (200, None)]
+    assert answers == [
+        (503, "this node is still catching up after starting"),
+        (200, None),
+        (200, None),
+    ]
 
 
 async def test_bearer_credentials_are_handed_on() -> None:
