@@ -18,7 +18,8 @@ def version(as_json: bool) -> None:
     """Print the versions of raftlock, its protocol and Python.
 
     \b
-    Example: raftlock version --json
+    Example:
+      raftlock version --json
     """
     values = {
         "raftlock": version_of("raftlock"),
@@ -32,12 +33,13 @@ def version(as_json: bool) -> None:
 @click.argument("shell", type=click.Choice(SHELLS))
 @json_option
 def completion(shell: str, as_json: bool) -> None:
-    """Print what makes SHELL complete raftlock's commands and flags.
+    """Print a shell completion script for bash, zsh or fish.
 
     \b
-    Example: raftlock completion bash > /etc/bash_completion.d/raftlock
-             eval "$(raftlock completion zsh)"      (in ~/.zshrc, after compinit)
-             raftlock completion fish > ~/.config/fish/completions/raftlock.fish
+    Examples:
+      raftlock completion bash > /etc/bash_completion.d/raftlock
+      eval "$(raftlock completion zsh)"    # in ~/.zshrc, after compinit
+      raftlock completion fish > ~/.config/fish/completions/raftlock.fish
     """
     found = get_completion_class(shell)
     assert found is not None

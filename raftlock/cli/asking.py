@@ -79,7 +79,7 @@ def connect(endpoints: str, timeout: float, owner: str | None = None) -> AsyncCl
 
 def asking(timeout_s: float) -> Progress:
     """Return what a person sees while the nodes take long to answer."""
-    return Progress("asking the nodes", of_s=timeout_s)
+    return Progress("waiting for the cluster", of_s=timeout_s)
 
 
 def run[Value](main: Coroutine[Any, Any, Value], progress: Progress | None = None) -> Value:

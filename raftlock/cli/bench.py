@@ -29,14 +29,14 @@ WHY_S = 2.0
     type=Whole(1, CONNECTIONS_MAX),
     default=8,
     show_default=True,
-    help="How many connections, each with a session of its own.",
+    help="Number of connections, each with its own session.",
 )
 @click.option(
     "--depth",
     type=Whole(1, SLOTS_MAX),
     default=64,
     show_default=True,
-    help="How many requests in flight on each.",
+    help="Requests in flight per connection.",
 )
 @click.option(
     "--seconds",
@@ -44,28 +44,36 @@ WHY_S = 2.0
     type=Duration("100ms", "1m"),
     default="5s",
     show_default=True,
-    help="How long to measure, after half a second to warm up.",
+    help="How long to measure, after a warm-up of 0.5 s.",
 )
 @json_option
 @endpoints_option
 def bench(
     connections: int, depth: int, seconds: float, as_json: bool, endpoints: str, timeout: float
 ) -> None:
-    """Measure a running cluster: acquire a lock, release it, and so on, on many names at once.
+    """Measure the throughput and latency of a running cluster.
 
-    Each slot has a name of its own (`bench:…`), so that nobody waits for anybody: what is measured is the log. Every
-    operation is fsynced on a majority, as always. A change of leader meanwhile shows as answers that are not OK. The load is real; run it where that does no harm. What is left at the
-    end is released or runs out within ten seconds.
+    Acquires and releases locks in a loop. Each request in flight uses its own lock name (bench:…), so there is no
+    contention. Every operation is fsynced on a quorum, as usual. A failover during the run shows up as errors in
+    the result.
+
+    This puts real load on the cluster. Locks left over at the end are released or expire within ten seconds.
 
     \b
-    One client that waits for each answer, and as much as it takes:
-    Example: raftlock bench --connections 1 --depth 1 --seconds 10s
-             raftlock bench --connections 16 --depth 256 --json
-    Exit codes: 0; 1 nothing succeeded, or a token did not grow; 69 no node leads.
+    Examples:
+      raftlock bench --connections 1 --depth 1 --seconds 10s   # latency
+      raftlock bench --connections 16 --depth 256 --json       # throughput
+
+    \b
+    Exit codes:
+      0   success
+      1   the run was aborted, no operation succeeded, or a fencing token
+          did not increase
+      69  the cluster is unreachable or has no leader
     """
     if connections * depth > IN_FLIGHT_MAX:
         raise click.UsageError(
-            f"--connections times --depth: {connections * depth} is more than {IN_FLIGHT_MAX}"
+            f"too many requests in flight (--connections times --depth): {connections * depth} is more than {IN_FLIGHT_MAX}"
         )
     addresses, context, key = parse_endpoints(endpoints), tls(), access_key()
 
@@ -88,7 +96,7 @@ def bench(
     except OSError as error:
         took_s = time.monotonic() - began
         fail(
-            f"the load broke off after {took_s:.1f} s: {str(error) or run(why_refused(addresses))}"
+            f"the benchmark was aborted after {took_s:.1f} s: {str(error) or run(why_refused(addresses))}"
         )
     p50_ms, p90_ms, p99_ms, max_ms = tally.percentiles_ms(0.5, 0.9, 0.99, 1.0)
     values: dict[str, Any] = {
@@ -108,7 +116,7 @@ def bench(
     emit(as_json, values, table(values))
     if tally.token_errors or not tally.operations:
         fail(
-            f"{tally.operations} operations succeeded; tokens that did not grow: {tally.token_errors}",
+            f"{tally.operations} operations succeeded; fencing tokens that did not increase: {tally.token_errors}",
             answered=True,
         )
 
@@ -124,8 +132,8 @@ async def why_refused(addresses: list[str]) -> str:
     except RaftlockError as error:
         return str(error)
     if isinstance(found, AcquireResult):
-        return f"no acquire is taken: {found.why or found.status.name}"
-    return "its last requests had no final answer in time; an acquire is taken again"
+        return f"the cluster is refusing acquires: {found.why or found.status.name}"
+    return "its last requests timed out, but the cluster is accepting acquires again"
 
 
 def table(values: dict[str, Any]) -> str:
@@ -141,8 +149,8 @@ def table(values: dict[str, Any]) -> str:
     row = f"{values['connections']:>11}{values['depth']:>7}{values['operations_per_second']:>10,}"
     row += "".join(f"{values[key]:>10.2f}" for key in list(names)[1:])
     about = (
-        f"{values['operations']:,} operations (acquire or release, each durable on a majority) in "
+        f"{values['operations']:,} operations (acquire or release, each fsynced on a quorum) in "
         f"{values['seconds']:.1f} s on the leader, {values['leader']}"
     )
     refused = ", ".join(f"{count} {name}" for name, count in values["errors"].items())
-    return f"{head}\n{row}\n{about}" + (f"\nnot OK: {refused}" if refused else "")
+    return f"{head}\n{row}\n{about}" + (f"\nerrors: {refused}" if refused else "")

@@ -25,20 +25,22 @@ def _in_bytes(value: str) -> str:
     if found is None:
         return value
     if found[2] not in _BYTES:
-        raise click.UsageError(f"{value!r} has no unit that is known: use MiB, GiB, MB or GB")
+        raise click.UsageError(f"{value!r} has an unknown unit: use MiB, GiB, MB or GB")
     return str(int(Decimal(found[1]) * _BYTES[found[2]]))
 
 
 @click.group(name="settings", cls=Group)
 @group_options
 def settings_group(**_flags: str | None) -> None:
-    """Look at the settings of the cluster, and change them while it runs.
+    """Show or change cluster-wide settings.
 
-    They are in the log, and so the same on all nodes. What is a node's own is in its configuration: `raftlock config`.
+    These settings are replicated, so they are the same on every node and change without a restart. For the
+    configuration of a single node, see `raftlock config`.
 
     \b
-    Example: raftlock settings list
-             raftlock settings set audit_full drop_oldest --reason INC-4711
+    Examples:
+      raftlock settings list
+      raftlock settings set audit_full drop_oldest --reason INC-4711
     """
 
 
@@ -46,11 +48,18 @@ def settings_group(**_flags: str | None) -> None:
 @json_option
 @endpoints_option
 def settings_list(as_json: bool, endpoints: str, timeout: float) -> None:
-    """Show the settings and their values.
+    """Show the cluster-wide settings and their values.
+
+    `raftlock settings set --help` explains each setting.
 
     \b
-    Example: raftlock settings list --json
-    Exit codes: 0; 69 no node answers, or none leads.
+    Example:
+      raftlock settings list --json
+
+    \b
+    Exit codes:
+      0   success
+      69  the cluster is unreachable or has no leader
     """
 
     async def main() -> dict[str, int | str]:
@@ -65,21 +74,39 @@ def settings_list(as_json: bool, endpoints: str, timeout: float) -> None:
 @settings_group.command(name="set")
 @click.argument("setting")
 @click.argument("value")
-@click.option("--reason", required=True, help="Why; it is kept in the audit log.")
+@click.option("--reason", required=True, help="Why you are doing this; recorded in the audit log.")
 @json_option
 @endpoints_option
 def settings_set(
     setting: str, value: str, reason: str, as_json: bool, endpoints: str, timeout: float
 ) -> None:
-    """Give SETTING another VALUE, on all nodes at once. Repeating it is harmless.
+    """Change a cluster-wide setting.
 
-    `raftlock settings list` has the names. A wrong value is told what may stand there. The value that stood there before is
-    printed too. `table_size_max` takes a size such as 4GiB, or `auto`.
+    The change applies to all nodes at once, and the previous value is printed. Lowering a limit does not end
+    existing locks or sessions. The command is safe to repeat.
 
     \b
-    Example: raftlock settings set sessions_max 10000 --reason "too many"
+    Settings:
+      audit_full                what to do when unshipped audit segments fill
+                                their space: refuse_acquires or drop_oldest
+      sessions_max              maximum number of open sessions
+      slots_max                 maximum concurrent acquires per session
+      table_size_max            lock table size limit, such as 4GiB, or auto
+      waiters_per_resource_max  maximum waiters per lock; 0 disables waiting
 
-    Exit codes: 0; 1 refused, with the reason; 2 no such setting or value; 69 no node leads.
+    Two more are listed but cannot be set: logged_renewal_ttl_ms is fixed by `raftlock bootstrap`, and
+    table_size_max_auto is the current value of `auto`.
+
+    \b
+    Example:
+      raftlock settings set sessions_max 10000 --reason "limit a session leak"
+
+    \b
+    Exit codes:
+      0   success
+      1   the cluster refused the change (the message says why)
+      2   unknown setting or invalid value
+      69  the cluster is unreachable or has no leader
     """
     if setting == "table_size_max":
         value = _in_bytes(value.strip())
@@ -97,4 +124,4 @@ def settings_set(
 
     before = run(main(), asking(timeout))
     values = {"status": "OK", "setting": setting, "value": value, "before": before}
-    emit(as_json, values, f"{setting} is {value}; it was {before}")
+    emit(as_json, values, f"{setting} is now {value} (was {before})")

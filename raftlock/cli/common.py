@@ -49,9 +49,9 @@ class Duration(click.ParamType[float]):
             self.fail(f"{value!r} is not a duration: use 500ms, 10s, 2m or 1h", param, ctx)
         allowed = f"use {self._low} to {self._high}"
         if seconds < (_seconds(self._low) or 0.0):
-            self.fail(f"{value} is under the minimum: {allowed}", param, ctx)
+            self.fail(f"{value} is too short: {allowed}", param, ctx)
         if seconds > (_seconds(self._high) or 0.0):
-            self.fail(f"{value} is over the limit: {allowed}", param, ctx)
+            self.fail(f"{value} is too long: {allowed}", param, ctx)
         return seconds
 
 
@@ -86,8 +86,10 @@ class Whole(click.IntRange):
         try:
             return super().convert(value, param, ctx)
         except click.BadParameter:
-            most = "on" if self.max is None else f"to {self.max}"
-            self.fail(f"{value!r} is not a whole number from {self.min} {most}", param, ctx)
+            bounds = (
+                f"of at least {self.min}" if self.max is None else f"from {self.min} to {self.max}"
+            )
+            self.fail(f"{value!r} is not a whole number {bounds}", param, ctx)
 
 
 class Text(click.ParamType[str]):
@@ -117,7 +119,7 @@ class Token(click.ParamType[int]):
         fits = text.isascii() and text.isdigit() and len(text) <= len(str(TOKEN_MAX))
         if not (fits and 1 <= int(text) <= TOKEN_MAX):
             self.fail(
-                f"{value!r} is not a token: a whole number from 1 to {TOKEN_MAX}, as acquire printed it",
+                f"{value!r} is not a token: use the number that `raftlock acquire` printed (1 to {TOKEN_MAX})",
                 param,
                 ctx,
             )
@@ -130,7 +132,9 @@ WAIT = Duration("0", "24h")
 
 def json_option(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add --json."""
-    return click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")(command)
+    return click.option("--json", "as_json", is_flag=True, help="Print JSON instead of text.")(
+        command
+    )
 
 
 def origin(name: str, flag: str, variable: str) -> str:

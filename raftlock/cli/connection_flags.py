@@ -14,14 +14,14 @@ from click.core import ParameterSource
 from raftlock.cli.common import UserPath
 
 _TLS_FILES = {
-    "tls_ca": "Use TLS, and verify the nodes with the CA certificates in this file",
-    "tls_cert": "The client certificate, if the nodes ask for one",
-    "tls_key": "The private key of the client certificate",
+    "tls_ca": "Connect with TLS, and verify the nodes against the CA certificates in this file",
+    "tls_cert": "Client certificate, for mTLS",
+    "tls_key": "Private key of the client certificate",
 }
-_KEY_FILE = {"access_key_file": "Read the access key from this file, not from RAFTLOCK_ACCESS_KEY"}
+_KEY_FILE = {"access_key_file": "Read the API key from this file instead of RAFTLOCK_ACCESS_KEY"}
 _FOR_COMMANDS = {
-    "endpoints": ("HOST:PORT,…", "The nodes' client addresses"),
-    "timeout": ("DURATION", "How long to try when no node answers"),
+    "endpoints": ("HOST:PORT,…", "Client addresses of the nodes, separated by commas"),
+    "timeout": ("DURATION", "How long to keep retrying while the cluster is unavailable"),
 }
 
 
@@ -37,7 +37,7 @@ def variable_of(name: str) -> str:
 
 def help_of(name: str) -> str:
     """Return the help text of --endpoints or --timeout."""
-    return f"{_FOR_COMMANDS[name][1]} (also {variable_of(name)})."
+    return f"{_FOR_COMMANDS[name][1]} (env: {variable_of(name)})."
 
 
 def given(context: click.Context | None = None) -> dict[str, str]:
@@ -89,7 +89,7 @@ def _file_options(
             metavar="FILE",
             expose_value=expose_value,
             callback=_remember,
-            help=f"{text} (also {variable_of(name)}).",
+            help=f"{text} (env: {variable_of(name)}).",
         )(command)
     return command
 

@@ -34,8 +34,8 @@ RESTART_AFTER_S = 1.0
 STOP_TIMEOUT_S = 10.0
 HOST = "127.0.0.1"
 BUSY = (
-    f"within {WINDOW_S / 60:.0f} minutes; if nobody stopped them, this machine is too busy for the nodes: "
-    "raise --election-min-ms and --election-max-ms (their logs have the longest stall: elections_repeat)"
+    f"within {WINDOW_S / 60:.0f} minutes. Unless you stopped those nodes, this machine is too busy: "
+    "raise --election-min-ms and --election-max-ms (elections_repeat in the node logs shows the longest stall)"
 )
 
 
@@ -52,7 +52,8 @@ def timing_options(command: Callable[..., Any]) -> Callable[..., Any]:
             setting.name,
             type=Whole(setting.low, setting.high),
             envvar=setting.variable,
-            help=f"Of each node; default: {setting.default}.",
+            metavar="MS",
+            help=f"{setting.doc} Default: {setting.default}.",
         )(command)
     return command
 
@@ -77,30 +78,34 @@ def data_option(context: click.Context, option: click.Parameter, text: str) -> P
 
 
 @click.command()
-@click.option("--nodes", type=Whole(1, 7), default=3, show_default=True)
+@click.option(
+    "--nodes", type=Whole(1, 7), metavar="N", default=3, show_default=True, help="Number of nodes."
+)
 @click.option(
     "--data",
     callback=data_option,
     metavar="DIRECTORY",
     default=".raftlock",
     show_default=True,
+    help="Directory for the nodes' data and logs.",
 )
 @click.option(
     "--base-port",
     type=Whole(1024, 65_000),
+    metavar="PORT",
     default=7401,
     show_default=True,
-    help="Client ports from here, peer ports from 10 above, HTTP from 20 above.",
+    help="First client port. Peer ports start at PORT+10 and HTTP ports at PORT+20.",
 )
 @click.option(
     "--audit-s3",
     "tier",
     metavar="URL",
-    help="Ship the audit there: s3://BUCKET/PREFIX or file:///DIRECTORY.",
+    help="Ship the audit log to s3://BUCKET/PREFIX or file:///DIRECTORY.",
 )
 @timing_options
 @tls_options
-@click.option("--no-restart", is_flag=True, help="Leave a killed node down.")
+@click.option("--no-restart", is_flag=True, help="Do not restart a node that dies.")
 @json_option
 def dev(
     nodes: int,
@@ -111,15 +116,25 @@ def dev(
     as_json: bool,
     **timing: int | None,
 ) -> None:
-    """Run a cluster on this machine until Ctrl-C. Its data is kept and used again.
+    """Run a local cluster for development, until Ctrl-C.
 
-    On a busy machine leaders may be lost again and again: raise --election-min-ms and --election-max-ms.
+    Starts one process per node on 127.0.0.1 and restarts any node that dies. With the default ports, other raftlock
+    commands find the cluster without --endpoints. Data and node logs stay in the --data directory, which can be
+    reused only with the same --nodes and --base-port.
 
-    With --json one object a line for each thing that happens; the one with "endpoints" says that the cluster is ready.
+    If the leader keeps changing on a busy machine, raise --election-min-ms and --election-max-ms.
+
+    With --json, each event is one line; the event with an "endpoints" field means that the cluster is ready.
 
     \b
-    Example: raftlock dev --nodes 3 --data /tmp/raftlock --base-port 7401
-    Exit codes: 0 stopped; 1 it did not come up.
+    Examples:
+      raftlock dev
+      raftlock dev --nodes 5 --data /tmp/raftlock --base-port 17401
+
+    \b
+    Exit codes:
+      0   stopped by a signal
+      1   the cluster failed to start
     """
     if tier:
         # Here, so that the other commands work where only the client is installed.
@@ -244,7 +259,7 @@ class DevCluster:
         log = self._data / f"node-{node_id}.log"
         if code > 0 and not self._ready:
             # Nobody killed it, and it has not served yet: it cannot start, and will not a second later.
-            self._failed = f"node {node_id} ended with exit code {code}: {last_line(log)}"
+            self._failed = f"node {node_id} failed to start (exit code {code}): {last_line(log)}"
             self._stopping.set()
             return
         self._say(f"node {node_id} lost ({how}); its log: {log}")
@@ -314,7 +329,7 @@ class DevCluster:
             now_s = asyncio.get_running_loop().time()
             times = self._elections.led(now_s, term=leader.term, leader=leader.id)
             if times:
-                self._say(f"{times} leaders were lost {BUSY}")
+                self._say(f"the leader changed {times} times {BUSY}")
         if not self._ready:
             self._ready = True
             endpoints = [self.client(node_id) for node_id in self._ids]
@@ -345,7 +360,7 @@ class DevCluster:
                 async with asyncio.timeout(STOP_TIMEOUT_S):
                     await process.wait()
             except TimeoutError:
-                self._say(f"node {node_id} does not stop; it is killed")
+                self._say(f"node {node_id} did not stop within {STOP_TIMEOUT_S:.0f} s; killing it")
                 _signal(process, signal.SIGKILL)
                 await process.wait()
         if self._ready:

@@ -28,17 +28,19 @@ def claim(data: Path, nodes: int, base_port: int, ports: Sequence[int]) -> Itera
         try:
             fcntl.flock(note, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            fail(f"{data} is in use by another `raftlock dev`; choose another directory: --data")
+            fail(
+                f"{data} is in use by another `raftlock dev`; choose another directory with --data"
+            )
         note.seek(0)
         wanted = {"nodes": nodes, "base_port": base_port}
         try:
             made_for = json.loads(note.read() or "null")
         except ValueError:
             # A machine that lost power may have left it without its text.
-            fail(f"{data / NOTE} is damaged: it says which ports the data is for; if they are these, delete it")  # fmt: skip
+            fail(f"{data / NOTE} is damaged; delete it if the data was created with the same --nodes and --base-port")  # fmt: skip
         if made_for not in (None, wanted):
             flags = f"--nodes {made_for['nodes']} --base-port {made_for['base_port']}"
-            fail(f"{data} is the data of `raftlock dev {flags}`; say that, or choose another directory: --data")  # fmt: skip
+            fail(f"{data} was created by `raftlock dev {flags}`; use the same options, or choose another directory with --data")  # fmt: skip
         check_ports(ports)
         if made_for is None:
             json.dump(wanted, note)
@@ -55,7 +57,7 @@ def check_ports(ports: Sequence[int]) -> None:
             if error.errno != errno.EADDRINUSE:
                 fail(f"{HOST}:{port}: {error.strerror}")
             fail(
-                f"{HOST}:{port} is in use (by another cluster?); choose other ports, with data of their own: "
+                f"{HOST}:{port} is in use (by another cluster?); choose other ports and a separate data directory: "
                 "raftlock dev --base-port 17401 --data .raftlock-17401"
             )
 

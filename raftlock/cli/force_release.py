@@ -50,21 +50,24 @@ def _not_empty(context: click.Context, param: click.Parameter, value: str | None
 @click.command(name="force-release")
 @click.argument("name", required=False)
 @click.option(
-    "--token", type=Token(), metavar="TOKEN", help="Only if this token holds NAME (default: any)."
+    "--token", type=Token(), metavar="TOKEN", help="Release NAME only if this token holds it."
 )
-@click.option(
-    "--owner", type=Text(), callback=_not_empty, help="Instead of NAME: this owner's locks."
-)
+@click.option("--owner", type=Text(), callback=_not_empty, help="Select all locks of this owner.")
 @click.option(
     "--prefix",
     type=Text(),
     callback=_not_empty,
-    help="Instead of NAME: names that begin with this.",
+    help="Select all locks whose names start with this.",
 )
-@click.option("--dry-run", is_flag=True, help="List the locks that would be ended, and end none.")
-@click.option("--reason", help="Why; it is kept in the audit log. Required, except for a dry run.")
 @click.option(
-    "--now", is_flag=True, help="Pass the lock on at once, not when its lease has run out."
+    "--dry-run", is_flag=True, help="Only list the selected locks: name, owner and token."
+)
+@click.option(
+    "--reason",
+    help="Why you are doing this; recorded in the audit log. Required except with --dry-run.",
+)
+@click.option(
+    "--now", is_flag=True, help="Free the lock immediately instead of when its lease expires."
 )
 @json_option
 @endpoints_option
@@ -80,24 +83,32 @@ def force_release(
     endpoints: str,
     timeout: float,
 ) -> None:
-    """End the lock NAME, or many locks, for their holders. For administrators.
+    """Revoke locks that are held by someone else.
 
-    Without --now renewals are refused, and a lock passes on when its lease has run out: the old holder has stopped by
-    then. With --now it passes on at once, and the old holder may act until it hears of it.
+    By default, renewals are refused and the lock is freed when its lease expires, by which time the holder has
+    stopped. With --now the lock is freed immediately, and the old holder may keep working until it finds out: that
+    is safe only if it is known to be dead or its writes are fenced.
 
-    With both --owner and --prefix, a lock must match both. Each is ended under the token that it was listed with, so a
-    holder that took it over since keeps it. An interrupted run can be repeated.
+    Select locks by NAME, or by --owner and --prefix; with both, a lock must match both. A lock that changes hands
+    after it was listed is left alone, and one that is acquired during the run may be missed. The first error stops
+    the run, and it is safe to repeat.
 
     \b
-    Example: raftlock force-release nightly --reason "host is gone, INC-4711"
-             raftlock force-release --owner importer --dry-run
-             raftlock force-release --prefix import: --now --reason "leak"
-    Exit codes: 0; 3 nobody holds it, or not under the token, or none matches.
+    Examples:
+      raftlock force-release nightly --reason "host is gone, INC-4711"
+      raftlock force-release --owner importer --dry-run
+      raftlock force-release --prefix import: --now --reason "leak"
+
+    \b
+    Exit codes:
+      0   success
+      3   the lock is not held (or not by --token), or no lock matches
+      69  the cluster is unreachable or has no leader
     """
     if (name is None) == (owner is None and prefix is None):
         raise click.UsageError("give either NAME, or --owner and/or --prefix")
     if name is None and token is not None:
-        raise click.UsageError("--token goes with NAME, not with --owner or --prefix")
+        raise click.UsageError("--token can be used only with NAME, not with --owner or --prefix")
     if reason is None and not dry_run:
         raise click.MissingParameter(param_hint="'--reason'", param_type="option")
     counts = Counts()
@@ -126,19 +137,19 @@ def force_release(
         _end_one(name, token, reason, now, as_json, endpoints, timeout)
         return
     else:
-        progress = Progress("ending locks")
+        progress = Progress("releasing locks")
         try:
             run(end_all(reason, progress), progress)
         except SystemExit:
             if counts.matched:
                 warn(
-                    f"stopped after ending at least {counted(counts.ended, 'lock')}: run it again for the rest"
+                    f"stopped after force-releasing at least {counted(counts.ended, 'lock')}: run the command again for the rest"
                 )
             raise
     if not counts.matched:
         fail("no lock matches", EXIT_NOT_HELD, status="NOT_HELD")
     if dry_run:
-        warn(f"dry run: {counted(counts.matched, 'lock')} would be ended")
+        warn(f"dry run: {counted(counts.matched, 'lock')} would be released")
     else:
         emit(as_json, {"status": "OK", **asdict(counts), "now": now}, _summary(counts, now))
 
@@ -152,9 +163,9 @@ def _line(info: LockInfo, as_json: bool) -> str:
 def _summary(counts: Counts, now: bool) -> str:
     locks = counted(counts.ended, "lock")
     done = (
-        f"released {locks}; a holder may act until it hears of it"
+        f"released {locks}; the old holders may keep working until they find out"
         if now
-        else f"{locks} can no longer be renewed; each ends with its lease, or at once with --now"
+        else f"{locks} can no longer be renewed; each is freed when its lease expires (--now frees them immediately)"
     )
     return done + (f" ({counts.gone} more were already gone)" if counts.gone else "")
 
@@ -219,6 +230,8 @@ def _end_one(
 
     ended, done = run(main(), asking(timeout))
     shown = printable(name)
-    at_once = f"{shown} was taken from token {ended}; its holder may act until it hears of it"
-    later = f"{shown} ends when the lease of token {ended} has run out"
+    at_once = (
+        f"released {shown} (token {ended}); the old holder may keep working until it finds out"
+    )
+    later = f"{shown} (token {ended}) can no longer be renewed; it is freed when its lease expires"
     report_held(done, as_json, name, ended, at_once if now else later)

@@ -3,12 +3,10 @@
 from raftlock.client import NodeStatus
 
 TABLE_WARN_SHARE = 0.8
-_FREE_TABLE = (
-    "Look for leaked locks with `raftlock list`, and end them with `raftlock force-release --owner`"
-)
+_FREE_TABLE = "Look for leaked locks with `raftlock list`, and release them with `raftlock force-release --owner`"
 _NO_ROOM = {
     "disk": "the leader's disk is full",
-    "audit": "audit records that the store lacks have filled the leader's disk",
+    "audit": "the leader's disk is full of audit segments that have not been shipped to the object store",
 }
 _STALE_FILES = {
     "access": "its access file: the previous keys and rules are still in force",
@@ -23,13 +21,13 @@ def why_nothing_is_granted(statuses: list[NodeStatus]) -> str:
         return ""
     if best.refuses_ms:
         return (
-            f"no lock is granted for another {best.refuses_ms / 1_000:.0f} s: the cluster was recovered and waits for "
-            "the old leases to end (see `raftlock shorten-wait`)"
+            f"no locks can be granted for another {best.refuses_ms / 1_000:.0f} s: the cluster was recovered and is "
+            "waiting for the old leases to expire (see `raftlock shorten-wait`)"
         )
     if 0 < best.table_size_max <= best.table_size:
-        return f"no lock is granted: the lock table is full. {_FREE_TABLE}"
+        return f"no locks can be granted: the lock table is full. {_FREE_TABLE}"
     if best.full and best.role == "leader":
-        return f"no lock is granted: {_NO_ROOM.get(best.full, f'no room ({best.full})')}"
+        return f"no locks can be granted: {_NO_ROOM.get(best.full, f'out of space ({best.full})')}"
     return ""
 
 
@@ -47,8 +45,8 @@ def warnings(statuses: list[NodeStatus]) -> list[str]:
             found.append(f"the lock table is at {share:.0%} of its limit. {_FREE_TABLE}")
     for status in statuses:
         found += [
-            f"node {node} has lost log entries that it had acknowledged, as on an older copy of its data directory: "
-            f"run `raftlock members remove {node}`, and add it again with an empty directory"
+            f"node {node} has lost log entries that it had acknowledged (was it started from an old copy of its data directory?): "
+            f"run `raftlock members remove {node}`, then add it again with an empty directory"
             for node in filter(None, status.rolled_back.split(","))
         ]
         found += [

@@ -49,7 +49,9 @@ async def run_job(command: Sequence[str], lock: Lock, grace: float) -> Outcome:
         try:
             supervisor = _start_supervisor(theirs)
         except OSError as error:
-            return Outcome(EXIT_COMMAND_NOT_RUN, error=f"cannot start a supervisor: {error}")
+            return Outcome(
+                EXIT_COMMAND_NOT_RUN, error=f"cannot start the supervisor process: {error}"
+            )
         # If the supervisor dies, its descendants become ours. Children from before an `exec raftlock` are not the job's.
         adopt_orphans()
         tree = ProcessTree()

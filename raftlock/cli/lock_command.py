@@ -31,7 +31,7 @@ class LockCommand(click.Command):
         except click.NoSuchOption as error:
             if "--" in args:
                 raise
-            hint = f"{error.format_message()} COMMAND and its flags go behind a --."
+            hint = f"{error.format_message()} If it is meant for COMMAND, put -- before COMMAND."
             raise click.UsageError(hint, ctx) from error
 
 
@@ -58,20 +58,32 @@ def lock(
     endpoints: str,
     timeout: float,
 ) -> None:
-    """Run COMMAND while holding the lock NAME.
+    """Run a command while holding a lock.
 
-    COMMAND gets the variables RAFTLOCK_TOKEN (the fencing token) and RAFTLOCK_RESOURCE. raftlock ends with its exit
-    code, or dies of the same signal. With --json a lock that was not acquired, or was lost, is reported as one object.
+    Acquires the lock NAME, renews it while COMMAND runs, and releases it afterwards. Put `--` before COMMAND.
+    COMMAND gets the fencing token in RAFTLOCK_TOKEN and the lock's name in RAFTLOCK_RESOURCE. Signals are forwarded
+    to it, and raftlock exits with its exit code or dies of the same signal.
 
-    If the lock is about to be lost, COMMAND and all its descendants get SIGTERM one grace before the deadline (a fifth of
-    the ttl, at most 5 s), and are killed by the deadline. Processes that outlive COMMAND get one grace to finish, under
-    the lock. Work that runs elsewhere is out of reach: in a container (docker run), on another host (ssh), or as another
-    user (sudo).
+    If the lease cannot be renewed, COMMAND and all its descendants get SIGTERM one grace period before it expires,
+    and SIGKILL just before it expires. The grace period is a fifth of the TTL, at most 5 s. Processes that outlive
+    COMMAND get one grace period to finish under the lock.
+
+    raftlock cannot kill work that runs in a container (docker run), on another host (ssh) or as another user
+    (sudo). Take the lock where the work runs, or use the fencing token.
+
+    With --json, a failure to acquire or keep the lock is also printed as a JSON object.
 
     \b
-    Example: raftlock lock nightly --ttl 30s --wait 5m -- ./backup.sh --full
-    Exit codes: COMMAND's; 75 somebody else has it; 70 lost while it ran;
-    69 the cluster cannot grant locks now; 126, 127 COMMAND cannot be run.
+    Example:
+      raftlock lock nightly --ttl 30s --wait 5m -- ./backup.sh --full
+
+    \b
+    Exit codes, besides those of COMMAND:
+      69   the cluster is unreachable, has no leader or cannot grant locks
+      70   the lock was lost while COMMAND was running
+      75   the lock is held by someone else
+      126  COMMAND cannot be executed
+      127  COMMAND was not found
     """
     del as_json  # What fails looks for it by itself.
 
@@ -108,12 +120,14 @@ def _report(name: str, outcome: Outcome, grace: float) -> None:
     if outcome.error:
         warn(outcome.error)
     if outcome.ended:
-        warn(f"ended what still ran {grace:g} s after the command: {_some(outcome.ended)}")
-    fate = "the command was ended"
+        warn(
+            f"terminated processes that were still running {grace:g} s after the command exited: {_some(outcome.ended)}"
+        )
+    fate = "the command was terminated"
     if outcome.survivors:
-        fate = f"could not end {_some(outcome.survivors)}: still running, without the lock"
+        fate = f"could not kill {_some(outcome.survivors)}: still running, without the lock"
     if outcome.lost:
-        fail(f"the lock {name!r} was lost, or about to be: {fate}", EXIT_LOST, status="LOST")
+        fail(f"the lock {name!r} was lost or about to expire: {fate}", EXIT_LOST, status="LOST")
     if outcome.survivors:
         warn(fate)
 
@@ -131,4 +145,4 @@ async def _release(lock: Lock) -> None:
         on_signal(number, releasing.cancel)
     await asyncio.wait({releasing})
     if not releasing.cancelled() and (error := releasing.exception()) is not None:
-        warn(f"{lock.resource!r} is left to its ttl: {error}")
+        warn(f"could not release {lock.resource!r}, so it will expire after its TTL: {error}")

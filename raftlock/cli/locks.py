@@ -62,7 +62,7 @@ def _pairs(
     pairs: dict[str, str] = {}
     for key, _, text in (value.partition("=") for value in values):
         if key in pairs:
-            raise click.BadParameter(f"{key!r} is there twice", context, param)
+            raise click.BadParameter(f"{key!r} is given twice", context, param)
         pairs[key] = text
     return pairs
 
@@ -74,27 +74,27 @@ def acquiring_options(command: Callable[..., Any]) -> Callable[..., Any]:
         multiple=True,
         callback=_pairs,
         metavar="KEY=VALUE",
-        help="Kept with the lock, for whoever looks who holds it; may be repeated.",
+        help="Metadata to store with the lock, shown by `raftlock get`. May be repeated.",
     )(command)
     command = click.option(
         "--owner",
         default=None,
-        metavar="NAME",
-        help="How people see the holder (default: user@host:pid).",
+        metavar="LABEL",
+        help="Label that identifies the holder to others.  [default: user@host:pid]",
     )(command)
     command = click.option(
         "--wait",
         type=WAIT,
         default="0",
         show_default=True,
-        help="How long to wait for the lock: 0 to 24h.",
+        help="How long to wait if the lock is held, up to 24h; 0 fails immediately.",
     )(command)
     return click.option(
         "--ttl",
         type=TTL,
         default="10s",
         show_default=True,
-        help="When the lock ends by itself if nothing renews it: 100ms to 24h.",
+        help="Lease duration, from 100ms to 24h. The lock expires unless it is renewed within this time.",
     )(command)
 
 
@@ -105,7 +105,7 @@ def token_option(command: Callable[..., Any]) -> Callable[..., Any]:
         type=Token(),
         metavar="TOKEN",
         required=True,
-        help="The token that acquire printed.",
+        help="The fencing token that `raftlock acquire` printed.",
     )(command)
 
 
@@ -145,11 +145,11 @@ def refuse(name: str, result: AcquireResult, wait: float) -> NoReturn:
     if why := _why_unavailable(result):
         code, message = EXIT_UNAVAILABLE, f"{name!r} was not acquired: {why}"
     else:
-        code, message = EXIT_NOT_ACQUIRED, f"{name!r} is held by somebody else"
+        code, message = EXIT_NOT_ACQUIRED, f"{name!r} is held by someone else"
         if result.holder_token:
             message = f"{name!r} is held by {result.holder!r} (token {result.holder_token})"
         if wait and result.status is Status.TIMEOUT:
-            message += f"; waited {wait:g} s for it"
+            message += f"; gave up after waiting {wait:g} s"
     fail(
         message,
         code,
@@ -166,7 +166,7 @@ def _why_unavailable(result: AcquireResult) -> str:
     if result.overloaded == "restore":
         # Whatever holder the table shows is from before the recovery.
         left = timedelta(seconds=math.ceil(result.retry_after))
-        return f"the cluster is in its wait after `raftlock recover`, and grants no lock for another {left}"
+        return f"the cluster is waiting for old leases to expire after `raftlock recover`, and grants no locks for another {left}"
     try:
         check_taken(result)
     except Unavailable as error:
@@ -189,12 +189,24 @@ def acquire(
     endpoints: str,
     timeout: float,
 ) -> None:
-    """Acquire the lock NAME and print its token. The lock ends with its ttl unless it is renewed.
+    """Acquire a lock and print its fencing token.
+
+    The lock NAME stays held after this command exits, until you release it or its TTL expires. Nothing renews it
+    for you: call `raftlock renew`, or use `raftlock lock`, which renews automatically and stops the work if the
+    lock is lost.
+
+    If the token cannot be written to stdout, the lock is released again.
 
     \b
-    Example: token=$(raftlock acquire deploy --ttl 5m) && ./deploy
-             raftlock release deploy --token "$token"
-    Exit codes: 0; 75 somebody else has it; 69 the cluster cannot grant now.
+    Example:
+      token=$(raftlock acquire deploy --ttl 5m) && ./deploy
+      raftlock release deploy --token "$token"
+
+    \b
+    Exit codes:
+      0   acquired
+      69  the cluster is unreachable, has no leader or cannot grant locks
+      75  the lock is held by someone else
     """
 
     async def main() -> Lock | AcquireResult:
@@ -216,8 +228,8 @@ def acquire(
         # Nobody has the token, so nobody could release the lock before its ttl is over.
         why = error.strerror or str(error)
         released = run(_release(endpoints, timeout, name, token))
-        ended = "it was released again" if released else "it is not held any more"
-        warn(f"{name!r} was acquired, and its token cannot be written: {why}; {ended}")
+        ended = "it was released again" if released else "it is no longer held"
+        warn(f"{name!r} was acquired, but its token could not be written: {why}; {ended}")
         sys.exit(EXIT_PIPE_CLOSED if error.errno == errno.EPIPE else EXIT_ERROR)
 
 
@@ -232,14 +244,20 @@ async def _release(endpoints: str, timeout_s: float, name: str, token: int) -> b
 @json_option
 @endpoints_option
 def release(name: str, token: int, as_json: bool, endpoints: str, timeout: float) -> None:
-    """Release the lock NAME that TOKEN holds.
+    """Release a lock by name and token.
 
-    Use it for your own locks only: a program that still works under the lock does not stop at once. To end the lock of
-    somebody else use `raftlock force-release`.
+    Use this only for your own locks: the lock is freed immediately, even if a program is still working under it.
+    For someone else's lock, use `raftlock force-release`.
 
     \b
-    Example: raftlock release deploy --token "$token"
-    Exit codes: 0; 3 the token does not hold the lock.
+    Example:
+      raftlock release deploy --token "$token"
+
+    \b
+    Exit codes:
+      0   released
+      3   the token does not hold the lock
+      69  the cluster is unreachable or has no leader
     """
 
     held = run(_release(endpoints, timeout, name, token), asking(timeout))
@@ -252,11 +270,19 @@ def release(name: str, token: int, as_json: bool, endpoints: str, timeout: float
 @json_option
 @endpoints_option
 def renew(name: str, token: int, as_json: bool, endpoints: str, timeout: float) -> None:
-    """Renew the lock NAME that TOKEN holds: its ttl starts again.
+    """Renew a lock's lease by name and token.
+
+    The lease restarts with the TTL that the lock was acquired with.
 
     \b
-    Example: raftlock renew deploy --token "$token"
-    Exit codes: 0; 3 the token does not hold the lock, or it is being ended.
+    Example:
+      raftlock renew deploy --token "$token"
+
+    \b
+    Exit codes:
+      0   renewed
+      3   the token does not hold the lock, or the lock was force-released
+      69  the cluster is unreachable or has no leader
     """
 
     async def main() -> tuple[bool, bool]:
@@ -266,7 +292,7 @@ def renew(name: str, token: int, as_json: bool, endpoints: str, timeout: float) 
 
     renewed, held = run(main(), asking(timeout))
     if held and not renewed:
-        why = f"{name!r} cannot be renewed: an administrator lets it run out"
+        why = f"{name!r} cannot be renewed: it was force-released, and is freed when its lease expires"
         fail(why, EXIT_NOT_HELD, status="ENDING", resource=name, token=token)
     report_held(renewed, as_json, name, token, f"renewed {printable(name)}")
 

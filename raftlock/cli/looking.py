@@ -23,13 +23,20 @@ WATCH_EVERY_S = 1.0
 @json_option
 @endpoints_option
 def check(name: str, token: int, as_json: bool, endpoints: str, timeout: float) -> None:
-    """Say whether TOKEN is the current grant of the lock NAME.
+    """Check whether a token still holds a lock.
 
-    This does not replace comparing tokens where you write: the answer may be out of date when it arrives.
+    This is no substitute for fencing: the lock can be lost right after the check. Have the system that you write to
+    compare tokens.
 
     \b
-    Example: raftlock check order:123 --token 1795488139707412
-    Exit codes: 0 it is; 3 it is not.
+    Example:
+      raftlock check deploy --token "$token"
+
+    \b
+    Exit codes:
+      0   the token holds the lock
+      3   the token does not hold the lock
+      69  the cluster is unreachable or has no leader
     """
 
     async def main() -> bool:
@@ -46,16 +53,28 @@ def check(name: str, token: int, as_json: bool, endpoints: str, timeout: float) 
 @click.command()
 @click.argument("name")
 @click.option(
-    "--stale", is_flag=True, help="Ask any node, not the leader. The answer may be a little old."
+    "--stale",
+    is_flag=True,
+    help="Read from any node, even without a leader. The result may be out of date.",
 )
 @json_option
 @endpoints_option
 def get(name: str, stale: bool, as_json: bool, endpoints: str, timeout: float) -> None:
-    """Show who holds the lock NAME.
+    """Show who holds a lock.
+
+    Prints the owner, fencing token, TTL, number of waiters and metadata of the lock NAME. The state is `held`,
+    `offered` (being handed to the next waiter) or `ending` (force-released, and freed when its lease expires).
+    `principal` is the holder's authenticated name, if any.
 
     \b
-    Example: raftlock get nightly
-    Exit codes: 0; 3 nobody holds it.
+    Example:
+      raftlock get nightly
+
+    \b
+    Exit codes:
+      0   the lock is held
+      3   the lock is not held
+      69  the cluster is unreachable or has no leader
     """
 
     async def main() -> LockInfo | None:
@@ -75,15 +94,21 @@ def get(name: str, stale: bool, as_json: bool, endpoints: str, timeout: float) -
 
 
 @click.command(name="list")
-@click.option("--prefix", default="", help="Only names that begin with this.")
+@click.option("--prefix", default="", help="Only locks whose names start with this.")
 @click.option("--owner", default=None, help="Only locks of this owner.")
 @click.option(
-    "--session", type=Whole(1), default=None, help="Only locks of the session with this id."
+    "--session",
+    type=Whole(1),
+    metavar="ID",
+    default=None,
+    help="Only this session's locks, including those it is waiting for.",
 )
 @click.option(
-    "--stale", is_flag=True, help="Ask any node, not the leader. The answer may be a little old."
+    "--stale",
+    is_flag=True,
+    help="Read from any node, even without a leader. The result may be out of date.",
 )
-@click.option("--watch", is_flag=True, help="Look again every second, until Ctrl-C.")
+@click.option("--watch", is_flag=True, help="Refresh every second, until Ctrl-C.")
 @json_option
 @endpoints_option
 def list_locks(
@@ -96,15 +121,20 @@ def list_locks(
     endpoints: str,
     timeout: float,
 ) -> None:
-    """List locks in the order of their names.
+    """List locks, sorted by name.
 
-    With several filters, only locks that match all of them. --session also shows offers and waiting acquires. --json prints
-    one object a line; with --watch too, one line each time it looks. A long list is read in pages, and locks may change
-    between two pages.
+    A lock must match every filter that you give. Long lists are read in pages, so they are not a consistent
+    snapshot. --json prints one lock per line or, with --watch, one line per refresh.
 
     \b
-    Example: raftlock list --prefix order: --watch
-    Exit codes: 0; 69 no node answers (--watch goes on trying).
+    Examples:
+      raftlock list --prefix order: --watch
+      raftlock list --owner importer --json
+
+    \b
+    Exit codes:
+      0   success, even if no lock matches
+      69  the cluster is unreachable or has no leader (--watch keeps trying)
     """
     try:
         arguments.utf8("--prefix", prefix)

@@ -29,7 +29,7 @@ SECTIONS = {
         "force-release": "force_release:force_release",
         "history": "history:history",
     },
-    "A cluster": {
+    "Cluster": {
         "dev": "dev:dev",
         "status": "status:status",
         "members": "members:members_group",
@@ -179,15 +179,26 @@ def name_variable(error: click.BadParameter) -> None:
 @group_options
 @click.pass_context
 def main(ctx: click.Context, /, **_flags: str | None) -> None:
-    """A replicated lock service: fenced, fair, fail-closed locks.
+    """A replicated lock service with fair queues and fencing tokens.
 
     \b
-    Three nodes here:      raftlock dev
-    In another terminal:   raftlock lock demo -- sh -c 'echo $RAFTLOCK_TOKEN'
+    Examples:
+      raftlock dev      # start a local cluster; then, in another terminal:
+      raftlock lock demo -- sh -c 'echo $RAFTLOCK_TOKEN'
 
-    Exit codes: 0 done; 1 it failed; 2 a wrong flag or value; 3 not held; 69 no node can be reached, none leads, or the
-    cluster cannot grant locks now; 75 somebody else has the lock; 130 Ctrl-C; 141 the reader of the output went away. `raftlock lock` passes its command's own, and 70 when the lock was lost. Colours are for
-    terminals only; NO_COLOR takes them away.
+    Run `raftlock COMMAND --help` for details. Durations are written as 500ms, 10s, 2m, 1h30m or 1d; a bare number
+    means seconds. Set NO_COLOR to turn off colours.
+
+    \b
+    Exit codes (each command's help lists its own):
+      0    success
+      1    failure, including a rejected API key or an exceeded quota
+      2    invalid option or value
+      3    the lock is not held
+      69   the cluster is unreachable, has no leader or cannot grant locks
+      75   the lock is held by someone else
+      130  interrupted by Ctrl-C
+      141  the output pipe was closed
     """
     if os.environ.get("NO_COLOR"):
         ctx.color = False

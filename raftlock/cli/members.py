@@ -24,9 +24,11 @@ wait_option = click.option(
     type=Duration("0", "24h"),
     default="10m",
     show_default=True,
-    help="How long the node may take to catch up.",
+    help="How long to wait for the node to catch up before it is promoted.",
 )
-reason_option = click.option("--reason", required=True, help="Why; it is kept in the audit log.")
+reason_option = click.option(
+    "--reason", required=True, help="Why you are doing this; recorded in the audit log."
+)
 
 
 def _address(context: click.Context, param: click.Parameter, value: str | None) -> str | None:
@@ -39,14 +41,15 @@ def _address(context: click.Context, param: click.Parameter, value: str | None) 
 @click.group(name="members", cls=Group)
 @group_options
 def members_group(**_flags: str | None) -> None:
-    """Look at the members of the cluster, and change them one at a time.
+    """List, add, promote or remove cluster members.
 
-    A new node comes in as a learner: it gets the log and counts in no majority. Promoted, it is a voter. A leader that is
-    removed hands over.
+    Members change one at a time. A new node joins as a learner, which replicates the log but does not count towards
+    the quorum, and is then promoted to a voter.
 
     \b
-    Example: raftlock members list
-             raftlock members add 10.0.0.4:7411 --promote --reason "five nodes"
+    Examples:
+      raftlock members list
+      raftlock members add 10.0.0.4:7411 --promote --reason "grow to five"
     """
 
 
@@ -54,13 +57,19 @@ def members_group(**_flags: str | None) -> None:
 @json_option
 @endpoints_option
 def members_list(as_json: bool, endpoints: str, timeout: float) -> None:
-    """Show the members, as the leader sees them.
+    """List the members, as the leader sees them.
 
-    "Behind" is how many entries of the log a member is not known to have, "heard" when it answered the leader last.
+    `behind` is the number of log entries that a member has not acknowledged. `heard` is the time since it last
+    responded to the leader.
 
     \b
-    Example: raftlock members list --json
-    Exit codes: 0; 69 no node answers, or none leads.
+    Example:
+      raftlock members list --json
+
+    \b
+    Exit codes:
+      0   success
+      69  the cluster is unreachable or has no leader
     """
 
     async def main() -> Members:
@@ -85,20 +94,24 @@ def table(found: Members) -> str:
             f"{m.node_id:>5}  {_role(m):<8}  {peer_address:<{peer}}{client_address:<{client}}{m.behind:>8}{heard:>10}"
         )
     if not found.settled:
-        lines.append("a change is under way, and may be undone until it is committed")
+        lines.append(
+            "a membership change is in progress, and may be rolled back until it is committed"
+        )
     return "\n".join(lines)
 
 
 @members_group.command(name="add")
 @click.argument("peer", metavar="PEER_HOST:PORT", callback=_address)
-@click.option("--promote", is_flag=True, help="Wait until it has caught up, and make it a voter.")
+@click.option(
+    "--promote", is_flag=True, help="Wait for the node to catch up, then make it a voter."
+)
 @click.option(
     "--client",
     "client_address",
     default=None,
     metavar="HOST:PORT",
     callback=_address,
-    help="Where clients reach it, if not where its configuration says.",
+    help="The node's client address, if it differs from the one in its configuration.",
 )
 @wait_option
 @reason_option
@@ -114,15 +127,21 @@ def members_add(
     endpoints: str,
     timeout: float,
 ) -> None:
-    """Add the node whose peer port is at PEER_HOST:PORT, as a learner. Repeating it is harmless.
+    """Add a node as a learner, or update a member's addresses.
 
-    The node runs (`raftlock server`) with an empty data directory. It is asked for its id and its incarnation. Of a node
-    that is a member already, the addresses are set to these.
+    First start the new node with `raftlock server` and an empty data directory, then give its peer address here. If
+    the node is already a member, its addresses are updated and its role stays the same. The command is safe to
+    repeat.
 
     \b
-    Example: raftlock members add 10.0.0.4:7411 --promote --reason "five nodes"
+    Example:
+      raftlock members add 10.0.0.4:7411 --promote --reason "grow to five"
 
-    Exit codes: 0; 1 refused, or the node does not answer or catch up; 2 a wrong flag; 69 no node leads.
+    \b
+    Exit codes:
+      0   success
+      1   the change was refused, or the node is unreachable or did not catch up
+      69  the cluster is unreachable or has no leader
     """
     told = _ask_node(peer, timeout)
 
@@ -131,7 +150,7 @@ def members_add(
             before = await client.members()
             if told.cluster_id not in ("", before.cluster_id):
                 fail(
-                    f"the node at {peer} is of cluster {told.cluster_id}, not {before.cluster_id}: "
+                    f"the node at {peer} belongs to cluster {told.cluster_id}, not {before.cluster_id}: "
                     "empty its data directory first"
                 )
             await client.add_member(
@@ -162,11 +181,19 @@ def members_promote(
     endpoints: str,
     timeout: float,
 ) -> None:
-    """Make the learner ID a voter, when it has caught up. Repeating it is harmless.
+    """Promote a learner to a voter once it has caught up.
+
+    ID is the node ID that `raftlock members list` shows. The command is safe to repeat.
 
     \b
-    Example: raftlock members promote 4 --reason "five nodes"
-    Exit codes: 0; 1 refused, or it does not catch up; 69 no node leads.
+    Example:
+      raftlock members promote 4 --reason "grow to five"
+
+    \b
+    Exit codes:
+      0   success
+      1   the change was refused, or the node did not catch up in time
+      69  the cluster is unreachable or has no leader
     """
 
     async def main() -> None:
@@ -188,14 +215,21 @@ def members_promote(
 def members_remove(
     node_id: int, reason: str, as_json: bool, endpoints: str, timeout: float
 ) -> None:
-    """Remove the member ID, also one that is down. Repeating it is harmless.
+    """Remove a member, whether it is up or down.
 
-    Its data directory cannot come back: empty it before the node is added again. A change that would leave no majority of
-    voters that keep up is refused.
+    ID is the node ID that `raftlock members list` shows. A leader hands over leadership when it is removed. The
+    change is refused if the remaining voters could not form a quorum. To add the node again later, empty its data
+    directory first. The command is safe to repeat.
 
     \b
-    Example: raftlock members remove 2 --reason "its disk is dying, INC-4711"
-    Exit codes: 0; 1 refused; 69 no node leads.
+    Example:
+      raftlock members remove 2 --reason "failing disk, INC-4711"
+
+    \b
+    Exit codes:
+      0   the node was removed, or was not a member
+      1   the change was refused (the message says why)
+      69  the cluster is unreachable or has no leader
     """
 
     async def main() -> None:
@@ -212,7 +246,7 @@ def _ask_node(peer: str, timeout: float) -> Any:
     from raftlock.server.bootstrap import BootstrapError, ask_node
 
     try:
-        with Progress(f"asking the node at {peer}", of_s=timeout):
+        with Progress(f"waiting for the node at {peer}", of_s=timeout):
             return ask_node(peer, wait_s=timeout, tls=tls())
     except ValueError as error:
         raise click.UsageError(str(error)) from error
@@ -224,7 +258,7 @@ async def _promoted(
     client: AsyncClient, node_id: int, incarnation: str, wait_s: float, reason: str
 ) -> None:
     until = time.monotonic() + wait_s
-    with Progress(f"node {node_id} catches up", of_s=wait_s) as progress:
+    with Progress(f"waiting for node {node_id} to catch up", of_s=wait_s) as progress:
         while True:
             try:
                 await client.promote_member(node_id, incarnation=incarnation, reason=reason)
@@ -241,7 +275,7 @@ def _done(as_json: bool, node_id: int, state: str) -> None:
     text = {
         "voter": f"node {node_id} is a voter",
         "member": f"node {node_id} is a member",
-        "removed": f"node {node_id} is no member",
+        "removed": f"node {node_id} is no longer a member",
     }[state]
     emit(as_json, {"status": "OK", "node_id": node_id, "state": state}, text)
 

@@ -28,20 +28,25 @@ from raftlock_wire.limits import AUDIT_FULL_CHOICES, MEMBERS_MAX, NODE_ID_MAX
 @click.command()
 @settings_options
 def server(config_file: Path | None, **flags: Any) -> None:
-    """Run one node until SIGTERM.
+    """Run one node, until SIGTERM or Ctrl-C.
 
-    A new data directory is formatted; the node then waits until `raftlock bootstrap`, or
-    `raftlock members add`, makes it part of a cluster. Each field may stand in the file, in its
-    RAFTLOCK_ variable, or as a flag.
+    A node with an empty data directory waits until `raftlock bootstrap` or `raftlock members add` makes it part of
+    a cluster. Every option can also be set in the --config file or in a RAFTLOCK_ environment variable; `raftlock
+    config example` lists their names.
 
-    Beyond loopback a node needs authentication: TLS between members, and an access file or client
-    certificates. --insecure starts it without them, on a network where you trust every host.
+    To listen on anything but loopback, a node needs authentication: TLS between members, and API keys or client
+    certificates for clients. --insecure waives this; use it only if you trust every host on the network.
 
     \b
-    Example: raftlock server --node-id 1 --data-dir /var/lib/raftlock \\
-                 --client 10.0.0.1:7401 --peer 10.0.0.1:7411 --insecure
-    Exit codes: 0 stopped; 1 the disk or the network failed;
-    2 the configuration is wrong.
+    Example:
+      raftlock server --node-id 1 --data-dir /var/lib/raftlock \\
+          --client 10.0.0.1:7401 --peer 10.0.0.1:7411 --insecure
+
+    \b
+    Exit codes:
+      0   stopped by a signal
+      1   a disk or network error (the log says which)
+      2   invalid configuration
     """
     config = read_config(config_file, flags)
     check_start(config)
@@ -77,20 +82,27 @@ def check_start(config: ServerConfig) -> None:
 
 @click.group(name="config", cls=Group)
 def config_group() -> None:
-    """Look at the configuration of a node.
+    """Generate or check a node's configuration.
+
+    For cluster-wide settings, see `raftlock settings`.
 
     \b
-    Example: raftlock config check --config /etc/raftlock.toml
+    Examples:
+      raftlock config example > /etc/raftlock.toml
+      raftlock config check --config /etc/raftlock.toml
     """
 
 
 @config_group.command(name="example")
 @json_option
 def config_example(as_json: bool) -> None:
-    """Print a whole configuration file: each field, what it means, what is allowed, its default.
+    """Print a commented configuration file with every field.
+
+    Each field comes with its meaning, allowed values and default.
 
     \b
-    Example: raftlock config example > /etc/raftlock.toml
+    Example:
+      raftlock config example > /etc/raftlock.toml
     """
     if as_json:
         fields = ("name", "option", "variable", "allowed", "default", "doc")
@@ -103,20 +115,28 @@ def config_example(as_json: bool) -> None:
 @settings_options
 @json_option
 def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
-    """Check a configuration as `raftlock server` would, and print what it comes to.
+    """Validate a node's configuration and print the result.
+
+    Combines the file, environment variables and options as `raftlock server` would, without starting a node. Warns
+    about certificates that expire soon and about unknown RAFTLOCK_ variables.
 
     \b
-    Example: raftlock config check --config /etc/raftlock.toml
-    Exit codes: 0 it is fine; 2 it is not.
+    Example:
+      raftlock config check --config /etc/raftlock.toml
+
+    \b
+    Exit codes:
+      0   the configuration is valid
+      2   the configuration is invalid
     """
     config = read_config(config_file, flags)
     check_start(config)
     for name, days in Certificates(config).soon().items():
-        ends = f"ends in {days} days" if days > 0 else "has ended"
+        ends = f"expires in {days} days" if days > 0 else "has expired"
         warn(f"{name}: a certificate {ends}")
     for name, near in unread(os.environ):
-        meant = f"; {near} was meant, perhaps" if near else ""
-        warn(f"nothing reads {name}{meant}")
+        meant = f"; did you mean {near}?" if near else ""
+        warn(f"unknown environment variable {name}{meant}")
     values = {setting.name: getattr(config, setting.name) for setting in SETTINGS}
     values["data_dir"] = str(values["data_dir"])
     emit(as_json, values, "\n".join(f"{name} = {value!r}" for name, value in values.items()))
@@ -124,7 +144,10 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
 
 @click.command()
 @click.option(
-    "--nodes", required=True, metavar="ID=HOST:PORT,…", help="Each node's id and peer address."
+    "--nodes",
+    required=True,
+    metavar="ID=HOST:PORT,…",
+    help="The ID and peer address of every node.",
 )
 @click.option(
     "--wait",
@@ -132,7 +155,7 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
     type=Duration("0", "1h"),
     default="10s",
     show_default=True,
-    help="How long to wait for nodes to be up.",
+    help="How long to wait for the nodes to start.",
 )
 @click.option(
     "--logged-renewal-ttl",
@@ -140,25 +163,32 @@ def config_check(config_file: Path | None, as_json: bool, **flags: Any) -> None:
     type=Duration("0", "24h"),
     default="60s",
     show_default=True,
-    help="Leases from this ttl on are renewed in the log, and so recorded by the audit; 0: all. Fixed from then on.",
+    help="Renewals of leases with at least this TTL are replicated and appear in the audit log; 0 means all. Cannot be changed later.",
 )
 @click.option(
     "--audit-full",
     type=click.Choice(AUDIT_FULL_CHOICES, case_sensitive=False),
-    help="What happens when audit segments that audit_tier lacks run out of room. A new cluster gets refuse_acquires, an existing one keeps its choice. `raftlock settings set` changes it later.",
+    help="What to do when audit segments that have not been shipped to the object store fill their disk space. The default for a new cluster is refuse_acquires. Change it later with `raftlock settings set`.",
 )
 @tls_options
 @json_option
 def bootstrap(
     nodes: str, wait_s: float, logged_ttl_s: float, audit_full: str | None, as_json: bool
 ) -> None:
-    """Make new, empty nodes one cluster. Repeating it is harmless.
+    """Form a cluster from new, empty nodes.
+
+    Start each node with `raftlock server`, then run this once, from any host that can reach their peer ports. If it
+    fails part-way, repeat it with the same nodes. To add a node to an existing cluster, use `raftlock members add`.
 
     \b
-    Example: raftlock bootstrap \\
-                 --nodes 1=10.0.0.1:7411,2=10.0.0.2:7411,3=10.0.0.3:7411
-    Exit codes: 0; 1 a node does not answer, or belongs to another cluster;
-    2 a wrong flag.
+    Example:
+      raftlock bootstrap \\
+          --nodes 1=10.0.0.1:7411,2=10.0.0.2:7411,3=10.0.0.3:7411
+
+    \b
+    Exit codes:
+      0   success
+      1   a node is unreachable or belongs to another cluster
     """
     from raftlock.server.bootstrap import BootstrapError
     from raftlock.server.bootstrap import bootstrap as make_cluster
@@ -181,7 +211,7 @@ def bootstrap(
     emit(
         as_json,
         {"cluster_id": cluster_id, "nodes": list(listed)},
-        f"cluster {cluster_id} of nodes {', '.join(map(str, listed))}",
+        f"cluster {cluster_id} has nodes {', '.join(map(str, listed))}",
     )
 
 
@@ -197,7 +227,7 @@ def parse_nodes(text: str) -> dict[int, str]:
             raise ValueError(f"{entry!r} is not ID=HOST:PORT")
         node_id, address = int(match[1]), match[2]
         if not 1 <= node_id <= NODE_ID_MAX:
-            raise ValueError(f"{entry!r}: an id is a number from 1 to {NODE_ID_MAX}")
+            raise ValueError(f"{entry!r}: a node ID must be a number from 1 to {NODE_ID_MAX}")
         try:
             split_advertised(address)
         except ValueError as error:

@@ -18,19 +18,19 @@ from raftlock.server.settings import ConfigError, check_address
     "old_dir",
     required=True,
     type=UserPath(exists=True, file_okay=False, path_type=Path),
-    help="The data directory of a node that does not run, or a copy of one. The one that was written last, if there are several.",
+    help="The data directory of a stopped node, or a copy of it. If you have several, use the one that was written last.",
 )
 @click.option(
     "--data-dir",
     required=True,
     type=UserPath(file_okay=False, path_type=Path),
-    help="The new one, empty or not there yet.",
+    help="The new data directory. It must be empty or not exist.",
 )
 @click.option(
     "--old-stopped-at",
     metavar="TIME",
     default=None,
-    help=f"No old node has run since then: {FORMS}. Left out: until now.",
+    help=f"When the last old node stopped, as an age or a timestamp: {FORMS}.  [default: now]",
 )
 @click.option(
     "--longest-ttl",
@@ -38,27 +38,28 @@ from raftlock.server.settings import ConfigError, check_address
     type=Duration("0", "24h"),
     default="24h",
     show_default=True,
-    help="No lock and no session had a longer ttl: acquires are refused until so long after the old nodes stopped.",
+    help="The longest TTL that any lock or session had. Acquires are refused for this long after the old nodes stopped.",
 )
 @click.option(
     "--accept-overlap",
     is_flag=True,
-    help="Grant at once: who held a lock may still believe in it, beside its new holder.",
+    help="Grant locks immediately. Unsafe: an old holder may still be working when its lock is granted again.",
 )
 @click.option(
     "--token-floor",
     type=Whole(0, (1 << 53) - 1),
+    metavar="TOKEN",
     default=0,
-    help="Let all tokens be above this one, too: the largest that any resource has seen.",
+    help="Also keep new fencing tokens above this value, such as the largest token that your databases have stored.",
 )
 @click.option(
-    "--peer", default=None, metavar="HOST:PORT", help="Its peer address, if it is another one now."
+    "--peer", default=None, metavar="HOST:PORT", help="The node's peer address, if it has changed."
 )
 @click.option(
     "--client",
     default=None,
     metavar="HOST:PORT",
-    help="Its client address, if it is another one now.",
+    help="The node's client address, if it has changed.",
 )
 @json_option
 def recover(
@@ -72,18 +73,31 @@ def recover(
     client: str | None,
     as_json: bool,
 ) -> None:
-    """Begin a new cluster with what one node has, when a majority is lost for good.
+    """Rebuild a cluster from one node after losing the quorum.
 
-    While a majority can come back, let it: nothing is lost then. This makes a new cluster of one node, under another id. All
-    locks and sessions have ended in it, its tokens go on above the old ones, and it grants nothing until every old lease is
-    over. Stop all old nodes first, and do not start them again.
+    This is a last resort. If a majority of the nodes can be restarted, do that instead: nothing is lost that way.
 
-    Start the node with the new directory, and add the others with empty ones: `raftlock members add`.
+    Creates the data directory of a new single-node cluster with a new cluster ID. No lock or session survives, and
+    fencing tokens continue above the old ones. The new cluster refuses acquires until every old lease must have
+    expired: 24 hours, unless --longest-ttl and --old-stopped-at safely shorten that.
 
     \b
-    Example: raftlock recover --from /var/lib/raftlock.old \\
-                 --data-dir /var/lib/raftlock --longest-ttl 30m
-    Exit codes: 0; 1 the old directory does not lead there; 2 a wrong flag.
+    Steps:
+      1. Stop all the old nodes, and make sure that none starts again.
+      2. Run this command as the user that the node runs as.
+      3. Start `raftlock server` on the new directory.
+      4. Start the other nodes with empty directories, and add them with
+         `raftlock members add`.
+
+    \b
+    Example:
+      raftlock recover --from /var/lib/raftlock.old \\
+          --data-dir /var/lib/raftlock --old-stopped-at 20m --longest-ttl 30m
+
+    \b
+    Exit codes:
+      0   success
+      1   the old directory cannot be recovered (the message says why)
     """
     # Here, so that the other commands work where only the client is installed.
     from raftlock.server import new_life
@@ -105,7 +119,7 @@ def recover(
             member = old.member
             if member is None and not (peer and client):
                 raise click.UsageError(
-                    "this node was no member any more: say where it is, --peer and --client"
+                    "this node had been removed from its cluster, so its addresses are unknown: give --peer and --client"
                 )
             now_us = time.time_ns() // 1_000
             refuse_us = (
@@ -139,12 +153,16 @@ def recover(
         "refuses_for_s": refuse_s,
     }
     if refuse_us is None:
-        grants = "it grants locks at once, also those that an old holder may still believe in"
+        grants = "it will grant locks immediately, even those that an old holder may still be using"
     elif refuse_us == 0:
-        grants = "it grants locks at once, as all old ones are over"
+        grants = "it will grant locks immediately, because all old leases have expired"
     else:
-        grants = f"it grants no lock in its first {refuse_s:.0f} s"
-    emit(as_json, values, f"node {values['node_id']} is cluster {life.cluster_id}; {grants}")
+        grants = f"it will refuse acquires for its first {refuse_s:.0f} s"
+    emit(
+        as_json,
+        values,
+        f"recovered node {values['node_id']} as the new cluster {life.cluster_id}; {grants}",
+    )
 
 
 def _stopped_us(old_stopped_at: str | None) -> int | None:
@@ -153,5 +171,5 @@ def _stopped_us(old_stopped_at: str | None) -> int | None:
         return None
     stopped = moment(old_stopped_at, "old-stopped-at")
     if stopped > datetime.now(UTC):
-        raise click.UsageError(f"--old-stopped-at: {old_stopped_at} is yet to come")
+        raise click.UsageError(f"--old-stopped-at: {old_stopped_at} is in the future")
     return round(stopped.timestamp() * 1e6)

@@ -14,23 +14,32 @@ from raftlock.cli.common import Duration, emit, json_option
     "remaining_s",
     required=True,
     type=Duration("0", "24h"),
-    help="Every lock and session of the old cluster is over within this time from now.",
+    help="The remaining wait, counted from now. Every old lock and session must have expired by then.",
 )
-@click.option("--reason", required=True, help="Why that is safe; it is kept in the audit log.")
+@click.option("--reason", required=True, help="Why this is safe; recorded in the audit log.")
 @json_option
 @endpoints_option
 def shorten_wait(
     remaining_s: float, reason: str, as_json: bool, endpoints: str, timeout: float
 ) -> None:
-    """Shorten the time for which a cluster refuses acquires after `raftlock recover`.
+    """Let a recovered cluster grant locks sooner.
 
-    The wait lets the old cluster's leases run out. The longest ttl that any lock or session had is safe, less the time since
-    the last old node stopped. So is 0, once all old clients are stopped. With less, two clients may hold one lock: the cluster
-    cannot check this. The wait never gets longer, and repeating the command is harmless.
+    After `raftlock recover`, the cluster refuses acquires until the old leases have expired. A safe value for --to
+    is the longest TTL that any lock or session had, minus the time since the last old node stopped. 0 is safe once
+    all the old clients have been stopped.
+
+    The cluster cannot verify the value. If it is too short, two clients may hold the same lock. The command never
+    lengthens the wait, and is safe to repeat.
 
     \b
-    Example: raftlock shorten-wait --to 10m --reason "no ttl is above 10m"
-    Exit codes: 0; 1 refused, with the reason; 69 no node leads.
+    Example:
+      raftlock shorten-wait --to 10m --reason "no TTL was above 10m"
+
+    \b
+    Exit codes:
+      0   success
+      1   the cluster refused the change (the message says why)
+      69  the cluster is unreachable or has no leader
     """
 
     async def main() -> float:

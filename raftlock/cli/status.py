@@ -11,7 +11,7 @@ from raftlock.cli.audit_times import shown
 from raftlock.cli.common import EXIT_UNAVAILABLE, emit, fail, json_option
 from raftlock.cli.health import warnings, why_nothing_is_granted
 from raftlock.cli.tls import tls
-from raftlock.cli.trouble import BOOTSTRAP_HINT, NO_CLUSTER, trouble_of
+from raftlock.cli.trouble import BOOTSTRAP_HINT, NO_CLUSTER, UNREACHED_HINT, trouble_of
 from raftlock.client import NodeStatus, Unavailable
 from raftlock.client.async_client import fetch_status
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX
@@ -27,13 +27,21 @@ _NUMBERS = frozenset({"node", "term", "commit", "applied"})
 @json_option
 @endpoints_option
 def status(as_json: bool, endpoints: str, timeout: float) -> None:
-    """Show each node, who leads, and why a node does not answer.
+    """Show the role and health of each node.
+
+    Queries every address in --endpoints, waiting at most 2 s, and says why a node is unreachable. `commit` is the
+    last log entry that a node knows to be committed, and `applied` is the last one that it has applied. Warnings,
+    such as "one more failure would stop the cluster", do not change the exit code.
 
     \b
-    Example: raftlock status --endpoints 10.0.0.1:7401,10.0.0.2:7401,10.0.0.3:7401
-    Exit codes: 0 locks can be granted, also if there are warnings; 69 none can:
-    no node leads or can be reached, there is no room, or the cluster is in its
-    wait after `raftlock recover`.
+    Example:
+      raftlock status --endpoints 10.0.0.1:7401,10.0.0.2:7401,10.0.0.3:7401
+
+    \b
+    Exit codes:
+      0   the cluster can grant locks
+      69  it cannot: it is unreachable, has no leader, has a full disk or lock
+          table, or is waiting after `raftlock recover`
     """
     asked = parse_endpoints(endpoints)
     timeout_s = min(timeout, TIMEOUT_S)
@@ -43,7 +51,7 @@ def status(as_json: bool, endpoints: str, timeout: float) -> None:
     text = table(rows)
     leader = next((r["id"] for r in rows if r["role"] == "leader" and r["healthy"]), None)
     if leader is None and (leader := _leader_elsewhere(answers)) is not None:
-        text += f"\nnode {leader} leads; it is not among those that answered"
+        text += f"\nnode {leader} is the leader, but is not among the nodes that responded"
     statuses = [answer for answer in answers.values() if isinstance(answer, NodeStatus)]
     found = warnings(statuses)
     text = "\n".join(
@@ -100,8 +108,8 @@ def _apart(rows: list[dict[str, Any]]) -> list[str]:
             clusters.setdefault(row["cluster_id"], []).append(row["address"])
     if len(clusters) < 2:
         return []
-    whose = "; ".join(f"{', '.join(nodes)} of {name}" for name, nodes in clusters.items())
-    text = f"these nodes are of {len(clusters)} clusters, and each grants the same locks: {whose}"
+    whose = "; ".join(f"{', '.join(nodes)} in {name}" for name, nodes in clusters.items())
+    text = f"these nodes belong to {len(clusters)} different clusters, which can each grant the same lock: {whose}"
     return [click.style(text, fg="red")]
 
 
@@ -111,7 +119,7 @@ def _audit_reach(statuses: list[NodeStatus]) -> list[str]:
     if not first_us:
         return []
     since = shown(datetime.fromtimestamp(first_us / 1e6, UTC))
-    return [f"the audit on these nodes reaches back to {since}"]
+    return [f"the audit log on these nodes goes back to {since}"]
 
 
 def _leader_elsewhere(answers: dict[str, NodeStatus | str]) -> int | None:
@@ -130,16 +138,16 @@ def _mark_rolled_back(rows: list[dict[str, Any]]) -> None:
 
 def _why_none_leads(rows: list[dict[str, Any]]) -> str:
     if any(row["id"] is not None for row in rows):
-        return "no node leads"
+        return "the cluster has no leader: a majority of the nodes must be up and able to reach each other"
     if any(row["problem"] == NO_CLUSTER for row in rows):
         return f"there is no cluster yet ({BOOTSTRAP_HINT})"
-    return "no node can be reached (--endpoints says where they are)"
+    return f"no node can be reached ({UNREACHED_HINT})"
 
 
 def _health(row: dict[str, Any], way_in: str) -> str:
     if row["healthy"] and row["full"]:
-        refuses = ", and it takes no new locks" if row["role"] == "leader" else ""
-        return click.style(f"no room ({row['full']}){refuses}", fg="yellow")
+        refuses = ", refusing new locks" if row["role"] == "leader" else ""
+        return click.style(f"out of space ({row['full']}){refuses}", fg="yellow")
     if row["healthy"] and row["refuses_ms"]:
         left_s = row["refuses_ms"] / 1_000
         return click.style(f"no new locks for another {left_s:.0f} s (restore)", fg="yellow")

@@ -10,11 +10,11 @@ KEY_HINT = (
     "check --access-key-file or RAFTLOCK_ACCESS_KEY, and that every node has the same access file"
 )
 BOOTSTRAP_HINT = (
-    "`raftlock bootstrap` makes nodes a cluster, `raftlock members add` takes one into a cluster"
+    "form a cluster with `raftlock bootstrap`, or join an existing one with `raftlock members add`"
 )
-MAJORITY_HINT = (
-    "is a majority of the nodes up, are these their addresses, and do they take new locks? `raftlock status` "
-    "says how each is"
+MAJORITY_HINT = "check --endpoints, and run `raftlock status` to see whether a majority of the nodes is up and healthy"
+UNREACHED_HINT = (
+    "check --endpoints or RAFTLOCK_ENDPOINTS, or start a local cluster with `raftlock dev`"
 )
 
 

@@ -80,7 +80,9 @@ def test_lock_that_is_not_acquired_is_75_and_says_who_holds_it(raftlock: Command
     as_json = raftlock.json("lock", "r", "--wait", "300ms", "--", "echo", "ran")
     waited = raftlock("acquire", "r", "--wait", "300ms")[2]
 
-    assert waited == f"raftlock: 'r' is held by 'alice' (token {token}); waited 0.3 s for it\n"
+    assert (
+        waited == f"raftlock: 'r' is held by 'alice' (token {token}); gave up after waiting 0.3 s\n"
+    )
     assert (code, out, err) == (75, "", f"raftlock: 'r' is held by 'alice' (token {token})\n")
     assert as_json[0] == 75
     assert {k: v for k, v in as_json[1].items() if k != "error"} == {
@@ -159,7 +161,7 @@ def test_a_lock_that_is_taken_away_ends_the_command(raftlock: CommandLine) -> No
     _, err = process.communicate(timeout=60)
 
     assert (forced[0], process.returncode) == (0, 70)
-    assert "the lock 'r' was lost, or about to be: the command was ended" in err
+    assert "the lock 'r' was lost or about to expire: the command was terminated" in err
 
 
 def test_the_life_of_a_token(raftlock: CommandLine) -> None:
@@ -198,7 +200,10 @@ def test_force_release_waits_for_the_lease_or_does_not(raftlock: CommandLine) ->
     now = raftlock("force-release", "r", "--token", str(token), "--reason", "test", "--now")
     again = raftlock("force-release", "r", "--reason", "test")
 
-    assert (later[0], later[1]) == (0, f"r ends when the lease of token {token} has run out\n")
+    assert (later[0], later[1]) == (
+        0,
+        f"r (token {token}) can no longer be renewed; it is freed when its lease expires\n",
+    )
     assert state == "ending"
     assert (now[0], raftlock("get", "r")[0], again[0]) == (0, 3, 3)
 
@@ -214,7 +219,7 @@ def test_a_setting_holds_on_all_nodes_and_is_on_record(cluster: Cluster) -> None
     wrong = first("settings", "set", "sessions_max", "many", "--reason", "why not")
     records = first("audit", "query", "--operation", "change_setting")[1]
 
-    assert said[:2] == (0, "sessions_max is 999999; it was 1000000\n")
+    assert said[:2] == (0, "sessions_max is now 999999 (was 1000000)\n")
     assert after == {**before, "sessions_max": 999_999}
     assert (wrong[0], wrong[2]) == (
         2,
@@ -250,7 +255,7 @@ def test_a_token_that_cannot_be_written_is_given_back(raftlock: CommandLine) -> 
 
     assert (done.returncode, done.stderr) == (
         1,
-        "raftlock: 'r' was acquired, and its token cannot be written: No space left on device; it was released again\n",
+        "raftlock: 'r' was acquired, but its token could not be written: No space left on device; it was released again\n",
     )
     assert (after[0], after[2]) == (3, "raftlock: 'r' is not held\n")
 

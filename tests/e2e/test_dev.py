@@ -112,7 +112,7 @@ def test_a_node_that_cannot_start_ends_it_with_the_reason(tmp_path: Path) -> Non
         out, err = process.communicate(timeout=120)
 
     assert (process.returncode, out) == (1, "")
-    assert err.startswith("raftlock: node 1 ended with exit code 1: data_dir ")
+    assert err.startswith("raftlock: node 1 failed to start (exit code 1): data_dir ")
 
 
 def test_a_port_in_use_ends_it_before_anything_is_made(tmp_path: Path) -> None:

@@ -35,7 +35,7 @@ def test_a_leaking_client_is_refused_and_holders_go_on(cluster: Cluster) -> None
         after = raftlock("acquire", "new", "--ttl", "1m")
 
     assert auto == default_limit(memory_limit())
-    assert said[:2] == (0, "table_size_max is 1048576; it was auto\n")
+    assert said[:2] == (0, "table_size_max is now 1048576 (was auto)\n")
     assert (newcomer[0], "table_size" in newcomer[2]) == (1, True), newcomer
     assert (renewed, forced[0], after[0]) == (True, 0, 0), forced
 

@@ -83,9 +83,9 @@ async def test_a_cluster_begins_anew_with_the_disk_that_is_left(cluster: Cluster
 @pytest.mark.parametrize(
     ("arguments", "problem"),
     [
-        (("--old-stopped-at", "2999-01-01"), "is yet to come"),
+        (("--old-stopped-at", "2999-01-01"), "is in the future"),
         (("--peer", "here"), "--peer: 'here' is not host:port"),
-        (("--longest-ttl", "25h"), "25h is over the limit: use 0 to 24h"),
+        (("--longest-ttl", "25h"), "25h is too long: use 0 to 24h"),
     ],
 )
 def test_a_wrong_flag_is_named(tmp_path: Path, arguments: tuple[str, ...], problem: str) -> None:

@@ -82,5 +82,5 @@ def test_a_load_that_is_refused_to_its_end_says_why(
 
     assert (result.exit_code, result.stderr.rpartition(" s: ")[2]) == (
         1,
-        "no acquire is taken: OVERLOADED (audit)\n",
+        "the cluster is refusing acquires: OVERLOADED (audit)\n",
     )

@@ -70,13 +70,13 @@ def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [
-        (("lock", "x", "--ttl", "50ms", "--", "true"), "'--ttl': 50ms is under the minimum: use 100ms to 24h"),
+        (("lock", "x", "--ttl", "50ms", "--", "true"), "'--ttl': 50ms is too short: use 100ms to 24h"),
         (("lock", "x", "--tll", "1s", "--", "true"), "No such option '--tll'. (Did you mean one of: '--tls-ca', '--ttl'?)"),
-        (("lock", "x", "sh", "-c", "true"), "COMMAND and its flags go behind a --"),
+        (("lock", "x", "sh", "-c", "true"), "put -- before COMMAND"),
         (("lock", "x"), "Missing argument 'COMMAND...'"),
         (("acquire", "x", "--ttl", "soon"), "'soon' is not a duration: use 500ms, 10s, 2m or 1h"),
-        (("acquire", "x", "--wait", "25h"), "'--wait': 25h is over the limit: use 0 to 24h"),
-        (("acquire", "x", "--ttl", "7d"), "'--ttl': 7d is over the limit: use 100ms to 24h"),
+        (("acquire", "x", "--wait", "25h"), "'--wait': 25h is too long: use 0 to 24h"),
+        (("acquire", "x", "--ttl", "7d"), "'--ttl': 7d is too long: use 100ms to 24h"),
         (("acquire", "x", "--ttl", "1M"), "'1M' is not a duration"),
         (("acquire", "x", "--ttl", "1h30"), "'1h30' is not a duration"),
         (("acquire", "x", "--ttl", "1.2.3s"), "'1.2.3s' is not a duration"),
@@ -85,8 +85,8 @@ def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
         (("acquire", ""), "resource: 0 bytes of UTF-8 are not within 1 to 512"),
         (("acquire", "x", "--owner", "o" * 257), "owner"),
         (("release", "x"), "Missing option '--token'"),
-        (("release", "x", "--token", "0"), "'0' is not a token: a whole number from 1 to 9007199254740991"),
-        (("renew", "x", "--token", "t"), "'t' is not a token: a whole number from 1 to 9007199254740991, as acquire printed it"),
+        (("release", "x", "--token", "0"), "'0' is not a token: use the number that `raftlock acquire` printed (1 to 9007199254740991)"),
+        (("renew", "x", "--token", "t"), "'t' is not a token: use the number that `raftlock acquire` printed (1 to 9007199254740991)"),
         (("check", "x", "--token", "-1"), "'-1' is not a token"),
         (("check", "x", "--token", "1" * 5_000), "1' is not a token"),
         (("acquire", "\udcff"), r"resource: '\udcff' is not UTF-8"),
@@ -100,13 +100,13 @@ def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
         (("audit", "query", "--operation", "expire_lock"), "'expire_lock' is not one of 'acquire'"),
         (("audit", "tail", "--operation", "aquire"), "'--operation': 'aquire' is not one of 'acquire', 'add_member'"),
         (("audit", "tail", "--operation", "expire_lock"), "--operation expire_lock: its records need --data and --all"),
-        (("get", "x", "--timeout", "1h"), "1h is over the limit: use 100ms to 10m"),
-        (("list", "--session", "abc"), "'abc' is not a whole number from 1 on"),
+        (("get", "x", "--timeout", "1h"), "1h is too long: use 100ms to 10m"),
+        (("list", "--session", "abc"), "'abc' is not a whole number of at least 1"),
         (("force-release", "x", "--reason", ""), "reason: 1 to 1024 bytes"),
         (("force-release", "x"), "Missing option '--reason'"),
         (("force-release", "--reason", "r"), "give either NAME, or --owner"),
         (("force-release", "x", "--owner", "o", "--reason", "r"), "give either NAME, or --owner"),
-        (("force-release", "--owner", "o", "--token", "1", "--reason", "r"), "--token goes with NAME"),
+        (("force-release", "--owner", "o", "--token", "1", "--reason", "r"), "--token can be used only with NAME"),
         (("force-release", "--prefix", "", "--reason", "r"), "'--prefix': it is empty"),
         (("force-release", "--prefix", "p", "--owner", "", "--reason", "r"), "'--owner': it is empty"),
         (("lock", "job\r", "--", "true"), r"'job\r' ends with a carriage return"),
@@ -114,13 +114,13 @@ def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
         (("members", "add", "127.0.0.1:1", "--client", "http://a:1", "--reason", "r"), "'--client': 'http://a:1' is not host:port"),
         (("bench", "--connections", "0"), "'0' is not a whole number from 1 to 1000"),
         (("bench", "--connections", "1000", "--depth", "4096"), "4096000 is more than 32768"),
-        (("bench", "--seconds", "2m"), "2m is over the limit: use 100ms to 1m"),
+        (("bench", "--seconds", "2m"), "2m is too long: use 100ms to 1m"),
         (("bootstrap",), "Missing option '--nodes'"),
         (("dev", "--nodes", "9"), "'9' is not a whole number from 1 to 7"),
         (("completion", "tcsh"), "'tcsh' is not one of 'bash', 'zsh', 'fish'"),
         (("server", "--node-id", "abc"), "'--node-id': 'abc' is not a whole number from 1 to 65535"),
         (("locks",), "No such command 'locks'. Did you mean 'lock'"),
-        (("audit", "bogus"), "No such command 'bogus'. There are diff, estimate"),
+        (("audit", "bogus"), "No such command 'bogus'. Available commands: diff, estimate"),
     ],
     ids=lambda value: " ".join(value)[:40] if isinstance(value, tuple) else "",
 )  # fmt: skip
@@ -325,7 +325,7 @@ def test_metadata_has_each_key_once(nobody: str) -> None:
     given = ("--metadata", "a=1", "--metadata", "a=2")
     result = raftlock("acquire", "x", "--endpoints", nobody, "--timeout", "100ms", *given)
 
-    assert (result.exit_code, "'a' is there twice" in result.stderr) == (2, True)
+    assert (result.exit_code, "'a' is given twice" in result.stderr) == (2, True)
 
 
 @pytest.mark.parametrize("name", ["", "x" * 257, "\udcff"])

@@ -79,7 +79,7 @@ def test_a_dry_run_lists_the_locks_and_ends_none(table: Table) -> None:
     lines = result.stdout.splitlines()
 
     assert (len(lines), lines[0]) == (LOCKS, "leak:\\x1b[2J\\n\tleak\t1")
-    assert result.stderr == f"raftlock: dry run: {LOCKS} locks would be ended\n"
+    assert result.stderr == f"raftlock: dry run: {LOCKS} locks would be released\n"
     assert table.seen(Op.FORCE_RELEASE) == []
 
 
@@ -96,4 +96,6 @@ def test_an_error_stops_the_run_and_says_how_far_it_came(table: Table) -> None:
     result = table.force_release("--prefix", "leak:", "--now", "--reason", "r")
 
     assert (result.exit_code, f"leak:{LOCKS - 1}" in table.held) == (1, True)
-    assert "FORBIDDEN: not yours\nraftlock: stopped after ending at least " in result.stderr
+    assert (
+        "FORBIDDEN: not yours\nraftlock: stopped after force-releasing at least " in result.stderr
+    )

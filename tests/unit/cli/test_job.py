@@ -120,7 +120,7 @@ def test_a_lost_lock_kills_every_descendant(start: Start, node: FakeNode) -> Non
 
     assert (code, err.splitlines()[-1]) == (
         70,
-        "raftlock: the lock 'job' was lost, or about to be: the command was ended",
+        "raftlock: the lock 'job' was lost or about to expire: the command was terminated",
     )
 
 
@@ -235,7 +235,7 @@ def test_what_outlasts_the_grace_is_ended_and_named(start: Start) -> None:
     assert end(process) == (
         3,
         "",
-        f"raftlock: ended what still ran 0.8 s after the command: sleep (pid {pid})\n",
+        f"raftlock: terminated processes that were still running 0.8 s after the command exited: sleep (pid {pid})\n",
     )
 
 

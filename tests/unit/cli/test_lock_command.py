@@ -96,7 +96,10 @@ def test_a_release_without_an_answer_is_told(capsys: pytest.CaptureFixture[str])
 
     asyncio.run(_release(cast("Lock", Unanswered())))
 
-    assert capsys.readouterr().err == "raftlock: 'job' is left to its ttl: not answered in time\n"
+    assert (
+        capsys.readouterr().err
+        == "raftlock: could not release 'job', so it will expire after its TTL: not answered in time\n"
+    )
 
 
 def test_a_command_that_obeys_when_its_lock_ends_did_not_succeed(node: FakeNode) -> None:
@@ -163,7 +166,7 @@ def test_a_token_for_a_closed_stdout_is_given_back(node: FakeNode) -> None:
     )
 
     assert (done.returncode, len(node.seen(Op.RELEASE))) == (1, 1)
-    assert "its token cannot be written: stdout is closed; it was released again" in done.stderr
+    assert "its token could not be written: stdout is closed; it was released again" in done.stderr
 
 
 def test_a_lock_that_is_being_ended_is_not_called_free(node: FakeNode) -> None:
@@ -174,14 +177,14 @@ def test_a_lock_that_is_being_ended_is_not_called_free(node: FakeNode) -> None:
 
     assert (result.exit_code, result.stderr) == (
         3,
-        "raftlock: 'job' cannot be renewed: an administrator lets it run out\n",
+        "raftlock: 'job' cannot be renewed: it was force-released, and is freed when its lease expires\n",
     )
 
 
 @pytest.mark.parametrize(
     ("answer", "code", "says"),
     [
-        ((Status.OVERLOADED, False, 5_400_000, "restore"), 69, "wait after `raftlock recover`, and grants no lock for another 1:30:00"),
+        ((Status.OVERLOADED, False, 5_400_000, "restore"), 69, "expire after `raftlock recover`, and grants no locks for another 1:30:00"),
         ((Status.OVERLOADED, False, 10, "disk"), 69, "disk is full"),
         ((Status.OVERLOADED, False, 10, "audit"), 69, "audit log is full"),
         ((Status.OVERLOADED, False, 10, "queue"), 69, "overloaded"),

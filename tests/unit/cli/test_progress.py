@@ -97,7 +97,7 @@ def test_a_cluster_that_is_slow_to_answer_is_waited_for_in_the_open(
 
     shown, _, said = terminal.getvalue().rpartition("\r\x1b[K")
     assert ended.value.code == 69
-    assert "asking the nodes (0 of 0.5 s)" in shown
+    assert "waiting for the cluster (0 of 0.5 s)" in shown
     assert said.startswith("raftlock: ")
 
 
@@ -111,7 +111,7 @@ def test_a_healthcheck_shows_that_it_waits(monkeypatch: pytest.MonkeyPatch) -> N
 
     shown, _, said = terminal.getvalue().rpartition("\r\x1b[K")
     assert ended.value.code == 1
-    assert f"asking the node at {endpoint} (0 of 0.3 s)" in shown
+    assert f"waiting for the node at {endpoint} (0 of 0.3 s)" in shown
     assert said == f"raftlock: {endpoint}: it did not answer within 0.3 s\n"
 
 

@@ -99,7 +99,7 @@ def test_without_a_cluster_bootstrap_is_named(arguments: tuple[str, ...]) -> Non
 
     assert result.exit_code == 69
     assert "no cluster yet" in result.stderr
-    assert "`raftlock bootstrap` makes nodes a cluster" in result.stderr
+    assert "form a cluster with `raftlock bootstrap`" in result.stderr
     assert "majority" not in result.stderr
 
 
@@ -108,7 +108,7 @@ def test_who_gets_no_answer_is_sent_to_the_status(nobody: str) -> None:
     result = raftlock("acquire", "x", "--endpoints", nobody, "--timeout", "100ms")
 
     assert result.exit_code == 69
-    assert "`raftlock status` says how each is" in result.stderr
+    assert "run `raftlock status` to see" in result.stderr
 
 
 def test_healthcheck_says_the_address_once() -> None:
@@ -118,7 +118,9 @@ def test_healthcheck_says_the_address_once() -> None:
 
     assert result.exit_code == 1
     assert result.stderr.count(address) == 1
-    assert result.stderr.startswith(f"raftlock: {address}: {NO_CLUSTER} (`raftlock bootstrap`")
+    assert result.stderr.startswith(
+        f"raftlock: {address}: {NO_CLUSTER} (form a cluster with `raftlock bootstrap`"
+    )
 
 
 def test_columns_are_apart_however_long_an_address_is() -> None:
@@ -130,8 +132,8 @@ def test_columns_are_apart_however_long_an_address_is() -> None:
     full = unstyle(
         table([{**row, "full": "disk"}, {**row, "role": "leader", "full": "audit"}])
     ).splitlines()
-    assert full[1].endswith("  no room (disk)")
-    assert full[2].endswith("  no room (audit), and it takes no new locks")
+    assert full[1].endswith("  out of space (disk)")
+    assert full[2].endswith("  out of space (audit), refusing new locks")
     restored = unstyle(table([{**row, "refuses_ms": 5_400_000}])).splitlines()
     assert restored[1].endswith("  no new locks for another 5400 s (restore)")
     assert len({line.index("follower") for line in lines[1:]} | {lines[0].index("role")}) == 1
@@ -164,7 +166,8 @@ def test_a_removed_node_has_the_address_that_was_asked(monkeypatch: pytest.Monke
 
 
 @pytest.mark.parametrize(
-    ("healthy", "code", "says"), [(True, 0, "node 3 leads"), (False, 69, "no node leads")]
+    ("healthy", "code", "says"),
+    [(True, 0, "node 3 is the leader"), (False, 69, "the cluster has no leader")],
 )
 def test_a_follower_names_a_leader_that_was_not_asked(
     monkeypatch: pytest.MonkeyPatch, healthy: bool, code: int, says: str
@@ -195,7 +198,7 @@ def test_nodes_of_two_clusters_are_told_apart() -> None:
 
     assert len(table([row, row, silent]).splitlines()) == 4
     assert unstyle(table([row, other, silent])).splitlines()[4] == (
-        "these nodes are of 2 clusters, and each grants the same locks: a:1 of old; b:1 of new"
+        "these nodes belong to 2 different clusters, which can each grant the same lock: a:1 in old; b:1 in new"
     )
 
 
@@ -255,13 +258,17 @@ def status_of(monkeypatch: pytest.MonkeyPatch, *changes: dict) -> Result:
 @pytest.mark.parametrize(
     ("nodes", "code", "says"),
     [
-        ([{"full": "disk"}], 69, "no lock is granted: the leader's disk is full"),
-        ([{"full": "audit"}], 69, "no lock is granted: audit records"),
+        ([{"full": "disk"}], 69, "no locks can be granted: the leader's disk is full"),
+        (
+            [{"full": "audit"}],
+            69,
+            "no locks can be granted: the leader's disk is full of audit segments",
+        ),
         ([{"table_size": 100, "table_size_max": 100}], 69, "the lock table is full"),
         ([{"table_size": 85, "table_size_max": 100}], 0, "warning: the lock table is at 85%"),
-        ([{"refuses_ms": 90_000}], 69, "no lock is granted for another 90 s"),
+        ([{"refuses_ms": 90_000}], 69, "no locks can be granted for another 90 s"),
         ([{"role": "follower", "refuses_ms": 90_000}], 69, "raftlock shorten-wait"),
-        ([{}, {"role": "follower", "full": "disk"}], 0, "no room (disk)"),
+        ([{}, {"role": "follower", "full": "disk"}], 0, "out of space (disk)"),
     ],
 )
 def test_the_exit_code_says_whether_locks_can_be_granted(
