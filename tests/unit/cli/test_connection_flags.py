@@ -95,9 +95,9 @@ def test_a_key_is_read_as_editors_save_it(
 @pytest.mark.parametrize(
     ("content", "says"),
     [
-        (KEY.encode("utf-16"), "save it as UTF-8"),
-        (b"\n", "no access key"),
-        (f"{KEY}\n{KEY}".encode(), "no access key"),
+        (KEY.encode("utf-16"), "save the file as UTF-8"),
+        (b"\n", "not a valid API key"),
+        (f"{KEY}\n{KEY}".encode(), "not a valid API key"),
     ],
 )
 def test_a_file_without_a_key_is_named_and_not_quoted(
