@@ -44,7 +44,7 @@ $(SHIP_STAMP): $(RUN_STAMP)
 	@$(PIP) --no-build-isolation --editable '.[audit]'
 	@touch $@
 
-# The compiled build has a venv of its own: nothing else here ever sees it (docs/compiled.md).
+# The compiled build has a venv of its own: nothing else here ever sees it (docs/operations.md#the-compiled-build).
 COMPILED := .venv-compiled
 COMPILED_STAMP := $(COMPILED)/.set-up
 COMPILED_PIP = $(COMPILED)/bin/python -m pip install --quiet --disable-pip-version-check --constraint requirements.lock
@@ -113,9 +113,7 @@ docs: $(STAMP) ## Build the documentation as a site, into .site/
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --quiet --strict --config-file docs/site/mkdocs.yml
 	@echo "built; read it with: python3 -m http.server --bind 127.0.0.1 --directory .site 8000"
 
-# Where neither Docker nor podman works, a folder beside the repository may know how to make an engine.
-FALLBACK_ENGINE := $(wildcard ../shared/container)
-DEPLOY = $(PYTHON) -m deploy.$(1) $(if $(FALLBACK_ENGINE),--fallback $(FALLBACK_ENGINE))
+DEPLOY = $(PYTHON) -m deploy.$(1)
 
 image: ## Build the container image (CONTAINER_ENGINE=docker|podman|..., IMAGE_EXTRAS=server,audit, IMAGE_BUILD=compiled)
 	@exec $(call DEPLOY,image)

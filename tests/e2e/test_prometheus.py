@@ -1,4 +1,4 @@
-"""A real Prometheus, configured as docs/metrics.md says, scrapes the nodes, draws the dashboard and sees a node go."""
+"""A real Prometheus, configured as docs/monitoring.md says, scrapes the nodes, draws the dashboard and sees a node go."""
 
 import re
 import shutil
@@ -24,7 +24,7 @@ PATIENCE_S = 60.0
 def as_documented(cluster: Cluster) -> dict[str, Any]:
     """Return the configuration that the document shows, with this cluster's nodes, scraped each second."""
     shown = re.search(
-        r"```yaml\n(scrape_configs:.*?)```", (ROOT / "docs/metrics.md").read_text(), re.S
+        r"```yaml\n(scrape_configs:.*?)```", (ROOT / "docs/monitoring.md").read_text(), re.S
     )
     assert shown is not None
     configuration: dict[str, Any] = yaml.safe_load(shown[1])

@@ -17,10 +17,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No node serves.
-              description: >-
-                No acquire is granted and no renewal is answered. Held locks stay with their holders until their clients'
-                deadlines. A majority of nodes must run and reach each other's peer ports.
+              summary: "The cluster has no leader."
+              description: "No lock is granted or renewed. Holders keep their locks until their leases run out. A majority of the nodes must be running and able to reach each other's peer ports."
       - {eval_time: 60s, alertname: RaftlockNoLeader}
       - {eval_time: 60s, alertname: RaftlockTwoLeaders}
 
@@ -42,10 +40,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No node serves.
-              description: >-
-                No acquire is granted and no renewal is answered. Held locks stay with their holders until their clients'
-                deadlines. A majority of nodes must run and reach each other's peer ports.
+              summary: "The cluster has no leader."
+              description: "No lock is granted or renewed. Holders keep their locks until their leases run out. A majority of the nodes must be running and able to reach each other's peer ports."
 
   - name: a first 500 and a second one an hour later; a route's counter is there from its first answer on
     interval: 1m
@@ -61,8 +57,8 @@ tests:
         exp_alerts: &bug
           - exp_labels: {severity: warning, instance: a, route: /r}
             exp_annotations:
-              summary: A bug answered /r on a with 500.
-              description: The log has http_failed with the traceback and the request's id.
+              summary: "a answered /r with status 500."
+              description: "This is a bug. http_failed in the log has the traceback and the request ID."
       - {eval_time: 40m, alertname: RaftlockHttpBug}
       - {eval_time: 80m, alertname: RaftlockHttpBug, exp_alerts: *bug}
       - {eval_time: 110m, alertname: RaftlockHttpBug}
@@ -80,8 +76,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftlock, instance: a, field: tls_cert}
             exp_annotations:
-              summary: "A certificate in tls_cert of a ends in 13d 0h 0m 0s."
-              description: After that no new connection can be made, not even between nodes. Replace the file; no restart is needed.
+              summary: "A certificate in tls_cert of a expires in 13d 0h 0m 0s."
+              description: "New connections will then fail, including those between nodes. Replace the file; no restart is needed."
 
   - name: a full disk
     interval: 10s
@@ -95,9 +91,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftlock, instance: a}
             exp_annotations:
-              summary: a has no room for the next part of the log.
-              description: >-
-                New acquires are refused where it leads, and it hands over. Renewals and releases go on for one segment.
+              summary: "a has no space for the next WAL segment."
+              description: "A leader refuses new acquires and transfers leadership. Renewals and releases continue for one more segment."
       - {eval_time: 20s, alertname: RaftlockDiskFull}
 
   - name: strangers on the peer port, and a member that is only not there yet
@@ -114,8 +109,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, reason: bad_frame}
             exp_annotations:
-              summary: "Strangers call the peer port of a: bad_frame."
-              description: Without TLS the port is not authenticated. It belongs in a network of its own.
+              summary: "Unknown hosts connect to the peer port of a: bad_frame."
+              description: "Keep the peer port on a private network. Without TLS it is not authenticated."
 
   - name: a slow disk
     interval: 30s
@@ -136,9 +131,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: Syncs of a take more than 100 ms.
-              description: >-
-                Every acquire waits for a majority's disks. One that outlasts an election timeout costs the leadership.
+              summary: "The p99 fsync time of a exceeds 100 ms."
+              description: "Every acquire waits for fsync on a majority. A leader whose write outlasts the election timeout transfers leadership."
 
   - name: a file that fails to reload
     interval: 30s
@@ -154,7 +148,7 @@ tests:
           - exp_labels: {severity: warning, job: raftlock, instance: a, files: access}
             exp_annotations:
               summary: "a cannot reload its access files."
-              description: The previous ones stay in force, revoked keys included. access_unreadable or tls_unreadable in its log says why.
+              description: "The previous files stay in force, revoked keys included. access_unreadable or tls_unreadable in its log says why."
 
   - name: a member on an older copy, and the wait after a recovery
     interval: 1m
@@ -170,15 +164,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftlock, instance: a, peer: "2"}
             exp_annotations:
-              summary: Node 2 has lost log entries that it had acknowledged.
-              description: It was started on an older copy of its data directory. Remove it, and add it again with an empty one.
+              summary: "Node 2 has lost log entries that it had acknowledged."
+              description: "It was started on an older copy of its data directory. Remove it, and add it again with an empty one."
       - eval_time: 1m
         alertname: RaftlockRecoveryWait
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: The recovered cluster grants no lock for another 1m 0s.
-              description: It waits for the old cluster's leases to end. If you know that they end sooner, use raftlock shorten-wait.
+              summary: "The recovered cluster grants no lock for another 1m 0s."
+              description: "It waits for the old cluster's leases to expire. If you know that they expire sooner, use raftlock shorten-wait."
       - {eval_time: 2m, alertname: RaftlockRecoveryWait}
 
   - name: a table that fills up, and one without a limit
@@ -196,12 +190,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: The lock table is at 90% of its limit.
-              description: Look for leaked locks with raftlock list, and end them with raftlock force-release --owner, or add memory.
+              summary: "The lock table is at 90% of its limit."
+              description: "Find leaked locks with raftlock list and end them with raftlock force-release --owner, or add memory."
       - eval_time: 22m
         alertname: RaftlockTableFull
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "The lock table is full: new sessions and acquires are refused."
-              description: Look for leaked locks with raftlock list, and end them with raftlock force-release --owner, or add memory.
+              description: "Find leaked locks with raftlock list and end them with raftlock force-release --owner, or add memory."

@@ -11,38 +11,11 @@ from raftlock.telemetry.exposition import Exposition
 from raftlock.telemetry.histogram import DURATION_US, Histogram
 from raftlock.telemetry.metrics import (
     BY_NAME,
-    CLIENT_REASONS,
-    HTTP_REASONS,
     METRICS,
-    PEER_REASONS,
     Kind,
 )
 
-DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "metrics.md"
-
-
-def test_the_document_is_the_table() -> None:
-    """docs/metrics.md lists every metric with its kind, labels and meaning, and no other."""
-    rows = re.findall(
-        r"^\| `(raftlock_\w+)` \| (\w+) \| (.*?) \| (.*?) \|$", DOCUMENT.read_text(), re.M
-    )
-
-    assert sorted(rows) == sorted(
-        (m.name, m.kind.value, ", ".join(f"`{label}`" for label in m.labels), m.help)
-        for m in METRICS
-    )
-
-
-def test_the_document_has_every_reason() -> None:
-    """The reasons of refused connections and their meanings are the code's, in its order."""
-    rows = re.findall(
-        r"^\| `raftlock_(\w+)_connections_refused_total` \| `(\w+)` \| (.*) \|$",
-        DOCUMENT.read_text(),
-        re.M,
-    )
-    tables = (("client", CLIENT_REASONS), ("peer", PEER_REASONS), ("http", HTTP_REASONS))
-
-    assert rows == [(whose, *reason) for whose, table in tables for reason in table.items()]
+DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "monitoring.md"
 
 
 def test_the_examples_of_the_document_name_metrics_that_are_there() -> None:

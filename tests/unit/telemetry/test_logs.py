@@ -120,7 +120,7 @@ def test_an_exception_stays_on_its_events_line() -> None:
 
 
 def test_every_event_is_documented() -> None:
-    """The events that the code logs are those of the table, and docs/logs.md is the table."""
+    """The events that the code logs are those of the table, from which the manual is generated."""
     root = Path(__file__).resolve().parents[3]
     sources = "".join(path.read_text() for path in (root / "raftlock").rglob("*.py"))
     calls = re.findall(
@@ -128,10 +128,8 @@ def test_every_event_is_documented() -> None:
         sources,
     )
     used = {name for names in calls for name in names if name}
-    document = (root / "docs" / "logs.md").read_text()
 
     assert used == set(logs.EVENTS)
-    assert re.findall(r"^\| `(\w+)` \| (.*) \|$", document, re.M) == list(logs.EVENTS.items())
 
 
 @pytest.mark.parametrize("text", ["a\x1b[2J", "a\rb", "a\x9bb", "a\u202eb"])
