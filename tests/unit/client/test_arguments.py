@@ -101,7 +101,10 @@ def test_a_wrong_value_is_a_value_error(client: Client, node: FakeNode, problem:
 def test_half_a_surrogate_pair_is_the_callers_alone(
     node: FakeNode, ask: Callable[[Client, str], object]
 ) -> None:
-    """json.loads makes such texts, and no frame can hold one: it is refused, and what others ask is sent."""
+    """A string with a lone surrogate, which json.loads can produce, fails only the call that passed it.
+
+    It cannot be encoded. Failing when the frame is built would stop the whole client and lose all its locks.
+    """
     with Client([node.endpoint], request_timeout=60) as client:
         with pytest.raises(ValueError, match=re.escape(r"'\ud83d' is not UTF-8")):
             ask(client, "\ud83d")

@@ -29,7 +29,10 @@ def no_more_answers(node: FakeNode, client: AsyncClient) -> None:
 
 
 async def test_a_cancellation_goes_through_a_release_without_an_answer(node: FakeNode) -> None:
-    """A task that is cancelled in its block ends as cancelled, though nobody answers the release."""
+    """A task cancelled inside its `with` block ends as cancelled, even if no node answers the release.
+
+    If the failed release swallowed the cancellation, the worker would keep running.
+    """
 
     async def body() -> None:
         async with client.lock("r", ttl=30):

@@ -121,7 +121,7 @@ async def test_an_acquire_that_lost_its_place_asks_for_another(
 )
 @pytest.mark.usefixtures("loop_time")
 def test_a_cluster_that_takes_no_acquire_is_no_holder(answer: tuple[Any, ...]) -> None:
-    """None would say that somebody has the lock: a job that runs on one of many hosts would run on none."""
+    """A refusal raises. None would mean that someone holds the lock, so a job meant for one of many hosts would run on none."""
     far = FarNode(way_s=0.001)
     far.refuses = answer
 

@@ -118,7 +118,7 @@ async def test_a_body_may_close_its_own_client(node: FakeNode) -> None:
 
 
 async def test_closing_waits_for_the_next_connection(node: FakeNode) -> None:
-    """The connection is away at that moment: the locks are released over the next one, and not left to run out."""
+    """`close()` during a failover releases the locks over the next connection, instead of leaving them until their TTL."""
     client = AsyncClient([node.endpoint])
     client.start()
     assert await client.acquire("r", ttl=3_600) is not None

@@ -14,7 +14,10 @@ from raftlock_wire.codec import unpack
     larger=st.integers(0, 900_000),
 )
 def test_each_frame_is_within_the_limits(size: int, count: int, larger: int) -> None:
-    """Nothing is lost or out of order; what fits into one frame is one."""
+    """Requests are split into frames that a node accepts, in order and without loss; what fits into one frame stays in one.
+
+    Otherwise a thousand simultaneous acquires with long names make one oversized frame, and all of them fail.
+    """
     messages = [(1, number, b"x" * size) for number in range(min(count, 8_000_000 // (size + 8)))]
     messages[-1] = (1, len(messages) - 1, b"x" * larger)
 

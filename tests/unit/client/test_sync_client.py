@@ -413,7 +413,10 @@ def test_a_fork_amid_calls_of_other_threads_does_not_block_the_child(
 
 
 def test_a_leader_that_was_stopped_is_left_for_another_node(node: FakeNode) -> None:
-    """It takes connections and answers none: it is asked how it is, left, and not called again first."""
+    """A frozen leader accepts connections but never answers. The client probes it, leaves it, and tries another node first.
+
+    Otherwise the client waits seconds longer than the election takes.
+    """
     follower = FakeNode()
     follower.leader = node
     try:
