@@ -21,6 +21,11 @@ NODE_MAJOR_MIN = 26
 INSTALL_S_MAX = 120
 FILE_MS_MAX = 120_000
 RUN_S_MAX = 200
+DOCUMENTS = [
+    str(page.relative_to(ROOT))
+    for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
+    if "\n```js\n" in page.read_text()
+]
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("javascript")]
 
@@ -43,7 +48,7 @@ def installed(tmp_path: Path) -> Path:
     copy = tmp_path / "javascript"
     shutil.copytree(CLIENT, copy, ignore=shutil.ignore_patterns("node_modules"))
     done = subprocess.run(
-        ["npm", "ci", "--no-audit", "--no-fund", "--prefer-offline"],
+        ["npm", "ci", "--omit=dev", "--no-audit", "--no-fund", "--prefer-offline"],
         cwd=copy, capture_output=True, text=True, timeout=INSTALL_S_MAX, check=False,
     )  # fmt: skip
     if done.returncode != 0 and "network" in done.stderr.lower():
@@ -89,7 +94,7 @@ def test_the_javascript_client_works_on_real_nodes(installed: Path, cluster: Clu
     assert counts == {"fail": "0", "skipped": "0"}
 
 
-@pytest.mark.parametrize("document", ["README.md", "docs/first-hour.md", "docs/clients/README.md"])
+@pytest.mark.parametrize("document", DOCUMENTS)
 def test_what_the_documents_show_runs(document: str, installed: Path, cluster: Cluster) -> None:
     """Each `js` block of a document takes its lock on a real cluster, and gives it back."""
     blocks = re.findall(r"^```js\n(.*?)^```$", (ROOT / document).read_text(), re.S | re.M)

@@ -49,6 +49,7 @@ export class Acquire {
     const { slot, n } = session.take(this, cluster.current?.slotsMax ?? Number.POSITIVE_INFINITY);
     this.slot = slot;
     this.n = n;
+    /** @type {PromiseWithResolvers<void>} */
     const { promise, resolve } = Promise.withResolvers();
     /** Settled when nothing of it can take effect any more. @type {Promise<void>} */
     this.ended = promise;
@@ -100,13 +101,13 @@ export class Acquire {
       throw outcome.refused;
     }
     if ("cancel" in outcome) return this.#withdraw(outcome.cancel, patience);
-    return this.#withdraw(this.placeLost("the session ended"), patience, true);
+    return this.#withdraw(this.placeLost("the session expired"), patience, true);
   }
 
   /** Why a grant must not become a lock. @returns {Error | undefined} */
   #objection() {
     const late = this.session.over || this.clock.now() >= this.session.alive;
-    if (late) return this.placeLost("the session ended");
+    if (late) return this.placeLost("the session expired");
     return this.stopReason;
   }
 
@@ -166,7 +167,7 @@ export class Acquire {
   #unanswered(last) {
     const refused = last !== undefined && REFUSALS.has(last.status);
     const nothingLeft = this.attempts === 0 || (this.attempts === 1 && refused);
-    const why = last?.why ?? last?.reason ?? last?.problem ?? (this.cluster.trouble || "no answer");
+    const why = last?.why ?? last?.reason ?? last?.problem ?? (this.cluster.trouble || "no response");
     const error = this.stopReason ?? new Unavailable(`${this.wish.name}: ${why}`);
     return nothingLeft ? { refused: error } : { cancel: error };
   }
@@ -180,11 +181,11 @@ export class Acquire {
   #ended(answer) {
     const { status } = answer;
     if (status === Status.SESSION_EXPIRED) return { expired: true };
-    if (status === Status.NOT_HELD) return { refused: this.placeLost("its grant is over") };
-    if (status === Status.ENDING) return { cancel: this.#reason("an administrator ended it") };
+    if (status === Status.NOT_HELD) return { refused: this.placeLost("the grant had already ended") };
+    if (status === Status.ENDING) return { cancel: this.#reason("an administrator force-released it") };
     if (status === Status.HELD) {
       return this.#refused(
-        `held by ${answer.owner || "nobody yet"}`,
+        answer.owner ? `held by ${answer.owner}` : "it is being handed to a waiter",
         answer.owner,
         answer.holder_token,
       );
@@ -198,7 +199,7 @@ export class Acquire {
     if (status === Status.BAD_REQUEST) return new BadRequest(field, problem);
     if (isForbidden({ status })) return forbidden({ status, why });
     if (status === Status.QUOTA_EXCEEDED) {
-      return new QuotaExceeded(`${this.wish.name}: ${quota} are limited to ${quota_max}`);
+      return new QuotaExceeded(`${this.wish.name}: the ${quota} quota of ${quota_max} is used up`);
     }
     return this.#reason(nameOf(Status, status).toLowerCase().replaceAll("_", " "));
   }
@@ -255,9 +256,9 @@ export class Acquire {
       const item = answer?.items?.[0];
       this.session.met(item?.item_count);
       if (item?.status === Status.NOT_HELD)
-        return { refused: this.placeLost("its offer passed on") };
+        return { refused: this.placeLost("the offer expired and went to the next waiter") };
       if (item?.status !== Status.OK)
-        return { cancel: this.#reason("its offer could not be taken up") };
+        return { cancel: this.#reason("the offer could not be confirmed") };
       const deadline = sent + ttl - margin(ttl);
       // An answer that took longer than the lease makes no lock: it would be lost at once.
       if (ttl > 0 && this.clock.now() < deadline)
@@ -270,13 +271,14 @@ export class Acquire {
   /**
    * Wait for what ends the wait in the queue.
    *
-   * @returns {Promise<AGAIN | STOPPED | import("./frames.js").ServerEvent>}
+   * @returns {Promise<typeof AGAIN | typeof STOPPED | import("./frames.js").ServerEvent>}
    */
   async #queued() {
     const left = () => this.limit - this.clock.now();
     while (left() > 0 && !this.stopping.signal.aborted) {
       if (this.offer) return this.offer;
       if (this.again) return AGAIN;
+      /** @type {PromiseWithResolvers<void>} */
       const { promise: woken, resolve } = Promise.withResolvers();
       this.wake = resolve;
       await this.clock.within(woken, left(), this.stopping.signal);
@@ -296,7 +298,7 @@ export class Acquire {
     const certain = await this.clock.within(this.#undo(expired), patience);
     if (certain) throw error;
     throw new OutcomeUnknown(
-      `${this.wish.name}: whether it was acquired is not known; it is being cancelled`,
+      `${this.wish.name}: the outcome of the acquire is unknown; it is being cancelled`,
       { cause: error },
     );
   }
@@ -318,7 +320,7 @@ export class Acquire {
       else this.session.met(answer.count);
     }
     if (over) {
-      this.session.end("the session is over", false);
+      this.session.end("the session expired", false);
       if (!(await this.#releaseWhatItGot())) return false;
     }
     this.#free();

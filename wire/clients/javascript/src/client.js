@@ -1,4 +1,4 @@
-/** The client: its session, its locks, and what can be asked about locks. */
+/** The client: its session, its locks, and queries about locks. */
 
 import { setMaxListeners } from "node:events";
 import { Acquire } from "./acquire.js";
@@ -33,43 +33,56 @@ const LIST_BY = { prefix: 0, owner: 1, session: 2 };
 const TYPED = { resource: "name", ttl_ms: "ttl", wait_ms: "wait" };
 
 /**
- * @typedef {object} ClientOptions Times are milliseconds.
- * @property {string[] | string} [endpoints] `host:port` of some nodes; else RAFTLOCK_ENDPOINTS, else the default ports
- * @property {string} [owner] this client's name for itself, for people; else user@host:pid
- * @property {number} [sessionTtl] how long the session lives without a sign of life (1,000 to 300,000)
- * @property {number} [timeout] how long to wait for an answer, beyond what a lock may wait in its queue
- * @property {string} [clusterId] refuse to talk to another cluster
- * @property {string} [accessKey] says who this is, where the nodes have an access file
- * @property {Clock} [clock]
- * @property {() => number} [random]
- * @property {import("node:tls").ConnectionOptions} [tls] speak TLS: `ca`, and `cert` with `key` where clients must show one
- * @property {(address: string) => import("node:stream").Duplex} [connect] else over TCP, or TLS
- *
- * @typedef {object} AcquireOptions Times are milliseconds.
- * @property {number} [ttl] a lease of its own of 100 to 86,400,000 that is renewed while it is held; 0: in the session
- * @property {number} [wait] how long to wait in the queue at most; 0: do not wait
- * @property {Record<string, string>} [metadata] shown to who asks who holds it
- * @property {AbortSignal} [signal] cancels it when it aborts; the call ends when that is certain, or after `timeout`
- *
- * @typedef {object} Info Who holds a lock.
- * @property {string} name
- * @property {"held" | "offered" | "ending" | "waiting"} state
- * @property {number} token
- * @property {string} owner
- * @property {number} session
- * @property {number} ttl
- * @property {Date} since
- * @property {string} address
- * @property {Record<string, string> | null} metadata
- * @property {number} waiters
- * @property {number | null} expiresIn
+ * @typedef {object} ClientOptions
+ * @property {readonly string[] | string | undefined} [endpoints] The nodes' client addresses, as `host:port`: an array, or one string separated by commas or white space. Default: `RAFTLOCK_ENDPOINTS`, or ports 7401 to 7403 on 127.0.0.1.
+ * @property {string | undefined} [owner] The label that others see on this client's locks. Default: `user@host:pid`.
+ * @property {number | undefined} [sessionTtl] Milliseconds that the session survives without a keep-alive, from 1,000 to 300,000. Default: 10,000.
+ * @property {number | undefined} [timeout] Milliseconds for which a request is retried, in addition to an acquire's `wait`. Default: 5,000.
+ * @property {string | undefined} [clusterId] Refuse to connect to a cluster with any other ID.
+ * @property {string | undefined} [accessKey] The API key, if the nodes have an access file.
+ * @property {import("node:tls").ConnectionOptions | undefined} [tls] Enables TLS. Pass the PEM contents of `ca`, and of `cert` and `key` for mTLS.
+ * @property {((address: string) => import("node:stream").Duplex) | undefined} [connect] Opens a connection, in place of TCP or TLS.
+ * @property {Clock | undefined} [clock] Replaces the clock, for tests.
+ * @property {(() => number) | undefined} [random] Replaces `Math.random`, for tests.
  */
 
-/** @param {Record<string, any>} info @returns {Info} */
+/**
+ * @typedef {object} AcquireOptions
+ * @property {number | undefined} [ttl] The lease's TTL in milliseconds, from 100 to 86,400,000, or 0 to tie the lock to the session. Default: 10,000.
+ * @property {number | undefined} [wait] Milliseconds to wait in the queue, up to 86,400,000. Default: 0, which does not wait.
+ * @property {Readonly<Record<string, string>> | undefined} [metadata] Shown by `get` and `list`. At most 1,024 bytes when encoded.
+ * @property {AbortSignal | undefined} [signal] Cancels the acquire. The call rejects once the cluster has confirmed that, or after the client's `timeout`.
+ */
+
+/**
+ * @typedef {object} ListOptions
+ * @property {string | undefined} [prefix] Only locks whose names start with this.
+ * @property {string | undefined} [owner] Only locks with this owner.
+ * @property {number | undefined} [session] Only the locks, offers and waiters of this session.
+ * @property {boolean | undefined} [stale] Read the connected node's own table, which may be out of date.
+ * @property {number | undefined} [pageSize] Locks per request, from 1 to 1,000 (the default).
+ */
+
+/**
+ * @typedef {object} LockInfo
+ * @property {string} name The resource.
+ * @property {"held" | "offered" | "ending" | "waiting"} state `offered`: granted to a waiter that has not confirmed yet. `ending`: force-released, and left to expire.
+ * @property {number} token The fencing token.
+ * @property {string} owner The holder's label.
+ * @property {number} session The ID of the session that acquired it.
+ * @property {number} ttl The TTL in milliseconds, or 0 if the lock is tied to its session.
+ * @property {Date} since When it was granted, by the leader's wall clock.
+ * @property {string} address The holder's network address.
+ * @property {Record<string, string> | null} metadata What the holder passed to `acquire`.
+ * @property {number} waiters The number of waiters.
+ * @property {number | null} expiresIn Estimated milliseconds until the lease expires, if known.
+ */
+
+/** @param {Record<string, any>} info @returns {LockInfo} */
 function publicInfo(info) {
   return {
     name: info.resource,
-    state: /** @type {Info["state"]} */ (nameOf(State, info.state).toLowerCase()),
+    state: /** @type {LockInfo["state"]} */ (nameOf(State, info.state).toLowerCase()),
     token: info.info_token,
     owner: info.owner,
     session: info.session,
@@ -82,8 +95,40 @@ function publicInfo(info) {
   };
 }
 
+/**
+ * A connection to a raftlock cluster. It follows the leader, retries requests and renews its locks.
+ * All durations are in milliseconds. An open client keeps the process running, so close it.
+ */
 export class Client {
-  /** @param {ClientOptions} [options] */
+  /** The label that others see on this client's locks. @readonly */
+  owner;
+  /** @internal */
+  sessionTtl;
+  /** @internal */
+  timeout;
+  /** @internal */
+  clock;
+  /** @internal */
+  cluster;
+  /** @internal */
+  renewer;
+  /** The held locks, by token. @internal @type {Map<number, Lease>} */
+  leases = new Map();
+  /** @internal @type {Session | undefined} */
+  session;
+  /** Resolves to the session, or to the reason why there is none. @internal @type {Promise<Session | Error> | undefined} */
+  opening;
+  /** Releases that are running in the background. @internal @type {Set<Promise<unknown>>} */
+  releasing = new Set();
+  /** @internal */
+  closed = false;
+  /** Settles when `close` has finished. @internal @type {Promise<void> | undefined} */
+  closing;
+
+  /**
+   * @param {ClientOptions} [options]
+   * @throws {BadRequest} An option is unknown or invalid.
+   */
   constructor(options = {}) {
     checkOptions(options, CLIENT_OPTIONS, "new Client");
     const { endpoints, owner = defaultOwner(), sessionTtl = 10_000, timeout = 5_000 } = options;
@@ -104,21 +149,6 @@ export class Client {
     this.sessionTtl = sessionTtl;
     this.timeout = timeout;
     this.clock = clock;
-    /** Locks that are held, by token. @type {Map<number, Lease>} */
-    this.leases = new Map();
-    /** @type {Session | undefined} */
-    this.session = undefined;
-    /**
-     * It does not reject, but comes to the reason why there is no session.
-     *
-     * @type {Promise<Session | Error> | undefined}
-     */
-    this.opening = undefined;
-    /** Releases in the background. @type {Set<Promise<unknown>>} */
-    this.releasing = new Set();
-    this.closed = false;
-    /** Settled when `close` is done. @type {Promise<void> | undefined} */
-    this.closing = undefined;
     this.cluster = new Cluster({
       endpoints: endpointList(endpoints),
       clock,
@@ -134,14 +164,16 @@ export class Client {
   }
 
   /**
-   * Acquire a lock. It is renewed until it is released or lost.
+   * Acquire a lock. It is renewed automatically until it is released or lost.
    *
-   * @param {string} name @param {AcquireOptions} [options] @returns {Promise<Lock>}
-   * @throws {NotAcquired} somebody else holds it, or the wait was in vain; nothing is left behind
-   * @throws {Unavailable} no node answered in time; nothing is left behind
-   * @throws {import("./errors.js").Unauthenticated} no node knows the access key
-   * @throws {ClientClosed} the client was closed, before or meanwhile
-   * @throws {import("./errors.js").OutcomeUnknown} it goes on to be cancelled
+   * @param {string} name
+   * @param {AcquireOptions} [options]
+   * @returns {Promise<Lock>}
+   * @throws {NotAcquired} The lock was still held by someone else after `wait`.
+   * @throws {Unavailable} No node responded in time. The acquire had no effect.
+   * @throws {OutcomeUnknown} It is unknown whether the lock was granted. The client keeps cancelling the acquire in the background.
+   * @throws {import("./errors.js").Unauthenticated} The nodes rejected the API key.
+   * @throws {ClientClosed} The client was closed before or during the call.
    */
   async acquire(name, options = {}) {
     checkOptions(options, ACQUIRE_OPTIONS, "acquire");
@@ -160,7 +192,7 @@ export class Client {
       const session = await this.#sessionWithin(limit, signal);
       signal?.throwIfAborted();
       // What begins after `close`, it would not cancel.
-      if (this.closed) throw new ClientClosed("the client was closed meanwhile");
+      if (this.closed) throw new ClientClosed("the client was closed during the call");
       if (!(session instanceof Session)) throw session;
       const left = Math.max(Math.round(waitUntil - this.clock.now()), 0);
       const acquire = new Acquire(this.cluster, session, { ...wish, wait: left }, limit);
@@ -209,7 +241,7 @@ export class Client {
   }
 
   /**
-   * Acquire a lock if it is free now.
+   * Acquire a lock without waiting. Resolves to `null` if someone else holds it.
    *
    * @param {string} name
    * @param {Omit<AcquireOptions, "wait">} [options]
@@ -226,20 +258,20 @@ export class Client {
   }
 
   /**
-   * Do something while a lock is held. Stop when `lock.signal` aborts: from then on others may hold
-   * it.
+   * Acquire a lock, call `work`, and release the lock. `work` must stop when `lock.signal` aborts,
+   * because someone else may hold the lock from then on. Throws what `acquire` throws, and also:
    *
    * @template T
    * @param {string} name
    * @param {AcquireOptions} options
-   * @param {(lock: Lock) => Promise<T> | T} work
-   * @returns {Promise<T>}
-   * @throws {import("./errors.js").LockLost} it was lost before the work was done
-   * @throws {import("./errors.js").OutcomeUnknown} the work was done, but no node answered the release in time
+   * @param {(lock: Lock) => PromiseLike<T> | T} work
+   * @returns {Promise<T>} The result of `work`.
+   * @throws {import("./errors.js").LockLost} The lock was lost before `work` finished.
+   * @throws {OutcomeUnknown} `work` finished, but no node confirmed the release in time.
    */
   async withLock(name, options, work) {
     if (typeof work !== "function")
-      throw new BadRequest("work", "withLock(name, options, work) needs a function as its third");
+      throw new BadRequest("work", "the third argument of withLock must be a function");
     const lock = await this.acquire(name, options);
     let result;
     try {
@@ -255,19 +287,24 @@ export class Client {
   }
 
   /**
-   * Is this token the current grant? It is answered linearizably.
+   * Whether `token` is the lock's current grant. The read is linearizable, but the result can be out
+   * of date when it arrives, so it does not replace fencing.
    *
-   * @param {string} name @param {number | bigint} token @returns {Promise<boolean>}
+   * @param {string} name
+   * @param {number | bigint} token
+   * @returns {Promise<boolean>}
    */
   async check(name, token) {
     return (await this.#ask(Op.CHECK, [name, tokenOf(token)])).status === Status.OK;
   }
 
   /**
-   * Who holds a lock.
+   * Look up a lock's holder. Resolves to `null` if the lock is free. With `stale`, the connected node
+   * responds from its own table, which may be out of date.
    *
-   * @param {string} name @param {{stale?: boolean}} [options] stale: what one node has, however old
-   * @returns {Promise<Info | null>} null: nobody
+   * @param {string} name
+   * @param {{stale?: boolean}} [options]
+   * @returns {Promise<LockInfo | null>}
    */
   async get(name, options = {}) {
     checkOptions(options, GET_OPTIONS, "get");
@@ -277,10 +314,11 @@ export class Client {
   }
 
   /**
-   * Locks by a prefix of their names, by owner, or by session, in pages as they come.
+   * Iterate over locks, filtered by at most one of `prefix`, `owner` and `session`. Each page is
+   * consistent, but the table may change between pages.
    *
-   * @param {{prefix?: string, owner?: string, session?: number, stale?: boolean, pageSize?: number}} [options]
-   * @returns {AsyncGenerator<Info>}
+   * @param {ListOptions} [options]
+   * @returns {AsyncGenerator<LockInfo, void, void>}
    */
   async *list(options = {}) {
     checkOptions(options, LIST_OPTIONS, "list");
@@ -289,7 +327,7 @@ export class Client {
       ([, what]) => what !== undefined,
     );
     if (given.length > 1)
-      throw new BadRequest("by", "one of prefix, owner and session, not several");
+      throw new BadRequest("by", "pass at most one of prefix, owner and session");
     const [by, what] = /** @type {[keyof typeof LIST_BY, unknown]} */ (given[0] ?? ["prefix", ""]);
     let cursor = "";
     do {
@@ -301,11 +339,14 @@ export class Client {
   }
 
   /**
-   * For administrators: end a grant for its holder.
+   * Take a lock away from its holder. By default renewals are refused and the lease expires. With
+   * `now`, the lock is released at once, while its holder may still be working. `reason` is recorded
+   * in the audit log.
    *
-   * @param {string} name @param {number | bigint} token
-   * @param {{reason: string, now?: boolean}} options now: pass it on at once, while the holder may still act
-   * @returns {Promise<boolean>} false: it was over already
+   * @param {string} name
+   * @param {number | bigint} token
+   * @param {{reason: string, now?: boolean}} options
+   * @returns {Promise<boolean>} `false` if the token did not hold the lock.
    */
   async forceRelease(name, token, options) {
     checkOptions(options, FORCE_OPTIONS, "forceRelease");
@@ -314,15 +355,19 @@ export class Client {
     return (await this.#ask(Op.FORCE_RELEASE, fields)).status === Status.OK;
   }
 
-  /** How the node is that this client is connected to. */
+  /**
+   * The status of the connected node. wire/PROTOCOL.md lists the fields, under NODE_STATUS.
+   *
+   * @returns {Promise<Record<string, string | number | boolean>>}
+   */
   async nodeStatus() {
     return (await this.#ask(Op.NODE_STATUS, [])).values;
   }
 
   /**
-   * Cancel what is open, release what is held, close the session. Whoever still holds a lock loses
-   * it: its signal aborts, and `withLock` rejects with LockLost. Called again, it waits for the same
-   * end.
+   * Cancel pending acquires, release all locks and close the session, waiting at most `timeout`
+   * milliseconds (default: 2,000). A lock that is still in use is lost: its signal aborts, and
+   * `withLock` rejects with LockLost. It is safe to call this more than once.
    *
    * @param {{timeout?: number}} [options]
    */
@@ -377,8 +422,8 @@ export class Client {
     const { rejected } = this.cluster;
     const signals = signal ? [signal, rejected] : [rejected];
     const opened = await this.clock.within(this.opening, limit - this.clock.now(), ...signals);
-    const why = this.cluster.trouble || "no answer";
-    return opened ?? rejected.reason ?? new Unavailable(`no session: ${why}`);
+    const why = this.cluster.trouble || "no response";
+    return opened ?? rejected.reason ?? new Unavailable(`cannot open a session: ${why}`);
   }
 
   async #open() {
@@ -436,7 +481,7 @@ export class Client {
     if (event.session !== this.session?.id) return undefined;
     this.session?.event(event);
     const lease = this.leases.get(event.token);
-    if (event.code === Event.LOST) lease?.lose("somebody ended it");
+    if (event.code === Event.LOST) lease?.lose("the cluster reports that it is no longer held");
     if (event.code === Event.CUT) lease?.freeze();
     return undefined;
   }
@@ -464,10 +509,10 @@ export class Client {
     if (rejected.aborted && attempts === 0) throw rejected.reason;
     if (answer?.status === Status.BAD_REQUEST) throw new BadRequest(answer.field, answer.problem);
     if (answer && isForbidden(answer)) throw forbidden(answer);
-    if (!answer?.final && this.closed) throw new ClientClosed("the client was closed meanwhile");
+    if (!answer?.final && this.closed) throw new ClientClosed("the client was closed during the call");
     if (!answer?.final)
       throw new Unavailable(
-        `no answer within ${this.timeout} ms: ${this.cluster.trouble || "nobody answered"}`,
+        `the request timed out after ${this.timeout} ms: ${this.cluster.trouble || "no response"}`,
       );
     return answer;
   }

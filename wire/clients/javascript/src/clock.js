@@ -1,7 +1,4 @@
-/**
- * Time: a clock that does not jump and goes on while the machine sleeps, timers that obey it, and
- * pauses.
- */
+/** The clock that deadlines are measured on, its timers, and retry delays. */
 
 import os from "node:os";
 
@@ -10,16 +7,18 @@ const SLEEP_MS_MIN = 80;
 const UPTIME_STEP_MS = 20;
 
 /**
- * What the client counts on losing to clocks that differ in rate ("The client": margin).
+ * The part of a TTL that the client gives up to allow for clock drift.
  *
+ * @internal
  * @param {number} ttl
  */
 export const margin = (ttl) => ttl / 100 + 5;
 
 /**
- * When to renew what is believed in until a deadline: a third of its ttl after the request that the
- * deadline counts from. Its answer may have come late.
+ * When to renew a lease: a third of its TTL after the request from which its deadline counts, even
+ * if the response came late.
  *
+ * @internal
  * @param {number} deadline
  * @param {number} ttl
  */
@@ -37,24 +36,32 @@ function uptimeMs() {
 }
 
 /**
- * Milliseconds from an arbitrary start.
+ * A monotonic clock, in milliseconds, that keeps counting while the machine is suspended.
  *
- * On Linux the monotonic clock of Node stands still while the machine sleeps. The uptime does not,
- * but is coarse. So the first is read, and set forward by what the second shows to be missing. A
- * sleep shorter than 100 ms is not seen.
+ * On Linux, Node's monotonic clock stops during suspend. The uptime does not, but it is coarse. So
+ * this reads the former and adds whatever the latter shows to be missing. A suspend shorter than
+ * 100 ms goes unnoticed.
  *
- * On macOS the uptime has whole seconds, and its steps must not pass for sleep. Nothing is missed
- * there: the monotonic clock counts sleep itself.
+ * On macOS the uptime has a resolution of one second, and its steps must not be mistaken for a
+ * suspend. Nothing is lost there, because the monotonic clock includes suspend.
  */
 export class Clock {
+  /** @internal */
+  monotonic;
+  /** @internal */
+  uptime;
+  /** @internal */
+  behind;
+  /** @internal */
+  slept = 0;
+  /** The uptime's resolution: whole seconds, until it shows a fraction of one. @internal */
+  step = 1_000;
+
   /** @param {{monotonic?: () => number, uptime?: () => number}} [sources] in milliseconds */
   constructor({ monotonic = () => performance.now(), uptime = uptimeMs } = {}) {
     this.monotonic = monotonic;
     this.uptime = uptime;
     this.behind = uptime() - monotonic();
-    this.slept = 0;
-    /** The uptime's resolution: whole seconds, until it shows a fraction of one. */
-    this.step = 1_000;
   }
 
   now() {
@@ -72,11 +79,12 @@ export class Clock {
   }
 
   /**
-   * Call back when `ms` have passed by this clock. The timers of Node stand still with
-   * CLOCK_MONOTONIC, so a long one is
-   * cut into steps of a second: after a sleep it comes at most so late.
+   * Call back after `ms` on this clock. Node's timers stop during suspend, so a long delay is split
+   * into one-second steps, and the callback is at most that late.
    *
-   * @param {number} ms @param {() => void} callback @returns {() => void} cancels it
+   * @param {number} ms
+   * @param {() => void} callback
+   * @returns {() => void} Cancels the timer.
    */
   after(ms, callback) {
     const due = this.now() + ms;
@@ -101,13 +109,13 @@ export class Clock {
   }
 
   /**
-   * Wait for a promise, but no longer than `ms`, and not once a signal aborted.
+   * Wait for a promise, for at most `ms` and only until a signal aborts.
    *
    * @template T
-   * @param {Promise<T>} promise that does not reject
-   * @param {number} ms may be Infinity
+   * @param {Promise<T>} promise Must not reject.
+   * @param {number} ms May be Infinity.
    * @param {AbortSignal[]} signals
-   * @returns {Promise<T | undefined>} undefined if it did not come
+   * @returns {Promise<T | undefined>} `undefined` if the promise did not resolve in time.
    */
   within(promise, ms, ...signals) {
     return new Promise((resolve) => {
@@ -149,7 +157,7 @@ function onSettled(promise, callback) {
   return () => callbacks.delete(callback);
 }
 
-/** The pauses of a retry: from 10 ms doubling to 500 ms, times 0.5 to 1.5 at random. */
+/** Retry delays: from 10 ms, doubling to 500 ms, with a jitter of 0.5 to 1.5. @internal */
 export class Backoff {
   /** @param {() => number} random from 0 to 1 */
   constructor(random = Math.random) {

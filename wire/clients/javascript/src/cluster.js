@@ -69,7 +69,7 @@ export class Cluster {
     const { endpoints, clock, random, name, clusterId, accessKey } = options;
     const { dialer, onEvent, onChange } = options;
     if (endpoints.length === 0)
-      throw new BadRequest("endpoints", "at least one host:port is needed");
+      throw new BadRequest("endpoints", "at least one host:port is required");
     endpoints.forEach(parseAddress);
     this.endpoints = endpoints;
     this.clock = clock;
@@ -109,6 +109,8 @@ export class Cluster {
   /**
    * Aborts, with Unauthenticated as its reason, when the nodes next reject the access key. The client
    * goes on connecting, since the key may become valid: after that this is another signal.
+   *
+   * @returns {AbortSignal}
    */
   get rejected() {
     return this.rejecting.signal;
@@ -198,7 +200,7 @@ export class Cluster {
     const answer = await connection.request(op, fields, ANSWER_MS);
     const silent = !answer && this.clock.now() >= sent + ANSWER_MS;
     if (this.current === connection && (silent || answer?.status === Status.NO_QUORUM)) {
-      this.trouble = `${connection.address}: ${answer ? answer.why : "no answer"}`;
+      this.trouble = `${connection.address}: ${answer ? answer.why : "no response"}`;
       this.#retire(connection);
     }
     return answer;
@@ -314,7 +316,7 @@ export class Cluster {
     if (this.current === connection) this.#leave();
     this.clock
       .sleep(ANSWER_MS, this.closing.signal)
-      .then(() => connection.close("another node is used"));
+      .then(() => connection.close("switched to another node"));
   }
 
   /**
@@ -343,7 +345,7 @@ export class Cluster {
       const connection = dialed instanceof Connection ? dialed : undefined;
       this.movePause = connection ? MOVE_MS_MIN : Math.min(this.movePause * 2, MOVE_MS_MAX);
       if (connection && from === this.current) this.#use(connection);
-      else connection?.close("another node is used");
+      else connection?.close("switched to another node");
     });
   }
 }

@@ -76,10 +76,10 @@ export class Connection {
     }
     if (answer?.status === Status.UNSUPPORTED_VERSION) {
       this.close(
-        `it speaks versions ${answer.version_min} to ${answer.version_max}, not ${VERSION}`,
+        `the node supports protocol versions ${answer.version_min} to ${answer.version_max}, but this client uses ${VERSION}`,
       );
     } else {
-      this.close(answer?.problem ?? answer?.why ?? "no answer to HELLO");
+      this.close(answer?.problem ?? answer?.why ?? "no response to the handshake");
     }
     const Kind = answer?.status === Status.UNAUTHENTICATED ? Unauthenticated : RaftlockError;
     throw new Kind(`${this.address}: ${this.why}`);

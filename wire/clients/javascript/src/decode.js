@@ -33,7 +33,7 @@ class Reader {
   take(size) {
     const at = this.at;
     if (size > this.bytes.length - at)
-      throw new ProtocolError(`cut short: ${size} bytes are missing at ${at}`);
+      throw new ProtocolError(`truncated message: expected ${size} bytes at offset ${at}`);
     this.at += size;
     return at;
   }
@@ -62,7 +62,7 @@ class Reader {
     try {
       return UTF8.decode(this.bytes.subarray(at, at + size));
     } catch {
-      throw new ProtocolError(`text that is not UTF-8 at ${at}`);
+      throw new ProtocolError(`invalid UTF-8 at offset ${at}`);
     }
   }
 
@@ -75,14 +75,14 @@ class Reader {
   /** @param {number} size */
   extension(size) {
     const type = this.int(1);
-    if (type !== -1) throw new ProtocolError(`an extension of type ${type} at ${this.at}`);
+    if (type !== -1) throw new ProtocolError(`unsupported extension ${type} at offset ${this.at}`);
     return new Timestamp(this.bin(size));
   }
 
   /** @param {number} count @param {number} depth */
   array(count, depth) {
     const max = depth === 0 ? this.outerMax : Limits.FRAME_MESSAGES_MAX;
-    if (count > max) throw new ProtocolError(`an array of ${count} elements, more than ${max}`);
+    if (count > max) throw new ProtocolError(`array has ${count} elements; the limit is ${max}`);
     const values = [];
     for (let index = 0; index < count; index += 1) values.push(this.value(depth + 1));
     return values;
@@ -91,15 +91,15 @@ class Reader {
   /** @param {number} count @param {number} depth */
   map(count, depth) {
     if (count > Limits.MAP_PAIRS_MAX) {
-      throw new ProtocolError(`a map of ${count} pairs, more than ${Limits.MAP_PAIRS_MAX}`);
+      throw new ProtocolError(`map has ${count} keys; the limit is ${Limits.MAP_PAIRS_MAX}`);
     }
     /** @type {Record<string, unknown>} */
     const pairs = {};
     for (let index = 0; index < count; index += 1) {
       const key = this.value(depth + 1);
-      if (typeof key !== "string") throw new ProtocolError(`a key that is not text at ${this.at}`);
+      if (typeof key !== "string") throw new ProtocolError(`non-string key at offset ${this.at}`);
       if (Object.hasOwn(pairs, key))
-        throw new ProtocolError(`the key ${JSON.stringify(key)} twice`);
+        throw new ProtocolError(`duplicate key ${JSON.stringify(key)}`);
       // Assignment to `__proto__` would set the prototype instead of a property.
       Object.defineProperty(pairs, key, {
         value: this.value(depth + 1),
@@ -163,7 +163,7 @@ class Reader {
         return this.map(this.uint(2 << (head - 0xde)), depth);
       default:
         throw new ProtocolError(
-          `byte 0x${head.toString(16)} at ${this.at - 1} begins no value of the protocol`,
+          `unsupported type byte 0x${head.toString(16)} at offset ${this.at - 1}`,
         );
     }
   }
@@ -181,6 +181,6 @@ export function decode(payload, outerMax = Limits.FRAME_MESSAGES_MAX) {
   const reader = new Reader(payload, outerMax);
   const value = reader.value(0);
   if (reader.at !== payload.length)
-    throw new ProtocolError(`${payload.length - reader.at} bytes behind the value`);
+    throw new ProtocolError(`${payload.length - reader.at} trailing bytes after the value`);
   return value;
 }

@@ -11,11 +11,11 @@ export function parseAddress(address) {
   const port = Number(match?.[3]);
   if (!match || port < 1 || port > 65_535 || (match[1] && !net.isIPv6(match[1]))) {
     const hint = net.isIPv6(address)
-      ? "an IPv6 address is written in brackets, as in [::1]:7401"
-      : "it is written without http://, and with the client port (7401 by default)";
+      ? "write an IPv6 address in brackets, such as [::1]:7401"
+      : "write it without http://, and with the client port (7401 by default)";
     throw new BadRequest(
       "endpoints",
-      `${JSON.stringify(address)} is not host:port, as in 10.0.0.1:7401; ${hint}`,
+      `${JSON.stringify(address)} is not host:port, such as 10.0.0.1:7401; ${hint}`,
     );
   }
   return { host: match[1] ?? match[2], port };
@@ -73,7 +73,7 @@ export class Dialer {
 function secureContextOf(options) {
   // Node ignores a `ca` that is not PEM, and then distrusts every node.
   if ([options.ca ?? []].flat().some((ca) => !Buffer.from(ca).includes("-----BEGIN ")))
-    throw new BadRequest("tls", "ca is the contents of a PEM file, not its name");
+    throw new BadRequest("tls", "ca must be the contents of a PEM file, not its path");
   try {
     return options.secureContext ?? tls.createSecureContext(options);
   } catch (error) {

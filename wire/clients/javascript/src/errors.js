@@ -1,8 +1,6 @@
-/**
- * What the client says when it cannot do what was asked. Each says what was wrong and, where it
- * helps, what is allowed.
- */
+/** The errors that the client throws. */
 
+/** The base class of all errors of this client. */
 export class RaftlockError extends Error {
   /** @param {string} message @param {ErrorOptions} [options] */
   constructor(message, options) {
@@ -11,22 +9,23 @@ export class RaftlockError extends Error {
   }
 }
 
-/** A value that the protocol does not allow. Nothing was sent, or the server refused it. */
+/** An argument or option is invalid. The request had no effect. */
 export class BadRequest extends RaftlockError {
   /** @param {string} field @param {string} problem */
   constructor(field, problem) {
     super(`${field}: ${problem}`);
+    /** The name of the argument or option. */
     this.field = field;
   }
 }
 
-/** The client was closed, before or while it was asked. */
+/** The client was closed before or during the call. */
 export class ClientClosed extends RaftlockError {}
 
-/** The peer broke the protocol. */
+/** A node sent something that the protocol does not allow. */
 export class ProtocolError extends RaftlockError {}
 
-/** The acquire ended without a lock, and it leaves nothing behind. */
+/** The lock was not acquired, and the acquire can have no later effect. */
 export class NotAcquired extends RaftlockError {
   /**
    * @param {string} resource
@@ -36,45 +35,40 @@ export class NotAcquired extends RaftlockError {
     super(`${resource} was not acquired: ${reason}`);
     this.resource = resource;
     this.reason = reason;
-    /** Who holds it, if the cluster said so. */
+    /** The current holder's label, if the cluster reported it. */
     this.owner = owner;
+    /** The current holder's token, if the cluster reported it. */
     this.holderToken = holderToken;
-    /** Its session ended, or its offer passed on: nobody need have the lock. */
+    /** The acquire lost its place because its session or offer expired. The lock may be free. */
     this.placeLost = placeLost;
   }
 }
 
-/**
- * The lock is not held any more: its deadline passed, or somebody ended it. It is the reason of
- * `lock.signal`.
- */
+/** The lock is no longer held. This is also the reason of an aborted `lock.signal`. */
 export class LockLost extends RaftlockError {
   /** @param {string} resource @param {number} token @param {string} reason */
   constructor(resource, token, reason) {
-    super(`${resource} under token ${token} is not held any more: ${reason}`);
+    super(`${resource} (token ${token}) is no longer held: ${reason}`);
     this.resource = resource;
     this.token = token;
     this.reason = reason;
   }
 }
 
-/**
- * No node answered for certain in the time that was given. The request had no effect, or it may be
- * repeated.
- */
+/** No node gave a definite response in time. The request had no effect, or is safe to retry. */
 export class Unavailable extends RaftlockError {}
 
 /**
- * A request may or may not have its effect. The client goes on to cancel an acquire, and to ask for
- * a release.
+ * The request may or may not have taken effect. In the background, the client keeps cancelling an
+ * acquire or retrying a release.
  */
 export class OutcomeUnknown extends RaftlockError {}
 
-/** A limit of the cluster or of the client is reached. */
+/** A limit of the cluster or of the client has been reached. */
 export class QuotaExceeded extends RaftlockError {}
 
-/** It belongs to another principal, the nonce is not the session's, or the access file does not allow it. */
+/** The caller is not allowed to make this request. */
 export class Forbidden extends RaftlockError {}
 
-/** The nodes do not know the access key, or the request needs one and none was given. */
+/** The nodes rejected the API key, or the request needs one and none was given. */
 export class Unauthenticated extends Forbidden {}

@@ -104,11 +104,11 @@ export class FrameReader {
 export function decodeFrame(payload) {
   const value = decode(payload, 1 + Limits.FRAME_MESSAGES_MAX);
   if (!Array.isArray(value) || !Number.isSafeInteger(value[0]) || value[0] < 0) {
-    throw new ProtocolError("a frame that is not [leader_id, message, …]");
+    throw new ProtocolError("malformed frame: expected [leader_id, message, …]");
   }
   const [leaderId, ...messages] = value;
   if (!messages.every((message) => Array.isArray(message) && Number.isSafeInteger(message[0]))) {
-    throw new ProtocolError("a message that is not an array with an id");
+    throw new ProtocolError("malformed message: expected an array that starts with an ID");
   }
   return { leaderId, messages };
 }
@@ -121,7 +121,7 @@ export function decodeFrame(payload) {
  * @returns {any[]}
  */
 function listed(value, what) {
-  if (!Array.isArray(value)) throw new ProtocolError(`${what} that is not an array`);
+  if (!Array.isArray(value)) throw new ProtocolError(`expected an array for ${what}`);
   return value;
 }
 
@@ -157,13 +157,13 @@ export function namedInfo(info) {
 export function namedAnswer(op, message) {
   const [, status, final, ...fields] = message;
   if (!Number.isSafeInteger(status) || typeof final !== "boolean") {
-    throw new ProtocolError("an answer that is not [id, status, final, …]");
+    throw new ProtocolError("malformed response: expected [id, status, final, …]");
   }
   /** @type {Answer} */
   const answer = {
     status,
     final,
-    ...named(answerFields(op, status), fields, `an answer to request ${op}`),
+    ...named(answerFields(op, status), fields, `a response to request ${op}`),
   };
   if ("items" in answer) answer.items = listed(answer.items, "items").map(namedItem);
   if (answer.info) answer.info = namedInfo(answer.info);

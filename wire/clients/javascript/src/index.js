@@ -1,5 +1,7 @@
+/// <reference types="node" preserve="true" />
+
 /**
- * A client of raftlock for Node.
+ * The raftlock client for Node.js.
  *
  *     import { Client } from "raftlock-client";
  *
@@ -9,6 +11,11 @@
  *     });
  *     await client.close();
  */
+
+/** @typedef {import("./client.js").AcquireOptions} AcquireOptions */
+/** @typedef {import("./client.js").ClientOptions} ClientOptions */
+/** @typedef {import("./client.js").ListOptions} ListOptions */
+/** @typedef {import("./client.js").LockInfo} LockInfo */
 
 export { Client } from "./client.js";
 export { Clock } from "./clock.js";

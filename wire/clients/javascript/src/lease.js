@@ -53,7 +53,7 @@ export class Lease {
   /** Whether it may be believed in now. The clock decides, not a timer that may come late. */
   get held() {
     if (this.state === "held" && this.clock.now() >= this.deadline)
-      this.lose("its deadline passed");
+      this.lose("the lease expired");
     return this.state === "held";
   }
 
@@ -78,7 +78,7 @@ export class Lease {
         this.freeze();
         return true;
       case Status.NOT_HELD:
-        this.lose("somebody ended it");
+        this.lose("the cluster reports that it is no longer held");
         return true;
       default:
         return false;

@@ -1,65 +1,79 @@
-/** A lock as its holder has it. */
-
 import { OutcomeUnknown } from "./errors.js";
 import { Status } from "./protocol.js";
 
+/**
+ * A held lock, as returned by `Client.acquire`. `await using` releases it at the end of the block.
+ */
 export class Lock {
-  /** @param {import("./lease.js").Lease} lease @param {import("./client.js").Client} client */
+  /** @internal */
+  lease;
+  /** @internal */
+  client;
+
+  /**
+   * @internal
+   * @param {import("./lease.js").Lease} lease
+   * @param {import("./client.js").Client} client
+   */
   constructor(lease, client) {
     this.lease = lease;
     this.client = client;
   }
 
+  /** The resource that is locked. */
   get name() {
     return this.lease.name;
   }
 
   /**
-   * The fencing token: larger than that of every grant of this name before. Give it to what the
-   * lock protects.
+   * The fencing token, which is larger than that of every earlier grant. Send it with each write to
+   * the resource that the lock protects.
    */
   get token() {
     return this.lease.token;
   }
 
   /**
-   * Aborts when the lock is lost or released; its reason says why. The work that the lock protects
-   * stops then.
+   * Aborts when the lock is lost or released. Its reason is a LockLost that says why.
+   *
+   * @returns {AbortSignal}
    */
   get signal() {
     return this.lease.ending.signal;
   }
 
-  /** Whether it is held, by the clock of now. */
+  /**
+   * Whether the lock is still held. It reads the clock, so it is correct even if timers are late.
+   */
   get held() {
     return this.lease.held;
   }
 
-  /** Whether it ended otherwise than by `release`. */
+  /** Whether the lock ended without being released. */
   get lost() {
     return !this.lease.held && this.lease.state === "lost";
   }
 
-  /** Milliseconds until it is lost unless it is renewed before; 0 if it is not held. */
+  /** Milliseconds until the lock is lost unless it is renewed, or 0 if it is not held. */
   get remaining() {
     return this.lease.held ? Math.max(this.lease.deadline - this.lease.clock.now(), 0) : 0;
   }
 
   /**
-   * Release it. From the call on it is not held, and the cluster is asked until it answers or the
-   * lease is over.
+   * Release the lock. Call this for a lost lock too, once your work has stopped. The request is
+   * retried until the cluster responds or the lease expires.
    *
-   * @returns {Promise<boolean>} false: it was over before, or (after a retry) this release ended it
-   * @throws {OutcomeUnknown} no node answered within the client's `timeout`; it is asked on
+   * @returns {Promise<boolean>} `false` if the lock had already ended, possibly through an earlier attempt of this call.
+   * @throws {OutcomeUnknown} No node responded within the client's `timeout`. Retries continue in the background.
    */
   async release() {
     const status = await this.client.clock.within(this.lease.release(), this.client.timeout);
     if (status === undefined)
-      throw new OutcomeUnknown(`${this.name}: no node answered its release in time`);
+      throw new OutcomeUnknown(`${this.name}: the release timed out; it is still being retried`);
     return status === Status.OK;
   }
 
-  /** Is its token the current grant, by the cluster's word? */
+  /** Ask the cluster whether this token is still the lock's current grant. */
   check() {
     return this.client.check(this.name, this.token);
   }

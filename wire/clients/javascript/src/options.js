@@ -32,10 +32,10 @@ const TIMEOUT_MS_MAX = 600_000;
  */
 export function checkOptions(options, allowed, call) {
   if (typeof options !== "object" || options === null || Array.isArray(options))
-    throw new BadRequest("options", `those of ${call} are an object with ${allowed.join(", ")}`);
+    throw new BadRequest("options", `${call} takes an object with any of ${allowed.join(", ")}`);
   for (const name of Object.keys(options)) {
     if (!allowed.includes(name))
-      throw new BadRequest(name, `${call} has no such option, only ${allowed.join(", ")}`);
+      throw new BadRequest(name, `${call} has no such option; it takes ${allowed.join(", ")}`);
   }
 }
 
@@ -45,13 +45,13 @@ export function checkOptions(options, allowed, call) {
  */
 export function checkTimeout(timeout) {
   if (typeof timeout !== "number" || !(timeout >= 0 && timeout <= TIMEOUT_MS_MAX))
-    throw new BadRequest("timeout", `${timeout} is not milliseconds from 0 to ${TIMEOUT_MS_MAX}`);
+    throw new BadRequest("timeout", `must be 0 to ${TIMEOUT_MS_MAX} milliseconds, not ${timeout}`);
 }
 
 /**
  * The distinct addresses in a string, or in several. Commas or white space separate them.
  *
- * @param {string[] | string | undefined} endpoints
+ * @param {readonly string[] | string | undefined} endpoints
  * @returns {string[]}
  */
 export function endpointList(endpoints) {
@@ -60,7 +60,7 @@ export function endpointList(endpoints) {
     process.env.RAFTLOCK_ENDPOINTS || "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
   const given = endpoints ?? others;
   if (typeof given !== "string" && !Array.isArray(given))
-    throw new BadRequest("endpoints", `${given} is neither a list of host:port nor such a string`);
+    throw new BadRequest("endpoints", `must be a string or an array of host:port, not ${given}`);
   const split = (/** @type {string} */ each) =>
     typeof each === "string" ? (each.match(/[^\s,]+/g) ?? []) : [each];
   return [...new Set([given].flat().flatMap(split))];

@@ -34,7 +34,7 @@ const text =
   (value, field) => {
     const size = typeof value === "string" && value.isWellFormed() ? Buffer.byteLength(value) : -1;
     if (size < min || size > max) {
-      throw new BadRequest(field, `${say(value)} is not text of ${min} to ${max} bytes of UTF-8`);
+      throw new BadRequest(field, `${say(value)} is not a string of ${min} to ${max} UTF-8 bytes`);
     }
   };
 
@@ -46,7 +46,7 @@ const orNil = (check) => (value, field) => {
 /** @type {Check} */
 const bool = (value, field) => {
   if (typeof value !== "boolean")
-    throw new BadRequest(field, `${shown(value)} is neither true nor false`);
+    throw new BadRequest(field, `${shown(value)} is not a boolean`);
 };
 
 /** @type {Check} */
@@ -59,7 +59,7 @@ const nonce = (value, field) => {
 /** @type {Check} */
 const ttlOfAcquire = (value, field) => {
   if (value !== 0)
-    int(Limits.TTL_MS_MIN, Limits.TTL_MS_MAX, " milliseconds; 0 is for the session")(value, field);
+    int(Limits.TTL_MS_MIN, Limits.TTL_MS_MAX, " milliseconds (or 0, for a session lock)")(value, field);
 };
 
 /** @type {Check} */
@@ -69,11 +69,11 @@ const metadata = (value, field) => {
     typeof value !== "object" ||
     ![Object.prototype, null].includes(Object.getPrototypeOf(value))
   ) {
-    throw new BadRequest(field, `${shown(value)} is not a map of text to text`);
+    throw new BadRequest(field, `${shown(value)} is not a plain object of strings`);
   }
   const pairs = Object.entries(/** @type {object} */ (value));
   if (pairs.length > Limits.MAP_PAIRS_MAX) {
-    throw new BadRequest(field, `${pairs.length} pairs are more than ${Limits.MAP_PAIRS_MAX}`);
+    throw new BadRequest(field, `has ${pairs.length} keys; the limit is ${Limits.MAP_PAIRS_MAX}`);
   }
   for (const [key, content] of pairs) {
     text(0, Limits.METADATA_SIZE_MAX)(key, field);
@@ -81,7 +81,7 @@ const metadata = (value, field) => {
   }
   const size = encode(value).length;
   if (size > Limits.METADATA_SIZE_MAX) {
-    throw new BadRequest(field, `${size} bytes are more than ${Limits.METADATA_SIZE_MAX}`);
+    throw new BadRequest(field, `is ${size} bytes; the limit is ${Limits.METADATA_SIZE_MAX}`);
   }
 };
 
@@ -116,7 +116,7 @@ const TABLES = {
     ["version_max", int(1, Limits.VERSION_MAX)],
     ["cluster_id", orNil(text(1, Limits.CLUSTER_ID_SIZE_MAX))],
     // A key that was read from a file is bytes until it is decoded, and a key all the same.
-    ["auth", orNil(text(1, Limits.AUTH_SIZE_MAX, () => "it"))],
+    ["auth", orNil(text(1, Limits.AUTH_SIZE_MAX, () => "the key"))],
     ["client_name", text(0, 256)],
   ],
   [Op.OPEN_SESSION]: [

@@ -71,11 +71,13 @@ export class Session {
       return session;
     }
     if (answer?.status === Status.QUOTA_EXCEEDED) {
-      throw new QuotaExceeded(`no session: ${answer.quota} are limited to ${answer.quota_max}`);
+      throw new QuotaExceeded(
+        `cannot open a session: the ${answer.quota} quota of ${answer.quota_max} is used up`,
+      );
     }
     if (answer?.status === Status.BAD_REQUEST) throw new BadRequest(answer.field, answer.problem);
     if (answer && isForbidden(answer)) throw forbidden(answer);
-    throw new Unavailable(`no session: ${cluster.trouble || "no answer"}`);
+    throw new Unavailable(`cannot open a session: ${cluster.trouble || "no response"}`);
   }
 
   get over() {
@@ -92,7 +94,7 @@ export class Session {
     let slot = 0;
     while (this.acquires.has(slot)) slot += 1;
     if (slot >= slotsMax)
-      throw new QuotaExceeded(`${slotsMax} acquires are under way in this session already`);
+      throw new QuotaExceeded(`this client already has ${slotsMax} pending acquires, the maximum`);
     this.acquires.set(slot, acquire);
     this.last[slot] = (this.last[slot] ?? 0) + 1;
     return { slot, n: this.last[slot] };
@@ -106,7 +108,7 @@ export class Session {
   /** @param {import("./frames.js").ServerEvent} event */
   event(event) {
     if (this.over) return;
-    if (event.code === Event.SESSION_ENDED) return this.end("the session is over", false);
+    if (event.code === Event.SESSION_ENDED) return this.end("the session expired", false);
     this.met(event.count);
     if (event.count === this.seen + 1) this.seen = event.count;
     else this.keepAlive();
@@ -143,7 +145,7 @@ export class Session {
     });
     if (this.late() || !answer) return this.over;
     if (answer.status === Status.SESSION_EXPIRED) {
-      this.end("the session is over", false);
+      this.end("the session expired", false);
       return true;
     }
     if (answer.status !== Status.OK) return false;
@@ -166,7 +168,7 @@ export class Session {
     const states = new Map(infos.map((info) => [info.info_token, info.state]));
     for (const lease of had) {
       const state = states.get(lease.token);
-      if (state === undefined) lease.lose("somebody ended it");
+      if (state === undefined) lease.lose("the cluster reports that it is no longer held");
       else if (state === State.ENDING) lease.freeze();
     }
     for (const acquire of this.acquires.values()) acquire.askAgain();
@@ -191,7 +193,7 @@ export class Session {
   /** Whether it is over, by the clock of now. Asked before an answer is believed. */
   late() {
     if (!this.over && this.clock.now() >= this.alive)
-      this.end("the session was not kept alive in time", true);
+      this.end("the session could not be renewed in time", true);
     return this.over;
   }
 
@@ -219,7 +221,7 @@ export class Session {
     this.cancelTimer();
     this.cancelWatch?.();
     for (const acquire of this.acquires.values())
-      acquire.stop(acquire.placeLost("the session ended"));
+      acquire.stop(acquire.placeLost("the session expired"));
     for (const lease of [...this.leases.values()]) lease.lose(why);
     if (inDoubt) this.#closeWhenCancelled();
   }

@@ -63,30 +63,30 @@ ruled("an option that there is not is refused with its name", async ({ node, cli
   assert.deepEqual(found, Object.keys(calls));
   assert.match(
     String(await thrown(calls.tll)),
-    /tll: acquire has no such option, only ttl, wait, metadata, signal/,
+    /tll: acquire has no such option; it takes ttl, wait, metadata, signal/,
   );
   assert.deepEqual([node.requests, client.closed], [[], false]);
 });
 
 ruled("a wrong value is called as its caller called it", async ({ node, client }) => {
   const messages = {
-    "ttl: 10 is not an integer from 100 to 86400000 milliseconds; 0 is for the session": () =>
+    "ttl: 10 is not an integer from 100 to 86400000 milliseconds (or 0, for a session lock)": () =>
       client.acquire("x", { ttl: 10 }),
     'wait: "5" is not an integer from 0 to 86400000 milliseconds': () =>
       client.acquire("x", { wait: "5" }),
-    'name: "" is not text of 1 to 512 bytes of UTF-8': () => client.get(""),
-    "prefix: 5 is not text of 0 to 512 bytes of UTF-8": () => client.list({ prefix: 5 }).next(),
+    'name: "" is not a string of 1 to 512 UTF-8 bytes': () => client.get(""),
+    "prefix: 5 is not a string of 0 to 512 UTF-8 bytes": () => client.list({ prefix: 5 }).next(),
     "pageSize: 0 is not an integer from 1 to 1000": () => client.list({ pageSize: 0 }).next(),
     "sessionTtl: 5 is not an integer from 1000 to 300000 milliseconds": () =>
       new Client({ sessionTtl: 5 }),
-    "timeout: soon is not milliseconds from 0 to 600000": () => new Client({ timeout: "soon" }),
-    'owner: "" is not text of 1 to 256 bytes of UTF-8': () => new Client({ owner: "" }),
+    "timeout: must be 0 to 600000 milliseconds, not soon": () => new Client({ timeout: "soon" }),
+    'owner: "" is not a string of 1 to 256 UTF-8 bytes': () => new Client({ owner: "" }),
     // Never the key itself, which would stand in a log.
-    "accessKey: it is not text of 1 to 4096 bytes of UTF-8": () =>
+    "accessKey: the key is not a string of 1 to 4096 UTF-8 bytes": () =>
       new Client({ accessKey: Buffer.from("raftlock_secret") }),
-    "endpoints: 5 is neither a list of host:port nor such a string": () =>
+    "endpoints: must be a string or an array of host:port, not 5": () =>
       new Client({ endpoints: 5 }),
-    "endpoints: at least one host:port is needed": () => new Client({ endpoints: " , " }),
+    "endpoints: at least one host:port is required": () => new Client({ endpoints: " , " }),
   };
   const found = [];
   for (const call of Object.values(messages)) found.push((await thrown(call))?.message);
@@ -101,7 +101,7 @@ test("an address of a web page, or without a port, is refused at once", () => {
       () => new Client({ endpoints: address }),
       new BadRequest(
         "endpoints",
-        `"${address}" is not host:port, as in 10.0.0.1:7401; it is written without http://, and with the client port (7401 by default)`,
+        `"${address}" is not host:port, such as 10.0.0.1:7401; write it without http://, and with the client port (7401 by default)`,
       ),
     );
   }

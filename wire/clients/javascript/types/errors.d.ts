@@ -1,0 +1,67 @@
+// Generated from the JSDoc in src/ by `npm run types`. Do not edit.
+/** The errors that the client throws. */
+/** The base class of all errors of this client. */
+export declare class RaftlockError extends Error {
+    /** @param {string} message @param {ErrorOptions} [options] */
+    constructor(message: string, options?: ErrorOptions);
+}
+/** An argument or option is invalid. The request had no effect. */
+export declare class BadRequest extends RaftlockError {
+    /** The name of the argument or option. */
+    field: string;
+    /** @param {string} field @param {string} problem */
+    constructor(field: string, problem: string);
+}
+/** The client was closed before or during the call. */
+export declare class ClientClosed extends RaftlockError {
+}
+/** A node sent something that the protocol does not allow. */
+export declare class ProtocolError extends RaftlockError {
+}
+/** The lock was not acquired, and the acquire can have no later effect. */
+export declare class NotAcquired extends RaftlockError {
+    resource: string;
+    reason: string;
+    /** The current holder's label, if the cluster reported it. */
+    owner: string | undefined;
+    /** The current holder's token, if the cluster reported it. */
+    holderToken: number | undefined;
+    /** The acquire lost its place because its session or offer expired. The lock may be free. */
+    placeLost: boolean;
+    /**
+     * @param {string} resource
+     * @param {{reason: string, owner?: string, holderToken?: number, placeLost?: boolean}} about
+     */
+    constructor(resource: string, { reason, owner, holderToken, placeLost }: {
+        reason: string;
+        owner?: string;
+        holderToken?: number;
+        placeLost?: boolean;
+    });
+}
+/** The lock is no longer held. This is also the reason of an aborted `lock.signal`. */
+export declare class LockLost extends RaftlockError {
+    resource: string;
+    token: number;
+    reason: string;
+    /** @param {string} resource @param {number} token @param {string} reason */
+    constructor(resource: string, token: number, reason: string);
+}
+/** No node gave a definite response in time. The request had no effect, or is safe to retry. */
+export declare class Unavailable extends RaftlockError {
+}
+/**
+ * The request may or may not have taken effect. In the background, the client keeps cancelling an
+ * acquire or retrying a release.
+ */
+export declare class OutcomeUnknown extends RaftlockError {
+}
+/** A limit of the cluster or of the client has been reached. */
+export declare class QuotaExceeded extends RaftlockError {
+}
+/** The caller is not allowed to make this request. */
+export declare class Forbidden extends RaftlockError {
+}
+/** The nodes rejected the API key, or the request needs one and none was given. */
+export declare class Unauthenticated extends Forbidden {
+}
