@@ -31,7 +31,7 @@ def examples() -> dict[str, bytes]:
     return {
         "segment header": segment[:SEGMENT_HEADER_SIZE],
         "record of one entry": segment[SEGMENT_HEADER_SIZE:record_end],
-        "seal behind it": segment[record_end : record_end + 33],
+        "seal after it": segment[record_end : record_end + 33],
         "vote": disk.files["vote-a"],
         "identity": disk.files["identity"],
         "snapshot of one chunk": disk.files["snapshot-00000000000000000001-0000000000000002.snap"],

@@ -40,7 +40,7 @@ def test_the_offsets_are_those_of_the_code(title: str) -> None:
     assert (
         ">" + "".join(kinds),
         [int(row[1]) for row in table],
-        int(re.findall(r"Size(?: of the head)?: (\d+) bytes", section(title))[0]),
+        int(re.findall(r"(?:Size|Header size): (\d+) bytes", section(title))[0]),
     ) == (
         SECTIONS[title],
         [struct.calcsize(">" + "".join(kinds[:i])) for i in range(len(kinds))],
@@ -64,7 +64,7 @@ def test_the_magics_are_those_of_the_code() -> None:
 
     assert found == {
         "### Segment header": f"`{records.SEGMENT_MAGIC.decode()}`",
-        "### Record": f"`{records.RECORD_MAGIC.hex(' ')}`; no UTF-8 text holds it",
+        "### Record": f"`{records.RECORD_MAGIC.hex(' ')}`, which cannot occur in UTF-8 text",
         "## Votes": f"`{small_files._VOTE_MAGIC.decode()}`",
         "## Identity": f"`{small_files._IDENTITY_MAGIC.decode()}`",
         "## Snapshots": f"`{snapshots.MAGIC.decode()}`",

@@ -110,6 +110,7 @@ def read(text: str | None = None) -> Document:
         for heading in tables
         if (request := _request(heading, tables[heading])) is not None
     }
+    limits = [row for found in tables.values() for row in found[0] if "limit" in row]
     return Document(
         statuses={
             int(r["code"]): Answer(_name(r["status"]), _finals(r["final"]), ())
@@ -131,8 +132,8 @@ def read(text: str | None = None) -> Document:
             for r in _one(tables, "Events")
         },
         fields=fields,
-        limits={_name(r["limit"]): number(r["value"]) for r in _one(tables, "Limits")},
-        goodbyes=frozenset(_name(r["GOODBYE code"]) for r in _one(tables, "A connection")),
+        limits={_name(r["limit"]): number(r["value"]) for r in limits},
+        goodbyes=frozenset(_name(r["GOODBYE code"]) for r in _one(tables, "Closing")),
         session=tuple(session(text)),
     )
 
@@ -198,7 +199,7 @@ def _request(heading: str, tables: list[list[Row]]) -> Request | None:
 
 # the example session
 
-SESSION_HEADING = "\n## A session in bytes\n"
+SESSION_HEADING = "\n## Example session\n"
 _FRAME = re.compile(r"^([<>]) ", re.MULTILINE)
 _HEX = re.compile(r"^((?:[0-9a-f]{2} )*[0-9a-f]{2})(?:$|  )")
 
