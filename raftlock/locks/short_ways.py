@@ -1,7 +1,7 @@
 """What the hot path of apply does beside its two plain cases: it refuses a lock that is held, and releases one of a session.
 
-It owns when these are simple. All else is left to `commands`, and it must not matter which way a command took. There each
-takes several times as long, most of it to give a grant's fields their names (bench/PROFILE.md).
+It owns when these are simple. All else is left to `commands`, and it must not matter which way a command took. That general
+path takes several times as long, mostly to unpack a grant's fields into a named record.
 """
 
 from typing import TYPE_CHECKING, Any

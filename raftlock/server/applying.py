@@ -40,7 +40,7 @@ GATHER_FROM = 16
 GATHER_US = 50_000
 GATHER_SIZE = 256 << 10
 """After an entry of so many commands a follower lets the next ones gather: for so long, or until they have so many bytes.
-Applied in a row they find the table in the processor's cache, and no write waits for them in between (bench/PROFILE.md)."""
+Applied back to back, they find the table in the CPU cache, and no log write waits for them in between."""
 YIELD_US = 25_000
 """For so long after that, the run stops for each write of the log. The disk thread hardly gets the interpreter from a loop that
 applies without a pause, and the leader waits for that write. Not for longer: on a slow disk there always is one."""

@@ -4,7 +4,7 @@ It owns who is in which cohort, and what the leader has read of each member in t
 be set apart here, and each that it ends disarmed, before the next renewal is looked at.
 
 A holder of many leases sends the same request again and again. While no member has left, that is one write to one timer, and
-nothing that the leader keeps of a single lease is touched: a million of those lie in no cache (bench/PROFILE.md).
+nothing that the leader keeps of a single lease is touched: a million such records do not fit the CPU cache, so each would be a miss.
 """
 
 from collections.abc import Collection, Iterator, Sequence

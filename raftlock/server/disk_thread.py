@@ -51,11 +51,12 @@ class DiskThread[JobT]:
         self._jobs.put(job)
 
     def give_way(self) -> None:
-        """Let the thread have the interpreter, if it has a job. For a loop that takes turn after turn without waiting.
+        """Sleep briefly if the thread has a job, so that a busy event loop cannot starve it of the GIL.
 
-        A thread asks for the interpreter only after it has waited for a whole switch interval, and waits anew whenever that
-        is let go (CPython's `take_gil`). The loop lets it go between two turns, and has it back before the thread is awake.
-        So turns that are shorter than the interval would keep a write from its end for as long as they go on.
+        A thread that waits for the GIL forces a switch only after a whole switch interval, and CPython (`take_gil`) restarts
+        that wait whenever the GIL is released. The loop releases it between two iterations, but takes it back before the
+        thread has woken up. So back-to-back iterations shorter than the interval would block a log write, and with it every
+        commit, for as long as they continue. A shorter interval only moves the threshold; a real sleep hands the GIL over.
         """
         if self._finished < self._given:
             time.sleep(GIVE_WAY_S)

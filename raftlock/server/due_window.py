@@ -6,7 +6,7 @@ It owns how many Expires were proposed lately; another one does so for WaitTimeo
 from collections import deque
 
 WINDOW_EXPIRES = 1_500
-"""In flight: enough to keep the followers busy (bench/PROFILE.md)."""
+"""The most Expires in flight: enough to keep the followers busy. More would only delay clients' entries behind them."""
 PROMISED_EXPIRES = 20_000
 LATELY_US = 750_000
 """Guarantee 4 is for so many leases within a second, each up to 250 ms late. More Expires than that in the rest of a second

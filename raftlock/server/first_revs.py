@@ -2,8 +2,9 @@
 
 It owns those ranges, of one leadership. Each grant that apply changes must be forgotten here before the next Expire is made.
 
-An Expire names the lease's rev (L2). To read that in a large table was a fifth of the leader's time in a mass expiry
-(bench/PROFILE.md). But the grants of one entry have consecutive tokens, and the entry's index is the rev of all of them.
+An Expire names the lease's rev (L2). Reading it from a large table costs cache misses and decoding, about a fifth of
+the leader's time in a mass expiry. But the grants of one entry have consecutive tokens,
+and the entry's index is the rev of all of them.
 """
 
 from array import array

@@ -1,8 +1,12 @@
-"""Python's collector, held so that it never stalls the loop (decision 17).
+"""Schedule Python's cyclic garbage collector so that it never stalls the event loop (decision 17).
 
-It owns when the collector runs. Only what is young is ever looked at: a full collection would stand still for as long as the
-table is large. So a cycle that lives for a quarter of a second stays for ever, and nothing that happens again and again may
-leave one, in a library neither (tests/e2e/test_cycles.py).
+A full collection pauses the process for a time proportional to the lock table, which can exceed an election timeout. So
+automatic collection is off, everything loaded at startup is frozen, and only the young generations are collected: every 50 ms,
+and after a loop iteration that leaves many new objects. Reference counting frees everything else.
+
+The price is that a reference cycle which survives for a quarter of a second is never freed. No recurring code path may leave
+one, in a library either. The usual cause is an exception that a frame of its own traceback refers to.
+tests/e2e/test_cycles.py counts cycles on real nodes.
 """
 
 import asyncio

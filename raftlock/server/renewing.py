@@ -4,7 +4,7 @@ It owns the leases of renew requests that are not answered yet: those that wait 
 them, or for room in a turn after their round. It must not know how answers get to clients.
 
 A lease goes its way alone (`_renew`, `_renewed`). The ordinary ones of a large request, which are held and renewed
-without the log, go the same way together, as a cohort, which is much faster (bench/PROFILE.md). A property test holds the two together.
+without the log, go the same way together, as a cohort, with one timer for them all. A property test holds the two together.
 """
 
 from bisect import insort

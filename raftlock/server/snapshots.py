@@ -29,7 +29,7 @@ AWAY_US = 10_000_000
 SMALL_TABLE_FACTOR = 4
 EARLIEST_SHARE = 8
 """A small table is saved when the log is four times its size, but not before an eighth of the log's bound. That costs a few
-percent of a busy node's time (bench/PROFILE.md), and a node that starts has little to apply: two of three that did so for seconds
+percent of a busy node's time, and a node that starts has little to apply: two of three that did so for seconds
 left the cluster without service."""
 CALM_US = 10_000_000
 CALM_SHARE = 16

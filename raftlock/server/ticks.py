@@ -2,8 +2,8 @@
 
 It owns when the next turn is due, and the next tick. It must not know what a timer or a chore is for.
 
-With few requests at a time a node takes a thousand turns a second, and to find nothing due was much of each
-(bench/PROFILE.md). What a tick has found is woken for on time. What a turn between two ticks has added is found by the next
+With few requests at a time a node takes a thousand turns a second, and checking every timer would be much of
+each. What a tick has found is woken for on time. What a turn between two ticks has added is found by the next
 one, at most two intervals after the last. No promise rests on that but guarantee 4, which has 250 ms.
 """
 

@@ -14,7 +14,7 @@ from raftlock_wire.entry import Write
 SEAL_AFTER_US = 20_000
 SLICE_EVERY_US = 100_000
 """While the log is being written, slices are so far apart, unless they fall behind it. With one between any two writes,
-each new segment took the disk for half a second, on all nodes at once (bench/PROFILE.md)."""
+preallocating a segment would occupy the disk for half a second, on all nodes at once."""
 ROOM_EVERY_US = 1_000_000
 """While the disk is full, whether it still is is tried so often."""
 
