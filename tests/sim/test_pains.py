@@ -1,4 +1,4 @@
-"""Scenarios after what users of other lock services reported, where no other test tells them whole: see tests/PAINS.md."""
+"""Scenarios that users reported against other lock services, where no other test covers them end to end (docs/comparison.md)."""
 
 import asyncio
 import random
