@@ -1,6 +1,6 @@
 """What the system under a node does wrong: ports, directories, configuration, clocks, a disk that fails, lost majorities.
 
-Each message is one clear line on stderr. docs/faults.md has the table of these tests.
+Each message is one clear line on stderr.
 """
 
 import asyncio

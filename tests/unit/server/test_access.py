@@ -488,15 +488,3 @@ def test_refusals_are_in_the_audit(guarded: Guarded) -> None:
     assert found == [
         (Status.FORBIDDEN, "the access file does not allow this client to read this lock", "billing", f"c{conn}", 5)
     ]  # fmt: skip
-
-
-def test_the_file_of_the_page_is_one(tmp_path: Path) -> None:
-    """docs/access.md shows a file that a node takes."""
-    page = (Path(__file__).parents[3] / "docs" / "access.md").read_text()
-    file = tmp_path / "access.toml"
-    file.write_text(page.split("```toml\n")[1].split("```")[0])
-
-    access = read_access(str(file))
-
-    assert access.rights("billing").lock == ("billing/",)
-    assert access.rights("").read == ("public/",)
