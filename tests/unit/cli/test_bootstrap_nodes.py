@@ -21,7 +21,7 @@ def test_separators_and_spaces_do_not_matter(text: str) -> None:
     [
         ("", "list 1 to 32 nodes"),
         ("127.0.0.1:1", "is not ID=HOST:PORT"),
-        ("0=127.0.0.1:1", "an id is a number from 1 to 65535"),
+        ("0=127.0.0.1:1", "a node ID must be a number from 1 to 65535"),
         ("1=127.0.0.1:70000", "with a port from 1 to 65535"),
         ("1=http://127.0.0.1:1", "without the scheme"),
         ("1=0.0.0.0:1", "is a wildcard, which others cannot connect to"),
