@@ -2,19 +2,19 @@
 #
 #   docker build -t raftlock .
 #   docker run --rm raftlock --version
-#   docker build --build-arg EXTRAS=server,audit -t raftlock .     # nodes that ship their audit to S3
-#   docker build --build-arg BUILD=compiled -t raftlock .          # quicker nodes: docs/compiled.md
+#   docker build --build-arg EXTRAS=server,audit -t raftlock .     # can ship the audit log to S3
+#   docker build --build-arg BUILD=compiled -t raftlock .          # compiled with mypyc
 #
-# A node in it listens on all interfaces, so it needs authentication or RAFTLOCK_INSECURE=true.
-# docs/containers.md says how a cluster is run with it.
+# The server listens on all interfaces, so it needs authentication (docs/security.md) or RAFTLOCK_INSECURE=true.
+# To run a cluster, see docs/operations.md#containers.
 ARG BASE=python:3.14-slim-bookworm
 
 FROM ${BASE} AS build
-# Of pyproject.toml's optional dependencies, each by its name: none brings another one.
+# Extras from pyproject.toml, separated by commas. List each one: here, audit does not imply server.
 ARG EXTRAS=server
 WORKDIR /src
 COPY pyproject.toml requirements.lock ./
-# What is needed, in the locked versions, before the source: this layer lasts until a dependency changes.
+# Install the locked dependencies before copying the source, so this layer stays cached until they change.
 RUN python -c "import tomllib; p = tomllib.load(open('pyproject.toml', 'rb'))['project']; \
 extras = [need for extra in '${EXTRAS}'.split(',') for need in p['optional-dependencies'][extra]]; \
 print(*p['dependencies'], *(need for need in extras if not need.startswith('raftlock[')), sep='\n')" >needed.txt \
@@ -24,7 +24,7 @@ print(*p['dependencies'], *(need for need in extras if not need.startswith('raft
  && python -m venv /opt/build \
  && /opt/build/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \
       --constraint requirements.lock hatchling
-# plain or compiled. The compiler stays in this stage.
+# plain or compiled. The C compiler does not end up in the final image.
 ARG BUILD=plain
 RUN case "$BUILD" in \
       plain) ;; \
@@ -32,7 +32,7 @@ RUN case "$BUILD" in \
         apt-get update -qq && apt-get install -y -qq --no-install-recommends gcc libc6-dev >/dev/null \
         && /opt/build/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \
              --constraint requirements.lock msgspec mypy setuptools ;; \
-      *) echo "BUILD is '$BUILD'; it may be plain or compiled" >&2; exit 1 ;; \
+      *) echo "BUILD is '$BUILD'; it must be plain or compiled" >&2; exit 1 ;; \
     esac
 COPY README.md LICENSE ./
 COPY deploy/compiled_hook.py deploy/
@@ -47,9 +47,9 @@ FROM ${BASE}
 LABEL org.opencontainers.image.title="raftlock" \
       org.opencontainers.image.description="A replicated lock service: fenced, fair, fail-closed locks" \
       org.opencontainers.image.licenses="Apache-2.0"
-# Python's images leave out the standard library's bytecode: each health check would compile it anew.
+# The Python images omit the standard library's bytecode. Without it, every health check would recompile it.
 RUN python -m compileall -q "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
-# As the first process of a container a program gets no default signal handling, and nobody reaps its orphans: tini does.
+# tini runs as PID 1 to forward signals and reap orphaned processes.
 RUN apt-get update -qq \
  && apt-get install -y -qq --no-install-recommends tini >/dev/null \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/log/apt /var/log/dpkg.log /var/cache/debconf \
@@ -57,7 +57,7 @@ RUN apt-get update -qq \
  && useradd --uid 10001 --gid raftlock --home-dir /var/lib/raftlock --shell /usr/sbin/nologin raftlock \
  && install -d -o raftlock -g raftlock -m 0750 /var/lib/raftlock
 COPY --from=build /opt/raftlock /opt/raftlock
-# Nothing is written outside the data directory: the root file system may be read-only.
+# Nothing is written outside the data directory, so the root file system can be read-only.
 ENV PATH=/opt/raftlock/bin:$PATH \
     PYTHONDONTWRITEBYTECODE=1 \
     RAFTLOCK_DATA_DIR=/var/lib/raftlock \

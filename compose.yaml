@@ -1,17 +1,19 @@
-# Three nodes on one machine:  docker compose up --detach
+# A three-node cluster on one machine, for development and tests:
+#   docker compose up --detach
 #
-# Clients in this network use n1:7401,n2:7402,n3:7403. For clients on this machine:
+# Containers on this network connect to n1:7401,n2:7402,n3:7403. For clients on the host, advertise loopback instead:
 #   RAFTLOCK_ADVERTISE=127.0.0.1 docker compose up --detach
 #   raftlock status --endpoints 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
 #   curl http://127.0.0.1:7421/statusz
-# Clients are told where the leader is, so RAFTLOCK_ADVERTISE should be an address that they can reach. It is fixed when
-# the cluster is made. To change it, begin anew: `docker compose down --volumes` deletes the cluster and its data.
 #
-# Three nodes on one machine survive the loss of a process, not of the machine: docs/containers.md.
+# Clients are redirected to the leader's advertised address, which is recorded when the cluster is bootstrapped. The
+# simplest way to change it is to start over: `docker compose down --volumes` deletes the cluster and its data.
+#
+# This cluster survives the loss of a container, but not of the machine. For production, see docs/operations.md.
 name: raftlock
 
-# No authentication: whoever reaches a node may do everything. That is acceptable only because the ports below are
-# published on 127.0.0.1. Before you publish them elsewhere, replace this with TLS and an access file (docs/access.md).
+# There is no authentication, so anyone who can reach a node has full control. That is acceptable only because the ports
+# are published on 127.0.0.1. Before you publish them elsewhere, set up TLS and an access file (docs/security.md).
 x-insecure: &insecure
   RAFTLOCK_INSECURE: "true"
 
@@ -22,14 +24,14 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # No `ulimits`: each connection is a file, and the server raises its own limit as far as the engine lets it. A number
-  # here that the engine may not give would keep the container from starting.
+  # `ulimits` is not set: the server raises its own open-file limit as far as the engine allows, and a value above the
+  # engine's maximum would keep the container from starting.
   stop_grace_period: 10s
 
 services:
   n1:
     <<: *node
-    # Builds the image for all services: several builds of one tag at the same time fail.
+    # Only this service builds the image, because concurrent builds of one tag fail.
     build: .
     environment:
       <<: *insecure
@@ -57,7 +59,7 @@ services:
     ports: ["127.0.0.1:7403:7403", "127.0.0.1:7423:7421"]
     volumes: ["data3:/var/lib/raftlock"]
 
-  # Makes the three one cluster, once. Repeating it is harmless: it ends at once when it is done already.
+  # Forms the cluster on the first start. It is idempotent, and exits immediately on later starts.
   bootstrap:
     image: raftlock
     pull_policy: never
@@ -70,7 +72,7 @@ services:
       n2: { condition: service_started }
       n3: { condition: service_started }
     healthcheck: { disable: true }
-    # It needs no data: without this each `up` would make a nameless volume, which `down` leaves.
+    # Without this, each `up` would create an anonymous volume that `down` does not remove.
     tmpfs: [/var/lib/raftlock]
 
 volumes:

@@ -1,6 +1,25 @@
-"""The build hook of `make compiled`: the pure modules on a request's way become extension modules, by mypyc.
+"""The build hook of `make compiled`: mypyc compiles the pure modules on the request path into extension modules.
 
-It is off unless HATCH_BUILD_HOOK_ENABLE_CUSTOM is set. docs/compiled.md says which modules, why these, and what differs.
+It is off unless HATCH_BUILD_HOOK_ENABLE_CUSTOM is set. Plain Python is the reference, and CI does not make this build:
+run `make compiled-test compiled-proof` before a release. In the repository's folder Python finds the source first, so
+anything that is meant to run the compiled build there needs PYTHONSAFEPATH=1.
+
+How compiled code differs:
+
+- It checks argument types, so a wrong annotation is a TypeError. External input must be `Any` until it is validated.
+- `raise ... from ...` drops the cause, and a generator expression may be evaluated eagerly (mypyc reports each one).
+- `Raft.clone` fails, because a compiled object cannot be copied without its constructor's arguments. Its test is
+  skipped, as are tests that replace a method on one object.
+- Compiled calls bypass the simulator's checks that work by patching methods. A seed gives the same trace in both
+  builds, so compare `hash_of_all_traces` in the `--json` output: if it is equal, the plain build's checks cover both.
+- Planted bugs are patched into the source in memory, so those in compiled modules are listed and skipped.
+
+What is not compiled:
+
+- `transport` and the wiring: the simulator does not run them, so equal traces would prove nothing about them.
+- `locks` and `storage`: they make few calls per entry, and tests and the model checker copy and subclass their objects.
+- `raftlock_wire` and `audit`: compiling either made no measurable difference.
+- `server/refusals.py`: the simulator must see its calls to check that each refusal is counted once.
 """
 
 import os
