@@ -163,7 +163,7 @@ def _line(info: LockInfo, as_json: bool) -> str:
 def _summary(counts: Counts, now: bool) -> str:
     locks = counted(counts.ended, "lock")
     done = (
-        f"released {locks}; the old holders may keep working until they find out"
+        f"released {locks}; an old holder may keep working until it finds out"
         if now
         else f"{locks} can no longer be renewed; each is freed when its lease expires (--now frees them immediately)"
     )

@@ -232,14 +232,15 @@ def members_remove(
       69  the cluster is unreachable or has no leader
     """
 
-    async def main() -> None:
+    async def main() -> str:
         async with connect(endpoints, timeout) as client:
             member = (await client.members()).get(node_id)
-            if member is not None:
-                await client.remove_member(node_id, incarnation=member.incarnation, reason=reason)
+            if member is None:
+                return "was not a member; nothing was changed"
+            await client.remove_member(node_id, incarnation=member.incarnation, reason=reason)
+            return "is no longer a member"
 
-    run(main(), asking(timeout))
-    _done(as_json, node_id, "removed")
+    _done(as_json, node_id, "removed", run(main(), asking(timeout)))
 
 
 def _ask_node(peer: str, timeout: float) -> Any:
@@ -271,12 +272,8 @@ async def _promoted(
             await asyncio.sleep(PROMOTE_EVERY_S)
 
 
-def _done(as_json: bool, node_id: int, state: str) -> None:
-    text = {
-        "voter": f"node {node_id} is a voter",
-        "member": f"node {node_id} is a member",
-        "removed": f"node {node_id} is no longer a member",
-    }[state]
+def _done(as_json: bool, node_id: int, state: str, phrase: str = "") -> None:
+    text = f"node {node_id} {phrase or f'is a {state}'}"
     emit(as_json, {"status": "OK", "node_id": node_id, "state": state}, text)
 
 

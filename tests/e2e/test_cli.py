@@ -316,6 +316,13 @@ def test_status_says_who_leads(cluster: Cluster) -> None:
     assert text.splitlines()[down].endswith("unreachable: Connection refused")
 
 
+def test_removing_a_node_that_is_not_a_member_says_so(raftlock: CommandLine) -> None:
+    """A mistyped ID must not read as a removal. It still succeeds, so that the command is safe to repeat."""
+    said = raftlock("members", "remove", "9", "--reason", "typo")
+
+    assert said[:2] == (0, "node 9 was not a member; nothing was changed\n")
+
+
 def test_bench_measures(raftlock: CommandLine) -> None:
     """It prints a table, or one object; operations succeed, and tokens grow."""
     code, values = raftlock.json("bench", "--connections", "2", "--depth", "4", "--seconds", "2s")

@@ -267,7 +267,7 @@ def test_a_process_of_another_user_is_not_called_ended(start: Start, node: FakeN
     code, _, err = end(process)
 
     assert (code, f"(pid {pid}): still running, without the lock" in err) == (70, True), err
-    assert "was ended" not in err
+    assert "was terminated" not in err
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL, signal.SIGPIPE, signal.SIGSEGV])

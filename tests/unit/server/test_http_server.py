@@ -148,7 +148,7 @@ async def test_metrics_that_are_off_are_not_found() -> None:
     status, _, problem = await off.ask("GET", "/metrics")
     await off.http.stop()
 
-    assert (status, "switched off" in problem["detail"]) == (404, True)
+    assert (status, "disabled" in problem["detail"]) == (404, True)
 
 
 @pytest.mark.parametrize(
