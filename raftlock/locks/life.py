@@ -117,9 +117,12 @@ def change_setting(
 def setting_problem(name: str, text: str) -> tuple[str, str] | None:
     """Return the field that is wrong with a change of a setting, and why; None: nothing is."""
     if name == "logged_renewal_ttl_ms":
-        return "setting", f"{name} is chosen at the bootstrap, for good"
+        return "setting", f"{name} is fixed at bootstrap and cannot be changed"
     if name == "table_size_max_auto":
-        return "setting", f"{name} follows the members' memory: set table_size_max to override it"
+        return (
+            "setting",
+            f"{name} is derived from the members' memory: set table_size_max to override it",
+        )
     allowed = CHANGEABLE.get(name)
     if allowed is None:
         return "setting", f"{name} is none of {', '.join(sorted(CHANGEABLE))}"

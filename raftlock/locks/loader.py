@@ -62,7 +62,7 @@ class SnapshotLoader:
             self._begun = True
             self._take(kind, fields)
         except _MALFORMED as error:
-            raise BadFrame(f"not a chunk of a snapshot: {error}") from error
+            raise BadFrame(f"invalid snapshot chunk: {error}") from error
 
     def _begin_increment(self, kind: int, fields: list[Any]) -> None:
         fits = (kind, *fields) == (INCREMENT, self._table.applied_index)
@@ -107,7 +107,7 @@ class SnapshotLoader:
             try:
                 self._table.size = measure(self._table)
             except _MALFORMED as error:
-                raise BadFrame(f"not a record of a snapshot: {error}") from error
+                raise BadFrame(f"invalid snapshot record: {error}") from error
         changes = self._table.changes = new_changes(self._table)
         if changes is not None and self._whole is not None:
             changes.whole = self._whole
@@ -233,7 +233,7 @@ class SnapshotLoader:
 
 def _check_locks(names: list[str], stored: list[bytes]) -> None:
     if {*map(type, names)} != {str} or {*map(type, stored)} != {bytes}:
-        raise TypeError("locks are names and what is packed of their grants")
+        raise TypeError("expected lock names with packed grants")
 
 
 def _grant(values: tuple[Any, ...]) -> Grant:

@@ -331,7 +331,7 @@ class LockTable:
         handler = self._commands.get(request[0])
         if handler is None:
             raise UnknownCommand(
-                f"command {request[0]} at index {self.applied_index}, version {self.version}"
+                f"command {request[0]} at index {self.applied_index} is not defined in state machine version {self.version}"
             )
         check(
             self.initialised or request[0] == Op.GENESIS,

@@ -29,10 +29,10 @@ class UnknownVersion(Exception):
     """The cluster's state machine is of a version that this build does not know: the node stops (decision 7)."""
 
     def __init__(self, *, version: int, index: int, known: list[int]) -> None:
-        here = f"{known[0]} to {known[-1]}" if len(known) > 1 else f"{known[0]} alone"
+        here = f"versions {known[0]} to {known[-1]}" if len(known) > 1 else f"version {known[0]}"
         super().__init__(
-            f"version {version} of the state machine is in force from index {index} on, and this build knows {here}: "
-            "start a build that knows it, on the same data directory"
+            f"the cluster uses state machine version {version} from index {index} on, but this build supports only {here}: "
+            "start a build that supports it on the same data directory"
         )
         self.version, self.index, self.known = version, index, known
 

@@ -1,4 +1,4 @@
-"""Which of the two builds this process runs (docs/compiled.md)."""
+"""Which of the two builds this process runs (docs/operations.md#the-compiled-build)."""
 
 from importlib.machinery import EXTENSION_SUFFIXES
 

@@ -86,7 +86,7 @@ class ClientListener:
 
     def unread(self, connection: Connection) -> None:
         """See ConnectionHandler."""
-        self._node.complain(connection.address, "unread", "it does not read what it is sent")
+        self._node.complain(connection.address, "unread", "the client is not reading its answers")
 
     def disconnected(self, connection: Connection) -> None:
         """See ConnectionHandler."""
@@ -94,6 +94,6 @@ class ClientListener:
             self._node.complain(
                 connection.address,
                 "silent",
-                f"its host is silent for {limits.CLIENT_SILENCE_MS} ms",
+                f"the client's host has not responded for {limits.CLIENT_SILENCE_MS} ms",
             )
         self._node.client_disconnected(connection)

@@ -24,7 +24,7 @@ type Answer = tuple[Any, ...]
 
 RENUMBERED_FROM = 1 << 52
 """The ids of connections are far below."""
-UNKNOWN_KEY = "the access file does not know this access key"
+UNKNOWN_KEY = "the API key is not in the access file"
 
 
 class Clients:
@@ -99,7 +99,9 @@ class Clients:
         try:
             check_request(request)
             if len(requests) != 1 or request[0] != Op.HELLO:
-                raise BadField("request", "the first frame of a connection is one HELLO, alone")
+                raise BadField(
+                    "request", "the first frame of a connection must contain only a HELLO"
+                )
         except BadField as error:
             return (0, int(Status.BAD_REQUEST), False, error.field, error.problem)
         _, request_id, version_min, version_max, cluster_id, key, client_name = request

@@ -246,7 +246,7 @@ def _sort_slowly(
                 check_request(request)
             if mixed and request[1] in ids:
                 raise BadField(
-                    "request_id", f"{request[1]} is the id of an earlier request of this frame"
+                    "request_id", f"{request[1]} is already the id of another request in this frame"
                 )
             ids.add(request[1])
             code = request[0]

@@ -389,7 +389,7 @@ class Front:
         elif origin.local and self.leaderless.hopes:
             self._count_waiting(origin, self.leaderless.keep(origin, sorted_))
         else:
-            why = "no leader is known" if origin.local else "this node does not lead"
+            why = "no leader is known" if origin.local else "this node is not the leader"
             refused = [door.no_quorum(r, why) for r in (*sorted_.logged, *sorted_.others)]
             self._refuse(origin, refused)
 

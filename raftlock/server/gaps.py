@@ -294,7 +294,7 @@ class GapFilling:
             raise Ending
         endpoint = self._standing().others.get(NodeId(peer))
         if endpoint is None:
-            raise ConnectionError("no member any more")
+            raise ConnectionError("the node is no longer a member")
         question = handshake.encode(self._who(first, last, offset)._replace(to_id=NodeId(peer)))
         with connect(endpoint, timeout_s=ASK_TIMEOUT_S, tls=self._tls()) as sock:
             self._sock = sock
@@ -302,10 +302,10 @@ class GapFilling:
                 sock.sendall(frame(question))
                 size = int.from_bytes(receive(sock, 4), "big")
                 if size > 2 * limits.AUDIT_PART_SIZE_MAX:
-                    raise BadFrame(f"a part of {size} bytes")
+                    raise BadFrame(f"the audit segment part of {size} bytes is too large")
                 answer = handshake.decode(receive(sock, size))
             finally:
                 self._sock = None
         if not isinstance(answer, handshake.AuditPart):
-            raise BadFrame("not a part of the audit")
+            raise BadFrame("the answer is not an audit segment part")
         return Part(*answer)

@@ -211,7 +211,7 @@ def decode(payload: bytes) -> FirstFrame:
             message: FirstFrame = kind(*fields)
             if not isinstance(message, _FOUNDING) or _is_canonical(message, fields):
                 return message
-    raise BadFrame("not a first frame of the peer port")
+    raise BadFrame("not a valid handshake for the peer port")
 
 
 def _is_canonical(message: PeerHello | BootstrapSet, fields: tuple[Any, ...]) -> bool:
@@ -227,7 +227,10 @@ def judge_hello(hello: PeerHello, callee: Callee) -> Refusal | None:
     change removed is out: what it knows is old.
     """
     if hello.version != PROTOCOL_VERSION:
-        return Refusal("version", f"version {hello.version} is not {PROTOCOL_VERSION}")
+        return Refusal(
+            "version",
+            f"protocol version mismatch: got {hello.version}, expected {PROTOCOL_VERSION}",
+        )
     if hello.to_id != callee.node_id:
         return Refusal("node", f"this is node {callee.node_id}, not {hello.to_id}")
     try:
@@ -238,7 +241,10 @@ def judge_hello(hello: PeerHello, callee: Callee) -> Refusal | None:
         why = _refuse_as_newcomer(hello, callee, theirs)
         return Refusal("membership", why) if why else None
     if hello.cluster_id != callee.cluster_id:
-        return Refusal("cluster_id", f"cluster {hello.cluster_id} is not {callee.cluster_id}")
+        return Refusal(
+            "cluster_id",
+            f"cluster id mismatch: got {hello.cluster_id}, expected {callee.cluster_id}",
+        )
     caller = f"node {hello.from_id} with incarnation {hello.from_incarnation}"
     if hello.from_incarnation in callee.committed.removed:
         return Refusal(REMOVED, f"{caller} was removed")
@@ -253,14 +259,16 @@ def judge_ask(ask: AuditAsk, callee: Callee) -> Refusal | None:
     if ask.to_id != callee.node_id:
         return Refusal("node", f"this is node {callee.node_id}, not {ask.to_id}")
     if ask.cluster_id != callee.cluster_id:
-        return Refusal("cluster_id", f"cluster {ask.cluster_id} is not {callee.cluster_id}")
+        return Refusal(
+            "cluster_id", f"cluster id mismatch: got {ask.cluster_id}, expected {callee.cluster_id}"
+        )
     members = (callee.membership, callee.committed)
     if not any(known.lists(ask.from_id, ask.from_incarnation) for known in members):
         return Refusal("not_member", f"node {ask.from_id} is not a member")
     if not (
         0 <= ask.first <= ask.last < _INDEX_END and ask.last > 0 and 0 <= ask.offset < _SIZE_END
     ):
-        return Refusal("bad_frame", "it asks for what no segment has")
+        return Refusal("bad_frame", "the requested audit segment range is invalid")
     return None
 
 
@@ -283,7 +291,7 @@ def _lists_both(members: Membership, hello: PeerHello, callee: Callee) -> bool:
     )
 
 
-_NOT_THAT_OF = "the cluster id is not that of the membership"
+_NOT_THAT_OF = "the cluster id does not match the membership"
 
 
 def _not_in(node_id: NodeId, incarnation: str) -> str:
@@ -300,7 +308,7 @@ def refuse_first(
 ) -> str:
     """Return why this node does not take a first membership; empty text if it does."""
     if cluster_id is not None and cluster_id != new_cluster_id:
-        return f"this node is of cluster {cluster_id} already"
+        return f"this node already belongs to cluster {cluster_id}"
     try:
         first = decode_membership(first_membership)
     except BadFrame as error:

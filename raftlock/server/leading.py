@@ -49,7 +49,7 @@ OF_MEMBERS = frozenset(
 )
 """Requests that rest on consensus and not on the table."""
 _OF_SESSIONS = frozenset({int(Op.KEEP_ALIVE), int(Op.ATTACH)})
-_NOT_LEADING = "this node does not lead any more"
+_NOT_LEADING = "this node is no longer the leader"
 
 
 class Hook(Enum):

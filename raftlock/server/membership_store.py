@@ -44,7 +44,9 @@ def open_store(
     )
     if recovered.cluster_id is None and (recovered.snapshot is not None or recovered.entries):
         # It would bring the old cluster's locks into the one that it gets.
-        raise NotOurs("`raftlock recover` was cut off here: empty the directory, and repeat it")
+        raise NotOurs(
+            "`raftlock recover` was interrupted in this directory: empty it and run the command again"
+        )
     return NodeStore(store, recovered, open_audit() if open_audit is not None else None, audit_rule)
 
 

@@ -71,7 +71,9 @@ def read_old(disk: Disk) -> Old:
     except UnknownVersion as error:
         raise CannotRecover(str(error)) from error
     if not table.initialised:
-        raise CannotRecover("no cluster ever served with it: `raftlock bootstrap` makes a new one")
+        raise CannotRecover(
+            "it was never part of a running cluster: use `raftlock bootstrap` to create a new one"
+        )
     last_term = recovered.entries[-1].term if recovered.entries else Term(0)
     listed = decode_membership(members) if members else recovered.first_membership
     return Old(
@@ -108,7 +110,7 @@ def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: 
     longest_ms = max(chain(sessions, locks), default=0)
     if longest_ms * 1_000 > longest_us:
         raise CannotRecover(
-            f"it has a lock or a session with a ttl of {longest_ms / 1e3:g} s, longer than the longest that was named"
+            f"it has a lock or session with a TTL of {longest_ms / 1e3:g} s, which is longer than --longest-ttl"
         )
     # Begun by another recovery, it may itself wait for leases that are not in its state any more.
     wait_us = max(longest_us, table.refuse_until_us - table.stamp_us)
@@ -116,7 +118,7 @@ def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: 
         return wait_us
     if stopped_us < table.wall_us:
         raise CannotRecover(
-            f"its node ran at {iso(table.wall_us)}, after the time at which the old nodes are said to have stopped"
+            f"its node was still running at {iso(table.wall_us)}, which is after the time given by --old-stopped-at"
         )
     return max(0, wait_us - (now_us - stopped_us))
 
@@ -141,9 +143,9 @@ def begin(
         if token_floor <= table.token:
             behind_s = (table.wall_us - wall_us) / 1e6
             raise CannotRecover(
-                f"this machine's clock is {behind_s:.0f} s behind the last entry of the log: set it right, tokens begin "
-                "with it. If it is right, an old leader's was ahead: name a token above all that the old cluster has given. "
-                f"--token-floor {table.token + MONTH_US} is, if it ran for less than 30 days after this directory's end"
+                f"this machine's clock is {behind_s:.0f} s behind the last log entry. Correct the clock, because new tokens "
+                "start from it. If it is correct, an old leader's clock was ahead: give a token above all that the old cluster issued. "
+                f"--token-floor {table.token + MONTH_US} is safe if that cluster ran for less than 30 days after this directory's last entry"
             )
         wall_us = table.wall_us
         table.session_counter = max(table.session_counter, token_floor)

@@ -244,7 +244,7 @@ class Node:
         liar = self._driver.raft.contradicted_by
         if liar != NO_NODE:
             self._driver.raft.contradicted_by = NO_NODE
-            why = "it contradicts what this node knows of the term"
+            why = "its message contradicts what this node knows about the current term"
             self.complaints.say("bad_peer_frame", peer=liar, why=why)
             self._peers.hang_up(liar)
         self._peers.follow()
@@ -456,13 +456,13 @@ class Node:
     def bootstrap(self, message: handshake.BootstrapSet) -> str:
         """Take a first membership, from the command or from a member. Return why not, or empty text."""
         if self._stopped.is_set():
-            return "the node is ending"
+            return "the node is shutting down"
         if self._store.cluster_id is not None:
             if self._store.cluster_id != message.cluster_id:
-                return f"cluster {self._store.cluster_id}"
+                return f"this node already belongs to cluster {self._store.cluster_id}"
             # No log settles it: nodes that were told differently would stay so.
             if self._store.audit_full != message.audit_full:
-                return f"audit_full is {self._store.audit_full} here, chosen at the first bootstrap"
+                return f"audit_full is {self._store.audit_full} on this node, as set by the first bootstrap"
             return ""
         try:
             self._store.set_cluster(message)
@@ -470,7 +470,7 @@ class Node:
         except Exception as error:  # noqa: BLE001 - raised on, it would only close the caller's connection
             # Half of a bootstrap would look like a whole one: the node ends, and begins anew with what the disk has.
             self.fail(error)
-            return f"it failed, and ends: {error}"
+            return f"the node failed and is shutting down: {error}"
         return ""
 
     # for HTTP and metrics

@@ -120,7 +120,7 @@ class Past:
             raise CannotRestore(f"the records end at index {last}, before {moment}")
         if moment.index is None and self._next is None and (last + 1, 0) in self._disk.lacks:
             raise CannotRestore(
-                f"the records from {last + 1} on are damaged: {moment} may be later"
+                f"the records from {last + 1} on are damaged, and {moment} may be among them"
             )
 
     def _apply(self, record: Record) -> None:
@@ -146,7 +146,7 @@ class Past:
         first = next((r.entry.index for r in self._from(0)), None)
         begins = f"its records begin at index {first}" if first else "it has no records"
         found = ", ".join(str(base.index) for base in saved) or "none"
-        return f"{moment} cannot be had from {self._data}: {begins}, and snapshots are at: {found}"
+        return f"the state at {moment} cannot be rebuilt from {self._data}: {begins}, and its snapshot indexes are: {found}"
 
     def save(self, disk: DiskPort) -> SnapshotMeta:
         """Write the state as a snapshot, in the form of a node's."""

@@ -157,11 +157,11 @@ def decode(payload: bytes) -> Message | Forwarded:
     """Decode a member's frame. Raise BadFrame unless it is one of raft's messages or of what is forwarded."""
     decoder = _DECODERS.get(payload[:2])
     if decoder is None:
-        raise BadFrame(f"no message between members begins with {payload[:2]!r}")
+        raise BadFrame(f"unknown peer message: it begins with {payload[:2]!r}")
     try:
         code, *fields = decoder(payload)
     except (MsgspecError, UnicodeDecodeError) as error:
-        raise BadFrame(f"the fields of member message {payload[1]} do not fit: {error}") from error
+        raise BadFrame(f"peer message {payload[1]} has invalid fields: {error}") from error
     if code in (APPEND_ENTRIES, PROBE):
         return _decode_append(fields)
     if code == APPEND_ENTRIES_RESULT:
@@ -182,12 +182,12 @@ def _messages(payload: bytes) -> tuple[Any, ...]:
     """Return the answers and events for a client, less who leads."""
     found = unpack(payload, array_count_max=_ITEMS_MAX)
     if type(found) is not tuple or not found:
-        raise BadFrame("what goes to a client is no frame")
+        raise BadFrame("a forwarded result is not a valid frame")
     for message in found[1:]:
         # [request_id, status, final, ...] or [0, event, session, ...]: by these it is handed on.
         fits = type(message) is tuple and len(message) > 2 and isinstance(message[2], int)
         if not fits or type(message[0]) is not int or type(message[1]) is not int:
-            raise BadFrame("what goes to a client is neither an answer nor an event")
+            raise BadFrame("a forwarded result is neither an answer nor an event")
     return found[1:]
 
 

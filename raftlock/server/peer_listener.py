@@ -57,7 +57,11 @@ class PeerListener:
         """Let a caller say who it is, and close what does not in time."""
         self._open[connection] = None
         if len(self._open) - self._peers.caller_count > limits.PEER_CALLERS_MAX:
-            self._turn_away(connection, "limit", f"more than {limits.PEER_CALLERS_MAX} callers")
+            self._turn_away(
+                connection,
+                "limit",
+                f"more than {limits.PEER_CALLERS_MAX} connections that are not from known members",
+            )
             return
         asyncio.get_running_loop().call_later(
             limits.HELLO_TIMEOUT_MS / 1_000, self._check_hello, connection
@@ -94,7 +98,7 @@ class PeerListener:
                 self._audit_asked(connection, message)
             case _:
                 self._turn_away(
-                    connection, "bad_frame", "its first frame is none that opens a call"
+                    connection, "bad_frame", "the first frame is not a handshake request"
                 )
 
     def refused(self, connection: Connection, error: FrameTooLarge) -> None:
@@ -147,8 +151,8 @@ class PeerListener:
         cluster_id, until_s = self._claimed
         if message.cluster_id != cluster_id and asyncio.get_running_loop().time() < until_s:
             return (
-                f"cluster {cluster_id} counts it as a member, with the data that it had: `raftlock members remove "
-                f"{self._store.node_id}` there and then `raftlock members add`, or stop that cluster's nodes first"
+                f"cluster {cluster_id} still lists this node as a member with its old data: run `raftlock members remove "
+                f"{self._store.node_id}` on that cluster and then `raftlock members add`, or stop that cluster's nodes first"
             )
         return self._node.bootstrap(message)
 

@@ -31,8 +31,8 @@ TWICE_MANY, TWICE_S = 10, 10.0
 """A member that takes the place of its own call so often within this time is two processes, which cut each other off."""
 CALLED_BACK_S = 2.0
 """Who has taken a call, and has not called back after so long, may look for this node where it is not."""
-UNREAD = "it does not read what it is sent"
-SILENT = f"its host is silent for {limits.PEER_SILENCE_MS} ms"
+UNREAD = "the peer is not reading from the connection"
+SILENT = f"the peer's host has not responded for {limits.PEER_SILENCE_MS} ms"
 
 
 class Peers:
@@ -201,7 +201,7 @@ class Peers:
             if link is not None:
                 link.pause_min_s = REMOVED_CALLS_S if answer.removed else 0.0
         if not answer.accepted or not known:
-            why = answer.why or "it is another incarnation than the membership lists"
+            why = answer.why or "its incarnation differs from the one in the membership"
             counted = self._node.meter.refused_by
             counted[peer] = counted.get(peer, 0) + 1
             self._node.complaints.say("refused_by_peer", peer=peer, why=why)
@@ -275,7 +275,7 @@ class Peers:
         if len(cut_off) == TWICE_MANY and now_s - cut_off[0] < TWICE_S:
             cut_off.clear()
             hosts = sorted({one.address.rpartition(":")[0] for one in (connection, earlier)})
-            why = f"node {peer} runs twice, at {' and '.join(hosts)}: one has a copy of its data directory. Stop that one"
+            why = f"node {peer} is running twice, at {' and '.join(hosts)}: stop the process that uses a copy of the data directory"
             self.complain("peer_refused", earlier.address, "twice", why)
 
     def _know(self, hello: handshake.PeerHello) -> None:

@@ -183,7 +183,7 @@ class Shipping:
         try:
             self._take(line)
         except (ValueError, LookupError, TypeError) as error:
-            why = f"it said {line[:200]!r}: {error!r}"
+            why = f"unexpected output from the shipper, {line[:200]!r}: {error!r}"
             logs.event(log, "ship_failed", level=logging.WARNING, kind="said", why=why)
             return False
         return True

@@ -124,18 +124,18 @@ def decode_entries(payload: bytes) -> list[Entry]:
     offset = 0
     while offset < len(payload):
         if len(payload) - offset < _ENTRY.size:
-            raise ValueError("an entry's head is cut off")
+            raise ValueError("an entry's header is truncated")
         index, term, kind, stamp_us, wall_us, size = _ENTRY.unpack_from(payload, offset)
         offset += _ENTRY.size
         data = payload[offset : offset + size]
         if len(data) != size:
-            raise ValueError(f"entry {index} is cut off")
+            raise ValueError(f"entry {index} is truncated")
         if kind not in _KINDS:
-            raise ValueError(f"entry {index} is of the unknown kind {kind}")
+            raise ValueError(f"entry {index} has the unknown kind {kind}")
         if entries and index != entries[-1].index + 1:
             raise ValueError(f"entry {index} follows entry {entries[-1].index}")
         entries.append(Entry(Index(index), Term(term), _KINDS[kind], stamp_us, wall_us, data))
         offset += size
     if not entries:
-        raise ValueError("a record of entries holds none")
+        raise ValueError("the record contains no entries")
     return entries

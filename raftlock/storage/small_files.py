@@ -81,7 +81,7 @@ def read_identity(disk: Disk) -> Identity:
         or data[:8] != _IDENTITY_MAGIC
         or _CRC.unpack(data[-4:])[0] != crc32c(data[:-4])
     ):
-        raise Damaged(file=IDENTITY, offset=0, problem="the checksum does not fit")
+        raise Damaged(file=IDENTITY, offset=0, problem="checksum mismatch")
     try:
         values: Any = unpack(data[8:-4])
         node_id, incarnation, cluster_id, first, ttl_ms, *stated = values
@@ -99,9 +99,9 @@ def read_identity(disk: Disk) -> Identity:
         ("first_version", first_version, (int,)),
     ):
         if not isinstance(value, types) or isinstance(value, bool):
-            raise Damaged(file=IDENTITY, offset=8, problem=f"{name} is {value!r:.60}")
+            raise Damaged(file=IDENTITY, offset=8, problem=f"invalid {name}: {value!r:.60}")
     if audit_full not in AUDIT_FULL_CHOICES:
-        raise Damaged(file=IDENTITY, offset=8, problem=f"audit_full is {audit_full!r:.60}")
+        raise Damaged(file=IDENTITY, offset=8, problem=f"invalid audit_full: {audit_full!r:.60}")
     return Identity(
         node_id=NodeId(node_id),
         incarnation=incarnation,
@@ -238,7 +238,9 @@ def _newest_vote(disk: Disk) -> tuple[str, int, HardState]:
     copies = {name: copy for name in VOTES if (copy := _read_vote(disk, name)) is not None}
     if not copies:
         raise Damaged(
-            file=" and ".join(VOTES), offset=0, problem="neither copy of the vote is whole"
+            file=" and ".join(VOTES),
+            offset=0,
+            problem="both copies of the vote are damaged or missing",
         )
     newest = max(copies, key=copies.__getitem__)
     return newest, *copies[newest]

@@ -112,14 +112,14 @@ class SnapshotWriter:
         meta = self._meta._replace(size=self._size, sha256=self._sha256.digest())
         with disk_errors("writing a snapshot", asks_room=True):
             self._disk.fdatasync(self._name)
-        with disk_errors("giving a snapshot its name"):
+        with disk_errors("renaming a snapshot"):
             self._disk.rename(self._name, file_name(meta))
             self._disk.fsync_dir()
         return meta
 
     def abort(self) -> None:
         """Give the snapshot up."""
-        with disk_errors("giving a snapshot up"):
+        with disk_errors("discarding a snapshot"):
             if self._base is None:
                 self._disk.unlink(SAVING)
             else:
@@ -225,11 +225,11 @@ class SnapshotFiles:
         try:
             found = _verified(self._disk, RECEIVING, last=file_name(meta))
         except Damaged as error:
-            raise BadSnapshot(f"what was received is no snapshot: {error}") from error
+            raise BadSnapshot(f"the received file is not a valid snapshot: {error}") from error
         if found.sha256 != meta.sha256:
-            raise BadSnapshot("the SHA-256 of what was received is another one")
+            raise BadSnapshot("the received snapshot has the wrong SHA-256")
         if found != meta:
-            raise BadSnapshot(f"what was received has another head or size: {found!r:.200}")
+            raise BadSnapshot(f"the received snapshot has the wrong header or size: {found!r:.200}")
 
 
 def file_name(meta: SnapshotMeta) -> str:
@@ -248,14 +248,16 @@ def _verified(disk: Disk, name: str, *, last: str) -> SnapshotMeta:
     while True:
         head = _read_head(file, end)
         if head.base_sha256 != base_sha256:
-            raise Damaged(file=name, offset=end, problem="an increment to another snapshot")
+            raise Damaged(
+                file=name, offset=end, problem="the increment belongs to a different snapshot"
+            )
         sha256 = hashlib.sha256()
         end, _ = max(_spans(file, head, sha256.update))
         base_sha256 = sha256.digest()
         if file_name(head.meta) == last:
             return head.meta._replace(size=end, sha256=base_sha256)
         if end == file.size:
-            problem = f"it says it is {file_name(head.meta)}"
+            problem = f"the file name does not match the header, which names {file_name(head.meta)}"
             raise Damaged(file=name, offset=head.offset, problem=problem)
 
 
@@ -263,12 +265,14 @@ def _read_head(file: _ReadAhead, offset: int) -> _Head:
     """Return the head of the layer that begins at an offset."""
     start = file.pread(offset, len(MAGIC) + _SIZES.size)
     if len(start) != len(MAGIC) + _SIZES.size or not start.startswith(MAGIC):
-        raise Damaged(file=file.name, offset=offset, problem="it does not begin as a snapshot does")
+        raise Damaged(
+            file=file.name, offset=offset, problem="the snapshot's magic number is missing"
+        )
     size, crc = _SIZES.unpack(start[len(MAGIC) :])
     at = offset + len(start)
     head = file.pread(at, min(size, _HEAD_SIZE_MAX))
     if len(head) != size or crc32c(head) != crc:
-        raise Damaged(file=file.name, offset=at, problem="the head is damaged")
+        raise Damaged(file=file.name, offset=at, problem="the header is damaged")
     try:
         fields: Any = unpack(head)
         with_base: Any = fields if offset else (*fields, b"")
@@ -277,7 +281,7 @@ def _read_head(file: _ReadAhead, offset: int) -> _Head:
         raise Damaged(file=file.name, offset=at, problem=str(error)) from error
     numbers = (index, term, stamp_us, wall_us)
     if any(type(n) is not int or n < 0 for n in numbers) or not isinstance(membership, bytes):
-        raise Damaged(file=file.name, offset=at, problem=f"the head says {fields!r:.120}")
+        raise Damaged(file=file.name, offset=at, problem=f"invalid header: {fields!r:.120}")
     meta = SnapshotMeta(Index(index), Term(term), stamp_us, wall_us, membership, 0, b"")
     return _Head(meta, base, offset, start + head)
 
@@ -294,14 +298,14 @@ def _spans(
     while True:
         sizes = file.pread(offset, _SIZES.size)
         if len(sizes) != _SIZES.size:
-            raise Damaged(file=file.name, offset=offset, problem="the file ends before its end")
+            raise Damaged(file=file.name, offset=offset, problem="the file is truncated")
         seen(sizes)
         size, crc = _SIZES.unpack(sizes)
         begin = offset + _SIZES.size
         if size == _END:
             if crc != layer_crc:
                 raise Damaged(
-                    file=file.name, offset=offset, problem="a layer's checksum does not fit"
+                    file=file.name, offset=offset, problem="checksum mismatch in a snapshot layer"
                 )
             yield begin, _END
             return

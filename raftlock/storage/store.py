@@ -62,7 +62,7 @@ class StoreConfig:
     def __post_init__(self) -> None:
         if self.segment_size < SEGMENT_SIZE_MIN:
             raise ValueError(
-                f"segment_size is {self.segment_size}, and {SEGMENT_SIZE_MIN} is the least"
+                f"segment_size is {self.segment_size}, but must be at least {SEGMENT_SIZE_MIN}"
             )
 
 
@@ -113,7 +113,7 @@ class Store:
         foreign = [name for name in names if name not in (*VOTES, IDENTITY + ".tmp")]
         if foreign:
             raise NotOurs(
-                f"the data directory holds {foreign[0]} but no {IDENTITY}: it is not a node's"
+                f"the data directory contains {foreign[0]} but no {IDENTITY} file, so it is not a raftlock data directory"
             )
         return False
 
@@ -161,7 +161,9 @@ class Store:
                 return Store._recover(disk, node_id, config, salvage=salvage)
         except NoRoom as error:
             # Votes and log were written over themselves: this file system copies what is written over, or a file was cut.
-            needed = f"free more than {config.segment_size} bytes there, and start the node again"
+            needed = (
+                f"free more than {config.segment_size} bytes on that volume and restart the node"
+            )
             raise DiskFailed(f"{error}: {needed}") from error.__cause__
 
     @staticmethod
@@ -170,7 +172,9 @@ class Store:
     ) -> tuple[Store, Recovered]:
         identity = read_identity(disk)
         if identity.node_id != node_id:
-            raise NotOurs(f"the data directory is node {identity.node_id}'s, not node {node_id}'s")
+            raise NotOurs(
+                f"the data directory belongs to node {identity.node_id}, not node {node_id}"
+            )
         if not salvage and (why := read_halted(disk)) is not None:
             raise Halted(why)
         # Before anything is written: a full volume has no other room, not even for the votes. Nothing reads these files
@@ -188,7 +192,7 @@ class Store:
         store = Store(disk, identity, wal, votes, snapshots)
         store._note(entries)
         if entries and hard_state.term < entries[-1].term:
-            problem = f"term {hard_state.term} is below term {entries[-1].term} of the last entry"
+            problem = f"term {hard_state.term} is lower than the last log entry's term, {entries[-1].term}"
             raise Damaged(file=" and ".join(VOTES), offset=0, problem=problem)
         entries = store._after(snapshot, entries)
         if not salvage:
@@ -219,9 +223,7 @@ class Store:
         start = snapshot.index if snapshot is not None else Index(0)
         if entries and entries[0].index > start + 1:
             name = self._wal.segments[0].name if self._wal.segments else PREFIX
-            problem = (
-                f"the log begins at entry {entries[0].index}, and the snapshot ends at {start}"
-            )
+            problem = f"entries are missing: the snapshot ends at {start}, but the log begins at {entries[0].index}"
             raise Damaged(file=name, offset=0, problem=problem)
         if snapshot is not None and entries and self._term_at(start) not in (snapshot.term, None):
             return []
@@ -245,7 +247,7 @@ class Store:
         if identity.cluster_id is not None:
             if identity.cluster_id != cluster_id:
                 raise ClusterMismatch(
-                    f"this node is of cluster {identity.cluster_id}, not {cluster_id}"
+                    f"this node belongs to cluster {identity.cluster_id}, not {cluster_id}"
                 )
             return
         told = Identity(
@@ -338,7 +340,7 @@ class Store:
     def free_slice(self) -> bool:
         """Free a part of what is out of use. Return whether there is more."""
         if self._leavings:
-            with disk_errors("removing what a snapshot replaces"):
+            with disk_errors("removing old snapshots and log segments"):
                 self._leavings.free_slice()
             self._freed_at_size = self._wal.written_size
         return bool(self._leavings)
@@ -364,7 +366,7 @@ class Store:
 
     def compact(self, meta: SnapshotMeta) -> None:
         """Take out of use what a durable snapshot replaces: older snapshots, then log segments. `prepare` frees them."""
-        with disk_errors("removing what a snapshot replaces"):
+        with disk_errors("removing old snapshots and log segments"):
             self._snapshots.remove_older(meta)
             self._wal.compact(meta.index)
             self._leavings.look()
@@ -386,7 +388,7 @@ class Store:
                 return self._snapshots.store_chunk(meta, offset, data)
         except NoRoom:
             # The room that it took so far is the log's.
-            with disk_errors("giving up a received snapshot"):
+            with disk_errors("discarding a received snapshot"):
                 self._snapshots.give_up_received()
             raise
 
@@ -401,7 +403,7 @@ class Store:
 
     def free_bytes(self) -> int:
         """Return how much room is left."""
-        with disk_errors("asking for the free room"):
+        with disk_errors("checking free disk space"):
             return self._disk.free_bytes()
 
     @property

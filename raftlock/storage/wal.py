@@ -195,10 +195,10 @@ class Wal:
         for name in names:
             self._read_segment(name, entries, is_last=name == names[-1])
         if self.last_number < segment_min:
-            problem = "this segment of the log is missing, or has lost its records"
+            problem = "this segment of the log is missing or has lost its records"
             raise Damaged(file=segment_name(segment_min), offset=0, problem=problem)
         if (entries[-1].index if entries else 0) < index_min:
-            problem = f"entry {index_min} was committed, and is in neither the log nor a snapshot"
+            problem = f"entry {index_min} was committed but is in neither the log nor a snapshot"
             name = self.segments[-1].name if self.segments else f"{PREFIX}*{SUFFIX}"
             raise Damaged(file=name, offset=self._offset, problem=problem)
         if len(names) > len(self.segments):
@@ -218,14 +218,20 @@ class Wal:
             return
         segment = Segment(header.number, header.size, Index(0))
         if segment.name != name:
-            raise Damaged(file=name, offset=0, problem=f"it says it is segment {header.number}")
+            raise Damaged(
+                file=name,
+                offset=0,
+                problem=f"the file name does not match the header, which names segment {header.number}",
+            )
         if file_size != header.size:
-            problem = f"the file has {file_size} of {header.size} bytes"
+            problem = f"the file has {file_size} bytes, but its header says {header.size}"
             raise Damaged(file=name, offset=min(file_size, header.size), problem=problem)
         if self.segments:
             before = self.segments[-1]
             if header.number != before.number + 1 or header.seed != self._seed:
-                raise Damaged(file=name, offset=0, problem=f"it does not follow {before.name}")
+                raise Damaged(
+                    file=name, offset=0, problem=f"the segment does not follow {before.name}"
+                )
         self._seed = header.seed
         data = disk.pread(name, 0, file_size)
         offset = self._read_records(segment, data, entries)
@@ -233,7 +239,7 @@ class Wal:
             # Its first record was torn. The segment with the last record is the one before, and that is rewritten.
             return
         if not is_last and data.count(0, offset) != file_size - offset:
-            problem = "what follows is no record, and a later segment follows"
+            problem = "invalid record in a segment that is not the last"
             raise Damaged(file=name, offset=offset, problem=problem)
         self.segments.append(segment)
         self._offset = offset
@@ -243,7 +249,7 @@ class Wal:
         # The least that a segment may have, not what is configured now: that may have been raised since. A cut file that
         # is longer than this still has its header.
         if file_size < SEGMENT_SIZE_MIN:
-            problem = f"it has no header, and {file_size} bytes of at least {SEGMENT_SIZE_MIN}"
+            problem = f"the segment is truncated: no header, and only {file_size} of at least {SEGMENT_SIZE_MIN} bytes"
             raise Damaged(file=name, offset=file_size, problem=problem)
         number = name.removeprefix(PREFIX).removesuffix(SUFFIX)
         data = self._disk.pread(name, 0, file_size)
@@ -277,13 +283,13 @@ class Wal:
         """Refuse a record whose whole head does not belong here: no torn write leaves one."""
         problem = None
         if header.segment != segment.number:
-            problem = f"a record of segment {header.segment} stands in segment {segment.number}"
+            problem = f"a record of segment {header.segment} was found in segment {segment.number}"
         elif self._number and header.number != self._number + 1:
             problem = f"record {header.number} follows record {self._number}"
         elif end > segment.size:
-            problem = f"the record ends at {end}, behind the segment's end at {segment.size}"
+            problem = f"the record ends at {end}, past the segment's end at {segment.size}"
         elif header.kind not in (ENTRIES, SEAL):
-            problem = f"the record is of the unknown kind {header.kind}"
+            problem = f"the record has the unknown kind {header.kind}"
         if problem is not None:
             raise Damaged(file=segment.name, offset=offset, problem=problem)
 
@@ -312,7 +318,9 @@ class Wal:
         number_min = self._number + 2 if self._number else 0
         later = _recognise(data, behind, segment=segment.number, number_min=number_min)
         if later is not None:
-            problem = f"the record is damaged, and a later one stands at offset {later}"
+            problem = (
+                f"the record is damaged (not a torn write: a later record is at offset {later})"
+            )
             raise Damaged(file=segment.name, offset=offset, problem=problem)
 
     def _rewrite_last(self) -> None:

@@ -32,7 +32,7 @@ def frame(payload: bytes) -> bytes:
 def why_too_large(error: FrameTooLarge) -> str:
     """Return why a frame is refused by its header, in words. A TLS handshake (0x16, version 3) reads like a huge one."""
     return (
-        "it speaks TLS, and this node does not"
+        "the other side uses TLS, but this node does not"
         if error.size >> 16 == _TLS_HANDSHAKE
         else str(error)
     )

@@ -18,9 +18,11 @@ from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
 PEM_SIZE_MAX = 16 << 20
 """A system's bundle of all public CAs has a quarter of a megabyte."""
 NO_CERTIFICATE = (
-    "it holds no certificate in PEM form (ASCII text that begins with -----BEGIN CERTIFICATE-----)"
+    "it contains no PEM certificate (ASCII text that begins with -----BEGIN CERTIFICATE-----)"
 )
-NO_KEY = "it holds no key in PEM form (unindented ASCII lines from -----BEGIN PRIVATE KEY----- on)"
+NO_KEY = (
+    "it contains no PEM key (unindented ASCII text that begins with -----BEGIN PRIVATE KEY-----)"
+)
 _BEGIN = re.compile(rb"-----BEGIN (TRUSTED |X509 )?CERTIFICATE-----")
 _KEY_MISMATCH = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
 _TOO_WEAK = {
@@ -77,12 +79,14 @@ def _show(context: ssl.SSLContext, cert: str, key: str) -> None:
         # OpenSSL does not say which of the two files it could not parse.
         _believe(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), cert)
         if error.reason in _KEY_MISMATCH:
-            problem = f"it is not the key of the certificate in {cert} (the first one in that file)"
+            problem = (
+                f"the key does not match the certificate in {cert} (the first one in that file)"
+            )
             raise BadPem(key, problem) from error
         if error.reason in _TOO_WEAK:
             raise BadPem(cert, _TOO_WEAK[error.reason]) from error
         if key_data and b"ENCRYPTED" in key_data:
-            problem = "it is protected by a password: remove that with `openssl pkey`"
+            problem = "the key is protected by a password: decrypt it with `openssl pkey`"
             raise BadPem(key, problem) from error
         raise BadPem(key, NO_KEY) from error
 
@@ -94,7 +98,7 @@ def _believe(context: ssl.SSLContext, ca: str) -> None:
     try:
         context.load_verify_locations(ca)
     except ssl.SSLError as error:
-        problem = "a certificate in it is damaged: cut short, or with lines added or joined"
+        problem = "a certificate in it is damaged: truncated, or with lines added or joined"
         raise BadPem(ca, problem) from error
 
 
@@ -150,7 +154,7 @@ def shown_name(transport: asyncio.BaseTransport) -> str:
 def why_of(error: OSError) -> str:
     """Return why a connection did not come about, in words. Numbers are for programs."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is refused: {error.verify_message}"
+        return f"its certificate was rejected: {error.verify_message}"
     if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError):
         return HUNG_UP
     if isinstance(error, ssl.SSLError):

@@ -104,7 +104,7 @@ async def test_a_lock_is_its_bearer_s(secured: Secured) -> None:
     ("who", "why"),
     [
         ("nobody", "peer did not return a certificate"),
-        ("a stranger", "its certificate is refused"),
+        ("a stranger", "its certificate was rejected"),
         ("no TLS", "it does not speak TLS"),
     ],
 )
@@ -132,7 +132,7 @@ def test_a_node_of_another_signer_is_not_spoken_to(secured: Secured) -> None:
         Client(
             secured.cluster.endpoints, tls=secured.strangers.caller("eve"), request_timeout=1
         ) as client,
-        pytest.raises(Unavailable, match="its certificate is refused"),
+        pytest.raises(Unavailable, match="its certificate was rejected"),
     ):
         client.acquire("demo", ttl=10)
 

@@ -112,7 +112,7 @@ def test_a_node_that_went_back_after_the_switch_ends_and_says_why(compacted: boo
     said = upgrade.lines(node)
     upgrade.run(4)
 
-    why = f"version {NEXT} of the state machine is in force from index"
+    why = f"the cluster uses state machine version {NEXT} from index"
     assert (started, [why in line for line in said], upgrade.versions, upgrade.same_state()) == (
         not compacted,
         [True],

@@ -104,7 +104,7 @@ def split_array(data: bytes) -> list[bytes]:
             parts.append(data[start:end])
             start = end
     except (ValueError, msgpack.exceptions.UnpackException) as error:
-        raise BadFrame(f"not a whole array: {error or type(error).__name__}") from error
+        raise BadFrame(f"incomplete array: {error or type(error).__name__}") from error
     if start != len(data):
-        raise BadFrame(f"{len(data) - start} bytes follow the array")
+        raise BadFrame(f"{len(data) - start} unexpected bytes after the array")
     return parts

@@ -79,16 +79,16 @@ def decode_membership(data: bytes) -> Membership:
     except TypeError as error:
         raise BadFrame(f"not a membership: {error}") from error
     if type(values) is not tuple:
-        raise BadFrame("not a membership: no array of members")
+        raise BadFrame("not a membership: expected an array of members")
     removed = tuple(value for value in values if type(value) is str)
     values = tuple(value for value in values if type(value) is not str)
     for value in values:
         if type(value) is not tuple or tuple(map(type, value)) != _MEMBER:
-            raise BadFrame("not a membership: the fields of a member do not fit")
+            raise BadFrame("not a membership: a member has invalid fields")
         if not 1 <= value[0] <= NODE_ID_MAX:
-            raise BadFrame(f"not a membership: {value[0]} is not a node id, 1 to {NODE_ID_MAX}")
+            raise BadFrame(f"not a membership: {value[0]} is not a node id from 1 to {NODE_ID_MAX}")
     if len({value[0] for value in values}) != len(values):
-        raise BadFrame("not a membership: a node stands there twice")
+        raise BadFrame("not a membership: a node is listed twice")
     return membership((Member(*value) for value in values), removed=removed)
 
 

@@ -147,9 +147,7 @@ def _text(field: str, value: Any, low: int, high: int) -> None:
         raise BadField(field, f"{_show(value)} is not text of {low} to {high} bytes of UTF-8")
     # A character is at most four bytes: most names need no encoding to be known as short enough.
     if (not value and low) or (len(value) * 4 > high and len(value.encode()) > high):
-        raise BadField(
-            field, f"{len(value.encode())} bytes of UTF-8 are not within {low} to {high}"
-        )
+        raise BadField(field, f"{len(value.encode())} bytes of UTF-8, but must be {low} to {high}")
 
 
 def _boolean(field: str, value: Any) -> None:
@@ -174,13 +172,20 @@ def check_metadata(value: Any) -> None:
         raise BadField("metadata", f"{_show(value)} is not a map of text to text")
     # For clients: a node cannot decode more, and closes the connection of who sends it.
     if len(value) > limits.METADATA_KEYS_MAX:
-        raise BadField("metadata", f"{len(value)} pairs are more than {limits.METADATA_KEYS_MAX}")
+        raise BadField(
+            "metadata", f"{len(value)} pairs exceed the limit of {limits.METADATA_KEYS_MAX}"
+        )
     for key, item in value.items():
         if type(key) is not str or type(item) is not str:
-            raise BadField("metadata", f"{_show(key)}: {_show(item)} is not text to text")
+            raise BadField(
+                "metadata", f"keys and values must be text, not {_show(key)}: {_show(item)}"
+            )
     size = len(pack(value))
     if size > limits.METADATA_SIZE_MAX:
-        raise BadField("metadata", f"{size} bytes encoded exceed {limits.METADATA_SIZE_MAX}")
+        raise BadField(
+            "metadata",
+            f"its encoded size of {size} bytes exceeds the limit of {limits.METADATA_SIZE_MAX}",
+        )
 
 
 def _check_key(session: Any, slot: Any, n: Any) -> None:

@@ -48,7 +48,8 @@ def test_nothing_comes_before_genesis() -> None:
 def test_an_unknown_command_stops_the_node(log: Log, code: int) -> None:
     """What this version does not define is never skipped (decision 7)."""
     with pytest.raises(
-        UnknownCommand, match=f"command {code} at index 2, version {log.table.version}"
+        UnknownCommand,
+        match=f"command {code} at index 2 is not defined in state machine version {log.table.version}",
     ):
         log.entry(("", "", (code, 0, 1)))
 
@@ -237,7 +238,7 @@ def test_an_administrator_changes_one(log: Log, name: str, text: str, value: int
         (
             "logged_renewal_ttl_ms",
             "5",
-            ("setting", "logged_renewal_ttl_ms is chosen at the bootstrap"),
+            ("setting", "logged_renewal_ttl_ms is fixed at bootstrap"),
         ),
         ("sessions_max", "0", ("value", "sessions_max: 0 is not a number from 1 to 1000000")),
         ("sessions_max", "-1", ("value", "sessions_max: -1 is not")),
@@ -248,7 +249,11 @@ def test_an_administrator_changes_one(log: Log, name: str, text: str, value: int
             "4",
             ("value", "table_size_max: 4 is not auto or a number from 1048576"),
         ),
-        ("table_size_max_auto", "auto", ("setting", "table_size_max_auto follows the members'")),
+        (
+            "table_size_max_auto",
+            "auto",
+            ("setting", "table_size_max_auto is derived from the members'"),
+        ),
         ("sessions_max", "auto", ("value", "sessions_max: auto is not a number")),
         ("audit_full", "stop", ("value", "audit_full: stop is not one of drop_oldest, refuse_")),
     ],

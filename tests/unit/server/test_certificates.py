@@ -47,11 +47,11 @@ def test_a_node_without_files_has_no_contexts(tmp_path: Path) -> None:
     ("field", "holds", "problem"),
     [
         ("tls_cert", None, "No such file or directory"),
-        ("tls_cert", "words", "it holds no certificate in PEM form"),
-        ("tls_key", "words", "it holds no key in PEM form"),
-        ("tls_key", "another's", "it is not the key of the certificate in"),
-        ("tls_ca", "words", "it holds no certificate in PEM form"),
-        ("tls_client_ca", "words", "it holds no certificate in PEM form"),
+        ("tls_cert", "words", "it contains no PEM certificate"),
+        ("tls_key", "words", "it contains no PEM key"),
+        ("tls_key", "another's", "the key does not match the certificate in"),
+        ("tls_ca", "words", "it contains no PEM certificate"),
+        ("tls_client_ca", "words", "it contains no PEM certificate"),
     ],
 )
 def test_a_wrong_file_is_named(tmp_path: Path, field: str, holds: str | None, problem: str) -> None:
@@ -117,11 +117,19 @@ def test_files_saved_on_windows_are_read(tmp_path: Path, field: str) -> None:
         ("tls_cert", lambda pem: pem.rstrip() + pem, "must be on a line of its own"),
         ("tls_cert", lambda pem: pem.replace(b"\n", b"\\n"), "line 1: .* a line of its own"),
         ("tls_cert", lambda pem: pem[:200], "a certificate in it is damaged"),
-        ("tls_cert", lambda pem: pem.replace(b"CATE", b"CATE REQUEST"), "holds no certificate"),
-        ("tls_cert", lambda pem: pem.decode().encode("utf-16"), "holds no certificate .*ASCII"),
-        ("tls_key", indented, "holds no key .*unindented"),
+        (
+            "tls_cert",
+            lambda pem: pem.replace(b"CATE", b"CATE REQUEST"),
+            "contains no PEM certificate",
+        ),
+        (
+            "tls_cert",
+            lambda pem: pem.decode().encode("utf-16"),
+            "contains no PEM certificate .*ASCII",
+        ),
+        ("tls_key", indented, "contains no PEM key .*unindented"),
         ("tls_key", encrypted, "protected by a password"),
-        ("tls_key", rsa_key, "not the key of the certificate"),
+        ("tls_key", rsa_key, "key does not match the certificate"),
     ],
 )
 def test_a_mangled_file_is_blamed_and_the_cause_named(

@@ -106,9 +106,9 @@ def refused(hello: PeerHello, **of: Any) -> str:
     ("change", "why"),
     [
         ({}, ""),
-        ({"version": 2}, "version 2 is not 1"),
+        ({"version": 2}, "protocol version mismatch: got 2, expected 1"),
         ({"to_id": NodeId(3)}, "this is node 1, not 3"),
-        ({"cluster_id": "d" * 32}, f"cluster {'d' * 32} is not {CLUSTER}"),
+        ({"cluster_id": "d" * 32}, f"cluster id mismatch: got {'d' * 32}, expected {CLUSTER}"),
         ({"from_id": NodeId(9)}, f"node 9 with incarnation {2:032x} is not a member"),
         ({"from_incarnation": "new disk"}, "node 2 with incarnation new disk is not a member"),
     ],
@@ -122,7 +122,7 @@ def test_who_is_let_in(change: dict[str, Any], why: str) -> None:
     ("change", "of", "why"),
     [
         ({}, {}, ""),
-        ({"cluster_id": "d" * 32}, {}, "the cluster id is not that of the membership"),
+        ({"cluster_id": "d" * 32}, {}, "the cluster id does not match the membership"),
         ({"first_membership": b"\xc1"}, {}, "not msgpack"),
         ({"first_membership": pack(5)}, {}, "not a membership"),
         ({}, {"incarnation": "other"}, "node 1 with incarnation other is not in the membership"),
@@ -184,7 +184,7 @@ def test_an_empty_node_takes_the_cluster_of_a_member_that_lists_it_now() -> None
     assert [refusal and refusal.why for refusal in whys] == [
         None,
         not_in,
-        "the cluster id is not that of the membership",
+        "the cluster id does not match the membership",
         not_in,
     ]
 
@@ -214,4 +214,4 @@ def test_a_node_of_another_cluster_takes_no_first_membership() -> None:
         for cluster_id in ("e" * 32, CLUSTER, None)
     ]
 
-    assert whys == [f"this node is of cluster {'e' * 32} already", "", ""]
+    assert whys == [f"this node already belongs to cluster {'e' * 32}", "", ""]

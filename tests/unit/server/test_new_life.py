@@ -214,7 +214,7 @@ def test_a_longest_ttl_that_the_old_state_contradicts_is_refused(
     """Of a lock or of a session: its holder would believe in it beside a new one (T2)."""
     old = read_old(holding(ttl_ms))
 
-    with pytest.raises(CannotRecover, match=f"with a ttl of {known} s"):
+    with pytest.raises(CannotRecover, match=f"with a TTL of {known} s"):
         refuse_for_us(old, longest_us=longest_s * 1_000_000, stopped_us=None, now_us=NOW_US)
 
 
@@ -222,7 +222,7 @@ def test_a_time_of_the_end_that_the_old_log_contradicts_is_refused() -> None:
     """Mostly it is a time of another zone: hours would be missing from the wait."""
     old = read_old(holding(60_000))
 
-    with pytest.raises(CannotRecover, match="ran at 2027-01-15T08:00:00"):
+    with pytest.raises(CannotRecover, match="still running at 2027-01-15T08:00:00"):
         refuse_for_us(old, longest_us=60_000_000, stopped_us=NOW_US - 1, now_us=NOW_US + 1)
 
 
@@ -247,7 +247,7 @@ def test_a_clock_that_is_behind_is_refused() -> None:
     """Tokens begin with it: they could be given twice."""
     log = entries(1)
 
-    with pytest.raises(CannotRecover, match="clock is 1 s behind the last entry"):
+    with pytest.raises(CannotRecover, match="clock is 1 s behind the last log entry"):
         recovered(old_disk(log), wall_us=log[-1].wall_us - 1_000_000)
 
 
@@ -272,7 +272,7 @@ def test_a_clock_that_was_ahead_keeps_nobody_from_a_new_life() -> None:
 
 def test_a_node_that_never_served_has_nothing_to_go_on_with() -> None:
     """It says what to do instead."""
-    with pytest.raises(CannotRecover, match="`raftlock bootstrap` makes a new one"):
+    with pytest.raises(CannotRecover, match="use `raftlock bootstrap` to create a new one"):
         read_old(old_disk([]))
 
 
@@ -312,7 +312,7 @@ def test_a_later_build_s_state_is_refused_in_words() -> None:
     later = pack([("", "", (int(Op.SET_VERSION), 0, 99))])
     log.append(Entry(Index(LENGTH + 1), Term(9), EntryKind.BATCH, log[-1].stamp_us, NOW_US, later))
 
-    with pytest.raises(CannotRecover, match="version 99 of the state machine"):
+    with pytest.raises(CannotRecover, match="state machine version 99"):
         read_old(old_disk(log))
 
 

@@ -135,9 +135,9 @@ def test_what_is_saved_is_a_snapshot(data: Path, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("moment", "says"),
     [
-        (Moment(index=SNAPSHOT - 1), f"snapshots are at: {SNAPSHOT}"),
+        (Moment(index=SNAPSHOT - 1), f"its snapshot indexes are: {SNAPSHOT}"),
         (Moment(index=LENGTH + 1), f"the records end at index {LENGTH}"),
-        (Moment(wall_us=2_000), "1970-01-01T00:00:00.002000Z cannot be had"),
+        (Moment(wall_us=2_000), "1970-01-01T00:00:00.002000Z cannot be rebuilt"),
     ],
     ids=str,
 )

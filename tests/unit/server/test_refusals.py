@@ -27,7 +27,7 @@ from tests.unit.server.test_handshake import CALLEE, CLUSTER, HELLO
         (
             ((int(Op.GET), 1, "r", False),),
             "hello",
-            "request: the first frame of a connection is one HELLO, alone",
+            "request: the first frame of a connection must contain only a HELLO",
         ),
         (((99, 1),), "hello", "code: 99 is not a known request"),
     ],

@@ -101,7 +101,7 @@ def test_two_damaged_copies_are_refused() -> None:
     for name in VOTES:
         disk.files[name] = overwritten(disk.files[name], 0, b"?")
 
-    with pytest.raises(Damaged, match="vote-a and vote-b at offset 0: neither copy"):
+    with pytest.raises(Damaged, match="vote-a and vote-b at offset 0: both copies"):
         VoteFile.recover(disk)
 
 
@@ -212,15 +212,15 @@ def identity_of(body: bytes) -> MemoryDisk:
         (b"", "not msgpack"),
         (pack(7), "cannot unpack"),
         (pack([1, "i"]), "not enough values"),
-        (pack(["1", "i", None, None, None]), "node_id is '1'"),
-        (pack([True, "i", None, None, None]), "node_id is True"),
-        (pack([1, b"i", None, None, None]), "incarnation is b'i'"),
-        (pack([1, "i", 5, None, None]), "cluster_id is 5"),
+        (pack(["1", "i", None, None, None]), "invalid node_id: '1'"),
+        (pack([True, "i", None, None, None]), "invalid node_id: True"),
+        (pack([1, b"i", None, None, None]), "invalid incarnation: b'i'"),
+        (pack([1, "i", 5, None, None]), "invalid cluster_id: 5"),
         (pack([1, "i", None, 5, None]), "not a membership|not msgpack"),
-        (pack([1, "i", None, None, "9"]), "logged_renewal_ttl_ms is '9'"),
-        (pack([1, "i", None, None, 9, 5]), "audit_full is 5"),
-        (pack([1, "i", None, None, 9, "other"]), "audit_full is 'other'"),
-        (pack([1, "i", None, None, 9, "refuse_acquires", "7"]), "first_version is '7'"),
+        (pack([1, "i", None, None, "9"]), "invalid logged_renewal_ttl_ms: '9'"),
+        (pack([1, "i", None, None, 9, 5]), "invalid audit_full: 5"),
+        (pack([1, "i", None, None, 9, "other"]), "invalid audit_full: 'other'"),
+        (pack([1, "i", None, None, 9, "refuse_acquires", "7"]), "invalid first_version: '7'"),
         (pack([1, "i", None, None, 9, "refuse_acquires", 7, 1]), "too many values"),
     ],
 )

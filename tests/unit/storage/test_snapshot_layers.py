@@ -74,7 +74,7 @@ def test_an_increment_behind_another_snapshot_is_refused() -> None:
     begun(other, None, b"two").finish()
     name = file_name(begun(other, base, b"more").finish())
 
-    assert refusal(other) == (name, base.size, "an increment to another snapshot")
+    assert refusal(other) == (name, base.size, "the increment belongs to a different snapshot")
 
 
 def test_nobody_sees_an_increment_under_way_and_it_leaves_nothing() -> None:
@@ -97,5 +97,5 @@ def test_nothing_may_follow_the_last_layer_of_what_was_received() -> None:
     meta = begun(disk, None).finish()
     longer = meta._replace(size=meta.size + 1)
 
-    with pytest.raises(BadSnapshot, match="another head or size"):
+    with pytest.raises(BadSnapshot, match="the wrong header or size"):
         received(disk.files[NAME] + b"?", longer)[0].install(longer)

@@ -113,14 +113,14 @@ def test_older_snapshots_outlive_a_damaged_one() -> None:
 @pytest.mark.parametrize(
     ("offset", "data", "refused"),
     [
-        (0, b"X", (0, "it does not begin as a snapshot does")),
-        (8, b"\xff", (16, "the head is damaged")),
-        (17, b"X", (16, "the head is damaged")),
+        (0, b"X", (0, "the snapshot's magic number is missing")),
+        (8, b"\xff", (16, "the header is damaged")),
+        (17, b"X", (16, "the header is damaged")),
         (HEAD_SIZE, b"\x01", (HEAD_SIZE, "a chunk is damaged")),
         (HEAD_SIZE + 7, b"X", (HEAD_SIZE, "a chunk is damaged")),
         (HEAD_SIZE + 9, b"X", (HEAD_SIZE, "a chunk is damaged")),
-        (HEAD_SIZE, b"\xff\xff\xff\xff", (HEAD_SIZE, "a layer's checksum does not fit")),
-        (-1, b"X", (-8, "a layer's checksum does not fit")),
+        (HEAD_SIZE, b"\xff\xff\xff\xff", (HEAD_SIZE, "checksum mismatch in a snapshot layer")),
+        (-1, b"X", (-8, "checksum mismatch in a snapshot layer")),
     ],
 )
 def test_damage_is_refused(offset: int, data: bytes, refused: tuple[int, str]) -> None:
@@ -139,7 +139,7 @@ def test_a_missing_chunk_is_seen() -> None:
     content = disk.files[NAME]
     disk.files[NAME] = content[:HEAD_SIZE] + content[HEAD_SIZE + 8 + len(b"first") :]
 
-    assert refusal(disk)[2] == "a layer's checksum does not fit"
+    assert refusal(disk)[2] == "checksum mismatch in a snapshot layer"
 
 
 def test_a_cut_snapshot_is_refused() -> None:
@@ -156,7 +156,11 @@ def test_a_snapshot_under_another_name_is_refused() -> None:
     other = file_name(META._replace(index=Index(6)))
     disk.rename(NAME, other)
 
-    assert refusal(disk) == (other, 0, f"it says it is {NAME}")
+    assert refusal(disk) == (
+        other,
+        0,
+        f"the file name does not match the header, which names {NAME}",
+    )
 
 
 def snapshot_of(head: bytes) -> MemoryDisk:
@@ -233,12 +237,12 @@ def test_a_received_snapshot_is_verified_wholly() -> None:
         assert disk.list() == []
         problems.append(str(caught.value))
 
-    assert [problem[:43] for problem in problems] == [
-        "what was received is no snapshot: snapshot.",
-        "what was received is no snapshot: snapshot.",
-        "what was received is no snapshot: snapshot.",
-        "what was received has another head or size:",
-        "the SHA-256 of what was received is another",
+    assert [problem[:51] for problem in problems] == [
+        "the received file is not a valid snapshot: snapshot",
+        "the received file is not a valid snapshot: snapshot",
+        "the received file is not a valid snapshot: snapshot",
+        "the received snapshot has the wrong header or size:",
+        "the received snapshot has the wrong SHA-256",
     ]
 
 

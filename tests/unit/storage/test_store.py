@@ -67,7 +67,7 @@ def test_a_term_below_the_log_s_is_refused() -> None:
     disk.files |= old
 
     assert refusal(disk) == (
-        "vote-a and vote-b at offset 0: term 1 is below term 2 of the last entry"
+        "vote-a and vote-b at offset 0: term 1 is lower than the last log entry's term, 2"
     )
 
 
@@ -83,7 +83,7 @@ def test_a_log_behind_a_gap_is_refused() -> None:
     del disk.files[snapshot]
 
     assert refusal(disk) == (
-        "wal-0000000000000003.log at offset 0: the log begins at entry 5, and the snapshot ends at 0"
+        "wal-0000000000000003.log at offset 0: entries are missing: the snapshot ends at 0, but the log begins at 5"
     )
 
 
@@ -176,12 +176,12 @@ def test_no_room_within_a_segment_is_a_failure() -> None:
         (lambda run: run.store.prepare(), "append_zeros", "preallocating a segment"),
         (lambda run: run.store.prepare(), "fdatasync", "preallocating a segment"),
         (lambda run: run.save_snapshot(1, 5), "pwrite", "writing a snapshot"),
-        (lambda run: run.save_snapshot(1, 5), "rename", "giving a snapshot its name"),
+        (lambda run: run.save_snapshot(1, 5), "rename", "renaming a snapshot"),
         (lambda run: run.receive_snapshot(9, 5), "create", "storing a received snapshot"),
         (lambda run: list(run.store.snapshot_chunks(run.received)), "pread", "reading a snapshot"),
         (lambda run: run.store.read_snapshot(run.received, 0, 1), "list", "reading a snapshot"),
         (lambda run: run.install(), "rename", "installing a snapshot"),
-        (lambda run: run.compact(), "fsync_dir", "removing what a snapshot replaces"),
+        (lambda run: run.compact(), "fsync_dir", "removing old snapshots and log segments"),
         (lambda run: run.open(), "pread", "reading the data directory"),
         (lambda run: run.open(), "rename", "reading the data directory"),
         (lambda run: run.open(), "list", "listing the data directory"),
@@ -247,7 +247,7 @@ def test_a_failure_is_a_storage_error() -> None:
 
 def test_a_segment_size_has_a_least() -> None:
     """Smaller ones are refused with the number that is allowed."""
-    with pytest.raises(ValueError, match="segment_size is 100, and 4096 is the least"):
+    with pytest.raises(ValueError, match="segment_size is 100, but must be at least 4096"):
         StoreConfig(segment_size=100)
 
 

@@ -104,7 +104,7 @@ def test_damage_before_a_later_record_is_refused(at: int) -> None:
     assert refusal(disk) == (
         FIRST,
         offsets[1],
-        f"the record is damaged, and a later one stands at offset {offsets[2]}",
+        f"the record is damaged (not a torn write: a later record is at offset {offsets[2]})",
     )
 
 
@@ -180,7 +180,7 @@ def test_a_segment_longer_than_its_header_says_is_refused() -> None:
     assert refusal(disk) == (
         FIRST,
         SEGMENT_SIZE,
-        f"the file has {SEGMENT_SIZE + 1} of {SEGMENT_SIZE} bytes",
+        f"the file has {SEGMENT_SIZE + 1} bytes, but its header says {SEGMENT_SIZE}",
     )
 
 
@@ -193,7 +193,7 @@ def test_damage_of_a_segment_that_another_follows_is_refused() -> None:
     assert refusal(disk) == (
         FIRST,
         offsets[-2],
-        "what follows is no record, and a later segment follows",
+        "invalid record in a segment that is not the last",
     )
 
 
@@ -222,8 +222,8 @@ def test_a_segment_that_does_not_follow_is_refused() -> None:
     foreign.files[SECOND] = written(*[19] * 5).files[SECOND]
 
     assert [refusal(missing), refusal(foreign)] == [
-        (THIRD, 0, f"it does not follow {FIRST}"),
-        (SECOND, 0, f"it does not follow {FIRST}"),
+        (THIRD, 0, f"the segment does not follow {FIRST}"),
+        (SECOND, 0, f"the segment does not follow {FIRST}"),
     ]
 
 
@@ -232,7 +232,11 @@ def test_a_segment_under_another_name_is_refused() -> None:
     disk = written(1)
     disk.rename(FIRST, SECOND)
 
-    assert refusal(disk) == (SECOND, 0, "it says it is segment 1")
+    assert refusal(disk) == (
+        SECOND,
+        0,
+        "the file name does not match the header, which names segment 1",
+    )
 
 
 def forged(*records: bytes, size: int = SEGMENT_SIZE) -> MemoryDisk:
@@ -257,10 +261,10 @@ ONE = (encode_entries([entry(1)]), 1, 1, ENTRIES)
     ("second", "problem"),
     [
         ((b"", 3, 1, SEAL), "record 3 follows record 1"),
-        ((b"", 2, 4, SEAL), "a record of segment 4 stands in segment 1"),
-        ((b"", 2, 1, 7), "the record is of the unknown kind 7"),
-        ((b"", 2, 1, ENTRIES), "a record of entries holds none"),
-        ((b"junk", 2, 1, ENTRIES), "an entry's head is cut off"),
+        ((b"", 2, 4, SEAL), "a record of segment 4 was found in segment 1"),
+        ((b"", 2, 1, 7), "the record has the unknown kind 7"),
+        ((b"", 2, 1, ENTRIES), "the record contains no entries"),
+        ((b"junk", 2, 1, ENTRIES), "an entry's header is truncated"),
         ((encode_entries([entry(3)]), 2, 1, ENTRIES), "entry 3 follows entry 1"),
     ],
 )
@@ -280,7 +284,7 @@ def test_a_record_longer_than_its_segment_is_refused() -> None:
     assert refusal(forged(record[:100])) == (
         FIRST,
         SEGMENT_HEADER_SIZE,
-        f"the record ends at {SEGMENT_HEADER_SIZE + 33 + 9_000}, behind the segment's end at {SEGMENT_SIZE}",
+        f"the record ends at {SEGMENT_HEADER_SIZE + 33 + 9_000}, past the segment's end at {SEGMENT_SIZE}",
     )
 
 
