@@ -1,9 +1,11 @@
-"""`python jepsen-style`: break a real cluster from a seed, and check what its clients were told.
+"""Inject faults into a real cluster, and check what its clients were told.
 
-Exit codes: 0 every check passed; 1 one did not; 77 this machine cannot do it. Three more modes have their own
---help: `python jepsen-style abuse` (honest clients beside dishonest ones), `python jepsen-style audit` (what clients were
-told is on record, once) and `python jepsen-style known-bad` (the rig must find planted bugs, and what is wrong with a
-system that is known to fail).
+Other modes, each with its own --help:
+  python jepsen-style abuse      run normal clients beside misbehaving ones
+  python jepsen-style audit      compare the audit log with the clients' own records
+  python jepsen-style known-bad  check that this harness detects known bugs
+
+Exit codes: 0 every check passed; 1 a check failed; 77 this machine cannot run the test.
 """
 
 import argparse
@@ -23,30 +25,48 @@ MODES = {"abuse": abuse.main, "audit": audit.main, "known-bad": known_bad.main}
 
 
 def _arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python jepsen-style", description=__doc__)
-    parser.add_argument("--minutes", type=float, default=2.5, help="of faults (default: 2.5)")
-    parser.add_argument("--seed", type=int, help="of the schedule of faults (default: a fresh one)")
-    parser.add_argument("--nodes", type=int, default=3, choices=(3, 5))
-    parser.add_argument("--workers", type=int, default=2, help="client processes (default: 2)")
-    parser.add_argument("--clients", type=int, default=5, help="clients in each (default: 5)")
-    parser.add_argument("--only", action="append", default=[], help="this fault alone; repeatable")
+    parser = argparse.ArgumentParser(
+        prog="python jepsen-style",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument(
-        "--proxies", action="store_true", help="TCP proxies on the loopback device, no namespaces"
+        "--minutes", type=float, default=2.5, help="how long to inject faults (default: 2.5)"
+    )
+    parser.add_argument("--seed", type=int, help="seed for the fault schedule (default: random)")
+    parser.add_argument(
+        "--nodes", type=int, default=3, choices=(3, 5), help="cluster size (default: 3)"
+    )
+    parser.add_argument("--workers", type=int, default=2, help="client processes (default: 2)")
+    parser.add_argument("--clients", type=int, default=5, help="clients per process (default: 5)")
+    parser.add_argument(
+        "--only",
+        action="append",
+        default=[],
+        metavar="FAULT",
+        help="inject only this fault; may be repeated",
+    )
+    parser.add_argument(
+        "--proxies",
+        action="store_true",
+        help="use TCP proxies on loopback instead of network namespaces",
     )
     parser.add_argument(
         "--large-table",
         action="store_true",
-        help=f"hold {large_table.LOCKS:,} locks more, and save snapshots every few seconds",
+        help=f"hold {large_table.LOCKS:,} additional locks, and save snapshots every few seconds",
     )
     parser.add_argument(
         "--planted",
         metavar="BUG",
         default="",
         choices=["", *BUGS],
-        help="plant this bug in nodes and clients first; python -m raftlock.testing.mutants --list",
+        help="plant this bug in the nodes and clients; for the names, run python -m raftlock.testing.mutants --list",
     )
     parser.add_argument(
-        "--folder", type=Path, help="where to leave report, histories and logs (default: a new one)"
+        "--folder",
+        type=Path,
+        help="empty directory for the results and logs (default: a new temporary one)",
     )
     return parser
 
@@ -59,14 +79,14 @@ def main() -> int:
     options = parser.parse_args()
     proxies = options.proxies
     if not proxies and (why := network.enter()):
-        print(f"no network namespaces: {why}; proxies between the nodes instead")
+        print(f"no network namespaces: {why}; using TCP proxies between the nodes instead")
         proxies = True
     folder = options.folder or Path(tempfile.mkdtemp(prefix="raftlock-chaos-"))
     folder.mkdir(parents=True, exist_ok=True)
     if any(folder.iterdir()):
         parser.error(f"--folder: {folder} is not empty")
     seed = secrets.randbelow(1 << 32) if options.seed is None else options.seed
-    print(f"seed {seed}: SEED={seed} repeats the schedule; all that is left is in {folder}")
+    print(f"seed {seed}: SEED={seed} repeats the schedule; results are in {folder}")
     try:
         conductor = Conductor(
             Options(

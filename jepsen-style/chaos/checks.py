@@ -100,7 +100,7 @@ def all_checks(
         Check(
             "linearizable",
             f"{report.operations} operations on {report.resources} locks, "
-            f"{report.configurations} configurations looked at",
+            f"{report.configurations} configurations searched",
             report.problems,
         ),
         Check("no two holders", f"{len(held)} locks held", no_two_believe(ops)),
@@ -113,8 +113,8 @@ def all_checks(
                 for problem in (*lost_updates(path), *refused_holders(path, forced))
             ],
         ),
-        Check("nodes", "no crash, no traceback, damage refused", node_problems),
-        Check("service afterwards", "every lock can be acquired when all is well", afterwards),
+        Check("nodes", "no crash, no traceback, no start on corrupted files", node_problems),
+        Check("service afterwards", "every lock can be acquired after the faults end", afterwards),
         Check(
             "enough was tried",
             "at least " + ", ".join(f"{least} {what}" for what, (_, least) in tried.items()),

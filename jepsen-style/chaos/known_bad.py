@@ -1,7 +1,7 @@
-"""`python jepsen-style known-bad`: the rig must find what is wrong where something is known to be wrong.
+"""Check that the chaos harness detects known bugs.
 
-It runs the rig on the product with one bug of raftlock.testing.mutants planted after the other, and on PySyncObj's lock
-under SIGSTOP and restarts. Exit codes: 0 everything was found; 1 something was not.
+It runs raftlock with one planted bug at a time, and then PySyncObj's lock under SIGSTOP and restarts.
+Exit codes: 0 every bug was detected; 1 one was missed.
 """
 
 import argparse
@@ -179,13 +179,28 @@ def main(argv: list[str]) -> int:
     """Run them all. Return the exit code."""
     names = [known.name for known in KNOWN]
     parser = argparse.ArgumentParser(prog="python jepsen-style known-bad", description=__doc__)
-    parser.add_argument("--only", action="append", default=[], choices=[*names, PYSYNCOBJ])
-    parser.add_argument("--minutes", type=float, default=0.6, help="of each run (default: 0.6)")
-    parser.add_argument("--seed", type=int, default=1, help="of the first try of each (default: 1)")
-    parser.add_argument("--proxies", action="store_true", help="no namespaces")
+    parser.add_argument(
+        "--only",
+        action="append",
+        default=[],
+        choices=[*names, PYSYNCOBJ],
+        metavar="NAME",
+        help="run only this case; may be repeated (one of: %(choices)s)",
+    )
+    parser.add_argument(
+        "--minutes", type=float, default=0.6, help="duration of each run (default: 0.6)"
+    )
+    parser.add_argument(
+        "--seed", type=int, default=1, help="first seed to try for each case (default: 1)"
+    )
+    parser.add_argument(
+        "--proxies",
+        action="store_true",
+        help="use TCP proxies on loopback instead of network namespaces",
+    )
     options = parser.parse_args(argv)
     folder = Path(tempfile.mkdtemp(prefix="raftlock-known-bad-"))
-    print(f"everything is left in {folder}")
+    print(f"results are in {folder}")
     missed = 0
     for name in options.only or [*names, PYSYNCOBJ]:
         for seed in range(options.seed, options.seed + TRIES):

@@ -70,7 +70,7 @@ class Book:
             self.unsure.append(name)
             return False
         if lock is None:
-            self.problems.append(f"{name} was refused as held, and nobody had asked for it")
+            self.problems.append(f"{name} was refused as held, although nobody had acquired it")
             return False
         self.held[name] = lock.token
         return True

@@ -50,7 +50,7 @@ class Membership:
             try:
                 self._bring_back(node_id)
             except ToolFailed as failed:
-                self.findings.append(f"node {node_id} cannot be a member again: {failed}")
+                self.findings.append(f"node {node_id} could not rejoin the cluster: {failed}")
 
     def _bring_back(self, node_id: int) -> None:
         peer = self._nodes.network.addresses(node_id).peer

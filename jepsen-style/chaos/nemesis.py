@@ -103,7 +103,7 @@ class Nemesis:
         if not self._nodes.has_faults:
             reasons |= dict.fromkeys(("clock jumps", "slow disk"), "needs a C compiler")
         if not self._nodes.has_disks:
-            reasons.setdefault("disk full", "this machine mounts no file system for each node")
+            reasons.setdefault("disk full", "this machine cannot mount a file system for each node")
         return reasons
 
     @property
@@ -156,30 +156,30 @@ class Nemesis:
         del rng
         node_id = self._leader()
         self._cut(node_id, clients_too=False)
-        return f"node {node_id} has clients and no peers"
+        return f"node {node_id} is reachable by clients but not by its peers"
 
     def _bridge(self, rng: random.Random, _: float) -> str:
         a, b, *_rest = rng.sample(self._nodes.ids, len(self._nodes.ids))
         self._network.drop([(a, b), (b, a)])
-        return f"nodes {a} and {b} do not hear each other, all others do"
+        return f"nodes {a} and {b} are partitioned from each other only"
 
     def _deaf_leader(self, rng: random.Random, _: float) -> str:
         del rng
         node_id = self._leader()
         self._network.drop([(other, node_id) for other in self._others(node_id)])
-        return f"node {node_id} hears nobody"
+        return f"node {node_id} receives nothing from its peers"
 
     def _mute_leader(self, rng: random.Random, _: float) -> str:
         del rng
         node_id = self._leader()
         self._network.drop([(node_id, other) for other in self._others(node_id)])
-        return f"nobody hears node {node_id}"
+        return f"no peer receives anything from node {node_id}"
 
     def _lose(self, rng: random.Random, _: float) -> str:
         percent = rng.choice([5, 15, 30])
         nodes = rng.sample(self._nodes.ids, rng.randint(1, len(self._nodes.ids)))
         self._network.lose(nodes, percent)
-        return f"{percent} % of what comes to nodes {sorted(nodes)}"
+        return f"{percent} % of packets to nodes {sorted(nodes)}"
 
     def _slow(self, rng: random.Random, _: float) -> str:
         node_id, kilobits = self._any(rng), rng.choice([64, 256, 1_000])
@@ -201,12 +201,12 @@ class Nemesis:
     def _reset_links(self, rng: random.Random, _: float) -> str:
         a, b, *_rest = rng.sample(self._nodes.ids, len(self._nodes.ids))
         self._network.reset([(a, b), (b, a)])
-        return f"connections between nodes {a} and {b} are reset, again and again"
+        return f"connections between nodes {a} and {b} are reset repeatedly"
 
     def _lose_tails(self, rng: random.Random, _: float) -> str:
         nodes = rng.sample(self._nodes.ids, rng.randint(1, len(self._nodes.ids)))
         self._network.lose_tails(nodes)
-        return f"all connections of nodes {sorted(nodes)} end, and what was under way is lost"
+        return f"all connections of nodes {sorted(nodes)} are closed, and data in flight is lost"
 
     # processes
 
@@ -227,7 +227,7 @@ class Nemesis:
             self._nodes.kill(node_id)
         time.sleep(0.5)
         self._nodes.heal()
-        return "all nodes, started again after half a second"
+        return "all nodes, restarted after half a second"
 
     def _pause_one(self, rng: random.Random, _: float) -> str:
         node_id = self._any(rng)
@@ -267,7 +267,7 @@ class Nemesis:
         node_id, ms = self._any(rng), rng.choice([20, 100, 500])
         self._nodes.slow_disk(node_id, ms)
         self._until_end.append(lambda: self._nodes.slow_disk(node_id, 0))
-        return f"node {node_id}: each sync takes {ms} ms longer"
+        return f"node {node_id}: each fsync takes {ms} ms longer"
 
     def _flip(self, rng: random.Random, _: float) -> str:
         return self._damage(rng, cut=False)

@@ -65,7 +65,9 @@ class Network:
     def __init__(self, node_ids: Iterable[int]) -> None:
         self.node_ids = list(node_ids)
         self._holders: dict[int, subprocess.Popen[bytes]] = {}
-        self._left_out = {"tails lost": "only a proxy can end a connection without what was sent"}
+        self._left_out = {
+            "tails lost": "only a proxy can discard data in flight when a connection closes"
+        }
 
     @property
     def left_out(self) -> dict[str, str]:

@@ -158,7 +158,7 @@ class Nodes:
         del self._processes[node_id]
         if node_id not in self._damaged:
             self.unexpected.append(
-                f"node {node_id} ended by itself with code {code}; see {self.log(node_id)}"
+                f"node {node_id} exited unexpectedly with code {code}; see {self.log(node_id)}"
             )
         return False
 

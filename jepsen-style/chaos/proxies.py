@@ -33,7 +33,7 @@ CHUNKS_MAX = 64
 HELLO = 64
 HELLO_SIZE_MAX = 1 << 16
 LAST_BYTE = 10
-ROOTLESS = "proxies lose no packets: TCP's retransmission is below them"
+ROOTLESS = "proxies cannot drop packets, because they work above TCP"
 NEEDS_ROOT = "needs a file system of its own, which needs root"
 
 type Pair = tuple[int, int]

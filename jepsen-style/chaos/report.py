@@ -82,7 +82,7 @@ def write_report(run: Run, path: Path) -> None:
         "<!doctype html><html lang=en><meta charset=utf-8>"
         f"<title>raftlock chaos, seed {run.seed}: {state}</title><style>{STYLE}</style>"
         f"<h1>raftlock chaos <span class='verdict {state}'>{state}</span></h1>"
-        f"{_summary(run)}<h2>Time line</h2>{TimeLine(run).svg()}"
+        f"{_summary(run)}<h2>Timeline</h2>{TimeLine(run).svg()}"
         f"<h2>Verdicts</h2>{_verdicts(run)}<h2>Faults</h2>{_faults(run)}",
         encoding="utf-8",
     )
@@ -119,8 +119,8 @@ def _verdicts(run: Run) -> str:
             f"<td>{html.escape(check.says)}{problems}"
         )
     key = (
-        "<p>Drawn below a violation: the calls on its lock around it, a lane a process; green answered OK, grey refused, "
-        "yellow of unknown outcome. Point at one to read it.</p>"
+        "<p>Each violation shows the nearby calls on its lock, one lane per process: green succeeded, grey was refused, "
+        "yellow has an unknown outcome. Hover over a call for details.</p>"
         if any(check.problems for check in run.checks)
         else ""
     )
@@ -284,7 +284,7 @@ class TimeLine:
             b: sum(op.outcome is Outcome.OK for op in ops) / BUCKET_S for b, ops in buckets.items()
         }
         top = max(rates.values(), default=1) or 1
-        floor = self._chart("operations a second answered OK", f"{top:.0f}", "0")
+        floor = self._chart("successful operations per second", f"{top:.0f}", "0")
         for bucket, rate in rates.items():
             left = self._x(self._start + bucket * BUCKET_S * 1e9)
             right = self._x(self._start + (bucket + 1) * BUCKET_S * 1e9)
@@ -295,7 +295,7 @@ class TimeLine:
         """Draw what calls that do not wait in a queue took; a call is counted where it was answered."""
         low, high = LATENCY_MS
         floor = self._chart(
-            "milliseconds an answer took, acquires that wait left out (median, 99th percentile)",
+            "latency in ms, excluding acquires that wait (p50, p99)",
             f"{high:,.0f}", f"{low:.0f}",
         )  # fmt: skip
 

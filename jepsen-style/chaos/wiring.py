@@ -102,7 +102,7 @@ class Loopback:
     @property
     def left_out(self) -> dict[str, str]:
         """See Places."""
-        return {"disk full": "plain folders have no size of their own"}
+        return {"disk full": "a plain directory has no size limit to reach"}
 
     def prefix(self, node_id: int) -> list[str]:
         """See Places."""

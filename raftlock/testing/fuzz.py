@@ -1,11 +1,11 @@
-"""`python -m raftlock.testing.fuzz`: give every decoder millions of inputs that nobody would send.
+"""Fuzz raftlock's decoders: `python -m raftlock.testing.fuzz`.
 
-Each input is made of earlier ones: bits, lengths and pieces changed, trees of msgpack and JSON bent, checksums put right
-again. One that does something new joins those that others are made of. A decoder may take an input or refuse it with
-the errors that it documents; its memory and its steps are bounded by the input's size; what it takes and can encode, it
-takes again. Everything else is a failure: made smaller, saved, and printed.
+Inputs are mutations of valid ones, usually with their checksums repaired. An input with a new outcome
+is kept for further mutation. A decoder must accept an input or raise a documented error, within memory
+and step limits proportional to the input's size. What it accepts must survive a round trip.
+Failing inputs are minimised, saved and printed.
 
-The same seed, corpus and numbers give the same inputs. The exit code is 1 if any input failed.
+The same seed, corpus and options give the same inputs. The exit code is 1 if any input failed.
 """
 
 import argparse
@@ -85,7 +85,7 @@ class _Hangs(Exception):
 
 
 def _hangs(_number: int, _frame: FrameType | None) -> None:
-    raise _Hangs(f"no end after {CPU_S_MAX} s of processor time")
+    raise _Hangs(f"still running after {CPU_S_MAX} s of CPU time")
 
 
 def limit_process() -> None:
@@ -256,8 +256,8 @@ class Progress:
 def table(summary: dict[str, Any]) -> str:
     """Return the sums as people read them."""
     lines = [
-        f"{'decoder':<16}{'inputs':>11}{'taken':>11}{'refused':>11}{'kinds':>7}{'failures':>10}"
-        f"{'steps a byte':>14}{'memory, KiB':>13}"
+        f"{'decoder':<16}{'inputs':>11}{'accepted':>11}{'rejected':>11}{'kinds':>7}{'failures':>10}"
+        f"{'steps/byte':>14}{'memory, KiB':>13}"
     ]
     for name, one in summary["targets"].items():
         lines.append(
@@ -271,7 +271,7 @@ def _shown(failure: Failure, saved: Path, seed: int) -> str:
     text = base64.b64encode(failure.data[:300]).decode()
     return (
         f"{failure.target}: {failure.problem}: {failure.detail}\n  {len(failure.data)} bytes, seed {seed}, base64 {text}\n"
-        f"  again: python -m raftlock.testing.fuzz --target {failure.target} --input {saved}"
+        f"  reproduce: python -m raftlock.testing.fuzz --target {failure.target} --input {saved}"
     )
 
 
@@ -313,23 +313,34 @@ def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
         type=positive_count,
         default=250_000,
         metavar="N",
-        help="in all (default: 250,000)",
+        help="total number of inputs (default: 250,000)",
+    )
+    parser.add_argument("--seed", type=int, default=0, metavar="S", help="random seed (default: 0)")
+    parser.add_argument(
+        "--jobs",
+        type=positive_count,
+        default=1,
+        metavar="N",
+        help="number of parallel processes (default: 1)",
     )
     parser.add_argument(
-        "--seed", type=int, default=0, metavar="S", help="another seed, other inputs"
+        "--resume",
+        type=Path,
+        metavar="FILE",
+        help="record progress in FILE, and skip batches already run on the same code",
     )
-    parser.add_argument("--jobs", type=positive_count, default=1, metavar="N", help="processes")
-    parser.add_argument("--resume", type=Path, metavar="FILE", help="a ledger, to go on from later")
+    parser.add_argument("--corpus", type=Path, metavar="DIR", help="start from the inputs in DIR")
     parser.add_argument(
-        "--corpus", type=Path, metavar="DIR", help="inputs to begin with; --keep adds the new kinds"
+        "--keep", action="store_true", help="add inputs with new outcomes to the corpus"
     )
-    parser.add_argument("--keep", action="store_true", help="add new kinds of inputs to the corpus")
     parser.add_argument(
         "--failures", type=Path, default=Path("fuzz-failures"), metavar="DIR",
-        help="where inputs that fail are saved (default: fuzz-failures)",
+        help="directory for failing inputs (default: fuzz-failures)",
     )  # fmt: skip
-    parser.add_argument("--summary", type=Path, metavar="FILE", help="write the sums as JSON")
-    parser.add_argument("--input", type=Path, metavar="FILE", help="judge this one input")
+    parser.add_argument(
+        "--summary", type=Path, metavar="FILE", help="write the totals to FILE, as JSON"
+    )
+    parser.add_argument("--input", type=Path, metavar="FILE", help="run only the input in FILE")
     options = parser.parse_args(argv)
     if options.keep and options.corpus is None:
         parser.error("--keep needs --corpus")

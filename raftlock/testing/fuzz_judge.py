@@ -92,13 +92,17 @@ def judge(target: Target, data: bytes, *, measured: bool, weighed: bool = False)
     memory = _memory(target, data)
     judged = judged._replace(memory=memory)
     if memory > target.memory_flat + target.memory_per_byte * size:
-        return judged._replace(problem=LARGE, detail=f"{memory} bytes at the peak of {size} bytes")
+        return judged._replace(
+            problem=LARGE, detail=f"peak memory of {memory} bytes for an input of {size} bytes"
+        )
     if not measured:
         return judged
     steps = _steps(target, data)
     judged = judged._replace(steps=steps)
     if steps > target.steps_flat + target.steps_per_byte * size:
-        return judged._replace(problem=SLOW, detail=f"more than {steps - 1} steps of {size} bytes")
+        return judged._replace(
+            problem=SLOW, detail=f"more than {steps - 1} steps for an input of {size} bytes"
+        )
     return judged
 
 

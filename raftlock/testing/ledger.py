@@ -31,7 +31,7 @@ class Ledger:
                     complete = False
                 if not complete:
                     raise SystemExit(
-                        f"{self._path}, line {number}: not a line of a ledger of seeds"
+                        f"{self._path}, line {number}: not a record written by --resume; use a different file"
                     )
                 yield line
 

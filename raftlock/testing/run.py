@@ -119,14 +119,14 @@ def _phases(cluster: SimCluster, nemesis: Nemesis) -> None:
     if not world.run_until(lambda: _settled(cluster), limit_us=LEADER_US, step_us=50_000):
         raise Violation(
             "leader within bounded time",
-            f"none serves {LEADER_US} us after the faults have stopped",
+            f"no leader is serving {LEADER_US} us after the faults stopped",
         )
     world.run(world.now_us + REST_US)
     _end_clients(cluster)
     if not world.run_until(lambda: not _busy(cluster), limit_us=DRAIN_US, step_us=200_000):
-        raise Violation("all answered", f"clients {_busy(cluster)} still ask")
+        raise Violation("all answered", f"clients {_busy(cluster)} still have requests pending")
     if not world.run_until(lambda: not _left(cluster), limit_us=DRAIN_US, step_us=200_000):
-        raise Violation("all drained", f"{_left(cluster)} when nobody wants any")
+        raise Violation("all drained", f"{_left(cluster)} after all clients finished")
     _catch_up(cluster)
     _check_end(cluster)
 
@@ -181,7 +181,7 @@ def _left(cluster: SimCluster) -> str:
     """Return what is left in the table; empty when nothing is."""
     leader = cluster.leader()
     if leader is None or leader.driver is None:
-        return "no leader although nothing is wrong any more"
+        return "no leader although the faults have stopped"
     table = leader.driver.table
     counts = (table.lock_count, table.waiter_count, table.session_count)
     if any(counts) or table.handing_on or table.ending:

@@ -1,7 +1,9 @@
-"""`python -m raftlock.testing.sim --seeds 0-199`: run seeds of the simulated cluster, each with its own faults.
+"""Run the deterministic simulator: `python -m raftlock.testing.sim --seeds 0-199`.
 
-Exit codes: 0 all well, 127 a crash, 128 liveness, 129 safety, 1 a rare situation was never met (--require-all) or a
-seed that ran once more was another run (--again).
+Each seed runs a simulated cluster under its own faults. On the same code, a seed always gives the same run.
+
+Exit codes: 0 passed, 127 crash, 128 liveness failure, 129 safety violation,
+1 a rare situation never occurred (--require-all) or a repeated seed gave a different trace (--again).
 """
 
 import argparse
@@ -39,9 +41,13 @@ def seeds_of(text: str) -> range:
     try:
         seeds = range(int(first), int(last or first) + 1)
     except ValueError:
-        raise argparse.ArgumentTypeError(f"{text!r} is not FIRST-LAST or one number") from None
+        raise argparse.ArgumentTypeError(
+            f"{text!r} is not a seed or a range such as 0-199"
+        ) from None
     if not seeds:
-        raise argparse.ArgumentTypeError(f"{text!r} names no seed: the first is above the last")
+        raise argparse.ArgumentTypeError(
+            f"{text!r} names no seed: the start of the range is greater than its end"
+        )
     return seeds
 
 
@@ -52,51 +58,61 @@ def _arguments() -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument(
-        "--seeds", type=seeds_of, default="0-19", help="FIRST-LAST or one (default: 0-19)"
+        "--seeds",
+        type=seeds_of,
+        default="0-19",
+        help="a seed, or a range FIRST-LAST (default: 0-19)",
     )
-    parser.add_argument("--jobs", type=int, default=1, help="processes (default: 1)")
     parser.add_argument(
-        "--profile", choices=sorted(PROFILES), default="default", help="which faults strike"
+        "--jobs", type=int, default=1, help="number of parallel processes (default: 1)"
+    )
+    parser.add_argument(
+        "--profile",
+        choices=sorted(PROFILES),
+        default="default",
+        help="which faults to inject (default: default)",
     )
     parser.add_argument(
         "--resume",
         type=Path,
         metavar="FILE",
-        help="a ledger: leave out what it holds, and add to it",
+        help="record finished seeds in FILE, and skip those already run on the same code",
     )
     parser.add_argument(
-        "--trace", type=Path, metavar="FILE", help="write what happened in each seed here, in words"
+        "--trace", type=Path, metavar="FILE", help="write each seed's events to FILE"
     )
     parser.add_argument(
         "--history",
         type=Path,
         metavar="FILE",
-        help="write what the clients saw here, as JSON lines",
+        help="write the clients' history to FILE, as JSON lines",
     )
     parser.add_argument(
         "--shrink",
         action="store_true",
-        help="of the first failure, look for fewer faults that fail",
+        help="reduce the first failure to fewer faults",
     )
     parser.add_argument(
-        "--situations", action="store_true", help="print how often each rare situation was met"
+        "--situations", action="store_true", help="print how often each rare situation occurred"
     )
     parser.add_argument(
-        "--json", type=Path, metavar="FILE", help="write what the whole run showed here"
+        "--json", type=Path, metavar="FILE", help="write a summary of the run to FILE"
     )
     parser.add_argument(
-        "--require-all", action="store_true", help="fail unless every rare situation was met"
+        "--require-all", action="store_true", help="fail unless every rare situation occurred"
     )
     parser.add_argument(
         "--again",
         type=int,
         default=0,
         metavar="N",
-        help="run N of the seeds once more, each under another PYTHONHASHSEED: the traces must be the same",
+        help="repeat N of the seeds under different PYTHONHASHSEED values, and fail if a trace differs",
     )
     options = parser.parse_args()
     if options.require_all and is_compiled("raftlock.server.driver"):
-        parser.error("--require-all needs the plain build: probes cannot see into compiled code")
+        parser.error(
+            "--require-all needs the plain build: rare situations cannot be observed in compiled code"
+        )
     return options
 
 
@@ -176,8 +192,8 @@ def _summary(lines: Sequence[dict[str, Any]], ran: int, took_s: float) -> str:
     hours = sum(line["simulated_us"] for line in lines) / 3.6e9
     return (
         f"{len(lines)} seeds ({ran} run now, {took_s:.1f} s), {sum(bool(line['failure']) for line in lines)} failed, "
-        f"{hours:.2f} simulated hours, {sum(line['elections'] for line in lines)} terms led, "
-        f"{sum(line['crashes'] for line in lines)} crashes, {sum(line['granted'] for line in lines)} locks held, "
+        f"{hours:.2f} simulated hours, {sum(line['elections'] for line in lines)} elections won, "
+        f"{sum(line['crashes'] for line in lines)} crashes, {sum(line['granted'] for line in lines)} locks granted, "
         f"{sum(line['events'] for line in lines)} events"
     )
 
@@ -258,20 +274,20 @@ def main() -> int:
         print(
             "\n".join(
                 [
-                    "rare situations: how often, and in how many seeds",
+                    "rare situations: occurrences, and seeds in which they occurred",
                     *situations.table(counts, seeds),
                 ]
             )
         )
     again = dict(run_again(lines, options.profile, options.again))
     for seed, same in again.items():
-        print(f"seed {seed} once more, in another process: {'the same' if same else 'ANOTHER'} run")
+        print(f"seed {seed} repeated in another process: {'same' if same else 'DIFFERENT'} trace")
     if options.json is not None:
         found = {**evidence(options.profile, source, lines), "run_again": again}
         options.json.write_text(json.dumps(found, indent=1) + "\n")
     missing = situations.missing(counts)
     if options.require_all and missing:
-        print(f"never met: {', '.join(missing)}")
+        print(f"never occurred: {', '.join(missing)}")
     code = max((CODES[line["kind"]] for line in lines if line["kind"]), default=0)
     short = (options.require_all and missing) or not all(again.values())
     return code or (EXIT_RARE if short else 0)

@@ -186,7 +186,7 @@ def _start_problem(crashed: SimDisk, allowed: tuple[Recovered, ...]) -> str:
     calls = disk.calls
     found = start(disk)
     if found not in allowed:
-        return f"another state came back: {found}"
+        return f"a different state was recovered: {found}"
     for call in range(disk.calls - calls + 1):
         for fate in FATES_AT_START:
             disk = crashed.clone()
@@ -195,7 +195,7 @@ def _start_problem(crashed: SimDisk, allowed: tuple[Recovered, ...]) -> str:
             again = start(disk)
             # What a start has found and finished with is durable: another one finds the same.
             if again not in ((found,) if finished else allowed):
-                return f"start interrupted at call {call}, {fate}: another state: {again}"
+                return f"start interrupted at call {call}, {fate}: a different state was recovered: {again}"
     return ""
 
 

@@ -1,9 +1,12 @@
-"""`python -m raftlock.testing.storage_tables`: what the production Store says of a directory that was torn, cut or rotten.
+"""Start the storage code on damaged data directories: `python -m raftlock.testing.storage_tables`.
 
-Four tables over a recorded run: a write torn at each byte and at each sector, a file shortened to each size, each bit
-flipped, and a crash between every two calls of the disk. A case is right (what was acknowledged comes back), refused (by
-an error that names file and offset) or wrong. One thing cannot be told apart: rot of exactly the last record, with no
-seal behind it, looks like a torn write. Those cases are counted apart. The exit code is 1 if any case is wrong.
+Four tables cover a recorded run: each write torn at every byte and sector, each file truncated to every
+length, every bit flipped, and a crash between every two disk calls. The outcomes are:
+
+  right      exactly the acknowledged state was recovered
+  refused    the node refused to start, and named the file and offset
+  last lost  the last record was corrupted before it was sealed, which looks like a torn write
+  wrong      anything else; the exit code is then 1
 """
 
 import argparse
@@ -24,9 +27,9 @@ from raftlock.testing.storage_run import CONFIG, NODE, Torn, record
 
 CRASHED, SHORTENED, FLIPPED, INTERRUPTED = (
     "A write torn by a crash",
-    "A file shortened to each size",
+    "A file truncated to each length",
     "Each bit flipped",
-    "A crash between every two calls, and in the start after it",
+    "A crash between every two calls, and again during recovery",
 )
 RIGHT, REFUSED, LAST_LOST, WRONG = OUTCOMES = ("right", "refused", "last lost", "wrong")
 LOG, LAST_SEGMENT, SNAPSHOT = "log, sealed", "last record, not sealed", "snapshot"
@@ -91,7 +94,7 @@ def judge(
         return Verdict(RIGHT)
     if recovered == last_lost:
         return Verdict(LAST_LOST)
-    return Verdict(WRONG, "another state came back, and no refusal")
+    return Verdict(WRONG, "a different state was recovered without an error")
 
 
 # the cases of a row
@@ -290,12 +293,20 @@ def tables_text(results: Sequence[Counted]) -> str:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command. Return 1 if a case is wrong."""
-    parser = argparse.ArgumentParser(prog="python -m raftlock.testing.storage_tables")
-    parser.add_argument("--share", type=int, default=1, metavar="N", help="run every N-th case")
-    parser.add_argument("--jobs", type=int, default=1, metavar="N", help="processes")
+    parser = argparse.ArgumentParser(
+        prog="python -m raftlock.testing.storage_tables",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "--share", type=int, default=1, metavar="N", help="run only every Nth case (default: 1)"
+    )
+    parser.add_argument(
+        "--jobs", type=int, default=1, metavar="N", help="number of parallel processes (default: 1)"
+    )
     options = parser.parse_args(arguments)
     if options.share < 1 or options.jobs < 1:
-        parser.error("--share and --jobs are at least 1")
+        parser.error("--share and --jobs must be at least 1")
     began = time.monotonic()
     results = run_all(share=options.share, jobs=options.jobs)
     wrong = sum(result.counts[WRONG] for result in results)

@@ -86,7 +86,7 @@ def test_a_patch_that_does_not_fit_says_so(where: str, old: str, why: str) -> No
 
 def test_a_directed_test_that_is_not_there_is_an_error() -> None:
     """A renamed test is not a bug that nobody noticed."""
-    with pytest.raises(DoesNotApply, match="cannot be played"):
+    with pytest.raises(DoesNotApply, match="cannot be run"):
         play("sim/test_directed.py::test_that_is_not_there")
 
 
@@ -171,5 +171,5 @@ def test_a_bug_of_a_compiled_module_is_named_and_left_out(
     code = main(["--only", "a vote that is not persisted"])
 
     said = capsys.readouterr().out
-    assert (compiled, "left out" in said, "0 bugs, 0 caught" in said) == ([True, False], True, True)
+    assert (compiled, "skipped" in said, "0 bugs, 0 caught" in said) == ([True, False], True, True)
     assert code == 1

@@ -1,8 +1,8 @@
-"""`python jepsen-style abuse`: honest clients beside one abuser after the other, on three real nodes.
+"""Run well-behaved ("honest") clients on three real nodes, beside one kind of abuse at a time.
 
-Verdicts that do not depend on the machine's speed: no node ends, no honest client gets a wrong answer, memory stays
-within a stated bound, the honest clients finish, and nothing of the abuse is left afterwards. Latencies are shown.
-Exit codes: 0 every verdict passed; 1 one did not.
+The test passes if no node exits, no honest client gets a wrong response, memory stays within a fixed
+limit, the honest clients finish, and the abuse leaves nothing behind. Latency is reported but not judged.
+Exit codes: 0 every check passed; 1 a check failed.
 """
 
 import argparse
@@ -92,7 +92,7 @@ class AbuseRun:
 
     def _stop_honest(self) -> None:
         assert self._honest is not None
-        finish = Check("honest clients finish", "all rounds that were begun have ended", [])
+        finish = Check("honest clients finish", "every round that started has finished", [])
         self._honest.terminate()
         try:
             code = self._honest.wait(timeout=END_S)
@@ -184,7 +184,10 @@ class AbuseRun:
 
     def _look_for_rest(self) -> None:
         """Wait until nothing of the abusers is left: no waiter, and no session that nobody keeps alive."""
-        check = Check("nothing is left", f"waiters, sessions, connections within {END_S:.0f} s")
+        check = Check(
+            "nothing is left",
+            f"all waiters, sessions and connections are gone within {END_S:.0f} s",
+        )
         until = time.monotonic() + END_S
         rest: list[str] = []
         while time.monotonic() < until:
@@ -210,7 +213,7 @@ class AbuseRun:
                 f"{report.operations} operations on {report.resources} locks",
                 report.problems,
             ),
-            Check("no two holders", "of the honest clients' locks", no_two_believe(ops)),
+            Check("no two holders", "checked for the honest clients' locks", no_two_believe(ops)),
             Check(
                 "nodes",
                 "no crash, no traceback",
@@ -236,13 +239,26 @@ class AbuseRun:
 def main(argv: list[str]) -> int:
     """Read the command line and run. Return the exit code."""
     parser = argparse.ArgumentParser(prog="python jepsen-style abuse", description=__doc__)
-    parser.add_argument("--seconds", type=float, default=8.0, help="of each abuse (default: 8)")
     parser.add_argument(
-        "--rate", type=float, default=40.0, help="rounds a second of the honest (default: 40)"
+        "--seconds", type=float, default=8.0, help="duration of each abuse (default: 8)"
     )
-    parser.add_argument("--only", action="append", choices=NAMES, help="this one; repeatable")
     parser.add_argument(
-        "--folder", type=Path, help="where to leave everything (default: a new one)"
+        "--rate",
+        type=float,
+        default=40.0,
+        help="acquire-renew-release rounds per second by the honest clients (default: 40)",
+    )
+    parser.add_argument(
+        "--only",
+        action="append",
+        choices=NAMES,
+        metavar="NAME",
+        help="run only this abuse; may be repeated (one of: %(choices)s)",
+    )
+    parser.add_argument(
+        "--folder",
+        type=Path,
+        help="empty directory for the results and logs (default: a new temporary one)",
     )
     options = parser.parse_args(argv)
     folder = options.folder or Path(tempfile.mkdtemp(prefix="raftlock-abuse-"))

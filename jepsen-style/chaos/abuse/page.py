@@ -73,8 +73,8 @@ def page(rows: Sequence[Row], checks: Sequence[Check], samples: Sequence[Sample]
         f"<title>raftlock abuse: {state}</title><style>{STYLE}</style>"
         f"<h1>raftlock abuse <span class='verdict {state}'>{state}</span></h1>"
         "<p>Honest clients acquire, renew and release at a fixed rate on three nodes, while another process abuses "
-        "them. Latency counts from the time at which a call was due. It is shown and not judged: it is this machine's "
-        "as much as the nodes'.</p>"
+        "them. Latency counts from the time at which a call was due. It is reported but not judged, because it depends on "
+        "the machine.</p>"
         f"<h2>Honest clients</h2>{_chart(rows, samples)}<h2>Abuses</h2>{_table(rows)}"
         f"<h2>Verdicts over the whole run</h2>{_checks(checks)}"
     )
@@ -92,7 +92,7 @@ def _verdict(passed: bool) -> str:
 def _table(rows: Sequence[Row]) -> str:
     head = (
         "<tr><th>phase<th>verdict<th>honest p50 / p99 / longest, ms<th>calls that failed"
-        "<th>most memory of a node<th>most files of a node<th>nodes counted<th>the abuser says"
+        "<th>peak memory per node<th>peak open files per node<th>node metrics<th>abuser's report"
     )
     body = [
         f"<tr><td>{html.escape(one.phase.name)}<td>{_verdict(one.passed)}"

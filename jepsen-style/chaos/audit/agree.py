@@ -153,7 +153,7 @@ def in_order(rows: Iterable[Row], verdict: Verdict) -> Iterator[Seen]:
         verdict.records += 1
         here = (row["index"], row["position"])
         if here <= place:
-            verdict.add(f"record {here} comes behind {place}")
+            verdict.add(f"record {here} comes after {place}")
         place = here
         seen = seen_of(row)
         if _grants(seen):

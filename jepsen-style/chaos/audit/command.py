@@ -1,10 +1,10 @@
-"""`python jepsen-style audit`: every acknowledged logged operation is in the audit once, whatever happened meanwhile.
+"""Check that the audit log records every acknowledged logged operation exactly once, despite faults.
 
-Three real nodes ship their audit while leaders are killed, cut off and paused, the store is away for minutes and
-shippers are killed -9. Clients write down each logged operation and what they were told. At the end the audit, what was
-shipped and what is only on the nodes' disks, must say exactly that. The store is a real S3 where RAFTLOCK_TEST_S3
-names a program that starts one, and a directory otherwise. Exit codes: 0 all agreed; 1 something did not; 77 this machine
-cannot do it.
+Three real nodes ship their audit log while leaders are killed, partitioned and paused, the object store
+is down for minutes, and shippers are killed. The audit log, shipped or still on the nodes, must then
+match the clients' own records. The store is a directory, unless RAFTLOCK_TEST_S3 names a program that
+starts an S3-compatible one.
+Exit codes: 0 every check passed; 1 a check failed; 77 this machine cannot run the test.
 """
 
 import argparse
@@ -33,42 +33,52 @@ def _arguments() -> argparse.ArgumentParser:
         "--operations",
         type=int,
         default=OPERATIONS,
-        help="acknowledged logged operations (default: 1000000)",
+        help="stop after this many acknowledged logged operations (default: 1000000)",
     )
     parser.add_argument(
-        "--seconds", type=float, default=7_200.0, help="end after so long anyway (default: 7200)"
+        "--seconds", type=float, default=7_200.0, help="time limit for the run (default: 7200)"
     )
     parser.add_argument(
-        "--rate", type=float, default=2_000.0, help="operations a second at most (default: 2000)"
+        "--rate", type=float, default=2_000.0, help="maximum operations per second (default: 2000)"
     )
-    parser.add_argument("--seed", type=int, help="of names and faults (default: a fresh one)")
+    parser.add_argument(
+        "--seed", type=int, help="seed for resource names and faults (default: random)"
+    )
     parser.add_argument(
         "--logged-renewal-ttl", type=float, default=60.0, metavar="SECONDS",
-        help="as for `raftlock bootstrap`; 0: every renewal is logged, and compared (default: 60)",
+        help="as for `raftlock bootstrap`; 0 logs and compares every renewal (default: 60)",
     )  # fmt: skip
     parser.add_argument(
         "--away",
         type=float,
         default=120.0,
-        help="seconds that the store is away each time, about (default: 120)",
+        help="approximate length of each object store outage, in seconds (default: 120)",
     )
     parser.add_argument(
         "--segment-size", type=int, default=8, metavar="MIB",
-        help="content of an audit segment; the product's is 64, and smaller ones have more seams (default: 8)",
+        help="audit segment size; less than the server's 64 tests more segment boundaries (default: 8)",
     )  # fmt: skip
-    parser.add_argument("--processes", type=int, default=2, help="of clients (default: 2)")
-    parser.add_argument("--clients", type=int, default=8, help="in each (default: 8)")
+    parser.add_argument("--processes", type=int, default=2, help="client processes (default: 2)")
+    parser.add_argument("--clients", type=int, default=8, help="clients per process (default: 8)")
     parser.add_argument(
-        "--depth", type=int, default=16, help="operations in flight of each (default: 16)"
+        "--depth", type=int, default=16, help="operations in flight per client (default: 16)"
     )
-    parser.add_argument("--proxies", action="store_true", help="no namespaces")
+    parser.add_argument(
+        "--proxies",
+        action="store_true",
+        help="use TCP proxies on loopback instead of network namespaces",
+    )
     parser.add_argument(
         "--plant",
         default="",
         choices=["", *PLANTED],
-        help="spoil one record before the comparison: passes if that check, and no other, fails",
+        help="corrupt one record first; the run passes if the comparison, and only the comparison, fails",
     )
-    parser.add_argument("--folder", type=Path, help="where everything is left (default: a new one)")
+    parser.add_argument(
+        "--folder",
+        type=Path,
+        help="empty directory for the results and logs (default: a new temporary one)",
+    )
     return parser
 
 
@@ -78,7 +88,7 @@ def main(argv: list[str]) -> int:
     options = parser.parse_args(argv)
     proxies = options.proxies
     if not proxies and (why := network.enter()):
-        print(f"no network namespaces: {why}; proxies between the nodes instead")
+        print(f"no network namespaces: {why}; using TCP proxies between the nodes instead")
         proxies = True
     folder = (options.folder or Path(tempfile.mkdtemp(prefix="raftlock-audit-run-"))).resolve()
     folder.mkdir(parents=True, exist_ok=True)
@@ -92,7 +102,7 @@ def main(argv: list[str]) -> int:
         print(f"this machine has no loopback addresses for proxies: {error}")
         return EXIT_CANNOT
     store = make_store(folder, "127.0.0.1" if proxies else network.LAB)
-    print(f"seed {seed}; the store is {store.how}; all that is left is in {folder}", flush=True)
+    print(f"seed {seed}; the store is {store.how}; results are in {folder}", flush=True)
     run = AuditRun(
         Options(
             seed=seed, operations=options.operations, seconds=options.seconds, rate=options.rate,

@@ -148,7 +148,7 @@ class Judge:
                 Path(shares),
             )
         for first, last in cost.missing:
-            verdict.add(f"the records {first} to {last} are nowhere")
+            verdict.add(f"the records {first} to {last} are neither in the store nor on a node")
         self.results |= self._figures(verdict, counted, objects)
         says = (
             f"{verdict.acknowledged} operations answered, {verdict.unknown} of unknown outcome, "

@@ -1,7 +1,6 @@
 """Many clients that acquire, wait, renew, change, force, cancel and release, and write down what they were told.
 
-`python -m chaos.audit.load`, a process of the run's. Names and the shares of kinds are those of `bench audit-bytes`, so
-that bytes an operation mean the same.
+The audit run starts it as `python -m chaos.audit.load`.
 """
 
 import argparse

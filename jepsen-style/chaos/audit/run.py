@@ -97,7 +97,7 @@ class AuditRun:
             began = time.monotonic()
             loads = self._start_loads()
             self._strike_while(loads, began)
-            ended = Check("clients", "each came to its end", self._ends_of(loads))
+            ended = Check("clients", "every client process finished", self._ends_of(loads))
             worked_s = time.monotonic() - began
             self._nodes.heal()
             judge = Judge(self._nodes, self._store, options.folder)
@@ -231,13 +231,13 @@ class AuditRun:
             try:
                 self._store.away(silent=silent)
                 self.struck.store_outages += 1
-                self._note(f"the store is away, {'silent' if silent else 'refusing'}")
+                self._note(f"the object store is down, {'silent' if silent else 'refusing'}")
                 yield self._options.away_s * self._rng.uniform(0.7, 1.3)
                 self.struck.whole_outages += 1
             finally:
                 self._store.back()
                 self.struck.store_away_s += time.monotonic() - began
-            self._note("the store is back")
+            self._note("the object store is back")
             silent = not silent
             yield self._options.away_s * self._rng.uniform(0.3, 0.6)
 
@@ -268,11 +268,11 @@ class AuditRun:
 def too_little(struck: Struck) -> list[str]:
     """Return what must have happened in a run that shows something, and did not in this one."""
     return [
-        f"no {what}: more operations, or a lower --rate, take longer"
+        f"no {what}: lengthen the run with more --operations or a lower --rate"
         for what, count in (
             ("leader was killed", struck.faults.get(FIRST_FAULT, 0)),
             ("shipper was killed", struck.shipper_kills),
-            ("outage of the store ran its time", struck.whole_outages),
+            ("outage of the store ran to its end", struck.whole_outages),
         )
         if not count
     ]

@@ -1,6 +1,9 @@
-"""`python -m raftlock.testing.explore`: search small worlds exhaustively, and print what each search saw.
+"""Model-check small configurations ("worlds"): `python -m raftlock.testing.explore`.
 
-Exit codes: 0 every property holds in every state that was met, 129 one does not. A world that has not closed says so.
+Every order of events within a world's bounds is searched. A world is "closed" if all its states were
+visited, and "stopped" if the search reached --states-max first.
+
+Exit codes: 0 every property held in every visited state; 129 a property was violated.
 """
 
 import argparse
@@ -27,14 +30,14 @@ def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
         action="append",
         choices=list(WORLDS),
         metavar="NAME",
-        help=f"search this one; may be repeated (default: all of {', '.join(WORLDS)})",
+        help=f"search this world; may be repeated (default: all of {', '.join(WORLDS)})",
     )
     parser.add_argument(
         "--states-max",
         type=positive_count,
         default=STATES_MAX,
         metavar="N",
-        help=f"stop a world that has not closed after N states (default: {STATES_MAX:,})",
+        help=f"stop searching a world after N states (default: {STATES_MAX:,})",
     )
     return parser.parse_args(argv)
 

@@ -1,4 +1,7 @@
-"""`python -m raftlock.testing.linearizability FILE…`: check histories. Exit code 1 for a violation, 2 for a bad or empty file."""
+"""Check histories of lock operations for linearizability.
+
+Exit codes: 0 passed; 1 a violation, or the search was undecided; 2 a file is invalid or empty.
+"""
 
 import argparse
 import sys
@@ -13,9 +16,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m raftlock.testing.linearizability", description=__doc__
     )
-    parser.add_argument("files", nargs="+", type=Path, metavar="FILE", help="JSON lines")
     parser.add_argument(
-        "--seconds", type=float, default=60.0, help="a resource's bound (default: 60)"
+        "files", nargs="+", type=Path, metavar="FILE", help="a history, as JSON lines"
+    )
+    parser.add_argument(
+        "--seconds",
+        type=float,
+        default=60.0,
+        help="time limit for each resource's search (default: 60)",
     )
     options = parser.parse_args()
     failed = 0

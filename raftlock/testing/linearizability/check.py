@@ -97,7 +97,9 @@ def check_lock(operations: Sequence[Operation], limits: Limits) -> Found:
 
 
 def _in_words(resource: str, found: Found) -> str:
-    lines = [f"{resource!r} has no order. The longest one ends with:"]
+    lines = [
+        f"{resource!r} has no order that explains its history. The longest valid prefix ends with:"
+    ]
     lines += [f"    {op}" for op in found.longest[-CONTEXT:]]
     lines.append("  after which none of these is possible:")
     lines += [f"    {op}" for op in found.stuck]

@@ -100,7 +100,7 @@ def tokens_have_an_origin(operations: Sequence[Operation]) -> Iterator[str]:
         used = 0
         for op in sorted(first_seen.values(), key=lambda op: op.return_ns):
             if used >= len(silent) or silent[used] > op.return_ns:
-                yield f"token {shown_token(op)} is nobody's: {op}"
+                yield f"token {shown_token(op)} was never granted: {op}"
             else:
                 used += 1
 

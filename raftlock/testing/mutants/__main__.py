@@ -1,8 +1,10 @@
-"""`python -m raftlock.testing.mutants`: plant each bug, and see what catches it.
+"""Plant bugs in the production code and check that each is caught: `python -m raftlock.testing.mutants`.
 
-Prints a line a bug: what caught it, at which profile and seed, after how many runs and seconds. Then it runs the same
-seeds with the unchanged code, which must pass. Exit codes: 0 all caught and the unchanged code passes; 1 otherwise, or
-when a bug cannot be planted any more, or when none was.
+Each line shows a bug, what caught it (a simulator check with its profile and seed, or a test aimed at
+that bug) and how long that took. The same seeds and tests must then pass on the unchanged code.
+
+Exit codes: 0 every bug was caught and the unchanged code passed;
+1 otherwise, including when a bug no longer applies to the code or none was planted.
 """
 
 import argparse
@@ -24,24 +26,26 @@ def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("--only", metavar="NAME", help="bugs whose name contains this")
-    parser.add_argument("--list", action="store_true", help="print the bugs, and what each breaks")
+    parser.add_argument("--only", metavar="NAME", help="plant only bugs whose name contains NAME")
+    parser.add_argument("--list", action="store_true", help="list the bugs and what each breaks")
     parser.add_argument(
         "--seeds",
         type=seeds_of,
         default="0-99",
-        help="FIRST-LAST or one: a hunt ends with the first that catches its bug (default: 0-99)",
+        help="a seed, or a range FIRST-LAST, to try until the bug is caught (default: 0-99)",
     )
-    parser.add_argument("--jobs", type=int, default=1, help="processes (default: 1)")
     parser.add_argument(
-        "--share", type=int, metavar="N", help="at most N of the bugs, spread over the table"
+        "--jobs", type=int, default=1, help="number of parallel processes (default: 1)"
+    )
+    parser.add_argument(
+        "--share", type=int, metavar="N", help="plant at most N bugs, spread evenly over the list"
     )
     parser.add_argument(
         "--part",
         type=int,
         default=0,
         metavar="K",
-        help="which share: 0, 1, 2, ... take turns, and leave out none (default: 0)",
+        help="with --share, which subset to plant; consecutive values cover all bugs (default: 0)",
     )
     return parser.parse_args(argv)
 
@@ -56,7 +60,7 @@ def _without_compiled(names: Sequence[str]) -> list[str]:
     left = []
     for name in names:
         if any(is_compiled(edit.where.partition(":")[0]) for edit in BUGS[name].edits):
-            print(f"{name:<58} left out: its module is compiled")
+            print(f"{name:<58} skipped: its module is compiled")
         else:
             left.append(name)
     return left

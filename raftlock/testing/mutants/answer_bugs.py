@@ -9,7 +9,7 @@ _LEADING = "raftlock.server.leading:Leading"
 BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a check that accepts a token of another resource",
-        breaks="a token is current only for the resource that it was granted for",
+        breaks="a check accepts a token that was granted for a different resource",
         edits=(
             Edit(
                 f"{_READS}:check_answer",
@@ -22,7 +22,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a list of a session answered without a quorum",
-        breaks="a leader that is cut off lists locks that its successor has taken away (L4, L9)",
+        breaks="a partitioned leader lists locks that its successor has ended (L4, L9)",
         edits=(
             Edit(
                 f"{_LEADING}._other",
@@ -59,7 +59,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a check that calls an offer held",
-        breaks="nobody holds an offer that was not taken up (L10)",
+        breaks="a check reports an offer as held before it is accepted (L10)",
         edits=(
             Edit(
                 f"{_READS}:check_answer",
@@ -70,7 +70,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an attach that ignores the principal",
-        breaks="a session belongs to the principal that opened it (R8)",
+        breaks="a client can attach to another principal's session (R8)",
         edits=(
             Edit(
                 "raftlock.server.reads:session_answer",
@@ -81,7 +81,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a refused attach that takes the events",
-        breaks="only who knows the nonce gets a session's events",
+        breaks="a client without the nonce receives a session's events",
         edits=(
             Edit(
                 f"{_LEADING}._answer",
@@ -97,22 +97,22 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a wait that lasts twice as long",
-        breaks="a wait times out after wait_ms (R5)",
+        breaks="a wait times out long after wait_ms (R5)",
         edits=(Edit(f"{_LEASES}.waits_changed", "wait_ms * 1_000", "wait_ms * 2_000"),),
     ),
     Mutant(
         name="a wait that ends early",
-        breaks="a wait lasts for wait_ms (R5)",
+        breaks="a wait times out before wait_ms (R5)",
         edits=(Edit(f"{_LEASES}.waits_changed", "wait_ms * 1_000", "wait_ms * 900"),),
     ),
     Mutant(
         name="an offer that lasts for its whole ttl",
-        breaks="an offer that is not taken up passes on within 2 s (L10)",
+        breaks="an unaccepted offer blocks the queue for longer than 2 s (L10)",
         edits=(Edit(f"{_LEASES}._arm_grant", "min(lease_ms, OFFER_MS_MAX)", "lease_ms"),),
     ),
     Mutant(
         name="a get that keeps a lease alive",
-        breaks="a lease that is not renewed ends, whoever looks at it (guarantee 4)",
+        breaks="reading a lock extends its lease (guarantee 4)",
         edits=(
             Edit(
                 f"{_LEASES}.shown_ms",
@@ -123,7 +123,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a deposed leader that drops its reads",
-        breaks="their clients wait for a timeout instead of asking the next leader (R4)",
+        breaks="clients wait for a timeout instead of retrying on the next leader (R4)",
         edits=(Edit(f"{_LEADING}.end", "*self.reads.drain()", "*self.reads.drain()[:0]"),),
         profiles=("network",),
     ),

@@ -10,7 +10,7 @@ _ACQUIRE = "raftlock.client.acquiring:Acquire"
 BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a client that counts from the answer",
-        breaks="the answer was under way while the lease ran (guarantee 10)",
+        breaks="the client's deadline ignores the time that the response spent in transit (guarantee 10)",
         edits=(
             Edit(
                 f"{_LEASES}._renewed",
@@ -22,7 +22,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a client that counts from its retry",
-        breaks="a repeated acquire gets the recorded grant, which re-arms nothing (guarantee 10)",
+        breaks="the client counts from a retry, which returns the recorded grant without extending it (guarantee 10)",
         edits=(
             Edit(
                 f"{_ACQUIRE}._granted",
@@ -34,7 +34,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a session counted from a retry",
-        breaks="open_session answered again re-arms nothing (guarantee 10)",
+        breaks="the client counts from a retried open_session, which does not extend the session (guarantee 10)",
         edits=(
             Edit(
                 f"{_SESSIONS}.start",
@@ -46,19 +46,19 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a client without a margin",
-        breaks="clocks differ in rate by up to 1 % (guarantee 10)",
+        breaks="the client does not allow for clock drift of up to 1% (guarantee 10)",
         edits=(Edit("raftlock.client.handles:margin_us", "ttl_us // 100 + 5_000", "0"),),
         profiles=("clock",),
     ),
     Mutant(
         name="the longer ttl counted until the answer",
-        breaks="a change to a shorter ttl counts from its sending on (L8)",
+        breaks="the client relies on the old TTL after sending a change to a shorter one (L8)",
         edits=(Edit(f"{_LEASES}.change_ttl", "if ttl_us < handle.ttl_us:", "if ttl_us < 0:"),),
         profiles=("default", "network", "everything"),
     ),
     Mutant(
         name="an offer entered without a renewal",
-        breaks="nobody holds an offer until its renewal is answered (L10)",
+        breaks="the client uses an offered lock before its acceptance is confirmed (L10)",
         edits=(
             Edit(
                 f"{_ACQUIRE}._take_up",
@@ -71,7 +71,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an answer older than what is known makes a handle",
-        breaks="the lock was cut out of its session while the answer was under way (L9)",
+        breaks="a delayed response gives the client a lock that has since been detached from its session (L9)",
         edits=(
             Edit(
                 f"{_ACQUIRE}._answered",
@@ -96,7 +96,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a keep-alive that extends before it looks",
-        breaks="a lock that was cut out of the session counts as longer as it is (L9)",
+        breaks="a keep-alive extends the client's deadline for a lock that was detached from the session (L9)",
         edits=(
             Edit(
                 f"{_SESSIONS}._keep_alive",
@@ -108,7 +108,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="ENDING taken for OK",
-        breaks="the handle of a lease that runs out is extended (L9)",
+        breaks="the client extends its deadline for a lease that can no longer be renewed (L9)",
         edits=(
             Edit(
                 f"{_LEASES}._renewed",
@@ -119,7 +119,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a deadline that passes unnoticed",
-        breaks="a client believes in a lock past its deadline (guarantee 10)",
+        breaks="the client relies on a lock after its deadline (guarantee 10)",
         edits=(
             Edit(
                 f"{_LEASES}.deadline_us",
@@ -131,13 +131,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an answer of an ended session makes a handle",
-        breaks="the session's deadline has passed, and the lock is nobody's (L9)",
+        breaks="the client uses a lock that was granted to a session whose deadline has passed (L9)",
         edits=(Edit(f"{_SESSION}.received", "self._sessions.tick(now_us)", "pass"),),
         directed="sim/test_directed.py::test_an_answer_after_the_sessions_deadline_makes_no_handle",
     ),
     Mutant(
         name="an answer believed after its cancel",
-        breaks="once a cancel was sent only its answer counts (R3)",
+        breaks="the client uses a grant that it has already cancelled (R3)",
         edits=(
             Edit(
                 f"{_ACQUIRE}._start",
@@ -149,7 +149,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a limit without a cancel",
-        breaks="an acquire that may yet be granted is reported as over (R4)",
+        breaks="an acquire is reported as failed while it can still be granted (R4)",
         edits=(
             Edit(
                 f"{_ACQUIRE}._at_limit",
@@ -160,13 +160,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a refusal at the door to a retry reported as final",
-        breaks="an earlier attempt is still open, and may take effect (R4)",
+        breaks="a refused retry is reported as final while an earlier attempt can still take effect (R4)",
         edits=(Edit(f"{_ACQUIRE}._refused", "if answer[2] or ask.attempts == 1:", "if True:"),),
         directed="unit/client/test_client_counts.py::test_a_refusal_of_a_second_attempt_is_cancelled_before_it_is_reported",
     ),
     Mutant(
         name="OVERLOADED reported while another attempt is open",
-        breaks="only this attempt was not taken (R4)",
+        breaks="OVERLOADED is reported as final while another attempt can still take effect (R4)",
         edits=(
             Edit(
                 f"{_ACQUIRE}._answered",
@@ -181,7 +181,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="UNKNOWN reported as not acquired",
-        breaks="what was appended may be committed (R4)",
+        breaks="an acquire is reported as failed while its log entry can still commit (R4)",
         edits=(
             Edit(
                 f"{_ACQUIRE}._answered",
@@ -196,7 +196,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="SESSION_EXPIRED reported without looking",
-        breaks="a grant with a lease of its own outlives its session (R9)",
+        breaks="a grant with its own lease is orphaned when the session expires (R9)",
         edits=(
             Edit(
                 f"{_ACQUIRE}._look",
@@ -210,13 +210,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="another key's grant released by the look",
-        breaks="only a grant under this very key is the client's own (R9)",
+        breaks="after its session expires, the client releases a grant from a different acquire (R9)",
         edits=(Edit(f"{_ACQUIRE}._look", "tuple(info[5:8]) == key and ", ""),),
         directed="sim/test_directed.py::test_a_look_releases_no_grant_of_another_key",
     ),
     Mutant(
         name="a new acquire in a slot that is still open",
-        breaks="a slot carries one acquire at a time: the one before it is forgotten (R1)",
+        breaks="the client reuses a slot, so the server forgets an unfinished acquire (R1)",
         edits=(
             Edit(
                 "raftlock.client.slots:Slots.take",

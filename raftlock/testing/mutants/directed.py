@@ -37,7 +37,7 @@ def play(test: str) -> str:
         # Not at the top: a package that is only installed has neither pytest nor tests, and hunts by seeds all the same.
         import pytest
     except ImportError as error:
-        raise DoesNotApply(f"{test} is played by pytest, which is not here") from error
+        raise DoesNotApply(f"{test} needs pytest, which is not installed") from error
     path = ROOT / "tests" / test
     failures = _Failures()
     options = ["-q", "-x", "-p", "no:cacheprovider", "-p", "no:randomly", f"--rootdir={ROOT}"]
@@ -47,5 +47,5 @@ def play(test: str) -> str:
     if failures.texts:
         return failures.texts[0]
     if not failures.passed:
-        raise DoesNotApply(f"{path} cannot be played: {said.getvalue().strip()[-300:]}")
+        raise DoesNotApply(f"{path} cannot be run: {said.getvalue().strip()[-300:]}")
     return ""

@@ -8,17 +8,17 @@ _VOTES = "raftlock.storage.small_files:VoteFile"
 BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a record that is not synced",
-        breaks="written is called durable (decision 10)",
+        breaks="a WAL record counts as durable without an fsync (decision 10)",
         edits=(Edit(f"{_WAL}._record", "self._disk.fdatasync(segment.name)", "pass"),),
     ),
     Mutant(
         name="a vote that is not synced",
-        breaks="written is called durable (decision 13)",
+        breaks="a vote counts as durable without an fsync (decision 13)",
         edits=(Edit(f"{_VOTES}.write", "self._disk.fdatasync(name)", "pass"),),
     ),
     Mutant(
         name="one copy of the vote only",
-        breaks="a torn write of it leaves none (decision 13)",
+        breaks="a torn write leaves no valid copy of the vote (decision 13)",
         edits=(
             Edit(
                 f"{_VOTES}.write",
@@ -30,13 +30,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="the page cache trusted for the log",
-        breaks="what a start has read is not made durable again, and is counted as durable (decision 12)",
+        breaks="log entries read at startup count as durable, though they may be only in the page cache (decision 12)",
         edits=(Edit(f"{_WAL}._rewrite_last", "    disk.fdatasync(REWRITE)", "    pass"),),
         profiles=("disk", "everything"),
     ),
     Mutant(
         name="the page cache trusted for the vote",
-        breaks="a vote that a start has read is not made durable again (decision 12)",
+        breaks="a vote read at startup counts as durable, though it may be only in the page cache (decision 12)",
         edits=(
             Edit(
                 f"{_VOTES}.recover",
@@ -48,7 +48,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a torn tail kept",
-        breaks="later records do not cover it, and the next start takes it for damage (decision 10)",
+        breaks="a torn write is not truncated, so the next startup reports corruption (decision 10)",
         edits=(
             Edit(
                 f"{_WAL}._rewrite_last",
@@ -60,7 +60,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="damage in the middle cut",
-        breaks="a bit that flipped at rest costs the log everything behind it (decision 10)",
+        breaks="one flipped bit silently discards the rest of the log (decision 10)",
         edits=(
             Edit(
                 f"{_WAL}._check_tail",
@@ -72,13 +72,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a segment whose name is not synced",
-        breaks="after a crash the file is not there (decision 12)",
+        breaks="the directory is not synced, so a WAL segment disappears in a crash (decision 12)",
         edits=(Edit(f"{_WAL}._next_segment", "    disk.fsync_dir()", "    pass"),),
         directed="unit/storage/test_wal_segments.py::test_a_roll_syncs_the_directory_before_the_record",
     ),
     Mutant(
         name="a failed sync tried again",
-        breaks="a second fsync says yes without having written (decision 12)",
+        breaks="a retried fsync reports success for data that was never written (decision 12)",
         edits=(
             Edit(
                 f"{_WAL}._record",
@@ -90,7 +90,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an installed snapshot that is not synced",
-        breaks="the log that it replaces is dropped, and after a crash neither is there (decision 14)",
+        breaks="a crash loses both a received snapshot and the log that it replaced (decision 14)",
         edits=(
             Edit(
                 "raftlock.storage.snapshots:SnapshotFiles.install",
@@ -102,7 +102,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an increment after one that failed",
-        breaks="the changes of that one are in no snapshot (decision 14)",
+        breaks="the changes in a failed incremental snapshot are never saved (decision 14)",
         edits=(
             Edit(
                 "raftlock.server.snapshots:Snapshots.ended", "else meta", "else meta or self._base"
@@ -112,13 +112,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an increment to a snapshot that was replaced",
-        breaks="its file is gone, and the node ends",
+        breaks="an increment is appended to a deleted file, and the node exits",
         edits=(Edit("raftlock.storage.snapshots:SnapshotFiles.begin", "got != base", "False"),),
         directed="unit/server/test_saving_increments.py::test_the_leaders_snapshot_ends_an_increment",
     ),
     Mutant(
         name="an unfinished increment sent to a peer",
-        breaks="it gets more bytes than were named, and refuses the snapshot",
+        breaks="a peer receives more bytes than announced, and rejects the snapshot",
         edits=(
             Edit("raftlock.storage.snapshots:SnapshotFiles.read", "meta.size - offset", "size"),
         ),
@@ -126,7 +126,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an emptied directory let in",
-        breaks="a node that forgot its votes and its log counts in quorums (decision 13)",
+        breaks="a node that lost its votes and its log counts towards quorums (decision 13)",
         edits=(
             Edit(
                 "raftlock_wire.membership:Membership.lists",
@@ -138,7 +138,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a snapshot that does not wait for a late member",
-        breaks="under load a member gets one snapshot after the other, and never catches up",
+        breaks="under load, a member receives one snapshot after another and never catches up",
         edits=(
             Edit(
                 "raftlock.server.snapshots:Snapshots._is_due", "self._waits_for_member()", "False"
@@ -148,7 +148,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a snapshot that does not wait for the audit",
-        breaks="the log is cut and its audit is not on the disk (decision 15)",
+        breaks="the log is compacted before its audit records are on disk (decision 15)",
         edits=(
             Edit(
                 "raftlock.server.auditing:Auditing.awaits_checkpoint",
@@ -159,7 +159,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an audit that is never synced",
-        breaks="after a crash a part of it is missing (decision 15)",
+        breaks="a crash loses part of the audit log (decision 15)",
         edits=(
             Edit(
                 "raftlock.audit.log:AuditLog._sync", "if not self._offset:", "if self._offset >= 0:"

@@ -13,7 +13,7 @@ _READS = "raftlock.server.reads:Reads"
 BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a leader that serves from its election on",
-        breaks="it answers reads and renewals before it has applied an entry of its own term (L5)",
+        breaks="a new leader answers reads and renewals before applying an entry of its own term (L5)",
         edits=(
             Edit(
                 f"{_DRIVER}._elected",
@@ -27,7 +27,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a renewal answered by a round already in flight",
-        breaks="the majority answered before the renewal came, and may have voted since (L4)",
+        breaks="a renewal is confirmed by a quorum check that began before it arrived (L4)",
         edits=(
             Edit(
                 f"{_READS}.add",
@@ -39,7 +39,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a renewal while an Expire of its lease is in flight",
-        breaks="it is answered OK, and the Expire that is on its way ends the lease all the same (L3)",
+        breaks="a renewal succeeds, but an Expire already in flight ends the lease (L3)",
         edits=(
             Edit(
                 f"{_RENEWING}._renew",
@@ -51,13 +51,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="leases renewed together while a command on one is in flight",
-        breaks="it is answered OK, and the command that is on its way ends or shortens it (L3)",
+        breaks="a batched renewal succeeds, but a command in flight ends or shortens the lease (L3)",
         edits=(Edit(f"{_RENEWING}._ordinary", "token not in waiting", "waiting is not None"),),
         directed=_TOGETHER,
     ),
     Mutant(
         name="leases renewed together, answered by the state at their receipt",
-        breaks="one that ended before the round was confirmed is answered OK (L4)",
+        breaks="a batched renewal succeeds for a lease that ended before the quorum check finished (L4)",
         edits=(
             Edit(
                 f"{_RENEWING}._renewed_together",
@@ -69,13 +69,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a lease renewed by what the leader knew before its change",
-        breaks="it is answered OK with a ttl that it has no more, or after an administrator let it run out (L3)",
+        breaks="a renewal succeeds with an outdated TTL, or after a force-release at expiry (L3)",
         edits=(Edit(f"{_LEASES}.granted", "self.locks.set_apart(tokens)", "pass"),),
         directed=_TOGETHER,
     ),
     Mutant(
         name="an Expire with the rev that a lease had before its change",
-        breaks="it has no effect, however often it is proposed: the lease never ends (L2, guarantee 4)",
+        breaks="every Expire names an outdated revision, so the lease never ends (L2, guarantee 4)",
         edits=(Edit(f"{_LEASES}.granted", "self._revs.forget(tokens)", "pass"),),
         directed="unit/server/test_first_revs.py::test_an_expire_names_the_rev_that_the_table_has",
     ),
@@ -87,7 +87,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="leases renewed together, and none re-armed",
-        breaks="they are answered OK, and end at their first deadlines (L4)",
+        breaks="batched renewals succeed, but the leases end at their original deadlines (L4)",
         edits=(
             Edit(
                 f"{_LEASES}.renew_all",
@@ -99,31 +99,31 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a cohort with the deadline of a renewal that was overtaken",
-        breaks="its leases end before the later renewal's ttl has passed (L3)",
+        breaks="leases that share a timer end before the TTL of their latest renewal has passed (L3)",
         edits=(Edit(f"{_LEASES}.renew_all", "latest_us(own) > deadline_us", "latest_us(own) < 0"),),
         directed="unit/server/test_renewing.py::test_a_renewal_that_was_overtaken_moves_no_deadline_back",
     ),
     Mutant(
         name="a cohort renewed again, and not re-armed",
-        breaks="its leases are answered OK, and end at the deadline of its first renewal (L4)",
+        breaks="leases that share a timer are renewed, but keep the deadline of their first renewal (L4)",
         edits=(Edit(f"{_RENEWING}._renew_again", "receipt_us + terms[0].ttl_ms * 1_000", "0"),),
         directed=_TOGETHER,
     ),
     Mutant(
         name="a cohort renewed again while a command on a member is in flight",
-        breaks="it is answered OK, and the command that is on its way ends or shortens it (L3)",
+        breaks="a repeated batched renewal succeeds, but a command in flight ends or shortens a lease (L3)",
         edits=(Edit(f"{_RENEWING}._renew_again", "cohort.members.keys()", "()"),),
         directed=_TOGETHER,
     ),
     Mutant(
         name="a cohort renewed by whoever repeats its request",
-        breaks="another principal keeps the locks alive (R8)",
+        breaks="another principal can keep the locks alive by replaying a request (R8)",
         edits=(Edit(f"{_RENEWING}._renew_again", "== renewal.origin.principal", "is not None"),),
         directed=_TOGETHER,
     ),
     Mutant(
         name="a keep-alive while an Expire of its session is in flight",
-        breaks="it is answered OK, and the session ends (L3)",
+        breaks="a keep-alive succeeds, but an Expire already in flight ends the session (L3)",
         edits=(
             Edit(
                 f"{_LEADING}._keep_alive", "if self.leases.in_flight(-session):", "if not session:"
@@ -133,7 +133,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="leases counted from the highest applied stamp",
-        breaks="a new leader's log may hold later stamps that are not applied yet (L7)",
+        breaks="a new leader's lease clock ignores later timestamps that it has not applied yet (L7)",
         edits=(
             Edit(
                 f"{_DRIVER}._elected",
@@ -145,7 +145,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="leases counted from the campaign",
-        breaks="and not from the majority: renewals were confirmed meanwhile (L5)",
+        breaks="leases count from the campaign, though the old leader may have confirmed renewals until the election (L5)",
         edits=(
             Edit(
                 f"{_DRIVER}._elected",
@@ -157,7 +157,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a lease clock that is the node's own",
-        breaks="it ran on while the cluster's stood still: leases of the logged class end early (L7)",
+        breaks="a re-elected leader's clock is ahead of the cluster's, so leases with logged renewals end early (L7)",
         edits=(
             Edit(
                 "raftlock.server.lease_clock:LeaseClock.continue_from",
@@ -169,7 +169,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a lease clock that starts again at zero",
-        breaks="deadlines of the logged class lie in the future for ever (L7); stamps may not go back, and a check says so",
+        breaks="the lease clock goes backwards, so leases with logged renewals never come due (L7)",
         edits=(
             Edit(
                 "raftlock.server.lease_clock:LeaseClock.continue_from",
@@ -180,13 +180,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="deadlines kept when elected again",
-        breaks="they are of an earlier term, and leases were renewed by others since (L1)",
+        breaks="a re-elected leader keeps old deadlines, though other leaders have renewed those leases (L1)",
         edits=(Edit(f"{_LEASES}.end", "timers.clear()", "self.waits.clear()"),),
         directed="unit/server/test_leases.py::test_nothing_of_an_earlier_leadership_is_left",
     ),
     Mutant(
         name="an offer's Expire proposed again for the lock that was taken up",
-        breaks="a lock in a session has no deadline of its own: it ends early (L3, L10)",
+        breaks="a lock in a session ends early, at the deadline of its offer (L3, L10)",
         edits=(Edit(f"{_LEASES}._leave_due", "and has_deadline(current)", ""),),
         directed=(
             "unit/server/test_leases.py::"
@@ -195,22 +195,22 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a lease that counts from its grant after a failover",
-        breaks="renewals that no log knows of are forgotten (L5)",
+        breaks="a new leader forgets unlogged renewals and ends leases early (L5)",
         edits=(Edit(f"{_LEASES}._counts_from_us", "else self._elected_us", "else grant.stamp_us"),),
     ),
     Mutant(
         name="a renewal that re-arms nothing",
-        breaks="it is answered OK, and the lease ends at its first deadline (L4)",
+        breaks="a renewal succeeds, but the lease ends at its original deadline (L4)",
         edits=(Edit(f"{_LEASES}.renew", "receipt_us + grant.ttl_ms * 1_000", "0"),),
     ),
     Mutant(
         name="a keep-alive that re-arms nothing",
-        breaks="it is answered OK, and the session ends at its first deadline (L4)",
+        breaks="a keep-alive succeeds, but the session ends at its original deadline (L4)",
         edits=(Edit(f"{_LEASES}.keep_alive", "receipt_us + ttl_ms * 1_000", "0"),),
     ),
     Mutant(
         name="receipt taken from the start of a turn's wait",
-        breaks="the clock is read before the input and not after it: a lease is armed too short (L4)",
+        breaks="the clock is read before the input instead of after it, so a lease is too short (L4)",
         edits=(
             Edit(
                 f"{_DRIVER}.turn",
@@ -227,7 +227,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a logged lease renewed in memory only",
-        breaks="after a failover it ends by the stamp of its last logged renewal (L6)",
+        breaks="after a failover, a lease counts from its last logged renewal and ends early (L6)",
         edits=(
             Edit(
                 f"{_RENEWING}._renew",
@@ -244,7 +244,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a first renewal of an offer that is not logged",
-        breaks="it is answered OK, and the offer passes on to the next (L10)",
+        breaks="accepting an offer succeeds, but the offer still passes to the next waiter (L10)",
         edits=(
             Edit(
                 f"{_RENEWING}._renew",
@@ -260,7 +260,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an unlogged renewal that overtakes a change of ttl",
-        breaks="it re-arms by the ttl that was, and is answered after the change (L3)",
+        breaks="a renewal uses the old TTL, but is answered after the TTL has changed (L3)",
         edits=(
             Edit(f"{_LEADING}._note", "request[0] in _ON_LEASE", "request[0] < 0"),
             Edit(f"{_RENEWING}._renewed", " and grant.rev != item.rev", " and grant.rev < 0"),
@@ -269,7 +269,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a renewal held back by any command that names its token",
-        breaks="a stranger's refused commands delay the holder's renewals (L3)",
+        breaks="another client's refused commands delay the holder's renewals (L3)",
         edits=(
             Edit(
                 f"{_LEADING}._note", " and can_affect_lease(table, origin.principal, request)", ""
@@ -279,7 +279,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a renewal held back by commands that came after it",
-        breaks="while they keep coming it is never answered (L3)",
+        breaks="a stream of later commands starves a renewal (L3)",
         edits=(
             Edit(
                 "raftlock.server.in_flight:InFlight.holds_back",
@@ -297,7 +297,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a refusal of a renewal answered without a round",
-        breaks="a deposed leader says NOT_HELD of a grant that it has not heard of (L4)",
+        breaks="a deposed leader answers NOT_HELD for a grant that it has not heard of (L4)",
         edits=(
             Edit(
                 f"{_RENEWING}._renew",
@@ -312,7 +312,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a session refused by a leader of an older term",
-        breaks="it has not heard of a session that its successor has opened (L4)",
+        breaks="a deposed leader rejects a session that its successor opened (L4)",
         edits=(
             Edit(
                 f"{_LEADING}._keep_alive",
@@ -327,7 +327,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="leases that end 50 ms early",
-        breaks="the client's margin is eaten up (guarantee 3)",
+        breaks="leases end before their TTL, which uses up the client's safety margin (guarantee 3)",
         edits=(
             Edit(
                 f"{_DRIVER}._propose",
@@ -339,7 +339,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an Expire that overtakes a renewal which waits for its turn",
-        breaks="a lease that was renewed in time ends, because its client's frames waited behind others (L3)",
+        breaks="a lease ends although its renewal arrived in time and was queued behind other clients (L3)",
         edits=(
             Edit(
                 f"{_LEADING}.propose_due",
@@ -352,7 +352,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="nothing is ever expired",
-        breaks="what a dead client held stays for ever (guarantee 4)",
+        breaks="a dead client's locks are held forever (guarantee 4)",
         edits=(
             Edit(
                 f"{_LEADING}.propose_due",
@@ -363,13 +363,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an Expire without effect that is not proposed again",
-        breaks="the lease has no deadline any more, and never ends (L3)",
+        breaks="a lease loses its deadline after an ineffective Expire, and never ends (L3)",
         edits=(Edit(f"{_LEASES}.expires_applied", "if key not in over:", "if False:"),),
         directed="unit/server/test_leases.py::test_an_expire_without_effect_leaves_the_lease_due",
     ),
     Mutant(
         name="leases of hours that a new leader forgets",
-        breaks="what is due late is never looked at again, and never ends (L5, guarantee 7)",
+        breaks="a new leader never arms distant deadlines, so those leases never end (L5, guarantee 7)",
         edits=(
             Edit(
                 f"{_LEASES}._arm_locks",
@@ -381,7 +381,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a new leader that arms no sessions",
-        breaks="what dead clients hold in their sessions stays for ever (L5, guarantee 7)",
+        breaks="after a failover, the sessions of dead clients hold their locks forever (L5, guarantee 7)",
         edits=(
             Edit(
                 f"{_LEASES}._arm",
@@ -404,19 +404,19 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="timeouts get only the room that expiries leave",
-        breaks="in a mass expiry no wait ends until the last lease has (R5)",
+        breaks="in a mass expiry, no wait times out until the last lease has ended (R5)",
         edits=(Edit(f"{_LEADING}.propose_due", "TIMEOUTS_PER_ENTRY_MIN", "0"),),
         directed="unit/server/test_driver_bounds.py::test_a_wait_times_out_in_a_mass_expiry",
     ),
     Mutant(
         name="Expires of long ago count towards a mass expiry",
-        breaks="with followers far away, leases end late at the promised rate (guarantee 4)",
+        breaks="with distant followers, leases end late even at the guaranteed expiry rate (guarantee 4)",
         edits=(Edit(f"{_LEASES}.due", "self._window.tick(now_us)", "pass"),),
         directed="unit/server/test_driver_bounds.py::test_slow_commits_hold_nothing_back_at_the_promised_rate",
     ),
     Mutant(
         name="timeouts stay in flight for ever",
-        breaks="when very many waits end, the last ones do so seconds late (R5)",
+        breaks="when many waits time out together, the last ones are seconds late (R5)",
         edits=(
             Edit(f"{_LEADING}._own_applied", "timeouts_in_flight -= 1", "timeouts_in_flight -= 0"),
         ),
@@ -436,7 +436,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a wait that is over stays in an overflow",
-        breaks="it passes for the slot's next one, which never times out (R5)",
+        breaks="a stale timer is mistaken for the slot's next wait, which never times out (R5)",
         edits=(
             Edit(
                 "raftlock.server.timers:Timers._remove",
@@ -448,7 +448,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="TIMEOUT said before it is applied",
-        breaks="the acquire may be granted meanwhile (R5)",
+        breaks="a client is told TIMEOUT while its acquire can still be granted (R5)",
         edits=(
             Edit(
                 f"{_LEADING}.propose_due",
@@ -471,7 +471,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a lost leader turned into OVERLOADED",
-        breaks="a follower says of what it has sent on that it was not taken (R7)",
+        breaks="a follower reports a forwarded request as not taken, though it may commit (R7)",
         edits=(
             Edit(
                 "raftlock.server.clients:Clients.leader_lost",
@@ -483,7 +483,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="deadlines looked at by ticks alone",
-        breaks="no lease ends while every tick finds a write under way (guarantee 4)",
+        breaks="no lease ends while every tick coincides with a WAL write (guarantee 4)",
         edits=(
             Edit(f"{_DRIVER}.turn", "self._may_be_due |= is_tick", "self._may_be_due = is_tick"),
         ),
@@ -491,7 +491,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="no tick after the last turn",
-        breaks="a timer that it added waits for whatever comes next",
+        breaks="a new timer does not fire until unrelated input wakes the node",
         edits=(
             Edit(
                 "raftlock.server.ticks:Ticks.after_tick",

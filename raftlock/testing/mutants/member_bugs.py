@@ -8,7 +8,7 @@ _DIRECTED = "unit/server/test_driver_members.py::"
 BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a change of the members answered when it is appended",
-        breaks="what the next leader cuts off was said to be done (R4)",
+        breaks="a membership change is acknowledged, and then truncated by the next leader (R4)",
         edits=(
             Edit(f"{_MEMBERS}:Members._change", "self._pending = (index, read)", "pass"),
             Edit(
@@ -22,7 +22,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a change of the members decided without a quorum",
-        breaks="a leader that lost its majority begins a change, or says that there is none to make (L4)",
+        breaks="a leader without a quorum begins a membership change, or reports that none is needed (L4)",
         edits=(
             Edit(
                 "raftlock.server.leading:Leading._other",
@@ -34,7 +34,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a laggard promoted",
-        breaks="a voter that lacks the log counts in the majority long before it can help",
+        breaks="a learner that lacks the log counts towards the quorum before it can help to commit",
         edits=(
             Edit(
                 f"{_MEMBERS}:_promoted",
@@ -46,13 +46,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a removal that leaves no majority",
-        breaks="nothing can be committed afterwards, the way back neither",
+        breaks="after a removal nothing can commit, not even the change that would undo it",
         edits=(Edit(f"{_MEMBERS}:_with_majority", "if there < need:", "if there < 0:"),),
         directed=f"{_DIRECTED}test_a_removal_that_leaves_no_majority_is_refused",
     ),
     Mutant(
         name="a leader that leaves before it answers",
-        breaks="it steps down when its removal is committed, and answers UNKNOWN for what it has just done",
+        breaks="a leader that removes itself answers UNKNOWN although the removal committed",
         edits=(
             Edit(
                 "raftlock.raft.replication:left_cluster",
@@ -69,7 +69,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a replaced disk that takes its id's old vote for its own",
-        breaks="it campaigns by a membership that listed the directory before it (decision 13)",
+        breaks="a node with a replaced disk campaigns under its previous incarnation's membership (decision 13)",
         edits=(
             Edit(
                 "raftlock.raft.state:RaftState.is_voter",
@@ -81,7 +81,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a removed node let in by what it remembers",
-        breaks="its old members list both ends: it is let in again, and never learns that it is out",
+        breaks="a removed node is readmitted, and never learns that it was removed",
         edits=(
             Edit(
                 "raftlock.server.handshake:judge_hello",

@@ -18,7 +18,7 @@ _AT_ONCE = Edit(
 BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a vote that is not persisted",
-        breaks="the term is on the disk and the vote is not: after a crash a node votes twice (Raft 5.2, decision 13)",
+        breaks="only the term is persisted, so a node can vote twice after a crash (Raft 5.2, decision 13)",
         edits=(
             Edit(
                 f"{_STATE}.take_write",
@@ -29,7 +29,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a vote sent before it is durable",
-        breaks="the answer to a candidate does not wait for the disk (decision 13)",
+        breaks="a node grants its vote before the vote is on disk (decision 13)",
         edits=(
             Edit(f"{_ELECTION}:_answer", "after_write=state.fence()", "after_write=0"),
             _AT_ONCE,
@@ -37,12 +37,12 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a candidate that asks before its own vote is durable",
-        breaks="after a crash it votes for another one in the same term (Raft 5.2)",
+        breaks="after a crash, a candidate can vote for another node in the same term (Raft 5.2)",
         edits=(Edit(f"{_ELECTION}:campaign", "0 if pre_vote else state.fence()", "0"), _AT_ONCE),
     ),
     Mutant(
         name="a vote counted twice",
-        breaks="answers are counted and not voters: a duplicated one elects a second leader (Raft 5.2)",
+        breaks="a duplicated vote response elects a second leader (Raft 5.2)",
         edits=(
             Edit(
                 f"{_ELECTION}:on_request_vote_result",
@@ -54,7 +54,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a vote of an earlier campaign counted",
-        breaks="an old candidate's votes come late and elect it in a term in which nobody gave them (Raft 5.2)",
+        breaks="delayed votes from an earlier term elect a candidate (Raft 5.2)",
         edits=(
             Edit(
                 f"{_ELECTION}:on_request_vote_result",
@@ -66,7 +66,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="votes for anybody",
-        breaks="a voter does not compare logs: who lacks committed entries is elected (Raft 5.4.1)",
+        breaks="voters do not compare logs, so a node that lacks committed entries is elected (Raft 5.4.1)",
         edits=(
             Edit(
                 f"{_ELECTION}:on_request_vote",
@@ -82,7 +82,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="two votes in one term",
-        breaks="a voter forgets whom it voted for as soon as another one asks (Raft 5.2)",
+        breaks="a voter grants its vote to every candidate that asks (Raft 5.2)",
         edits=(
             Edit(
                 f"{_ELECTION}:on_request_vote",
@@ -94,7 +94,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an older term's entry committed by counting",
-        breaks="figure 8: a later leader may still replace it (Raft 5.4.2)",
+        breaks="an entry is committed that a later leader can still replace, as in figure 8 (Raft 5.4.2)",
         edits=(
             Edit(
                 f"{_REPLICATION}:advance_commit",
@@ -106,7 +106,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="truncation without a conflict",
-        breaks="an old message, shorter than the log, cuts off what came after it (Raft 5.3)",
+        breaks="a delayed AppendEntries truncates the entries that followed it (Raft 5.3)",
         edits=(
             Edit(
                 f"{_REPLICATION}:on_append_entries",
@@ -118,7 +118,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="entries acknowledged before they are durable",
-        breaks="a follower's answer does not wait for its disk (decision 3)",
+        breaks="a follower acknowledges entries before they are on disk (decision 3)",
         edits=(
             Edit(
                 f"{_REPLICATION}:on_append_entries",
@@ -129,7 +129,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a leader that counts its own disk too early",
-        breaks="what it has only appended counts as durable (decision 3)",
+        breaks="the leader counts itself towards the quorum before its write is durable (decision 3)",
         edits=(
             Edit(
                 f"{_REPLICATION}:advance_commit",
@@ -140,7 +140,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a notice for a replaced entry counted",
-        breaks="the write of an entry that was cut off makes its successor durable (decision 11)",
+        breaks="the completed write of a truncated entry marks its replacement as durable (decision 11)",
         edits=(
             Edit(
                 f"{_STATE}.note_durable",
@@ -157,7 +157,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="success for a gap",
-        breaks="a follower says that it has what lies behind its log's end (Raft 5.3)",
+        breaks="a follower acknowledges entries beyond the end of its log (Raft 5.3)",
         edits=(
             Edit(
                 f"{_REPLICATION}:_refuse",
@@ -169,13 +169,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="entries of an older leader taken",
-        breaks="a deposed leader still writes into the logs of others (Raft 5.1)",
+        breaks="a deposed leader still writes to its followers' logs (Raft 5.1)",
         edits=(Edit(f"{_CORE}._follow", "if term < state.current_term:", "if term < 0:"),),
         profiles=("network", "everything"),
     ),
     Mutant(
         name="a leader that does not step down for a newer term",
-        breaks="it goes on leading in its old term when an answer shows it a newer one (Raft 5.1)",
+        breaks="a leader keeps leading after a response shows a newer term (Raft 5.1)",
         edits=(Edit(f"{_CORE}._leads", "if term > state.current_term:", "if term < 0:"),),
         directed="paper/test_figure_2.py::test_a_leader_steps_down_for_a_newer_term",
     ),
@@ -193,7 +193,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a chunk for the answer to each copy of the one before",
-        breaks="copies multiply with each timeout, and the log waits behind their reads (decision 16)",
+        breaks="snapshot chunks multiply with each timeout, and their reads delay the WAL (decision 16)",
         edits=(
             Edit(
                 "raftlock.raft.snapshots:on_install_result",
@@ -205,7 +205,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a chunk of each new snapshot, while one is stored",
-        breaks="a slow disk's queue grows with each snapshot of the leader (decision 16)",
+        breaks="a slow follower's disk queue grows with each new snapshot (decision 16)",
         edits=(
             Edit(
                 "raftlock.raft.snapshots:on_install",
@@ -217,7 +217,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a read for each timeout, while one is under way",
-        breaks="a slow disk's queue grows, and makes the next read later still (decision 16)",
+        breaks="a slow leader's disk queue grows with each timeout of a snapshot transfer (decision 16)",
         edits=(
             Edit("raftlock.server.jobs_done:JobsDone.read", "job.peer not in self._wanted", "True"),
             Edit("raftlock.server.jobs_done:JobsDone._was_read", "pop(peer)", "pop(peer, job)"),
@@ -226,13 +226,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a snapshot whose file is gone is not begun anew",
-        breaks="a member stays behind for ever, and one more failure stops the cluster (Raft 7)",
+        breaks="a member never catches up, so one more failure stops the cluster (Raft 7)",
         edits=(Edit("raftlock.raft.snapshots:restart", "progress is not None", "False"),),
         profiles=("everything",),
     ),
     Mutant(
         name="a commit index beyond what is known to match",
-        breaks="a follower commits an entry of its own that the leader does not have (Raft figure 2)",
+        breaks="a follower commits an entry that the leader does not have (Raft figure 2)",
         edits=(
             Edit(
                 f"{_REPLICATION}:on_append_entries",
@@ -244,7 +244,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a membership change before the one before it committed",
-        breaks="two majorities that do not meet (thesis 4.1, decision 18)",
+        breaks="overlapping membership changes allow two disjoint quorums (thesis 4.1, decision 18)",
         edits=(
             Edit(
                 f"{_CORE}.change_membership",
@@ -258,7 +258,7 @@ BUGS: tuple[Mutant, ...] = (
     # loses, and leadership comes back after one election. With voters that trust a transfer it is not.
     Mutant(
         name="a transfer to a laggard that voters trust",
-        breaks="TimeoutNow goes to who lacks entries, and voters do not compare logs in a transfer (thesis 3.10)",
+        breaks="a leadership transfer elects a node that lacks committed entries (thesis 3.10)",
         edits=(
             Edit(
                 "raftlock.raft.transfer:advance",
@@ -276,7 +276,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an answer that names another leader's round",
-        breaks="a new leader takes it for an answer to all that it asks from then on, and needs nobody",
+        breaks="a new leader takes an old ReadIndex round as confirming all of its own, and needs no quorum",
         edits=(
             Edit(
                 "raftlock.raft.state:Incoming.round_in",
@@ -288,7 +288,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a read without a quorum round",
-        breaks="a deposed leader answers reads and renewals by itself (L4)",
+        breaks="a deposed leader answers reads and renewals on its own (L4)",
         edits=(
             Edit(
                 f"{_REPLICATION}:confirmed_round",

@@ -10,7 +10,7 @@ _TABLE = "raftlock.locks.table:LockTable"
 BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="an Expire that ignores the rev",
-        breaks="it ends a lease that was changed or renewed in the log since it was proposed (L2)",
+        breaks="an Expire ends a lease that was changed or renewed after it was proposed (L2)",
         edits=(
             Edit(
                 f"{_COMMANDS}:expire_lock",
@@ -22,7 +22,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an Expire that ignores the token",
-        breaks="it ends the next holder's grant (L2)",
+        breaks="an Expire ends the next holder's grant (L2)",
         edits=(
             Edit(
                 f"{_COMMANDS}:expire_lock",
@@ -35,7 +35,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="buckets that count as empty to the end of an entry",
-        breaks="a grant that was changed has left the nursery, and the next acquire makes a second one (guarantee 1)",
+        breaks="an acquire misses a grant that just moved from the cache to its bucket, and grants the lock again (guarantee 1)",
         edits=(
             Edit(f"{_TABLE}._apply_groups", "session_id, no_buckets = 0, False", "session_id = 0"),
         ),
@@ -54,7 +54,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a forced release that hits the next holder",
-        breaks="it goes by the resource's name and not by the token",
+        breaks="a force-release matches by resource instead of token, and ends the next holder's grant",
         edits=(
             Edit(
                 f"{_COMMANDS}:force_release",
@@ -66,13 +66,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a change of ttl without rev",
-        breaks="a late duplicate undoes a later change (the compare-and-set of change_ttl)",
+        breaks="a delayed duplicate undoes a later change of TTL",
         edits=(Edit(f"{_COMMANDS}:change_ttl", "if grant.rev != rev:", "if grant.rev < 0:"),),
         profiles=("default", "everything"),
     ),
     Mutant(
         name="OK answered where OFFERED was",
-        breaks="the recorded outcome of an acquire that waited is OFFERED for ever (L10)",
+        breaks="a retried acquire that had to wait returns OK instead of OFFERED (L10)",
         edits=(
             Edit(
                 f"{_COMMANDS}:_repeated",
@@ -84,7 +84,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a cut that is not counted",
-        breaks="the session does not learn that a lock was cut out of it, and goes on extending it (L9)",
+        breaks="a client is not told that a lock was detached from its session, and keeps extending it (L9)",
         edits=(
             Edit(
                 f"{_COMMANDS}:force_release",
@@ -96,7 +96,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a list that shows a cut lock as held",
-        breaks="its handle is extended with its session (L9)",
+        breaks="a client keeps extending a lock that was detached from its session (L9)",
         edits=(
             Edit(
                 "raftlock.locks.reads:info",
@@ -108,7 +108,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a list that hides a cut lock",
-        breaks="a session that looks for what it lost does not see that the lock is still held, and ending (L9)",
+        breaks="listing a session omits a detached lock that is still held (L9)",
         edits=(
             Edit(
                 "raftlock.locks.reads:_session_page",
@@ -120,7 +120,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a cut lock without an end",
-        breaks="what an administrator lets run out never runs out (guarantee 7)",
+        breaks="a lock that was force-released at expiry never expires (guarantee 7)",
         edits=(
             Edit(
                 "raftlock.server.leases:Leases._ending",
@@ -131,7 +131,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a smaller n executed",
-        breaks="a late duplicate of an acquire that was over long ago gets the lock for nobody (R2)",
+        breaks="a delayed duplicate of an old acquire takes a lock that nobody wants (R2)",
         edits=(Edit(f"{_COMMANDS}:acquire", "if n < outcome.n:", "if n < 0:"),),
         directed="unit/locks/test_table_acquire.py::test_a_smaller_n_has_no_effect",
     ),
@@ -143,7 +143,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a cancel that forgets an acquire on its way",
-        breaks="the acquire that it overtook is granted to nobody (R3)",
+        breaks="an acquire that arrives after its cancel takes a lock that nobody wants (R3)",
         edits=(
             Edit(
                 f"{_COMMANDS}:cancel",
@@ -155,7 +155,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a cancel beyond slots_max that leaves the slot open",
-        breaks="once the limit is raised, the acquire that it overtook is granted to nobody (R3)",
+        breaks="after the slot limit is raised, a cancelled acquire takes a lock that nobody wants (R3)",
         edits=(
             Edit(
                 f"{_COMMANDS}:cancel_bounded",
@@ -167,7 +167,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a loaded grant released without its extra size",
-        breaks="a node that has restarted counts another size than its peers, and refuses other acquires",
+        breaks="a restarted node computes a different table size from its peers, and refuses different acquires",
         edits=(
             Edit(
                 "raftlock.locks.loader:SnapshotLoader.finish",
@@ -179,12 +179,12 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a cancel that leaves the grant",
-        breaks="it says that it withdrew the acquire, and the lock is held (R3)",
+        breaks="a cancel reports success, but the lock stays held (R3)",
         edits=(Edit(f"{_COMMANDS}:cancel", "end_grant(table, grant, applied)", "pass"),),
     ),
     Mutant(
         name="a WaitTimeout with effect after the grant",
-        breaks="an acquire is told TIMEOUT, and was offered the lock (R5)",
+        breaks="a waiter that was offered the lock is told TIMEOUT (R5)",
         edits=(
             Edit(
                 f"{_COMMANDS}:wait_timeout",
@@ -196,7 +196,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an acquire blind to an ended session",
-        breaks="a lock that nobody holds any more is called HELD until a Sweep comes (decision 9)",
+        breaks="an ended session's lock is reported as HELD until it is swept (decision 9)",
         edits=(
             Edit(
                 f"{_COMMANDS}:acquire",
@@ -208,7 +208,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="the newest waiter served first",
-        breaks="a queue that is not in the order of the log (guarantee 5)",
+        breaks="waiters are not served in log order (guarantee 5)",
         edits=(
             Edit(
                 f"{_HANDOVER}:hand_on",
@@ -219,7 +219,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="waiters queued by where they came in",
-        breaks="a queue in the order of addresses, as if each follower kept its own, and not of the log (guarantee 5)",
+        breaks="waiters are served in order of address instead of log order (guarantee 5)",
         edits=(
             Edit(
                 f"{_COMMANDS}:_queue",
@@ -234,7 +234,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an offer to a dead session",
-        breaks="a waiter whose session is over is served (guarantee 5)",
+        breaks="the lock is offered to a waiter whose session has ended (guarantee 5)",
         edits=(
             Edit(
                 f"{_HANDOVER}:hand_on",
@@ -255,12 +255,12 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a token given twice",
-        breaks="the guarded side cannot tell two holders apart (guarantee 2)",
+        breaks="the protected resource cannot tell two holders apart (guarantee 2)",
         edits=(Edit(f"{_HANDOVER}:_offer", "table.token += 1", "pass"),),
     ),
     Mutant(
         name="an acquire that overtakes the queue",
-        breaks="while dead waiters are passed over a new acquire takes the lock (decision 9, guarantee 5)",
+        breaks="a new acquire jumps the queue while dead waiters are being removed (decision 9, guarantee 5)",
         edits=(
             Edit(
                 f"{_COMMANDS}:acquire",
@@ -272,7 +272,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a Sweep that skips a lock",
-        breaks="a lock of an ended session is never handed on (decision 9)",
+        breaks="a lock of an ended session is never handed over (decision 9)",
         edits=(
             Edit(
                 f"{_HANDOVER}:sweep_session",
@@ -283,7 +283,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a snapshot with a bucket of a later index",
-        breaks="what a resource had is not noted before it changes (decision 14)",
+        breaks="a snapshot includes changes to a resource made after its index (decision 14)",
         edits=(
             Edit(
                 f"{_TABLE}.bucket_to_change",
@@ -295,7 +295,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a snapshot without the latest locks",
-        breaks="what is in the nursery at its index is in no bucket (decision 14)",
+        breaks="a snapshot omits grants that are still in the cache of new grants (decision 14)",
         edits=(
             Edit(
                 "raftlock.locks.snapshot:SnapshotStream._stream",
@@ -307,7 +307,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a session of a later index in the snapshot",
-        breaks="a session is not copied before it changes (decision 14)",
+        breaks="a snapshot includes changes to a session made after its index (decision 14)",
         edits=(
             Edit(
                 f"{_TABLE}.session_to_change",
@@ -319,7 +319,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a session's new outcomes lost at a snapshot's end",
-        breaks="what a slot recorded beside a snapshot is forgotten, on one node (R2)",
+        breaks="one node forgets acquire outcomes that were recorded while it saved a snapshot (R2)",
         edits=(
             Edit(
                 "raftlock.locks.overlay:Overlay.merged", "self._base.update(self._replaced)", "pass"
@@ -341,7 +341,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an increment without a changed lock",
-        breaks="after a restart it is as the snapshot before had it (decision 14)",
+        breaks="after a restart, a changed lock reverts to the previous snapshot (decision 14)",
         edits=(
             Edit(
                 "raftlock.locks.table:LockTable.bucket_to_change",
@@ -365,7 +365,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an increment without a new session",
-        breaks="it is gone after a restart (decision 14)",
+        breaks="a new session is lost in a restart (decision 14)",
         edits=(Edit("raftlock.locks.commands:open_session", "table.changes is not None", "False"),),
         directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
     ),
@@ -395,31 +395,31 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a changed grant that the filter lacks",
-        breaks="moved into its bucket, it is granted a second time (guarantee 2)",
+        breaks="the Bloom filter misses a changed grant, so the lock is granted twice (guarantee 2)",
         edits=(Edit(f"{_TABLE}.bucket_to_change", "self.filter.add((resource,))", "pass"),),
         directed="unit/locks/test_name_filter.py::test_the_filter_changes_no_answer",
     ),
     Mutant(
         name="an increment without a mass expiry",
-        breaks="the leases are held again after a restart (decision 14)",
+        breaks="expired leases are held again after a restart (decision 14)",
         edits=(Edit(f"{_TABLE}.buckets_to_change", "self.changes is not None", "False"),),
         directed="unit/locks/test_increments.py::test_many_leases_that_end_together_end_in_the_increment",
     ),
     Mutant(
         name="a packed grant that the filter lacks",
-        breaks="it is granted a second time (guarantee 2)",
+        breaks="the Bloom filter misses a packed grant, so the lock is granted twice (guarantee 2)",
         edits=(Edit(f"{_TABLE}.settle", "self.filter.add(resources)", "pass"),),
         directed="unit/locks/test_name_filter.py::test_the_filter_changes_no_answer",
     ),
     Mutant(
         name="a grant of the long way that the filter lacks",
-        breaks="it is granted a second time (guarantee 2)",
+        breaks="the Bloom filter misses a grant made on the general path, so the lock is granted twice (guarantee 2)",
         edits=(Edit(f"{_TABLE}.put", "self.filter.add((grant.resource,))", "pass"),),
         directed="unit/locks/test_name_filter.py::test_a_grant_of_the_long_way_is_held",
     ),
     Mutant(
         name="a new filter without what came while it was made",
-        breaks="a lock in a bucket that it had read already is granted a second time (guarantee 2)",
+        breaks="a rebuilt Bloom filter misses a grant made during the rebuild, so the lock is granted twice (guarantee 2)",
         edits=(
             Edit(
                 "raftlock.locks.name_filter:NameFilter.add", "self._next.update(resources)", "pass"
@@ -429,19 +429,19 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a short release that does not tell the session",
-        breaks="its holder believes in a lock that another connection has released (L9)",
+        breaks="a holder is not told that another connection released its lock (L9)",
         edits=(Edit(f"{_SHORT_WAYS}:leave_session", "held[_ADDRESS] != address", "False"),),
         directed="model/test_determinism.py::test_the_hot_path_and_the_long_way_are_one",
     ),
     Mutant(
         name="a short refusal for a dead session's lock",
-        breaks="that lock is nobody's (decision 9)",
+        breaks="the fast path reports an ended session's lock as held (decision 9)",
         edits=(Edit(f"{_SHORT_WAYS}:refuse", "held[_SESSION] in table.ending", "False"),),
         directed="model/test_determinism.py::test_the_hot_path_and_the_long_way_are_one",
     ),
     Mutant(
         name="buckets by hash()",
-        breaks="two processes put a resource into two buckets, and their states differ (decision 6)",
+        breaks="processes put one resource into different buckets, so their states diverge (decision 6)",
         edits=(
             Edit(f"{_TABLE}.bucket", "crc32(resource.encode())", "hash(resource)"),
             Edit(f"{_TABLE}.bucket_to_change", "crc32(resource.encode())", "hash(resource)"),
@@ -456,7 +456,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a command of an unknown version skipped",
-        breaks="a node that does not know a command goes on with another state than those that do (decision 7)",
+        breaks="a node skips an unknown command and diverges from the others (decision 7)",
         edits=(
             Edit(
                 f"{_TABLE}.command",

@@ -9,25 +9,25 @@ _VERSIONS = "raftlock.locks.versions"
 BUGS = (
     Mutant(
         name="a switch of versions before all support it",
-        breaks="a member that was not upgraded yet ends at the switch, a majority of them perhaps",
+        breaks="members that are not yet upgraded exit at the version switch",
         edits=(Edit(f"{_SAID}.to_raise", "min(supported", "max(supported"),),
         profiles=("versions",),
     ),
     Mutant(
         name="a switch of versions without asking the silent ones",
-        breaks="a member that is down is taken for one that knows the version",
+        breaks="a member that is down is assumed to support the new version",
         edits=(Edit(f"{_SAID}.to_raise", "self._said.get(member, 0)", "self._said.get(member, supported)"),),
         profiles=("versions",),
     ),
     Mutant(
         name="what a member said outlives its link",
-        breaks="a node that went back to an older build is taken for the one that it was",
+        breaks="a downgraded node is still assumed to support the new version",
         edits=(Edit(f"{_SAID}.lost", "self._said.pop(peer, None)", "self._said.get(peer, None)"),),
         directed="unit/server/test_member_versions.py::test_what_a_member_said_is_over_with_its_link",
     ),
     Mutant(
         name="an unknown version skipped",
-        breaks="a node of the older build goes on by rules that are not in force any more",
+        breaks="a node on an older release keeps applying obsolete rules",
         edits=(
             Edit(
                 f"{_VERSIONS}:set_version",
@@ -40,7 +40,7 @@ BUGS = (
     ),
     Mutant(
         name="a snapshot of an unknown version loaded",
-        breaks="a node of the older build takes over a state whose rules it does not know",
+        breaks="a node on an older release loads a state whose rules it does not know",
         edits=(
             Edit(
                 f"{_TABLE}.set_version",
@@ -52,7 +52,7 @@ BUGS = (
     ),
     Mutant(
         name="a new rule applied before the switch on an upgraded node",
-        breaks="the nodes that are upgraded hold another state than those that are not yet",
+        breaks="upgraded nodes diverge from the others before the version switch",
         edits=(
             Edit(f"{_TABLE}.set_version", "known(self.versions, version,", "known(self.versions, max(self.versions),"),
         ),
@@ -60,7 +60,7 @@ BUGS = (
     ),
     Mutant(
         name="the old rules after a snapshot of the new version",
-        breaks="a node that was restarted goes on by the first version's rules",
+        breaks="a restarted node applies the rules of the first version",
         edits=(
             Edit(
                 "raftlock.locks.loader:SnapshotLoader._take_head",
@@ -72,7 +72,7 @@ BUGS = (
     ),
     Mutant(
         name="a version in force in the middle of an entry",
-        breaks="the audit says of an entry which one version interpreted it, and it was two",
+        breaks="two versions interpret one entry, but the audit log records only one",
         edits=(
             Edit(
                 f"{_VERSIONS}:set_version",
@@ -84,7 +84,7 @@ BUGS = (
     ),
     Mutant(
         name="a version raised again and again",
-        breaks="a leader logs the same command in every turn until it is applied",
+        breaks="the leader logs the same version switch repeatedly until it is applied",
         edits=(Edit(f"{_SAID}.to_raise", "    self.proposed = supported\n", ""),),
         directed="unit/server/test_member_versions.py::test_the_highest_version_that_all_know_is_raised_once",
     ),

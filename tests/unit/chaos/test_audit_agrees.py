@@ -77,7 +77,7 @@ def test_a_record_that_is_there_twice_is_found(agree: Any, place: int) -> None:
 
 def test_the_same_place_twice_is_found(agree: Any) -> None:
     """As an object shipped twice would be: the order of the log has no place twice."""
-    assert "record (6, 0) comes behind (6, 0)" in agree(SAID, [*ROWS[:2], *ROWS[1:]])
+    assert "record (6, 0) comes after (6, 0)" in agree(SAID, [*ROWS[:2], *ROWS[1:]])
 
 
 @pytest.mark.parametrize("change", [{"token": 99}, {"owner": "you"}, {"status": "HELD"}])

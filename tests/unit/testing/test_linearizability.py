@@ -130,7 +130,7 @@ def test_two_holders_are_found() -> None:
     report = check_history(ops)
 
     assert [v.splitlines()[0] for v in report.violations] == [
-        "'r' has no order. The longest one ends with:"
+        "'r' has no order that explains its history. The longest valid prefix ends with:"
     ]
 
 
