@@ -1,4 +1,4 @@
-"""The Python client: `Client`, `AsyncClient`, their handles and errors, and `FencingGuard` for who keeps a resource."""
+"""The Python client for raftlock. Start with `Client`, or with `AsyncClient` for asyncio."""
 
 from raftlock.client.acquiring import AcquireResult
 from raftlock.client.async_client import AsyncClient

@@ -21,20 +21,24 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AcquireResult:
-    """How an acquire ended. Exactly one of `handle` and a status that is not OK."""
+    """Why `try_acquire` did not return a lock."""
 
     status: Status
+    """The protocol status, usually `HELD` or `TIMEOUT`."""
     handle: Handle | None = None
+    """Internal: the grant. It is None in every result that a caller sees."""
     holder: str = ""
-    """HELD: the owner's name of who has it."""
+    """The current holder's owner label, if known."""
     holder_token: int = 0
+    """The current holder's token, or 0."""
     held_since_wall_us: int = 0
+    """With `HELD`: when the lock was granted, in microseconds since the Unix epoch."""
     why: str = ""
-    """TIMEOUT: why the cluster did not take the last attempt, if it did not."""
+    """With `TIMEOUT`: why the cluster did not accept the last attempt, if it did not."""
     overloaded: str = ""
-    """TIMEOUT: the reason, such as `disk` or `restore`, if the last attempt was answered OVERLOADED."""
+    """With `TIMEOUT`: the cause of backpressure, such as `disk` or `restore`, if any."""
     retry_after: float = 0.0
-    """With `overloaded`: the seconds after which the cluster suggests trying again."""
+    """With `overloaded`: the suggested delay before a retry, in seconds."""
 
 
 def check_taken(result: AcquireResult) -> None:
@@ -42,7 +46,7 @@ def check_taken(result: AcquireResult) -> None:
     in_the_way = result.status in (Status.HELD, Status.TIMEOUT)
     why = result.why or ("" if in_the_way else result.status.name)
     if why and not result.holder_token:
-        raise Unavailable(f"the cluster took no acquire: {why}")
+        raise Unavailable(f"the cluster did not accept the acquire: {why}")
 
 
 class _State(Enum):
@@ -266,7 +270,7 @@ class Acquire:
                 # Nothing can come of it (R4), and where nobody leads a cancel would not be answered either.
                 self._finish(error)
                 return
-        unanswered = "" if self._state is _State.QUEUED else "not answered in time"
+        unanswered = "" if self._state is _State.QUEUED else "no response in time"
         overloaded, retry_after = self._overloaded
         report = AcquireResult(
             status=Status.TIMEOUT,
@@ -282,7 +286,7 @@ class Acquire:
         if self._state is _State.ASKING:
             on_done(rejection(ask, error))
         else:
-            on_done(OutcomeUnknown(f"the acquire of {self.resource!r} is being withdrawn: {error}"))
+            on_done(OutcomeUnknown(f"the acquire of {self.resource!r} is being cancelled: {error}"))
         self.give_up(self.client.now_us)
 
     # an offer
@@ -401,9 +405,7 @@ class Acquire:
 
     def _hidden(self) -> OutcomeUnknown:
         """Return how it ends when the rules have changed, and this client may not look any more (R9)."""
-        why = (
-            f"it may hold {self.resource!r} until its lease ends: this client may not look any more"
-        )
+        why = f"this client may hold {self.resource!r} until the lease expires, and is no longer allowed to check"
         return OutcomeUnknown(why)
 
     def _finish(self, result: AcquireResult | RaftlockError) -> None:

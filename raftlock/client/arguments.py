@@ -39,7 +39,7 @@ def plain[Value](value: Value) -> Value:
 def endpoints(value: str | Iterable[str]) -> list[str]:
     """Return the distinct addresses in a string, or in several. Commas or white space separate them."""
     if isinstance(value, bytes) or not isinstance(value, Iterable):
-        raise ValueError(f"endpoints: {value!r} is neither a list of host:port nor such a string")
+        raise ValueError(f"endpoints: {value!r} is not a string or a list of host:port")
     found: list[str] = []
     for text in [value] if isinstance(value, str) else value:
         parts = (
@@ -47,7 +47,7 @@ def endpoints(value: str | Iterable[str]) -> list[str]:
         )
         found += map(endpoint, parts)
     if not found:
-        raise ValueError("endpoints: at least one host:port is needed")
+        raise ValueError("endpoints: at least one host:port is required")
     return list(dict.fromkeys(found))
 
 
@@ -81,7 +81,7 @@ def host_and_port(value: str) -> tuple[str, int]:
     elif not re.fullmatch(r"[\w.-]+", host):
         raise refused(f"{host!r} is neither a host name nor an IP address")
     if not (re.fullmatch(r"[0-9]{1,5}", port) and 1 <= int(port) <= 65_535):
-        raise refused(f"{port!r} is not such a port")
+        raise refused(f"{port!r} is not a valid port")
     return host, int(port)
 
 
@@ -105,7 +105,7 @@ def milliseconds(name: str, seconds: float, low_ms: int, high_ms: int) -> int:
     value_ms = round(float(seconds) * 1_000) if seconds == seconds and abs(seconds) < 1e12 else -1
     if not low_ms <= value_ms <= high_ms:
         raise ValueError(
-            f"{name}: {seconds} is not within {low_ms / 1_000:g} to {high_ms / 1_000:g} seconds"
+            f"{name}: {seconds} is outside the range of {low_ms / 1_000:g} to {high_ms / 1_000:g} seconds"
         )
     return value_ms
 
@@ -120,7 +120,7 @@ def wait_milliseconds(wait: float) -> int:
     try:
         return milliseconds("wait", wait, 0, limits.WAIT_MS_MAX)
     except ValueError as error:
-        raise ValueError(f"{error}; 0 does not wait, and nothing waits for ever") from None
+        raise ValueError(f"{error}; use 0 not to wait (there is no unlimited wait)") from None
 
 
 def flag(name: str, value: bool) -> None:
@@ -171,10 +171,10 @@ def request(value: tuple[Any, ...]) -> tuple[Any, ...]:
 def reason(value: str) -> None:
     """Check the reason for ending a lock, or for changing the members."""
     if not isinstance(value, str):
-        raise ValueError(f"reason: {value!r} is not text")
+        raise ValueError(f"reason: {value!r} is not a string")
     utf8("reason", value)
     if not 1 <= len(value.encode()) <= limits.REASON_SIZE_MAX:
-        raise ValueError(f"reason: 1 to {limits.REASON_SIZE_MAX} bytes of UTF-8 are needed")
+        raise ValueError(f"reason: must be 1 to {limits.REASON_SIZE_MAX} bytes of UTF-8")
 
 
 def access_key(value: str | None) -> str | None:
@@ -184,7 +184,7 @@ def access_key(value: str | None) -> str | None:
     key = value.removeprefix(_BOM).strip() if isinstance(value, str) else ""
     if not re.fullmatch(r"[!-~]+", key) or len(key) > limits.AUTH_SIZE_MAX:
         most = limits.AUTH_SIZE_MAX
-        raise ValueError(f"access_key: 1 to {most} characters of ASCII without spaces are needed")
+        raise ValueError(f"access_key: must be 1 to {most} ASCII characters without spaces")
     return plain(key)
 
 
@@ -196,7 +196,7 @@ def tls(value: Tls) -> ssl.SSLContext | None:
     # gevent replaces the class with a subclass: a context made before that is as good.
     if not isinstance(context, unpatched("ssl", "SSLContext")):
         raise ValueError(
-            f"tls: {context!r} is not an ssl.SSLContext, as ssl.create_default_context(cafile=...) returns it"
+            f"tls: {context!r} is not an ssl.SSLContext; use ssl.create_default_context(cafile=...)"
         )
     return cast("ssl.SSLContext", context)
 

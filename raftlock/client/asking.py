@@ -83,7 +83,9 @@ def failure(ask: Ask, unknown: str) -> RaftlockError:
 def rejection(ask: Ask, error: RaftlockError) -> RaftlockError:
     """Return how an ask ends when the access key is rejected. An attempt sent before that may have taken effect."""
     if ask.attempts > ask.not_taken:
-        return OutcomeUnknown(f"no final answer came before the access key was rejected: {error}")
+        return OutcomeUnknown(
+            f"the outcome is unknown, because the API key was rejected during the request: {error}"
+        )
     return error
 
 
@@ -133,10 +135,12 @@ class Asking:
     ) -> None:
         """Ask until `until_us`; then `done` gets OutcomeUnknown, or Unavailable if no node took it."""
         if len(self) >= REQUESTS_MAX:
-            raise TooManyRequests(f"{REQUESTS_MAX} requests are under way")
+            raise TooManyRequests(
+                f"this client already has {REQUESTS_MAX} pending requests, the maximum"
+            )
 
         def given_up(ask: Ask) -> None:
-            done(failure(ask, "no final answer came in time"))
+            done(failure(ask, "the request timed out, and may or may not have taken effect"))
 
         def rejected(ask: Ask, error: RaftlockError) -> None:
             self.finish(ask)
@@ -221,7 +225,7 @@ class Asking:
         if message[1] in (Status.OVERLOADED, Status.NO_QUORUM):
             ask.not_taken += 1
             reason = message[4] if message[1] == Status.OVERLOADED else message[3]
-            ask.why = f"no node took it in time: {Status(message[1]).name} ({reason})"
+            ask.why = f"no node accepted the request in time: {Status(message[1]).name} ({reason})"
         ask.backoff_us = min(ask.backoff_us * 2, BACKOFF_MAX_US)
         ask.due_us = now_us + self.jittered(pause_us)
 

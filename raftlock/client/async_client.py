@@ -49,10 +49,23 @@ GIVE_UP_S = 2.0
 
 
 class AsyncClient(Questions):
-    """A client of a cluster. Use it as `async with AsyncClient([...]) as client`.
+    """The client for asyncio. It belongs to one event loop in one process.
 
-    Times are seconds. It keeps one connection, to the leader when it can, and one session with one keep-alive for all
-    locks that live in it. It belongs to one event loop and one process.
+    Share it between tasks: it keeps one connection and one session, and batches their requests.
+
+    Example:
+        import asyncio
+
+        from raftlock.client import AsyncClient
+
+
+        async def main():
+            async with AsyncClient("127.0.0.1:7401") as client:
+                async with client.lock("report", ttl=10, wait=5) as lock:
+                    print(lock.token)
+
+
+        asyncio.run(main())
     """
 
     _loop: asyncio.AbstractEventLoop | None = None
@@ -68,12 +81,21 @@ class AsyncClient(Questions):
         tls: Tls = None,
         access_key: str | None = None,
     ) -> None:
-        """Know the nodes by their client addresses, host:port each, or one string of them with commas in between.
+        """Create a client without connecting.
 
-        `owner` is how people see this client (default: user@host:pid). A request is repeated, on any node, for
-        `request_timeout` seconds; an acquire for its `wait` in addition. With `tls` it speaks TLS with them, by this context:
-        `ssl.create_default_context(cafile=...)`, or a function that returns one. `access_key` says who it is, where the nodes have an access file. Raise
-        ValueError for what is not allowed.
+        Args:
+            endpoints: The nodes' client addresses as `host:port`, in a list or in one string
+                separated by commas or white space.
+            session_ttl: Seconds that the session survives without a keep-alive, from 1 to 300.
+            owner: The label that others see on this client's locks, up to 256 bytes. The default is
+                `user@host:pid`.
+            request_timeout: Seconds for which a request is retried on any node, from 0.1 to 600. An
+                acquire gets its `wait` in addition.
+            tls: An `ssl.SSLContext`, or a function that returns one, to connect with TLS.
+            access_key: The API key, if the nodes have an access file.
+
+        Raises:
+            ValueError: An argument is invalid.
         """
         addresses = arguments.endpoints(endpoints)
         session_ttl_ms = arguments.milliseconds(
@@ -112,7 +134,7 @@ class AsyncClient(Questions):
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
-            "an AsyncClient belongs to one event loop: make one in each process, or pass a Client"
+            "an AsyncClient cannot be pickled: create one in each process, or pass a Client"
         )
 
     def __del__(
@@ -127,16 +149,17 @@ class AsyncClient(Questions):
         warn("unclosed raftlock AsyncClient", ResourceWarning, stacklevel=1, source=self)
 
     def start(self) -> None:
-        """Begin to connect. `async with` does it. Raise ClientClosed after `close`."""
+        """Start connecting in the background. Call this first unless you use `async with`."""
         self._check_open()
         self._loop = self._loop or asyncio.get_running_loop()
         self._check_loop()
         self._link.start()
 
     async def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:  # noqa: ASYNC109 - a bound on courtesy, not on the outcome
-        """Release all locks and close the session; after `timeout` seconds they are left to run out.
+        """Release all locks and close the session, waiting at most `timeout` seconds.
 
-        A block whose lock it takes away loses it: its body is cancelled, and LockLost leaves it.
+        Locks that could not be released by then are left to expire. A block that still holds a lock
+        is cancelled and raises LockLost.
         """
         if self._closing is None:
             self._check_loop()
@@ -168,10 +191,10 @@ class AsyncClient(Questions):
         owner: str | None = None,
         metadata: Mapping[str, str] | None = None,
     ) -> Holding:
-        """Hold a lock for the body. Raise NotAcquired if it is not to be had within `wait` seconds.
+        """Return an async context manager that acquires a lock, yields a `Lock` and releases it.
 
-        The body is cancelled when the lock is lost, and LockLost is raised in its place. With `ttl` the lock has a lease
-        of its own of that many seconds, renewed by itself; without it, it lives with the client's session.
+        If the lock is lost, the block is cancelled and raises LockLost. The arguments and errors
+        are those of `Client.lock`.
         """
 
         async def acquired() -> Lock:
@@ -196,11 +219,19 @@ class AsyncClient(Questions):
         metadata: Mapping[str, str] | None = None,
         renew: bool = True,
     ) -> Lock | None:
-        """Acquire a lock and return its handle, or None if somebody else has it for the next `wait` seconds.
+        """Acquire a lock. Return None if someone else still holds it after `wait` seconds.
 
-        `renew=False`, with a `ttl`: the lock is left to run out by itself, and outlives this client. Once that is closed
-        only `held` and `raise_if_lost` tell of its end: `lost` is not set any more, and no callback is called.
-        Raise Unavailable when the cluster took no acquire, OutcomeUnknown when no node answered in time; the acquire is then cancelled in the background.
+        It takes the arguments of `lock`, and `renew`. Release the result with `release()`, or use
+        it as a context manager.
+
+        Args:
+            renew: With False, which requires a `ttl`, the lease is not renewed and `close` does not
+                release it. After `close`, only `held` and `raise_if_lost` report its end; `lost`
+                and `on_lost` do not.
+
+        Raises:
+            Unavailable: The cluster did not accept the request in time.
+            OutcomeUnknown: No node responded in time. The acquire is cancelled in the background.
         """
         result = await self._acquire(
             resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
@@ -220,7 +251,7 @@ class AsyncClient(Questions):
         metadata: Mapping[str, str] | None = None,
         renew: bool = True,
     ) -> Lock | AcquireResult:
-        """Acquire like `acquire`, but say why it was not to be had: the status, and who holds it."""
+        """Like `acquire`, including `wait`, but return an `AcquireResult` with the reason instead of None."""
         return await self._acquire(
             resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
         )
@@ -259,7 +290,7 @@ class AsyncClient(Questions):
         arguments.flag("renew", renew)
         if ttl is None and not renew:
             raise ValueError(
-                "renew: a lock without a ttl lives in the session, which is always kept alive"
+                "renew: False requires a ttl, because a lock without one is tied to the session"
             )
         future: asyncio.Future[AcquireResult | RaftlockError]
         future = asyncio.get_running_loop().create_future()
@@ -294,7 +325,7 @@ class AsyncClient(Questions):
             if not wanted.begun:
                 wanted.give_up(client_now_us())
                 raise Unavailable(self._unreachable)
-            raise OutcomeUnknown(f"the acquire of {resource!r} was not answered in time")
+            raise OutcomeUnknown(f"the acquire of {resource!r} timed out")
         answer = future.result()
         if isinstance(answer, RaftlockError):
             raise self._explained(answer)
@@ -314,7 +345,7 @@ class AsyncClient(Questions):
         return result
 
     async def release(self, lock: Lock) -> None:
-        """Release a lock. Raise OutcomeUnknown after `request_timeout`: it is asked on in the background."""
+        """Release a lock, as `lock.release()` does."""
         await self._release(lock.handle)
 
     async def _release(self, handle: Handle) -> tuple[Any, ...]:
@@ -324,20 +355,20 @@ class AsyncClient(Questions):
                     lambda done: self._core.release(handle, client_now_us(), done)
                 )
         except TimeoutError:
-            why = f"the release of {handle.resource!r} was not answered in time"
+            why = f"the release of {handle.resource!r} timed out"
             raise OutcomeUnknown(why) from None
 
     def release_later(self, lock: Lock) -> None:
-        """Release a lock without waiting for the answer. Of a closed client it is left to run out."""
+        """Release a lock in the background. If the client is closed, the lock is left to expire."""
         if self._link.started:
             self._core.release(lock.handle, client_now_us())
             self._link.flush()
 
     async def change_ttl(self, lock: Lock, ttl: float) -> None:
-        """Give a lock with a lease of its own another ttl, in seconds. Raise LockLost if it is not held."""
+        """Change a lock's TTL, in seconds, as `lock.change_ttl(ttl)` does."""
         ttl_ms = arguments.milliseconds("ttl", ttl, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
         if lock.handle.in_session:
-            raise ValueError("ttl: a lock that lives in its session has no ttl of its own")
+            raise ValueError("ttl: cannot be changed, because this lock was acquired without one")
         until_us = client_now_us() + self._timeout_ms * 1_000
         while True:
             answer = await self._call(
@@ -349,14 +380,17 @@ class AsyncClient(Questions):
             if answer[1] != Status.HELD or answer[4] == ttl_ms:
                 break
         if answer[1] == Status.NOT_HELD:
-            raise LockLost(lock.resource, lock.token, "the server says that it is not held")
+            raise LockLost(
+                lock.resource, lock.token, "the cluster reports that it is no longer held"
+            )
         if answer[1] not in (Status.OK, Status.HELD):
             raise refusal(Status(answer[1]), tuple(answer[3:]))
 
     async def release_token(self, resource: str, token: int) -> bool:
-        """Release by token a lock that was acquired elsewhere. Return whether it was held under this token.
+        """Release a lock by its token, from any process. Return whether the token held the lock.
 
-        Who acquired it goes on until he hears of it: a token is its holder's own. Others use `force_release`.
+        Use this only for your own locks: a holder keeps working until it notices. To take a lock
+        from someone else, use `force_release`.
         """
         resource, token = arguments.grant(resource, token)
         if (handle := self._core.held_under(resource, token)) is not None:
@@ -373,7 +407,7 @@ class AsyncClient(Questions):
         raise refusal(Status(answer[1]), tuple(answer[3:]))
 
     def deadline_us(self, handle: Handle) -> int:
-        """Return until when a handle may be believed, on the client's clock."""
+        """Internal: return a handle's deadline on the client's clock."""
         return self._core.deadline_us(handle) if handle.state is HandleState.HELD else 0
 
     # requests
@@ -410,15 +444,15 @@ class AsyncClient(Questions):
     @property
     def _unreachable(self) -> str:
         if self._link.wire is not None:
-            none = "no node served in time: they have no leader, or no majority"
+            none = "the request timed out: the cluster has no leader or no quorum"
             return self._core.why_no_session or none
-        why = f"; the last one tried: {self._link.trouble}" if self._link.trouble else ""
+        why = f"; last error: {self._link.trouble}" if self._link.trouble else ""
         return f"no node could be reached in time{why}"
 
     def _check_process(self) -> None:
         if os.getpid() != self._pid:
             raise RuntimeError(
-                "this client belongs to the process that made it: make a new one after a fork"
+                "this client belongs to the process that created it: create a new one after a fork"
             )
         self._check_open()
         if not self._link.started:
@@ -429,7 +463,7 @@ class AsyncClient(Questions):
         # On another one it would wait for ever: nobody there reads the answers, nor looks at the deadlines.
         if self._loop is not None and asyncio.get_running_loop() is not self._loop:
             raise RuntimeError(
-                "this client belongs to the event loop that started it: make one for each loop"
+                "this client belongs to the event loop that started it: create one for each loop"
             )
 
     def _check_open(self) -> None:

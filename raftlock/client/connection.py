@@ -25,7 +25,7 @@ HELLO_COUNT_MIN = 8
 """The elements of the answer to a hello that is taken."""
 NO_CLIENT_PORT = "this is not a raftlock client port"
 """An HTTP port says "HTTP", which would be the size of a frame."""
-CLOSED = "it closed the connection (is this the client port, 7401 by default? does it ask for TLS, or a certificate?)"
+CLOSED = "it closed the connection (check that this is the client port, 7401 by default, and whether it requires TLS or a client certificate)"
 
 
 def why_unreached(error: OSError) -> str:
@@ -39,7 +39,7 @@ def check_hello(answer: tuple[Any, ...]) -> None:
     if answer[1] == Status.UNAUTHENTICATED:
         raise refusal(Status.UNAUTHENTICATED, tuple(answer[3:]))
     if answer[1] != Status.OK:
-        raise Unavailable(f"it refused the hello: {': '.join(map(str, answer[3:]))}")
+        raise Unavailable(f"it refused the handshake: {': '.join(map(str, answer[3:]))}")
 
 
 class Connection(asyncio.Protocol):
@@ -192,7 +192,7 @@ async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> N
                 if message[0] == 0:
                     raise Unavailable(str(message[3]))
                 if message[0] == 2 and message[1] != Status.OK:
-                    raise Unavailable(f"it did not give its status: {Status(message[1]).name}")
+                    raise Unavailable(f"it refused the status request: {Status(message[1]).name}")
                 if message[0] == 2:
                     return node_status(message[3])
     except (asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError) as error:

@@ -1,4 +1,4 @@
-"""What a client's caller may be told. Each refusal is a type with its fields; a lock that is merely held is none."""
+"""The exceptions that the client raises."""
 
 from typing import Any
 
@@ -6,22 +6,29 @@ from raftlock_wire.status import Status
 
 
 class RaftlockError(Exception):
-    """Base of all errors of the client."""
+    """The base class of the client's errors."""
 
 
 class LockLost(RaftlockError):
-    """The lock is over, or can no longer be known to be held. Stop what it protected."""
+    """The lock has ended, or can no longer be confirmed. Stop the work that it protects.
+
+    It has `resource`, `token` and `why`.
+    """
 
     def __init__(self, resource: str, token: int, why: str) -> None:
         super().__init__(resource, token, why)
         self.resource, self.token, self.why = resource, token, why
 
     def __str__(self) -> str:
-        return f"lock {self.resource!r} (token {self.token}) is lost: {self.why}"
+        return f"lock {self.resource!r} (token {self.token}) was lost: {self.why}"
 
 
 class NotAcquired(RaftlockError):
-    """The lock was not acquired in time. `holder` says who has it, `why` what the cluster lacks, if that is known."""
+    """The lock on `resource` was not acquired in time.
+
+    `holder` and `token` identify the current holder, if known. `status` is the protocol status, and
+    `why` is set if the cluster could not accept the request.
+    """
 
     def __init__(
         self, resource: str, status: Status, holder: str, token: int, why: str = ""
@@ -37,7 +44,7 @@ class NotAcquired(RaftlockError):
 
 
 class Refused(RaftlockError):
-    """The cluster refused a request; `status` and `details` say why."""
+    """The cluster rejected the request. `status` and `details` give the reason."""
 
     def __init__(self, status: Status, details: tuple[Any, ...]) -> None:
         super().__init__(status, details)
@@ -49,7 +56,7 @@ class Refused(RaftlockError):
 
 
 class BadRequest(Refused):
-    """A field is not what is allowed: `field` and `problem` say which and why."""
+    """The cluster found the request invalid. `field` and `problem` say where and why."""
 
     def __init__(self, status: Status, details: tuple[Any, ...]) -> None:
         super().__init__(status, details)
@@ -58,15 +65,15 @@ class BadRequest(Refused):
 
 
 class Forbidden(Refused):
-    """The principal may not do this."""
+    """The caller is not allowed to make this request."""
 
 
 class Unauthenticated(Forbidden):
-    """The nodes do not know the access key, or the request needs one and none was given."""
+    """The API key is missing or unknown. It is raised as soon as every endpoint has been tried."""
 
 
 class QuotaExceeded(Refused):
-    """A limit of the cluster is reached."""
+    """A limit of the cluster has been reached, such as the size of the lock table."""
 
     def __str__(self) -> str:
         if self.details[:1] == ("table_size",):
@@ -78,11 +85,11 @@ class QuotaExceeded(Refused):
 
 
 class Overloaded(Refused):
-    """The cluster takes no more for now; it was tried again until the time was up."""
+    """The cluster is applying backpressure. Retry later."""
 
 
 class ChangeRefused(Refused):
-    """The cluster is in no state for that change of its members: `cause` says why for programs, `why` for people."""
+    """The cluster cannot make this change now. `cause` is a code, and `why` is a message."""
 
     def __init__(self, status: Status, details: tuple[Any, ...]) -> None:
         super().__init__(status, details)
@@ -95,19 +102,22 @@ class ChangeRefused(Refused):
 
 
 class Unavailable(RaftlockError):
-    """No node could take the request in time: nothing was done."""
+    """No node accepted the request in time. It had no effect, and is safe to retry."""
 
 
 class OutcomeUnknown(RaftlockError):
-    """The time was up before the outcome was known. An acquire goes on being cancelled in the background."""
+    """The request timed out, and may or may not have taken effect.
+
+    In the background, the client keeps cancelling an acquire or retrying the release of its lock.
+    """
 
 
 class ClientClosed(RaftlockError):
-    """The client was closed, before or while it was asked. Its locks are released, or run out by themselves."""
+    """The client was closed before or during the call."""
 
 
 class TooManyRequests(RaftlockError):
-    """This client has as many requests under way as it may."""
+    """This client already has 4,096 acquires or 16,384 requests pending."""
 
 
 _TYPES = {

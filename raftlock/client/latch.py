@@ -53,7 +53,7 @@ class Latch(threading.Event):
 
     def clear(self) -> None:
         """Refuse: what it tells of is over for good."""
-        raise RuntimeError("this event stays set")
+        raise RuntimeError("this event cannot be cleared")
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until it is set, for `timeout` seconds at most. Return whether it is."""

@@ -183,7 +183,7 @@ class Leases:
         elif status == Status.ENDING:
             handle.frozen = True
         elif status == Status.NOT_HELD:
-            self.lose(handle, "the server says that it is not held", release_owed=False)
+            self.lose(handle, "the cluster reports that it is no longer held", release_owed=False)
         else:
             return False
         return True
@@ -231,7 +231,7 @@ class Leases:
 
         def given_up(ask: Ask) -> None:
             if done is not None:
-                done(failure(ask, f"the release of {resource!r} was not answered in time"))
+                done(failure(ask, f"the release of {resource!r} timed out"))
 
         self._asking.start(
             Ask(
@@ -255,7 +255,9 @@ class Leases:
                 return False
             handle.changes.remove(ttl_us)
             if answer[1] == Status.NOT_HELD:
-                self.lose(handle, "the server says that it is not held", release_owed=False)
+                self.lose(
+                    handle, "the cluster reports that it is no longer held", release_owed=False
+                )
             elif answer[1] in (Status.OK, Status.HELD):
                 # HELD: the lease has another rev, and the answer says which, and which ttl.
                 handle.learn(answer[3], answer[4] * 1_000)

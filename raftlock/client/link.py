@@ -232,12 +232,12 @@ class Link:
                 self._core.asking.probe()
                 self.flush()
             elif (left_s := probed_at + max(PROBE_S, 2 * way_s) - now) <= 0:
-                self.trouble = "the node that was asked says nothing any more"
+                self.trouble = "the node stopped responding"
                 return None
             if self._core.leader_id or not self._core.busy:
                 led_at = now
             elif now - led_at >= max(LEADERLESS_S, 2 * way_s):
-                self.trouble = "the node that was asked knows of no leader"
+                self.trouble = "the node has no leader"
                 return None
             if now - looked_at >= FOLLOW_LEADER_S:
                 looked_at = now

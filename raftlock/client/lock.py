@@ -28,9 +28,10 @@ class Keeper(Protocol):
 
 
 class Lock:
-    """A lock that this client holds. It renews by itself until it is released or lost.
+    """A lock held by an `AsyncClient`. It is renewed until it is released or lost.
 
-    `async with lock` releases it at the end of the block, which ends like that of `client.lock()` when it is lost.
+    `async with lock:` releases it at the end of the block. If the lock is lost, the block is
+    cancelled and raises LockLost.
     """
 
     def __init__(self, client: Keeper, handle: Handle) -> None:
@@ -51,7 +52,9 @@ class Lock:
 
     async def __aenter__(self) -> Lock:
         if self._body is not None:
-            raise RuntimeError("a lock has one block: it is released at its end")
+            raise RuntimeError(
+                "this lock is already in use by a `with` block, which will release it"
+            )
         if not self.held:
             # The release is owed to others; there is no body that would have to end first.
             self.release_later()
@@ -108,17 +111,17 @@ class Lock:
 
     @property
     def resource(self) -> str:
-        """Return the name of what is locked."""
+        """The lock's name."""
         return self._handle.resource
 
     @property
     def token(self) -> int:
-        """Return the fencing token: hand it to whatever the lock guards."""
+        """The fencing token. Send it with each write to the resource that the lock protects."""
         return self._handle.token
 
     @property
     def held(self) -> bool:
-        """Return whether the lock may be believed now. A forked child holds none of its parent's locks."""
+        """Whether the lock is still held. It reads the clock, so it is correct even if renewals are stuck."""
         return (
             self._handle.state is HandleState.HELD
             and self.remaining > 0
@@ -127,12 +130,12 @@ class Lock:
 
     @property
     def remaining(self) -> float:
-        """Return the seconds until the deadline, as it stands; renewals move it."""
+        """Seconds until the lock is lost unless it is renewed, or 0 if it is not held."""
         return max(0.0, (self._client.deadline_us(self._handle) - client_now_us()) / 1e6)
 
     @property
     def lost(self) -> asyncio.Event:
-        """Return an event that is set when the lock is over or can no longer be known to be held."""
+        """An asyncio event that is set when the lock is lost. Releasing the lock does not set it."""
         if self._lost is None:
             self._lost = asyncio.Event()
             if self._is_lost:
@@ -140,40 +143,50 @@ class Lock:
         return self._lost
 
     def on_lost(self, callback: Callable[[Lock], None]) -> None:
-        """Call `callback` when the lock is lost; at once if it is."""
+        """Call `callback` on the event loop when the lock is lost, or immediately if it already is."""
         if self._is_lost:
             callback(self)
         else:
             self._callbacks += (callback,)
 
     def raise_if_lost(self) -> None:
-        """Raise LockLost if the lock is over."""
+        """Raise LockLost unless the lock is still held."""
         if self._is_lost or not self.held:
             raise LockLost(self.resource, self.token, self.why_lost)
 
     @property
     def overtaken(self) -> bool:
-        """Return whether the lock ended without being released; the clock decides, also before `lost` is set."""
+        """Whether the lock ended without being released. It can be true before `lost` is set."""
         return self._handle.state is not HandleState.RELEASED and not self.held
 
     @property
     def why_lost(self) -> str:
-        """Return why the lock is over; for one that is held, why it would be."""
+        """Why the lock ended. It has no meaning while the lock is held."""
         if self._handle.state is HandleState.RELEASED:
             return "it was released"
         return self._handle.why_lost or "its deadline passed"
 
     async def release(self) -> None:
-        """Release the lock. Asked until it is answered or the lease is over; returning early does not stop that."""
+        """Release the lock. This does nothing if it was already released.
+
+        Raises:
+            OutcomeUnknown: No node responded within `request_timeout`. The release is retried in
+                the background until the lease expires.
+        """
         if self._handle.state is HandleState.HELD or self._handle.release_owed:
             await self._client.release(self)
 
     def release_later(self) -> None:
-        """Release the lock without waiting for the answer: it is asked in the background."""
+        """Release the lock in the background, without waiting for the response."""
         self._client.release_later(self)
 
     async def change_ttl(self, ttl: float) -> None:
-        """Give a lock with a lease of its own another ttl, in seconds. It counts from now."""
+        """Set the lease's TTL to `ttl` seconds, counted from now.
+
+        Raises:
+            ValueError: The lock was acquired without a `ttl`.
+            LockLost: The lock is no longer held.
+        """
         await self._client.change_ttl(self, ttl)
 
     def _on_lost(self, handle: Handle) -> None:
@@ -193,7 +206,7 @@ class Lock:
 
     @property
     def handle(self) -> Handle:
-        """Return the core's handle."""
+        """Internal: the state that the client keeps for this lock."""
         return self._handle
 
 
@@ -208,7 +221,9 @@ class Holding:
     async def __aenter__(self) -> Lock:
         # Before the acquire: a second task would otherwise leave the first one's lock, or have its own released by it.
         if self._in_use:
-            raise RuntimeError("this block is in use: call client.lock() again for another one")
+            raise RuntimeError(
+                "this context manager is in use: call client.lock() once for each block"
+            )
         self._in_use = True
         try:
             self._lock = await self._acquire()

@@ -69,7 +69,7 @@ class _Call[Value]:
 
     def _ended(self, task: asyncio.Task[Value]) -> None:
         if task.cancelled():
-            self.error = ClientClosed("the client was closed meanwhile")
+            self.error = ClientClosed("the client was closed during the call")
         elif (error := task.exception()) is not None:
             self.error = error
         else:
@@ -141,7 +141,9 @@ class LoopThread:
         if sys.is_finalizing():
             raise ClientClosed("the interpreter is shutting down")
         if not can_wait():
-            raise RuntimeError("this call would block the event loop that it was made on")
+            raise RuntimeError(
+                "this blocking call cannot be made from the client's own thread or from gevent's hub"
+            )
         call = _Call(work, unwanted)
         waited = False
         try:

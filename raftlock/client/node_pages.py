@@ -119,7 +119,7 @@ class NodePages:
         while True:
             size = int.from_bytes(self._receive(limits.FRAME_HEADER_SIZE, until), "big")
             if size > ANSWER_SIZE_MAX:
-                raise Unavailable("what answered is not a raftlock node")
+                raise Unavailable("the server is not a raftlock node")
             frame = unpack(
                 self._receive(size, until), array_count_max=limits.FRAME_MESSAGES_MAX + 1
             )

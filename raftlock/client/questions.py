@@ -32,31 +32,36 @@ class Questions(ABC):
         """Check a request, ask it, and return its answer. Raise ValueError, or why there is no answer."""
 
     async def renew_token(self, resource: str, token: int) -> bool:
-        """Renew by token a lock that was acquired elsewhere. Return whether it was renewed.
+        """Renew a lease once by its token, from any process. Return whether it was renewed.
 
-        It is not if the token does not hold it, or if an administrator lets it run out: `check` tells these apart.
+        False means that the token does not hold the lock, or that the lock was force-released and
+        is expiring. `check` tells the two apart.
         """
         resource, token = arguments.grant(resource, token)
         answer = await self._request(lambda i: (int(Op.RENEW), i, ((resource, token),)))
         status = Status(answer[3][0][0])
         # Leases are answered one by one: an outcome that is not known is no "not held" (guarantee 9).
         if status is Status.UNKNOWN:
-            raise OutcomeUnknown(f"whether {resource!r} was renewed is not known")
+            raise OutcomeUnknown(f"it is unknown whether {resource!r} was renewed")
         if status not in (Status.OK, Status.NOT_HELD, Status.ENDING):
             raise refusal(status, ())
         return status is Status.OK
 
     async def check(self, resource: str, token: int) -> bool:
-        """Return whether `token` is the current grant of `resource`: true at one point between call and return.
+        """Return whether `token` is the current grant of `resource`.
 
-        It does not replace comparing tokens where the resource is kept: the answer may be old when it arrives.
+        The read is linearizable, but the result can be out of date when it arrives, so it does not
+        replace fencing.
         """
         arguments.resource(resource)
         answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token))
         return bool(answer[1] == Status.OK)
 
     async def get(self, resource: str, *, stale: bool = False) -> LockInfo | None:
-        """Return who holds a lock, or None. `stale`: from any node's own table."""
+        """Return the lock's current grant, or None if it is free.
+
+        With `stale`, the connected node responds from its own table, which may be out of date.
+        """
         arguments.resource(resource)
         answer = await self._request(lambda i: (int(Op.GET), i, resource, stale))
         return None if answer[4] is None else lock_info(answer[4])
@@ -69,9 +74,10 @@ class Questions(ABC):
         session: int | None = None,
         stale: bool = False,
     ) -> list[LockInfo]:
-        """Return all locks by prefix, or by owner, or all locks, offers and waiting acquires of a session.
+        """Return all locks, filtered by at most one of `prefix`, `owner` and `session`.
 
-        Each page is one picture; several pages are not.
+        A session's list includes its offers and waiters. Locks are fetched in pages of up to 1,000.
+        Each page is consistent, but the table may change between pages.
         """
         pages = self.list_pages(prefix=prefix, owner=owner, session=session, stale=stale)
         return [info async for page in pages for info in page]
@@ -84,9 +90,9 @@ class Questions(ABC):
         session: int | None = None,
         stale: bool = False,
     ) -> AsyncIterator[builtins.list[LockInfo]]:
-        """Yield what `list` returns, one page at a time. A page may be empty."""
+        """Yield the result of `list` one page at a time. A page may be empty."""
         if (prefix != "") + (owner is not None) + (session is not None) > 1:
-            raise ValueError("list: one of prefix, owner and session, not several")
+            raise ValueError("list: pass at most one of prefix, owner and session")
         by: ListBy = ListBy.PREFIX
         what: str | int = prefix
         if owner is not None:
@@ -95,7 +101,7 @@ class Questions(ABC):
             by, what = ListBy.SESSION, session
         if type(arguments.plain(what)) is not (int if by is ListBy.SESSION else str):
             raise ValueError(
-                f"{by.name.lower()}: {what!r} is not {'a number' if by is ListBy.SESSION else 'text'}"
+                f"{by.name.lower()}: {what!r} is not {'an integer' if by is ListBy.SESSION else 'a string'}"
             )
         cursor = ""
         while True:
@@ -113,10 +119,12 @@ class Questions(ABC):
     async def force_release(
         self, resource: str, token: int, *, reason: str, now: bool = False
     ) -> bool:
-        """End a lock for an administrator. Return whether the token was held.
+        """Take a lock away from its holder. Return whether the token held the lock.
 
-        At expiry by default: renewals are refused and the lease runs out. `now` passes the lock on at once, while its
-        old holder may act until it hears of it.
+        Args:
+            reason: Recorded in the audit log, 1 to 1,024 bytes.
+            now: By default, renewals are refused and the lease expires. With True, the lock is
+                released at once, while its holder may still be working.
         """
         arguments.resource(resource)
         arguments.reason(reason)
@@ -135,7 +143,11 @@ class Questions(ABC):
         from_position: int = 0,
         limit: int = limits.AUDIT_PAGE_MAX,
     ) -> AuditPage:
-        """Return a page of the records that the node has to which this client is connected, from a place on."""
+        """Return up to `limit` matching records from the connected node's audit log.
+
+        To continue, pass the page's `next_index` and `next_position` as `from_index` and
+        `from_position`.
+        """
         asked = arguments.checked(
             lambda: audit_request(
                 question or AuditQuestion(),
@@ -149,9 +161,12 @@ class Questions(ABC):
     async def audit_records(
         self, question: AuditQuestion | None = None, *, from_index: int = 1
     ) -> AsyncIterator[Record]:
-        """Yield the records that fit and were not deleted yet, in the log's order, up to the last one that is there now.
+        """Yield the matching records from the connected node's audit log, in log order.
 
-        What was answered to anybody is there within a second. Raise RecordsMissing for a hole in them.
+        It stops at the newest record. An operation appears within a second of its response.
+
+        Raises:
+            RecordsMissing: The node's audit log has a gap.
         """
         page, position = None, 0
         while page is None or not page.complete:
@@ -164,7 +179,7 @@ class Questions(ABC):
     # the members of the cluster
 
     async def members(self) -> Members:
-        """Return who the members of the cluster are, as its leader sees them."""
+        """Return the cluster's members, as the leader sees them."""
         answer = await self._request(lambda i: (int(Op.MEMBERS), i))
         return members_info(*answer[3:6])
 
@@ -177,26 +192,34 @@ class Questions(ABC):
         client_address: str,
         reason: str,
     ) -> None:
-        """Add a node as a learner, which gets the log and counts in no majority; of a member: set its addresses.
+        """Add a node as a learner, or update a member's addresses. The call is idempotent.
 
-        It may be repeated. `incarnation` is that of the node's data directory, as the node itself says it, and `reason` is
-        for the audit.
-        Raise ChangeRefused, which says why.
+        Args:
+            incarnation: The ID of the node's data directory, as the node reports it.
+            reason: Recorded in the audit log.
+
+        Raises:
+            ChangeRefused: The cluster cannot make the change now.
         """
         new = (arguments.node_id(node_id), incarnation, peer_address, client_address)
         arguments.reason(reason)
         await self._request(lambda i: (int(Op.ADD_MEMBER), i, *new, reason))
 
     async def promote_member(self, node_id: int, *, incarnation: str, reason: str) -> None:
-        """Make a learner a voter. Raise ChangeRefused while it does not keep up, with the cause `behind`."""
+        """Make a learner a voter.
+
+        Raises:
+            ChangeRefused: With the cause `behind`, the learner has not caught up yet.
+        """
         of = (arguments.node_id(node_id), incarnation, reason)
         arguments.reason(reason)
         await self._request(lambda i: (int(Op.PROMOTE_MEMBER), i, *of))
 
     async def remove_member(self, node_id: int, *, incarnation: str, reason: str) -> None:
-        """Remove a member; its data directory cannot come back. What is not there is removed.
+        """Remove a member. The call is idempotent, and the node's data directory can never rejoin.
 
-        Raise ChangeRefused where the voters that are left would have no majority that keeps up.
+        Raises:
+            ChangeRefused: Too few of the remaining voters are up to date to form a quorum.
         """
         of = (arguments.node_id(node_id), incarnation, reason)
         arguments.reason(reason)
@@ -205,24 +228,29 @@ class Questions(ABC):
     # the settings of the cluster
 
     async def settings(self) -> dict[str, int | str]:
-        """Return the settings that hold on all nodes, by name."""
+        """Return the cluster-wide settings by name."""
         answer = await self._request(lambda i: (int(Op.SETTINGS), i))
         return dict(answer[3])
 
     async def change_setting(self, setting: str, value: int | str, *, reason: str) -> None:
-        """Change one of them for all nodes; the reason is for the audit.
+        """Change a cluster-wide setting. `reason` is recorded in the audit log.
 
-        Raise ChangeRefused while a member's build does not know how.
+        Raises:
+            BadRequest: The setting is unknown or the value is invalid.
+            ChangeRefused: A member runs a version that does not support the change.
         """
         arguments.reason(reason)
         text = str(arguments.plain(value))
         await self._request(lambda i: (int(Op.CHANGE_SETTING), i, setting, text, reason))
 
     async def shorten_recovery_wait(self, remaining: float, *, reason: str) -> float:
-        """End the wait after `raftlock recover` within `remaining` seconds. Return the seconds that are left of it.
+        """Cut the wait after `raftlock recover` to `remaining` seconds. Return the seconds left.
 
-        It never lengthens the wait. It is safe only if every lock and session of the old cluster is over by then.
-        Raise ChangeRefused while a member's build does not support it.
+        It never lengthens the wait. It is safe only if every lock and session of the old cluster
+        will have expired by then.
+
+        Raises:
+            ChangeRefused: A member runs a version that does not support the change.
         """
         remaining_ms = arguments.milliseconds("remaining", remaining, 0, limits.TTL_MS_MAX)
         arguments.reason(reason)

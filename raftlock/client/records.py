@@ -17,9 +17,9 @@ type Record = dict[str, Any]
 
 
 class RecordsMissing(RaftlockError):
-    """The node that answered lacks records in between. `from_index=last + 1` goes on behind them.
+    """The node's audit log lacks the log indexes from `first` to `last`.
 
-    Another node may have them, or what was shipped.
+    Another node or the object store may have them. To skip the gap, pass `from_index=last + 1`.
     """
 
     def __init__(self, first: int, last: int) -> None:
@@ -27,41 +27,45 @@ class RecordsMissing(RaftlockError):
         self.first, self.last = first, last
 
     def __str__(self) -> str:
-        return f"the records {self.first} to {self.last} are not on the node that was asked"
+        return f"this node lacks the audit records from index {self.first} to {self.last}; try another node or the object store"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuditQuestion:
-    """What a record must be. None: anything."""
+    """A filter for audit records. A field that is None matches everything."""
 
     resource: str | None = None
+    """The lock's exact name."""
     prefix: str | None = None
-    """Of the resource's name."""
+    """The start of the lock's name."""
     owner: str | None = None
+    """The holder's label."""
     token: int | None = None
+    """The fencing token."""
     operation: str | None = None
-    """`acquire`, `release`, `expire`, …"""
+    """For example `acquire`, `release` or `expire`."""
     since: datetime | None = None
-    """Records of this moment and later."""
+    """Records at or after this time."""
     until: datetime | None = None
-    """Records before this moment."""
+    """Records before this time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuditPage:
-    """A part of a node's records."""
+    """One page of a node's audit log."""
 
     applied_index: int
-    """The last index that the node had applied when it began to read; records follow within a second."""
+    """The last log index that the node had applied when the read began."""
     spans: tuple[tuple[int, int], ...]
-    """First and last index of what the node has and looked at."""
+    """The first and last index of each range that the node has and searched."""
     next_index: int
+    """The `from_index` of the next page."""
     next_position: int
-    """Where the next page begins."""
+    """The `from_position` of the next page."""
     complete: bool
-    """Whether there is no more yet."""
+    """Whether the page reaches the current end of the audit log."""
     records: tuple[Record, ...]
-    """Those that fit, in the log's order. A page may have none and go on."""
+    """The matching records, in log order. A page can be empty without being the last."""
 
 
 def audit_request(

@@ -110,7 +110,9 @@ class ClientSession:
         """Begin an acquire. Its result is called back; `cancel` ends it before."""
         self.asking.now_us = now_us
         if len(self.asking) + len(self._waiting) >= REQUESTS_MAX:
-            raise TooManyRequests(f"{REQUESTS_MAX} requests are under way")
+            raise TooManyRequests(
+                f"this client already has {REQUESTS_MAX} pending requests, the maximum"
+            )
         session = self._sessions.current or self._sessions.start(now_us)
         wanted.bind(self)
         if self._sessions.open is not None:
@@ -125,7 +127,11 @@ class ClientSession:
     def _begin(self, session: SessionView, acquire: Acquire, now_us: int) -> None:
         key = session.slots.take(acquire)
         if key is None:
-            acquire.fail(TooManyRequests(f"{SLOTS_MAX} acquires are under way"))
+            acquire.fail(
+                TooManyRequests(
+                    f"this client already has {SLOTS_MAX} pending acquires, the maximum"
+                )
+            )
             return
         slot, n = key
         acquire.begin(session, slot, n, now_us)

@@ -205,7 +205,7 @@ class Sessions:
                 session.keeping = None
             for handle in self.leases.of_session(session.session_id):
                 if not handle.frozen:
-                    self.leases.lose(handle, "its session is over", release_owed=False)
+                    self.leases.lose(handle, "its session ended", release_owed=False)
             if not expired:
                 self._close(session)
         for acquire in session.slots.acquires:
@@ -256,7 +256,7 @@ class Sessions:
             for handle in held:
                 state = found.get(handle.token)
                 if state is None:
-                    self.leases.lose(handle, "the session does not list it any more")
+                    self.leases.lose(handle, "the cluster no longer lists it in this session")
                 elif state == GrantState.ENDING:
                     self.leases.freeze(handle)
             # The event that was missed may have been about a lease of its own, which the list does not judge: ask.

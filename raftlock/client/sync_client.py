@@ -30,13 +30,17 @@ _mutex = unpatched("_thread", "RLock")()
 
 
 class Client:
-    """A client of a cluster. Use it as `with Client([...]) as client`, or keep one for the whole program.
+    """A thread-safe client for programs that do not use asyncio.
 
-    Times are seconds. It connects at its first use. It keeps one connection, to the leader when it can, and one session
-    for all locks that live in it. A thread of its own renews, and watches the deadlines, whatever the other threads do.
+    It connects on first use and keeps one connection and one session. A background thread renews
+    the locks and watches their deadlines. After a fork, or when it is unpickled, the client opens a
+    connection and a session of its own.
 
-    After a fork the parent goes on undisturbed. In the child every lock of the parent is lost, and the client opens a
-    connection and a session of its own when it is used. A pickled client, as a pool worker gets it, does the same.
+    Example:
+        from raftlock.client import Client
+
+        with Client("127.0.0.1:7401") as client, client.lock("report", ttl=10, wait=5) as lock:
+            print(lock.token)
     """
 
     _engine: Engine | None = None
@@ -53,12 +57,21 @@ class Client:
         tls: Tls = None,
         access_key: str | None = None,
     ) -> None:
-        """Know the nodes by their client addresses, host:port each, or one string of them with commas in between.
+        """Create a client without connecting.
 
-        `owner` is how people see this client (default: user@host:pid). A request is repeated, on any node, for
-        `request_timeout` seconds; an acquire for its `wait` in addition. With `tls` it speaks TLS with them, by this context:
-        `ssl.create_default_context(cafile=...)`, or a function that returns one. `access_key` says who it is, where the nodes have an access file. Raise
-        ValueError for what is not allowed.
+        Args:
+            endpoints: The nodes' client addresses as `host:port`, in a list or in one string
+                separated by commas or white space.
+            session_ttl: Seconds that the session survives without a keep-alive, from 1 to 300.
+            owner: The label that others see on this client's locks, up to 256 bytes. The default is
+                `user@host:pid`.
+            request_timeout: Seconds for which a request is retried on any node, from 0.1 to 600. An
+                acquire gets its `wait` in addition.
+            tls: An `ssl.SSLContext`, or a function that returns one, to connect with TLS.
+            access_key: The API key, if the nodes have an access file.
+
+        Raises:
+            ValueError: An argument is invalid.
         """
         self._make = partial(
             AsyncClient,
@@ -86,13 +99,13 @@ class Client:
         self.close()
 
     def start(self) -> None:
-        """Begin to connect. The first use does it."""
+        """Start connecting in the background. The first call of any other method also does this."""
         self._running()
 
     def __getstate__(self) -> dict[str, Any]:
         if isinstance(self._make.keywords["tls"], unpatched("ssl", "SSLContext")):
             raise TypeError(
-                "an ssl.SSLContext cannot be pickled: give the Client a function that makes one,"
+                "an ssl.SSLContext cannot be pickled: give the Client a function that creates one,"
                 " such as tls=functools.partial(ssl.create_default_context, cafile=...)"
             )
         return vars(self) | {"_engine": None, "_is_copy": True}
@@ -108,9 +121,10 @@ class Client:
             warnings.warn(what, ResourceWarning, stacklevel=1, source=self)
 
     def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:
-        """Release all locks and close the session; after `timeout` seconds they are left to run out.
+        """Release all locks and close the session, waiting at most `timeout` seconds.
 
-        It is safe in `__del__`: where a finalizer cannot wait, the client closes in the background.
+        Locks that could not be released by then are left to expire. It is safe to call from
+        `__del__`.
         """
         if sys.is_finalizing():
             # Its thread no longer runs. What could be released was released just before.
@@ -148,11 +162,25 @@ class Client:
         owner: str | None = None,
         metadata: Mapping[str, str] | None = None,
     ) -> SyncHolding:
-        """Hold a lock for the body of `with`. Raise NotAcquired if it is not to be had within `wait` seconds.
+        """Return a context manager that acquires a lock, yields a `SyncLock` and releases it.
 
-        The body is not interrupted when the lock is lost: ask `lock.lost`, `lock.held` or `lock.raise_if_lost()` before
-        what must not be done without it. LockLost is raised at the end of a body that was overtaken. With `ttl` the lock
-        has a lease of its own of that many seconds, renewed by itself; without it, it lives with the client's session.
+        The block is not interrupted if the lock is lost, so call `lock.raise_if_lost()` before each
+        step that needs it.
+
+        Args:
+            resource: The lock's name, 1 to 512 bytes of UTF-8.
+            ttl: Seconds, from 0.1 to 86,400, of a lease that is renewed automatically. With None,
+                the lock is tied to the client's session.
+            wait: Seconds to wait in the queue, up to 86,400. With 0, the call does not wait.
+            owner: Overrides the client's `owner` for this lock.
+            metadata: Strings that `get` and `list` show, up to 64 keys and 1,024 bytes when
+                encoded.
+
+        Raises:
+            NotAcquired: The lock was not granted within `wait` seconds.
+            LockLost: The lock was lost before the block ended.
+            Unavailable: No node accepted the request in time.
+            OutcomeUnknown: No node responded in time to the acquire, or to the release.
         """
 
         def acquired() -> SyncLock:
@@ -177,11 +205,19 @@ class Client:
         metadata: Mapping[str, str] | None = None,
         renew: bool = True,
     ) -> SyncLock | None:
-        """Acquire a lock and return its handle, or None if somebody else has it for the next `wait` seconds.
+        """Acquire a lock. Return None if someone else still holds it after `wait` seconds.
 
-        `renew=False`, with a `ttl`: the lock is left to run out by itself, and outlives this client. Once that is closed
-        only `held` and `raise_if_lost` tell of its end: `lost` is not set any more, and no callback is called.
-        Raise Unavailable when the cluster took no acquire, OutcomeUnknown when no node answered in time; the acquire is then cancelled in the background.
+        It takes the arguments of `lock`, and `renew`. Release the result with `release()`, or use
+        it as a context manager.
+
+        Args:
+            renew: With False, which requires a `ttl`, the lease is not renewed and `close` does not
+                release it. After `close`, only `held` and `raise_if_lost` report its end; `lost`
+                and `on_lost` do not.
+
+        Raises:
+            Unavailable: The cluster did not accept the request in time.
+            OutcomeUnknown: No node responded in time. The acquire is cancelled in the background.
         """
         result = self._acquire(
             resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
@@ -201,7 +237,7 @@ class Client:
         metadata: Mapping[str, str] | None = None,
         renew: bool = True,
     ) -> SyncLock | AcquireResult:
-        """Acquire like `acquire`, but say why it was not to be had: the status, and who holds it."""
+        """Like `acquire`, including `wait`, but return an `AcquireResult` with the reason instead of None."""
         return self._acquire(
             resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
         )
@@ -232,38 +268,44 @@ class Client:
         return engine.run(work, unwanted)
 
     def release(self, lock: SyncLock) -> None:
-        """Release a lock."""
+        """Release a lock, as `lock.release()` does."""
         lock.release()
 
     def change_ttl(self, lock: SyncLock, ttl: float) -> None:
-        """Give a lock with a lease of its own another ttl, in seconds. Raise LockLost if it is not held."""
+        """Change a lock's TTL, in seconds, as `lock.change_ttl(ttl)` does."""
         lock.change_ttl(ttl)
 
     # by name and token
 
     def release_token(self, resource: str, token: int) -> bool:
-        """Release by token a lock that was acquired elsewhere. Return whether it was held under this token.
+        """Release a lock by its token, from any process. Return whether the token held the lock.
 
-        Who acquired it goes on until he hears of it: a token is its holder's own. Others use `force_release`.
+        Use this only for your own locks: a holder keeps working until it notices. To take a lock
+        from someone else, use `force_release`.
         """
         return self._ask(lambda client: client.release_token(resource, token))
 
     def renew_token(self, resource: str, token: int) -> bool:
-        """Renew by token a lock that was acquired elsewhere. Return whether it was renewed.
+        """Renew a lease once by its token, from any process. Return whether it was renewed.
 
-        It is not if the token does not hold it, or if an administrator lets it run out: `check` tells these apart.
+        False means that the token does not hold the lock, or that the lock was force-released and
+        is expiring. `check` tells the two apart.
         """
         return self._ask(lambda client: client.renew_token(resource, token))
 
     def check(self, resource: str, token: int) -> bool:
-        """Return whether `token` is the current grant of `resource`: true at one point between call and return.
+        """Return whether `token` is the current grant of `resource`.
 
-        It does not replace comparing tokens where the resource is kept: the answer may be old when it arrives.
+        The read is linearizable, but the result can be out of date when it arrives, so it does not
+        replace fencing.
         """
         return self._ask(lambda client: client.check(resource, token))
 
     def get(self, resource: str, *, stale: bool = False) -> LockInfo | None:
-        """Return who holds a lock, or None. `stale`: from any node's own table."""
+        """Return the lock's current grant, or None if it is free.
+
+        With `stale`, the connected node responds from its own table, which may be out of date.
+        """
         return self._ask(lambda client: client.get(resource, stale=stale))
 
     def list(
@@ -274,9 +316,10 @@ class Client:
         session: int | None = None,
         stale: bool = False,
     ) -> list[LockInfo]:
-        """Return all locks by prefix, or by owner, or all locks, offers and waiting acquires of a session.
+        """Return all locks, filtered by at most one of `prefix`, `owner` and `session`.
 
-        Each page is one picture; several pages are not.
+        A session's list includes its offers and waiters. Locks are fetched in pages of up to 1,000.
+        Each page is consistent, but the table may change between pages.
         """
         return self._ask(
             lambda client: client.list(prefix=prefix, owner=owner, session=session, stale=stale)
@@ -290,7 +333,7 @@ class Client:
         session: int | None = None,
         stale: bool = False,
     ) -> Iterator[builtins.list[LockInfo]]:
-        """Yield what `list` returns, one page at a time. A page may be empty."""
+        """Yield the result of `list` one page at a time. A page may be empty."""
         engine = self._running()
         pages = engine.client.list_pages(prefix=prefix, owner=owner, session=session, stale=stale)
 
@@ -301,10 +344,12 @@ class Client:
             yield page
 
     def force_release(self, resource: str, token: int, *, reason: str, now: bool = False) -> bool:
-        """End a lock for an administrator. Return whether the token was held.
+        """Take a lock away from its holder. Return whether the token held the lock.
 
-        At expiry by default: renewals are refused and the lease runs out. `now` passes the lock on at once, while its
-        old holder may act until it hears of it.
+        Args:
+            reason: Recorded in the audit log, 1 to 1,024 bytes.
+            now: By default, renewals are refused and the lease expires. With True, the lock is
+                released at once, while its holder may still be working.
         """
         return self._ask(
             lambda client: client.force_release(resource, token, reason=reason, now=now)
@@ -320,7 +365,11 @@ class Client:
         from_position: int = 0,
         limit: int = limits.AUDIT_PAGE_MAX,
     ) -> AuditPage:
-        """Return a page of the records that the node has to which this client is connected, from a place on."""
+        """Return up to `limit` matching records from the connected node's audit log.
+
+        To continue, pass the page's `next_index` and `next_position` as `from_index` and
+        `from_position`.
+        """
         return self._ask(
             lambda client: client.audit_page(
                 question, from_index=from_index, from_position=from_position, limit=limit
@@ -330,9 +379,12 @@ class Client:
     def audit_records(
         self, question: AuditQuestion | None = None, *, from_index: int = 1
     ) -> Iterator[Record]:
-        """Yield the records that fit and were not deleted yet, in the log's order, up to the last one that is there now.
+        """Yield the matching records from the connected node's audit log, in log order.
 
-        What was answered to anybody is there within a second. Raise RecordsMissing for a hole in them.
+        It stops at the newest record. An operation appears within a second of its response.
+
+        Raises:
+            RecordsMissing: The node's audit log has a gap.
         """
         page, position = None, 0
         while page is None or not page.complete:
@@ -344,7 +396,7 @@ class Client:
     # the members of the cluster
 
     def members(self) -> Members:
-        """Return who the members of the cluster are, as its leader sees them."""
+        """Return the cluster's members, as the leader sees them."""
         return self._ask(lambda client: client.members())
 
     def add_member(
@@ -356,11 +408,14 @@ class Client:
         client_address: str,
         reason: str,
     ) -> None:
-        """Add a node as a learner, which gets the log and counts in no majority; of a member: set its addresses.
+        """Add a node as a learner, or update a member's addresses. The call is idempotent.
 
-        It may be repeated. `incarnation` is that of the node's data directory, as the node itself says it, and `reason` is
-        for the audit.
-        Raise ChangeRefused, which says why.
+        Args:
+            incarnation: The ID of the node's data directory, as the node reports it.
+            reason: Recorded in the audit log.
+
+        Raises:
+            ChangeRefused: The cluster cannot make the change now.
         """
         self._ask(
             lambda client: client.add_member(
@@ -373,15 +428,20 @@ class Client:
         )
 
     def promote_member(self, node_id: int, *, incarnation: str, reason: str) -> None:
-        """Make a learner a voter. Raise ChangeRefused while it does not keep up, with the cause `behind`."""
+        """Make a learner a voter.
+
+        Raises:
+            ChangeRefused: With the cause `behind`, the learner has not caught up yet.
+        """
         self._ask(
             lambda client: client.promote_member(node_id, incarnation=incarnation, reason=reason)
         )
 
     def remove_member(self, node_id: int, *, incarnation: str, reason: str) -> None:
-        """Remove a member; its data directory cannot come back. What is not there is removed.
+        """Remove a member. The call is idempotent, and the node's data directory can never rejoin.
 
-        Raise ChangeRefused where the voters that are left would have no majority that keeps up.
+        Raises:
+            ChangeRefused: Too few of the remaining voters are up to date to form a quorum.
         """
         self._ask(
             lambda client: client.remove_member(node_id, incarnation=incarnation, reason=reason)
@@ -390,21 +450,26 @@ class Client:
     # the settings of the cluster
 
     def settings(self) -> dict[str, int | str]:
-        """Return the settings that hold on all nodes, by name."""
+        """Return the cluster-wide settings by name."""
         return self._ask(lambda client: client.settings())
 
     def change_setting(self, setting: str, value: int | str, *, reason: str) -> None:
-        """Change one of them for all nodes; the reason is for the audit.
+        """Change a cluster-wide setting. `reason` is recorded in the audit log.
 
-        Raise ChangeRefused while a member's build does not know how.
+        Raises:
+            BadRequest: The setting is unknown or the value is invalid.
+            ChangeRefused: A member runs a version that does not support the change.
         """
         self._ask(lambda client: client.change_setting(setting, value, reason=reason))
 
     def shorten_recovery_wait(self, remaining: float, *, reason: str) -> float:
-        """End the wait after `raftlock recover` within `remaining` seconds. Return the seconds that are left of it.
+        """Cut the wait after `raftlock recover` to `remaining` seconds. Return the seconds left.
 
-        It never lengthens the wait. It is safe only if every lock and session of the old cluster is over by then.
-        Raise ChangeRefused while a member's build does not support it.
+        It never lengthens the wait. It is safe only if every lock and session of the old cluster
+        will have expired by then.
+
+        Raises:
+            ChangeRefused: A member runs a version that does not support the change.
         """
         return self._ask(lambda client: client.shorten_recovery_wait(remaining, reason=reason))
 

@@ -44,9 +44,10 @@ class _Loss:
 
 
 class SyncLock:
-    """A lock that this client holds. It renews by itself until it is released or lost. Safe for threads.
+    """A lock held by a `Client`. It is thread-safe, and renewed until it is released or lost.
 
-    `with lock` releases it at the end of the block, which ends like that of `client.lock()` when it is lost.
+    `with lock:` releases it at the end of the block, and raises LockLost if it was lost. In a
+    forked child the lock counts as lost, and releasing it does nothing.
     """
 
     def __init__(self, engine: Engine, lock: Lock, client: object) -> None:
@@ -62,7 +63,9 @@ class SyncLock:
 
     def __enter__(self) -> SyncLock:
         if self._entered:
-            raise RuntimeError("a lock has one block: it is released at its end")
+            raise RuntimeError(
+                "this lock is already in use by a `with` block, which will release it"
+            )
         if not self.held:
             self.leave()
             self.raise_if_lost()
@@ -109,27 +112,27 @@ class SyncLock:
 
     @property
     def resource(self) -> str:
-        """Return the name of what is locked."""
+        """The lock's name."""
         return self._lock.resource
 
     @property
     def token(self) -> int:
-        """Return the fencing token: hand it to whatever the lock guards."""
+        """The fencing token. Send it with each write to the resource that the lock protects."""
         return self._lock.token
 
     @property
     def held(self) -> bool:
-        """Return whether the lock may be believed now. It is the clock that says so, whatever the client's thread does."""
+        """Whether the lock is still held. It reads the clock, so it is correct even if renewals are stuck."""
         return self._lock.held
 
     @property
     def remaining(self) -> float:
-        """Return the seconds until the deadline, as it stands; renewals move it."""
+        """Seconds until the lock is lost unless it is renewed, or 0 if it is not held."""
         return 0.0 if self._elsewhere else self._lock.remaining
 
     @property
     def lost(self) -> threading.Event:
-        """Return what is set when the lock is over or can no longer be known to be held. In a forked child it is."""
+        """An event that is set when the lock is lost. Releasing the lock does not set it."""
         if self._elsewhere:
             # Not the parent's event: a thread that does not exist here may have held its mutex at the fork.
             over = Latch()
@@ -142,33 +145,35 @@ class SyncLock:
         return os.getpid() != self._pid
 
     def on_lost(self, callback: Callable[[SyncLock], None]) -> None:
-        """Call `callback` when the lock is lost, in a thread of the client's; at once, here, if it is lost already."""
+        """Call `callback` in a background thread when the lock is lost, or immediately if it already is."""
         if self._elsewhere or not self._loss.listen(partial(callback, self)):
             callback(self)
 
     def raise_if_lost(self) -> None:
-        """Raise LockLost if the lock is over."""
+        """Raise LockLost unless the lock is still held."""
         if not self.held:
             raise LockLost(self.resource, self.token, self.why_lost)
 
     @property
     def overtaken(self) -> bool:
-        """Return whether the lock ended without being released."""
+        """Whether the lock ended without being released. It can be true before `lost` is set."""
         return self._elsewhere or self._lock.overtaken
 
     @property
     def why_lost(self) -> str:
-        """Return why the lock is over; for one that is held, why it would be."""
+        """Why the lock ended. It has no meaning while the lock is held."""
         return (
-            "it is its parent's: this process was forked"
+            "this process was forked, and the lock belongs to its parent"
             if self._elsewhere
             else self._lock.why_lost
         )
 
     def release(self) -> None:
-        """Release the lock. Asked until it is answered or the lease is over; returning early does not stop that.
+        """Release the lock. This does nothing if it was already released.
 
-        In a forked child it does nothing: the lock is the parent's. In a finalizer that cannot wait it does not wait.
+        Raises:
+            OutcomeUnknown: No node responded within `request_timeout`. The release is retried in
+                the background until the lease expires.
         """
         handle = self._lock.handle
         if not can_wait():
@@ -182,17 +187,22 @@ class SyncLock:
                 raise
 
     def leave(self) -> None:
-        """Release what was lost at the client's own deadline, without waiting. Not in a forked child: it is the parent's."""
+        """Internal: release the lock from any thread without waiting, except in a forked child."""
         if not self._elsewhere:
             with contextlib.suppress(ClientClosed):
                 self._engine.post(self._lock.release_later)
 
     def release_later(self) -> None:
-        """Release the lock without waiting; called on the loop."""
+        """Internal: release the lock without waiting. Call it only on the client's event loop."""
         self._lock.release_later()
 
     def change_ttl(self, ttl: float) -> None:
-        """Give a lock with a lease of its own another ttl, in seconds. It counts from now."""
+        """Set the lease's TTL to `ttl` seconds, counted from now.
+
+        Raises:
+            ValueError: The lock was acquired without a `ttl`.
+            LockLost: The lock is no longer held.
+        """
         if self._elsewhere:
             self.raise_if_lost()
         self._engine.run(partial(self._lock.change_ttl, ttl))
@@ -209,7 +219,9 @@ class SyncHolding:
     def __enter__(self) -> SyncLock:
         # Before the acquire: a second thread would otherwise leave the first one's lock, or have its own released by it.
         if not self._in_use.acquire(blocking=False):
-            raise RuntimeError("this block is in use: call client.lock() again for another one")
+            raise RuntimeError(
+                "this context manager is in use: call client.lock() once for each block"
+            )
         try:
             self._lock = None
             self._lock = self._acquire()

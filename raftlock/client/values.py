@@ -1,4 +1,4 @@
-"""What a client's reads return."""
+"""The results of the client's queries."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -8,25 +8,34 @@ from raftlock_wire.messages import GrantState
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LockInfo:
-    """A lock, an offer or a waiting acquire, as the cluster shows it."""
+    """A grant or a waiter, as `get` and `list` return it."""
 
     resource: str
+    """The lock's name."""
     state: GrantState
+    """`HELD`, `OFFERED` (to a waiter), `ENDING` (force-released and expiring) or `WAITING`."""
     token: int
+    """The fencing token."""
     rev: int
+    """The lease's revision."""
     owner: str
+    """The holder's label."""
     session: int
+    """The ID of the session that acquired it."""
     ttl: float | None
-    """Seconds; None: it lives in its session."""
+    """Seconds, or None if the lock is tied to its session."""
     since: float
-    """Wall clock of the grant, in seconds since 1970. For people."""
+    """When it was granted, in seconds since the Unix epoch. For display only."""
     principal: str
-    """The name in the certificate of who acquired it; "" where clients show none."""
+    """The holder's authenticated name, or an empty string."""
     address: str
+    """The holder's network address."""
     metadata: dict[str, str]
+    """What the holder passed when it acquired the lock."""
     waiters: int
+    """The number of waiters."""
     expires_in: float | None
-    """Seconds, an estimate; None: not known, or in a session."""
+    """Estimated seconds until it expires, or None if unknown or tied to a session."""
 
 
 def lock_info(info: tuple[Any, ...]) -> LockInfo:
@@ -67,32 +76,37 @@ def lock_info(info: tuple[Any, ...]) -> LockInfo:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberInfo:
-    """A member of the cluster, as its leader sees it."""
+    """A member of the cluster, as the leader sees it."""
 
     node_id: int
+    """The node's ID."""
     incarnation: str
-    """Of the node's data directory: an emptied one has another."""
+    """The ID of the node's data directory. It changes when the directory is emptied."""
     peer_address: str
+    """Where other nodes connect."""
     client_address: str
+    """Where clients connect."""
     voter: bool
-    """Whether it counts in majorities; a learner only gets the log."""
+    """False for a learner, which receives the log but does not count toward a quorum."""
     behind: int
-    """Entries of the log that it is not known to have."""
+    """The number of log entries that it is not known to have."""
     heard: float | None
-    """Seconds since it answered the leader; None: it has not, since that one leads."""
+    """Seconds since it last responded to this leader, or None if it never has."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Members:
-    """The members of the cluster."""
+    """The cluster's membership."""
 
     cluster_id: str
+    """The cluster's ID."""
     settled: bool
-    """Whether they are committed; while not, the last change may be undone."""
+    """Whether the membership is committed. Until then, the last change may be undone."""
     members: tuple[MemberInfo, ...]
+    """The voters and learners."""
 
     def get(self, node_id: int) -> MemberInfo | None:
-        """Return the member with this id, or None."""
+        """Return the member with this ID, or None."""
         return next((m for m in self.members if m.node_id == node_id), None)
 
 
@@ -118,39 +132,54 @@ def members_info(cluster_id: str, settled: bool, rows: tuple[Any, ...]) -> Membe
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeStatus:
-    """What one node says of itself."""
+    """One node's report about itself, as `raftlock status` shows it."""
 
     id: int
+    """The node's ID."""
     pid: int
+    """Its process ID."""
     role: str
+    """For example `leader`, `follower`, `learner` or `removed`."""
     term: int
+    """Its Raft term."""
     leader: int
-    """The node that leads, as far as this one knows; 0: none."""
+    """The leader's ID as far as this node knows, or 0."""
     commit_index: int
+    """The last log index that it knows to be committed."""
     applied_index: int
+    """The last log index that it has applied."""
     address: str
+    """Its client address."""
     healthy: bool
+    """Whether it is ready to serve requests."""
     cluster_id: str
+    """The cluster's ID."""
     locks: int
+    """The number of locks in its table."""
     waiters: int
+    """The number of waiters."""
     sessions: int
+    """The number of sessions."""
     full: str = ""
-    """What has no room on it, `disk` or `audit`: as the leader it then refuses new locks."""
+    """`disk` or `audit` if that is out of space. A leader then refuses new locks."""
     refuses_ms: int = 0
-    """For how long the cluster refuses new locks, after a restore."""
+    """Milliseconds for which the cluster still refuses new locks after a recovery."""
     table_size: int = 0
+    """The lock table's size in bytes."""
     table_size_max: int = 0
-    """Bytes of the lock table, and its limit, at which new sessions and acquires are refused; 0: there is none."""
+    """The size at which new sessions and acquires are refused, or 0 for no limit."""
     voters: int = 0
+    """The number of voting members."""
     voters_up: int = 0
-    """Voters that keep up with this leader, or have links with this follower, itself included."""
+    """Voters that keep up with this leader or are connected to this follower, including itself."""
     rolled_back: str = ""
-    """On a leader: the ids, separated by commas, of members that have lost log entries which they had acknowledged."""
+    """On a leader: comma-separated IDs of members that lost acknowledged log entries."""
     reload_failed: str = ""
-    """Which files have changed and cannot be used, so that the previous ones are in force: `access`, `tls` or `access,tls`."""
+    """Changed files that could not be reloaded: `access`, `tls` or `access,tls`."""
     audit_first_index: int = 0
+    """The log index of this node's oldest audit record, or 0."""
     audit_first_us: int = 0
-    """Index and time (microseconds since 1970) of the oldest audit record on this node; 0: it has none."""
+    """That record's time, in microseconds since the Unix epoch, or 0."""
 
 
 def node_status(values: dict[str, Any]) -> NodeStatus:

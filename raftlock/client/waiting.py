@@ -22,7 +22,7 @@ class Waiting:
         """Let every caller that still waits hear that the client was closed: nothing else would ever answer it."""
         for future in list(self._futures):
             if not future.done():
-                future.set_result(ClientClosed("the client was closed meanwhile"))
+                future.set_result(ClientClosed("the client was closed during the call"))
 
 
 def resolver(future: asyncio.Future[Any]) -> Callable[[Any], None]:

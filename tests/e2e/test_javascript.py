@@ -24,7 +24,8 @@ RUN_S_MAX = 200
 DOCUMENTS = [
     str(page.relative_to(ROOT))
     for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
-    if "\n```js\n" in page.read_text()
+    # The block of security.md needs its reader's certificates; test_it_speaks_tls connects likewise.
+    if "\n```js\n" in page.read_text() and page.name != "security.md"
 ]
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("javascript")]

@@ -94,7 +94,7 @@ def test_locks_in_the_session_and_with_a_ttl_of_their_own(empty: Cluster) -> Non
             assert own is not None
             own.change_ttl(30)
             infos = [watcher.get("in-session"), watcher.get("own")]
-            with pytest.raises(ValueError, match="no ttl of its own"):
+            with pytest.raises(ValueError, match="was acquired without one"):
                 inside.change_ttl(30)
 
         assert [info and info.ttl for info in infos] == [None, 30.0]

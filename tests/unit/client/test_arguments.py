@@ -24,7 +24,7 @@ from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode
 
 PORT = "is not host:port with a port from 1 to 65535; "
-WAIT = "is not a number of seconds from 0 to 86400; 0 does not wait, and nothing waits for ever"
+WAIT = "is not a number of seconds from 0 to 86400; use 0 not to wait (there is no unlimited wait)"
 TTL = "is not a number of seconds from 0.1 to 86400"
 TOKEN = "is not an integer from 1 to 9007199254740991"
 DAY = datetime(2026, 11, 25, tzinfo=UTC)
@@ -51,7 +51,9 @@ CALLS: dict[str, Callable[[Any], object]] = {
     "ttl: True " + TTL: lambda c: c.acquire("a", ttl=True),
     "wait: None " + WAIT: lambda c: c.acquire("a", wait=None),
     "wait: True " + WAIT: lambda c: c.acquire("a", wait=True),
-    "wait: -1 is not within 0 to 86400 seconds; 0 does not wait": lambda c: c.acquire("a", wait=-1),
+    "wait: -1 is outside the range of 0 to 86400 seconds; use 0 not to wait": lambda c: c.acquire(
+        "a", wait=-1
+    ),
     "renew: 'no' is neither True nor False": lambda c: c.acquire("a", ttl=10, renew="no"),
     "resource: 5 is not text of 1 to 512 bytes": lambda c: c.acquire(5),
     "owner: 0 bytes": lambda c: c.acquire("a", owner=""),
@@ -63,10 +65,10 @@ CALLS: dict[str, Callable[[Any], object]] = {
     "token: None " + TOKEN: lambda c: c.release_token("a", None),
     "token: 0 " + TOKEN: lambda c: c.renew_token("a", 0),
     "stale: 'x' is not true or false": lambda c: c.get("a", stale="x"),
-    "prefix: 5 is not text": lambda c: c.list(prefix=5),
-    "session: 'x' is not a number": lambda c: c.list(session="x"),
-    "list: one of prefix, owner and session": lambda c: c.list(prefix="a", owner="b"),
-    "reason: 5 is not text": lambda c: c.force_release("a", 5, reason=5),
+    "prefix: 5 is not a string": lambda c: c.list(prefix=5),
+    "session: 'x' is not an integer": lambda c: c.list(session="x"),
+    "list: pass at most one of prefix, owner and session": lambda c: c.list(prefix="a", owner="b"),
+    "reason: 5 is not a string": lambda c: c.force_release("a", 5, reason=5),
     "since: 'today' is not a datetime": lambda c: c.audit_page(AuditQuestion(since="today")),  # type: ignore[arg-type]
     "until: 2026-11-25 00:00:00+00:00 is not later than since, 2026-11-25 00:00:00+00:00": lambda c: (
         c.audit_page(AuditQuestion(since=DAY, until=DAY))
@@ -132,12 +134,12 @@ def test_a_ttl_is_changed_to_seconds_only(client: Client, node: FakeNode) -> Non
         ("::1", "'::1' " + PORT + "write an IPv6 address in brackets"),
         ("a:1;b:2", "'a:1;b:2' " + PORT + "'a:1;b' is neither a host name nor an IP address"),
         ("ann@h:1", "'ann@h:1' " + PORT + "'ann@h' is neither a host name"),
-        ("h:7401/", "'h:7401/' " + PORT + "'7401/' is not such a port"),
+        ("h:7401/", "'h:7401/' " + PORT + "'7401/' is not a valid port"),
         ([("h", 1)], "('h', 1) " + PORT + "write it as a string"),
-        (b"h:1", "b'h:1' is neither a list of host:port nor such a string"),
+        (b"h:1", "b'h:1' is not a string or a list of host:port"),
         ([5], "5 " + PORT),
-        (5, "5 is neither a list of host:port nor such a string"),
-        (" , ", "at least one host:port is needed"),
+        (5, "5 is not a string or a list of host:port"),
+        (" , ", "at least one host:port is required"),
     ],
 )
 @pytest.mark.parametrize("kind", [Client, AsyncClient])
@@ -309,7 +311,7 @@ async def test_a_node_that_has_no_room_for_a_status_is_unavailable() -> None:
     async with await asyncio.start_server(refuse, "127.0.0.1", 0) as server:
         address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
-        with pytest.raises(Unavailable, match=f"{address}: .*its status: OVERLOADED"):
+        with pytest.raises(Unavailable, match=f"{address}: .*the status request: OVERLOADED"):
             await fetch_status(address)
 
 

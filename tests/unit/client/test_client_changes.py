@@ -214,7 +214,7 @@ def test_what_no_node_took_was_not_done(release: bool) -> None:
     client.wait(SECOND)
 
     assert [(type(r), str(r)) for r in results] == [
-        (Unavailable, "no node took it in time: OVERLOADED (queue)")
+        (Unavailable, "no node accepted the request in time: OVERLOADED (queue)")
     ]
 
 

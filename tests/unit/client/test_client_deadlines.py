@@ -315,7 +315,7 @@ def test_what_the_server_ended_is_not_released() -> None:
     client.core.release(handle, client.now_us)
 
     assert (handle.why_lost, Op.RELEASE in client.ops()) == (
-        "the server says that it is not held",
+        "the cluster reports that it is no longer held",
         False,
     )
 
@@ -376,7 +376,7 @@ def test_a_lock_that_the_server_does_not_know_is_lost_without_a_release() -> Non
 
     assert (handle.state, handle.why_lost, client.ops()) == (
         HandleState.LOST,
-        "the server says that it is not held",
+        "the cluster reports that it is no longer held",
         [],
     )
 

@@ -172,13 +172,13 @@ def test_an_acquire_that_nobody_answered_is_no_holder() -> None:
     assert isinstance(queued.result, AcquireResult)
     assert isinstance(unanswered.result, AcquireResult)
     check_taken(queued.result)
-    with pytest.raises(Unavailable, match="not answered in time"):
+    with pytest.raises(Unavailable, match="no response in time"):
         check_taken(unanswered.result)
 
 
 @pytest.mark.parametrize(
     ("connected", "why"),
-    [(True, "no node took it in time: NO_QUORUM (no leader is known)"), (False, "")],
+    [(True, "no node accepted the request in time: NO_QUORUM (no leader is known)"), (False, "")],
 )
 def test_an_acquire_that_no_node_took_is_not_withdrawn(connected: bool, why: str) -> None:
     """Without a majority a cancel is not answered either. That nothing was done is known all the same (R4)."""
@@ -320,7 +320,7 @@ def test_a_release_that_nobody_answers_takes_the_time_of_a_request() -> None:
             assert lock is not None
             far.way_s = 86_400.0
             began_s = loop.time()
-            with pytest.raises(OutcomeUnknown, match="the release of 'r' was not answered in time"):
+            with pytest.raises(OutcomeUnknown, match="the release of 'r' timed out"):
                 await lock.release()
             return loop.time() - began_s
 

@@ -213,9 +213,9 @@ def test_a_lock_is_a_block_of_its_own(node: FakeNode) -> None:
         assert lock is not None
         with lock as inside:
             held = inside.held
-            with pytest.raises(RuntimeError, match="one block"):
+            with pytest.raises(RuntimeError, match="already in use by a `with` block"):
                 lock.__enter__()
-        with pytest.raises(RuntimeError, match="one block"):
+        with pytest.raises(RuntimeError, match="already in use by a `with` block"):
             lock.__enter__()
         over = client.acquire("r", ttl=30)
         assert over is not None

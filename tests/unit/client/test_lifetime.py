@@ -196,7 +196,7 @@ def test_what_cannot_be_sent_to_a_worker_says_what_can(node: FakeNode) -> None:
             (AsyncClient(node.endpoint), "pass a Client"),
             (
                 Client(node.endpoint, tls=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)),
-                "a function that makes one",
+                "a function that creates one",
             ),
         ):
             with pytest.raises(TypeError, match=advice):

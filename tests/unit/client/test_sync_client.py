@@ -317,7 +317,7 @@ def test_wrong_arguments_are_refused_at_once() -> None:
     for arguments, problem in (
         ({"endpoints": []}, "endpoints: at least one"),
         ({"endpoints": ["here"]}, "endpoints: 'here' is not host:port"),
-        ({"session_ttl": 0.5}, "session_ttl: 0.5 is not within 1 to 300 seconds"),
+        ({"session_ttl": 0.5}, "session_ttl: 0.5 is outside the range of 1 to 300 seconds"),
         ({"owner": "x" * 257}, "owner"),
     ):
         with pytest.raises(ValueError, match=problem):
@@ -338,7 +338,7 @@ def test_a_forked_child_has_no_lock_of_its_parent(client: Client, node: FakeNode
         node.wait_for(Op.RENEW, len(node.seen(Op.RENEW)) + 2)
 
         assert (text, lock.held, node.seen(Op.RELEASE)) == (
-            '(False, True, 0.0, True, "it is its parent\'s: this process was forked")',
+            "(False, True, 0.0, True, 'this process was forked, and the lock belongs to its parent')",
             True,
             [],
         )
@@ -453,7 +453,7 @@ def test_a_renewal_of_unknown_outcome_is_not_called_lost(node: FakeNode, client:
         held[status] = client.renew_token("r", 7)
 
     node.renewals = Status.UNKNOWN
-    with pytest.raises(OutcomeUnknown, match="whether 'r' was renewed is not known"):
+    with pytest.raises(OutcomeUnknown, match="it is unknown whether 'r' was renewed"):
         client.renew_token("r", 7)
 
     assert held == {Status.OK: True, Status.NOT_HELD: False, Status.ENDING: False}

@@ -53,7 +53,7 @@ export class Lease {
   /** Whether it may be believed in now. The clock decides, not a timer that may come late. */
   get held() {
     if (this.state === "held" && this.clock.now() >= this.deadline)
-      this.lose("the lease expired");
+      this.lose("its deadline passed");
     return this.state === "held";
   }
 

@@ -242,7 +242,7 @@ for (const [ttl, where] of [
       await new Promise((resolve) => lock.signal.addEventListener("abort", resolve));
 
       assert.deepEqual([state, lock.lost], ["ending", true]);
-      assert.match(lock.signal.reason.message, /the lease expired/);
+      assert.match(lock.signal.reason.message, /its deadline passed/);
       await client.close();
     },
   );
@@ -290,7 +290,7 @@ test(
 
       assert.ok(at >= deadline - 1, `lost at ${at}, before ${deadline}`);
       assert.deepEqual([own.held, own.lost, own.remaining], [false, true, 0]);
-      assert.match(own.signal.reason.message, /the lease expired/);
+      assert.match(own.signal.reason.message, /its deadline passed/);
       const refused = await client.acquire(fresh()).catch((error) => error);
       // Whether an attempt was sent depends on which connection was left for its silence first.
       assert.ok(
