@@ -1,6 +1,6 @@
-"""Celery: a task that runs once at a time over all workers, however often it is sent.
+"""Celery: a task that never runs on two workers at once.
 
-Run it with a worker of its own in this process:  python docs/examples/celery_tasks.py
+This starts its own worker, in the same process:  python docs/examples/celery_tasks.py
 """
 
 import functools
@@ -16,23 +16,23 @@ from raftlock.client import Client, SyncLock
 ENDPOINTS = os.environ.get("RAFTLOCK_ENDPOINTS", "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403")
 
 app = Celery("shop", broker="memory://", backend="cache+memory://")
-# It connects at its first use, and each forked worker of a prefork pool gets a connection and a session of its own.
-locks = Client(ENDPOINTS.split(","))
+# The client connects on first use. Each prefork worker gets its own connection and session.
+locks = Client(ENDPOINTS)
 
 
 def once(name: str) -> Callable[[Callable[[SyncLock], str]], Callable[[], str]]:
-    """Run a task's body while the lock `name` is held; skip it if another worker has it."""
+    """Run a task while holding the lock `name`, or skip it if another worker holds the lock."""
 
     def decorate(body: Callable[[SyncLock], str]) -> Callable[[], str]:
         @functools.wraps(body)
         def run() -> str:
             lock = locks.acquire(name, ttl=30)
             if lock is None:
-                return "skipped: another worker has it"
-            with lock:  # Released at the end; LockLost if it was lost before.
+                return "skipped: another worker is running it"
+            with lock:  # Releases the lock at the end, and raises LockLost if it was lost.
                 return body(lock)
 
-        # Celery takes a task's parameters from its signature, and the lock is none.
+        # Celery checks arguments against the signature, so hide the `lock` parameter from it.
         del run.__wrapped__
         return run
 
@@ -42,7 +42,7 @@ def once(name: str) -> Callable[[Callable[[SyncLock], str]], Callable[[], str]]:
 @app.task  # type: ignore[untyped-decorator]
 @once("task:rebuild-index")
 def rebuild_index(lock: SyncLock) -> str:
-    """Stand for a task that must not run twice at a time."""
+    """A placeholder for work that must not run concurrently."""
     time.sleep(1)
     return f"rebuilt under token {lock.token}"
 

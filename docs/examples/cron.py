@@ -1,6 +1,8 @@
-"""Cron on many hosts: every host starts the job at the same time, one of them runs it.
+"""Cron on many hosts: every host starts the job, and at most one of them runs it.
 
-In the crontab of each host:  */10 * * * *  python docs/examples/cron.py nightly-report 10m -- ./report.sh
+In each host's crontab:
+
+    */10 * * * *  python docs/examples/cron.py nightly-report 10m -- ./report.sh
 """
 
 import os
@@ -16,13 +18,13 @@ ENDPOINTS = os.environ.get("RAFTLOCK_ENDPOINTS", "127.0.0.1:7401,127.0.0.1:7402,
 
 
 def take_turn(client: Client, job: str, period: float, now: float) -> SyncLock | None:
-    """Return a lock if this host runs the job of the period that `now` lies in, or None.
+    """Return a lock if this host should run the job in the period that contains `now`.
 
-    The lock is one per period and is not released: it is left to run out. A host whose clock is behind, by less than
-    a period and less than a day, finds it taken, though the job has long ended.
+    Each period has its own lock, which is left to expire. A host whose clock is slow, by less than
+    a period and less than a day, therefore finds it held even after the job has finished.
     """
     slot = int(now // period)
-    ttl = min(2 * period, 86_400)  # No lease is longer than a day.
+    ttl = min(2 * period, 86_400)  # The maximum TTL is one day.
     return client.acquire(f"cron:{job}:{slot}", ttl=ttl, renew=False)
 
 
@@ -33,19 +35,19 @@ def main(arguments: list[str]) -> int:
         print("usage: cron.py JOB MINUTESm -- COMMAND...", file=sys.stderr)
         return 2
     if shutil.which(command[0]) is None:
-        # Before it takes the turn: a host that has the command runs it.
-        print(f"cron.py: {command[0]}: no such command here", file=sys.stderr)
+        # Check before acquiring, so that a host that has the command can run it.
+        print(f"cron.py: {command[0]}: command not found", file=sys.stderr)
         return 127
     with Client(ENDPOINTS) as client:
         lock = take_turn(client, job, 60 * int(minutes[:-1]), time.time())
         if lock is None:
-            print(f"{job}: another host runs it")
+            print(f"{job}: skipped, another host has this run")
             return 0
         try:
-            # At most once: if this host dies from here on the job of this period is not run.
+            # At most once: if this host crashes from here on, this period's run is lost.
             running = subprocess.Popen(command)
         except OSError as error:
-            lock.release()  # Nothing ran: the turn is given back.
+            lock.release()  # Nothing ran, so let another host try.
             print(f"cron.py: {command[0]}: {error.strerror}", file=sys.stderr)
             return 126
     return running.wait()

@@ -1,4 +1,4 @@
-"""FastAPI: a request that holds a lock while it runs; the same order is never charged by two requests at once.
+"""FastAPI: hold a lock during a request, so that two requests never charge one order at once.
 
 Run it:  uvicorn --app-dir docs/examples fastapi_app:app
 """
@@ -19,8 +19,8 @@ ENDPOINTS = os.environ.get("RAFTLOCK_ENDPOINTS", "127.0.0.1:7401,127.0.0.1:7402,
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    """Keep one client for the life of the application: one connection and one session for all requests."""
-    async with AsyncClient(ENDPOINTS.split(","), owner="shop") as client:
+    """Share one client, with its connection and session, between all requests."""
+    async with AsyncClient(ENDPOINTS, owner="shop") as client:
         app.state.locks = client
         yield
 
@@ -29,32 +29,32 @@ app = FastAPI(lifespan=lifespan)
 
 
 async def order_lock(order_id: str, request: Request) -> AsyncIterator[Lock]:
-    """Hold the lock of an order during the request. The request is cancelled when the lock is lost."""
+    """Hold the order's lock during the request, which is cancelled if the lock is lost."""
     locks: AsyncClient = request.app.state.locks
     async with locks.lock(f"order:{order_id}", wait=0.2) as lock:
         yield lock
 
 
-# The lock is released before the answer is sent: the client that has it may come again at once.
+# scope="function" releases the lock before the response is sent, so the caller can retry at once.
 OrderLock = Annotated[Lock, Depends(order_lock, scope="function")]
 
 
 @app.post("/orders/{order_id}/charge")
 async def charge(order_id: str, lock: OrderLock, seconds: float = 0) -> dict[str, object]:
-    """Charge an order; the token goes to whatever keeps the money."""
+    """Charge an order. A real handler would send the token to the payment store."""
     await asyncio.sleep(seconds)
     return {"order": order_id, "fencing_token": lock.token}
 
 
 @app.exception_handler(NotAcquired)
 async def busy(request: Request, error: NotAcquired) -> JSONResponse:
-    """Another request has the order."""
+    """Another request holds the order's lock."""
     return JSONResponse({"detail": "busy", "held_by": error.holder}, status_code=409)
 
 
 @app.exception_handler(LockLost)
 @app.exception_handler(Unavailable)
 @app.exception_handler(OutcomeUnknown)
-async def unsure(request: Request, error: Exception) -> JSONResponse:
-    """The lock was lost meanwhile, or cannot be had: the client may try again."""
+async def unavailable(request: Request, error: Exception) -> JSONResponse:
+    """The lock was lost or the cluster is unavailable. The caller can retry."""
     return JSONResponse({"detail": str(error)}, status_code=503, headers={"Retry-After": "1"})

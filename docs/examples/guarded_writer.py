@@ -1,4 +1,4 @@
-"""Fencing: a database that refuses a writer who was overtaken, though that writer still believes in its lock.
+"""Fencing: the database rejects a writer that does not know that it has lost its lock.
 
 Run it:  python docs/examples/guarded_writer.py
 """
@@ -22,9 +22,9 @@ WRITE = """
 
 
 def write(database: sqlite3.Connection, account: str, balance: int, token: int) -> None:
-    """Write under a fencing token. Raise StaleToken if a larger one has written before.
+    """Write with a fencing token. Raise StaleToken if a higher token has already written.
 
-    The largest token lives in the row that it guards, and is compared in the transaction that writes.
+    The highest token is stored in the row, and compared in the statement that writes.
     """
     with database:
         values = {"name": account, "balance": balance, "token": token}
@@ -36,10 +36,10 @@ def write(database: sqlite3.Connection, account: str, balance: int, token: int) 
 
 
 def main() -> None:
-    """Let one writer sleep over its lease, and another one write meanwhile."""
-    with closing(sqlite3.connect(":memory:")) as database, Client(ENDPOINTS.split(",")) as client:
+    """Pause one writer until its lease expires, and let another write in the meantime."""
+    with closing(sqlite3.connect(":memory:")) as database, Client(ENDPOINTS) as client:
         database.execute(SCHEMA)
-        # Not renewed, and not looked at again: as a process that is frozen between looking and writing.
+        # Simulate a process that pauses between acquiring and writing: no renewals, no checks.
         frozen = client.acquire("account:alice", ttl=0.5, renew=False)
         assert frozen is not None
         time.sleep(0.6)

@@ -1,6 +1,6 @@
-"""Leader election: of any number of these processes one leads; when it ends, however it ends, the next one does.
+"""Leader election: one of these processes leads. When it exits or crashes, the next takes over.
 
-Run it several times:  python docs/examples/leader_election.py
+Run it in several terminals:  python docs/examples/leader_election.py
 """
 
 import os
@@ -12,33 +12,33 @@ ENDPOINTS = os.environ.get("RAFTLOCK_ENDPOINTS", "127.0.0.1:7401,127.0.0.1:7402,
 
 
 def lead(lock: SyncLock) -> None:
-    """Do the leader's work, for as long as this process leads."""
+    """Do the leader's work until the lock is lost."""
     print(f"process {os.getpid()} leads with token {lock.token}", flush=True)
     while not lock.lost.wait(timeout=1):
-        lock.raise_if_lost()  # Right before each step that only the leader may take ...
-        do_one_step(lock.token)  # ... which hands on the token, for a leader that froze in between.
+        lock.raise_if_lost()  # Check right before each step that only the leader may take.
+        do_one_step(lock.token)  # The token fences off a leader that pauses after the check.
 
 
 def do_one_step(fencing_token: int) -> None:
-    """Stand for what a leader does."""
+    """A placeholder for the leader's work."""
 
 
 def main() -> None:
-    """Wait to lead, lead until it is over, and wait again."""
-    with Client(ENDPOINTS.split(",")) as client:
+    """Wait for the lock, lead until it is lost, and wait again."""
+    with Client(ENDPOINTS) as client:
         while True:
             try:
                 with client.lock("leader:reports", ttl=3, wait=24 * 3600) as lock:
                     lead(lock)
             except LockLost as lost:
-                print(f"process {os.getpid()} leads no more: {lost.why}", flush=True)
+                print(f"process {os.getpid()} stopped leading: {lost.why}", flush=True)
             except NotAcquired:
-                continue  # Another process led all the time: wait for another day.
+                continue  # The wait is limited to a day, so join the queue again.
 
 
 if __name__ == "__main__":
     try:
         main()
     except KeyboardInterrupt:
-        # On its way here it released the lock: the next one leads at once.
+        # The `with` block has released the lock, so the next process takes over at once.
         sys.exit(130)

@@ -201,7 +201,7 @@ def test_cron_leaves_the_turn_to_a_host_that_can_run_it(
     out, err = capfd.readouterr()
     assert codes == [127, 126, 0, 0]
     assert [line.split(": ")[0] for line in err.splitlines()] == ["cron.py"] * 2
-    assert out == "turns: another host runs it\n"
+    assert out == "turns: skipped, another host has this run\n"
 
 
 def test_guarded_writer(shared_cluster: Cluster) -> None:
@@ -211,7 +211,7 @@ def test_guarded_writer(shared_cluster: Cluster) -> None:
 
     assert wrote == f"token {token} wrote 200"
     assert refused.startswith("refused: token ")
-    assert refused.endswith(f"for 'alice' is below {token}, which was seen already")
+    assert refused.endswith(f"for 'alice' is stale: the highest token seen is {token}")
     assert balance == "balance: 200"
 
 
@@ -235,7 +235,7 @@ async def test_fastapi_app(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPa
 
     assert (busy.status_code, busy.json()) == (409, {"detail": "busy", "held_by": "shop"})
     assert (other.status_code, other.json()["order"]) == (200, "2")
-    assert (ended.status_code, "is lost" in ended.json()["detail"]) == (503, True)
+    assert (ended.status_code, "was lost" in ended.json()["detail"]) == (503, True)
     assert (again.status_code, again.json()["fencing_token"] > held.token) == (200, True)
 
 
@@ -245,6 +245,6 @@ def test_celery_tasks(shared_cluster: Cluster) -> None:
     ran = [line for line in lines if line.startswith("rebuilt under token ")]
 
     assert (len(lines), len(ran)) == (4, 1)
-    assert lines.count("skipped: another worker has it") == 3
+    assert lines.count("skipped: another worker is running it") == 3
     assert again.startswith("again: rebuilt under token ")
     assert int(again.split()[-1]) > int(ran[0].split()[-1])

@@ -19,7 +19,7 @@ import pytest
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("postgresql")]
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 SCHEMA, UPDATE, UPSERT = re.findall(
-    r"^```sql\n(.*?)^```$", (DOCS / "fencing.md").read_text(), re.S | re.M
+    r"^```sql\n(.*?)^```$", (DOCS / "recipes.md").read_text(), re.S | re.M
 )
 EXAMPLE = runpy.run_path(str(DOCS / "examples" / "guarded_writer.py"))
 TOKEN = time.time_ns() // 1_000
