@@ -105,7 +105,7 @@ def test_an_unknown_key_is_named(guarded: Guarded) -> None:
     with (
         grows(root, series),
         Client([endpoint], access_key="raftlock_wrong", request_timeout=1) as client,
-        pytest.raises(Unauthenticated, match="does not know this access key"),
+        pytest.raises(Unauthenticated, match="API key is not in the access file"),
     ):
         client.get("billing/1")
 
@@ -163,7 +163,7 @@ def test_http_takes_the_key_as_a_bearer_s_token(guarded: Guarded) -> None:
     )
     assert get("billing/9", "wrong") == (
         401,
-        "the hello was refused: the access file does not know this access key",
+        "the hello was refused: the API key is not in the access file",
     )
 
 
@@ -208,5 +208,5 @@ def test_a_key_that_is_taken_out_is_no_good_any_more(guarded: Guarded) -> None:
             "the file is not read again",
         )
         wait_for(lambda: not lock.held, "the lock is held on")
-        with pytest.raises(Unauthenticated, match="does not know this access key"):
+        with pytest.raises(Unauthenticated, match="API key is not in the access file"):
             client.get("billing/3")

@@ -74,7 +74,7 @@ def test_another_nodes_directory_is_refused(cluster: Cluster) -> None:
     folder = cluster.folder / "node-1"
     ended = run_to_the_end(server_command(folder, node_id=2))
 
-    why = "the data directory is node 1's, not node 2's"
+    why = "the data directory belongs to node 1, not node 2"
     assert ended == Ended(1, f"raftlock: data_dir {folder}: {why}\n")
 
 
@@ -83,7 +83,7 @@ def test_a_directory_of_other_things_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "thesis.tex").write_text("years of work")
     ended = run_to_the_end(server_command(tmp_path))
 
-    why = "the data directory holds thesis.tex but no identity: it is not a node's"
+    why = "the data directory contains thesis.tex but no identity file, so it is not a raftlock data directory"
     assert ended == Ended(1, f"raftlock: data_dir {tmp_path}: {why}\n")
     assert [path.name for path in tmp_path.iterdir()] == ["thesis.tex"]
 
@@ -112,7 +112,9 @@ def test_a_copy_of_a_running_nodes_directory_is_told_of(cluster: Cluster, tmp_pa
             twin.kill()
             twin.wait()
 
-    assert of_copies(cluster, leader)[0].startswith(f"node {other} runs twice, at 127.0.0.1: ")
+    assert of_copies(cluster, leader)[0].startswith(
+        f"node {other} is running twice, at 127.0.0.1: "
+    )
     assert asyncio.run(cluster.leader()) in cluster.ids
 
 
