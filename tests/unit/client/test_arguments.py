@@ -57,8 +57,10 @@ CALLS: dict[str, Callable[[Any], object]] = {
     "renew: 'no' is neither True nor False": lambda c: c.acquire("a", ttl=10, renew="no"),
     "resource: 5 is not text of 1 to 512 bytes": lambda c: c.acquire(5),
     "owner: 0 bytes": lambda c: c.acquire("a", owner=""),
-    "metadata: 'a': 1 is not text to text": lambda c: c.acquire("a", metadata={"a": 1}),
-    "metadata: 65 pairs are more than 64": lambda c: c.acquire(
+    "metadata: keys and values must be text, not 'a': 1": lambda c: c.acquire(
+        "a", metadata={"a": 1}
+    ),
+    "metadata: 65 pairs exceed the limit of 64": lambda c: c.acquire(
         "a", metadata={str(i): "" for i in range(65)}
     ),
     "token: '5' " + TOKEN: lambda c: c.check("a", "5"),
