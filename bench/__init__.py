@@ -1,1 +1,1 @@
-"""Loads and figures: `python -m bench throughput`. What is measured here is never asserted in a test."""
+"""Benchmarks: `python -m bench --help`. docs/performance.md has the results."""

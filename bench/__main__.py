@@ -1,81 +1,71 @@
-"""`python -m bench COMMAND`: what a cluster does, what it costs, and who waits. Each command has a module."""
+"""Benchmarks for raftlock. Each starts its own three-node cluster, unless it is given --endpoints.
+
+The exit code is 1 if a request was refused or a guarantee was violated.
+"""
 
 import argparse
 import asyncio
 import gc
+import importlib
 import select
 import signal
 import sys
+from typing import Any
+
+COMMANDS = (
+    *("throughput", "latency", "turnover", "contended", "renew", "expiry", "scale", "soak"),
+    *("failover", "compare", "against", "micro", "audit-bytes", "plot"),
+)
 
 try:
-    from bench import (
-        against,
-        audit_bytes,
-        compare,
-        compiled,
-        contended,
-        expiry,
-        failover,
-        latency,
-        leases,
-        micro,
-        mixed,
-        plot,
-        scale,
-        soak,
-        throughput,
-        turnover,
-    )
-    from bench.report import NoResult
+    from bench.report.options import UsageError, writable
+    from bench.report.results import BenchError
     from raftlock.cli.main import leave_broken_stdout
     from raftlock.client import Unavailable
+
+    MODULES = {
+        name: importlib.import_module(f"bench.commands.{name.replace('-', '_')}")
+        for name in COMMANDS
+    }
 except ModuleNotFoundError as missing:
     # `make cluster` installs only what a node needs.
     sys.exit(f"bench: {missing}: run `make setup`, and then `.venv/bin/python -m bench`")
 
-COMMANDS = {
-    "throughput": throughput,
-    "latency": latency,
-    "turnover": turnover,
-    "contended": contended,
-    "mix": mixed,
-    "skew": mixed,
-    "follower": mixed,
-    "renew": leases,
-    "expiry": expiry,
-    "failover": failover,
-    "compare": compare,
-    "against": against,
-    "compiled": compiled,
-    "micro": micro,
-    "scale": scale,
-    "soak": soak,
-    "audit-bytes": audit_bytes,
-    "plot": plot,
-}
+
+class Formatter(argparse.RawDescriptionHelpFormatter):
+    """Keeps the layout of descriptions, and shows the defaults that have a value."""
+
+    def _get_help_string(self, action: argparse.Action) -> str | None:
+        shown = action.default and action.nargs != 0
+        return f"{action.help} (default: %(default)s)" if shown else action.help
+
+
+def parse(arguments: list[str] | None) -> argparse.Namespace:
+    style: dict[str, Any] = {"formatter_class": Formatter}
+    parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__, **style)
+    commands = parser.add_subparsers(dest="command", metavar="COMMAND", required=True)
+    for name, module in MODULES.items():
+        text = module.__doc__ or ""
+        command = commands.add_parser(name, help=text.split("\n")[0], description=text, **style)
+        module.add_options(command)
+        if name != "plot":
+            command.add_argument("--json", type=writable, metavar="FILE", help="save all results")
+    return parser.parse_args(arguments)
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Read the command line and run one command."""
-    parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
-    commands = parser.add_subparsers(dest="command", required=True)
-    for name, module in COMMANDS.items():
-        text = module.HELP if isinstance(module.HELP, str) else module.HELP[name]
-        command = commands.add_parser(name, help=text, description=module.__doc__)
-        module.add_options(command)
-    options = parser.parse_args(arguments)
+    options = parse(arguments)
     try:
-        code: int = COMMANDS[options.command].run(options)
+        code: int = MODULES[options.command].run(options)
         sys.stdout.flush()
-    except (NoResult, Unavailable, TimeoutError) as error:
-        print(
-            f"{options.command}: {str(error) or 'a server did not answer in time'}", file=sys.stderr
-        )
-        return 1
+    except (UsageError, BenchError, Unavailable, TimeoutError) as error:
+        message = str(error) or "a server did not answer in time"
+        print(f"{options.command}: {message}", file=sys.stderr)
+        return 2 if isinstance(error, UsageError) else 1
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
     except BrokenPipeError:
-        # It may be a server's socket instead, which must not pass in silence.
+        # A broken connection to a server must not be mistaken for `| head`.
         if not _reader_is_gone():
             raise
         leave_broken_stdout()
@@ -90,7 +80,7 @@ def _reader_is_gone() -> bool:
 
 
 def leave(number: int, _frame: object) -> None:
-    """Exit on a signal. Not from within a protocol's callback: uvloop would only close that connection, and go on."""
+    """Exit on a signal, outside any protocol callback: there uvloop would only close a connection."""
     try:
         asyncio.get_running_loop().call_soon_threadsafe(sys.exit, 128 + number)
     except RuntimeError:
@@ -98,8 +88,8 @@ def leave(number: int, _frame: object) -> None:
 
 
 if __name__ == "__main__":
-    # In order, as by Ctrl-C: it ends its cluster and takes the folder away.
+    # Unwind as on Ctrl-C, so that the cluster is stopped and its directory removed.
     signal.signal(signal.SIGTERM, leave)
-    # A full collection over all that was imported stops the load for 100 ms, which would count against the servers.
+    # A full collection over all imports pauses the load for 100 ms, which would look like latency.
     gc.freeze()
     sys.exit(main())

@@ -1,1 +1,1 @@
-"""Other systems, as real servers on loopback, driven with the same work: acquire and release of leases on many names."""
+"""Drivers that start etcd, ZooKeeper, Redis and raftlock, and run the same workloads on each."""

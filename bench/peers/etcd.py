@@ -1,8 +1,4 @@
-"""etcd: three nodes with fsync, driven by several grpcio clients with the transactions of etcd's own lock recipe.
-
-etcd multiplexes requests over one HTTP/2 connection, so many channels are no use to it:
-connections beyond CHANNELS_MAX share channels, with as many requests in flight in all.
-"""
+"""etcd: three nodes with fsync, driven through grpcio with the transactions of its lock recipe."""
 
 import asyncio
 import contextlib
@@ -10,46 +6,34 @@ import os
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
-from importlib.metadata import PackageNotFoundError, version
+from contextlib import aclosing
+from importlib.metadata import version
 from pathlib import Path
-from typing import Any
 
-from bench.gaps import Probe, Witness
-from bench.peers.base import (
+from bench.harness.process import program
+from bench.harness.servers import (
     LOOPBACK,
-    PeerTally,
     Place,
+    Refused,
     Running,
-    Waiter,
     free_ports,
-    result_of,
     servers,
-    timed,
     until_ready,
 )
-from bench.peers.etcd_api import (
-    CALL_TIMEOUT_S,
-    Client,
-    acquire_request,
-    grpc_library,
-    leads,
-    outcome,
-    release_request,
-)
-from bench.peers.etcd_calls import EtcdCaller, EtcdLeases
-from bench.process import program
+from bench.loads.closed_loop import Result, Shape
+from bench.loads.waiters import Waiter
+from bench.peers.base import NODES, PeerTally, probe_client
+from bench.peers.etcd_api import CALL_TIMEOUT_S, Client, acquire_request, release_request
+from bench.stats.gaps import Probe
 
 CHANNELS_MAX = 16
-NODES = 3
+"""HTTP/2 multiplexes requests, so further connections share channels, with as many in flight."""
 ATTEMPT_TIMEOUT_S = 0.2
-"""Of a client around a fault: a follower holds a request that went to a dead leader for seconds; another node is asked."""
-RETRY_AFTER_S = 0.01
-WORKERS = 4
-PACE_S = 0.001
+"""Around a fault: a follower holds a request for a dead leader for seconds, so try another node."""
 
 
 class EtcdWaiter:
-    """A client of etcd's lock service: a key a waiter under its lease, in the order of their revisions."""
+    """A client of etcd's lock service, which queues waiters by the revisions of their keys."""
 
     def __init__(self, address: str, name: str) -> None:
         self._client = Client(address)
@@ -58,99 +42,70 @@ class EtcdWaiter:
         self._key = b""
 
     async def lock(self) -> None:
-        """See Waiter."""
         if not self._lease:
             self._lease = await self._client.lease()
         self._key = await self._client.lock(self._name, self._lease)
 
     async def unlock(self) -> None:
-        """See Waiter."""
         await self._client.unlock(self._key)
 
     async def close(self) -> None:
-        """See Waiter."""
-        await self._client.channel.close()
+        await self._client.aclose()
 
 
 class Etcd:
-    """Three etcd nodes."""
-
     name = "etcd"
-    differs = "three nodes, fsync; a lease a client, not a lock; driven by grpcio in Python"
-    recipe = "its lock service (v3lock), a channel a client"
+    differs = "three nodes, fsync; one lease per client, not per lock; driven by grpcio in Python"
+    recipe = "its lock service (v3lock), one channel per client"
     pinned = "3.5"
+    version = ""
     warm_up_s = 1.0
     rehearsals = 0
 
-    def __init__(self) -> None:
-        self.version = ""
-        self._server = program("etcd") or ""
-
     def missing(self) -> str | None:
-        """Look for the server and the client library."""
-        if not self._server:
-            return "etcd is not there (make etcd)"
-        try:
-            grpc_version = version("grpcio")
-        except PackageNotFoundError:
-            return "grpcio is not installed (PyPI: grpcio)"
-        said = subprocess.run(
-            [self._server, "--version"], capture_output=True, text=True, check=True
-        ).stdout
-        self.version = f"{said.split()[2]}, grpcio {grpc_version}"
+        if (server := program("etcd")) is None:
+            return "etcd is not installed (make etcd)"
+        output = subprocess.check_output([server, "--version"], text=True)
+        self.version = f"{output.split()[2]}, grpcio {version('grpcio')}"
         return None
 
     @contextlib.contextmanager
     def running(self, folder: Path, places: Sequence[Place] = LOOPBACK) -> Iterator[Running]:
-        """Run three nodes on free ports."""
-        ports = free_ports(2 * NODES)
-        hosts = [place.host for place in places]
-        clients = [f"{host}:{port}" for host, port in zip(hosts, ports[:NODES], strict=True)]
-        peers = [f"{host}:{port}" for host, port in zip(hosts, ports[NODES:], strict=True)]
-        everyone = ",".join(f"n{i}=http://{peer}" for i, peer in enumerate(peers))
+        ports = iter(free_ports(2 * NODES))
+        clients, peers = ([f"{place.host}:{next(ports)}" for place in places] for _ in range(2))
+        members = ",".join(f"n{i}=http://{peer}" for i, peer in enumerate(peers))
         commands = [
             [
-                *places[i].prefix, self._server, "--name", f"n{i}", "--data-dir", str(folder / f"n{i}"), "--log-level", "error",
+                *places[i].prefix, program("etcd") or "etcd", "--name", f"n{i}",
+                "--data-dir", str(folder / f"n{i}"), "--log-level", "error",
                 "--listen-client-urls", f"http://{clients[i]}",
                 "--advertise-client-urls", f"http://{clients[i]}",
                 "--listen-peer-urls", f"http://{peers[i]}",
                 "--initial-advertise-peer-urls", f"http://{peers[i]}",
-                "--initial-cluster", everyone, "--initial-cluster-state", "new",
+                "--initial-cluster", members, "--initial-cluster-state", "new",
             ]
             for i in range(NODES)
         ]  # fmt: skip
 
         async def probe() -> None:
-            client = Client(clients[0])
-            try:
+            async with aclosing(Client(clients[0])) as client:
                 await client.lease()
-            except grpc_library().aio.AioRpcError as error:
-                raise ConnectionError(error.code().name) from error
-            finally:
-                await client.channel.close()
 
         with servers(commands, folder) as started:
             asyncio.run(until_ready(probe, self.name))
             yield Running(clients, started)
 
-    async def measure(
-        self, leader: str, *, connections: int, depth: int, seconds: float
-    ) -> dict[str, Any]:
-        """Keep connections x depth transactions in flight, spread over the channels."""
-        tally = PeerTally()
-        count = min(connections, CHANNELS_MAX)
-        clients = [Client(leader) for _ in range(count)]
+    async def measure(self, leader: str, shape: Shape, seconds: float) -> Result:
+        connections, depth = shape
+        tally, over, run = PeerTally(), asyncio.Event(), os.urandom(3).hex()
+        clients = [Client(leader) for _ in range(min(connections, CHANNELS_MAX))]
         workers: list[asyncio.Task[None]] = []
-        over = asyncio.Event()
         try:
-            leases = [await client.lease() for client in clients]
-            run = os.urandom(3).hex()
+            leased = [(client, await client.lease()) for client in clients]
             for i in range(connections * depth):
-                key = f"bench:{run}:{i}".encode()
-                worker = _work(clients[i % count], key, leases[i % count], tally, over)
+                worker = _work(*leased[i % len(leased)], f"bench:{run}:{i}".encode(), tally, over)
                 workers.append(asyncio.create_task(worker))
-            took = await timed(tally, seconds)
-            result = result_of(tally, took)
+            result = await tally.measure(seconds)
             over.set()
             await asyncio.wait(workers, timeout=CALL_TIMEOUT_S)
             return result
@@ -158,92 +113,47 @@ class Etcd:
             for task in workers:
                 task.cancel()
             for client in clients:
-                await client.channel.close()
+                await client.aclose()
 
     async def waiters(self, leader: str, name: str, count: int) -> list[Waiter]:
-        """See Queued."""
         return [EtcdWaiter(leader, name) for _ in range(count)]
 
-    async def caller(self, address: str) -> EtcdCaller:
-        """See Called."""
-        return await EtcdCaller.connect(address)
+    async def role(self, address: str) -> bool | None:
+        with contextlib.suppress(Refused):
+            async with aclosing(Client(address)) as client:
+                return await client.role()
+        return None
 
-    async def leases(self, address: str) -> EtcdLeases:
-        """See Leasing."""
-        return EtcdLeases(Client(address))
-
-    async def roles(self, running: Running) -> list[bool | None]:
-        """See Replicated."""
-
-        async def ask(address: str) -> bool | None:
-            client = Client(address)
-            try:
-                return leads(await client.status(b"", timeout=1.0))
-            except grpc_library().aio.AioRpcError:
-                return None
-            finally:
-                await client.channel.close()
-
-        return list(await asyncio.gather(*(ask(address) for address in running.addresses)))
-
-    async def acquire_all_the_time(self, running: Running, probe: Probe, clients: int) -> None:
-        """See Replicated."""
-        opened = [Client(*running.addresses) for _ in range(clients)]
-        run = os.urandom(3).hex()
-        try:
-            async with asyncio.TaskGroup() as group:
-                for i, client in enumerate(opened):
-                    lease, witness = await client.lease(), probe.witness()
-                    for worker in range(WORKERS):
-                        prefix = f"gap:{run}:{i}:{worker}:"
-                        group.create_task(_acquire_on(client, prefix, lease, probe, witness))
-        finally:
-            for client in opened:
-                await client.channel.close()
+    async def run_probe(self, running: Running, probe: Probe, clients: int) -> None:
+        async with asyncio.TaskGroup() as group:
+            for _ in range(clients):
+                group.create_task(_probe(running.addresses, probe))
 
 
-async def _acquire_on(
-    client: Client, prefix: str, lease: int, probe: Probe, witness: Witness
-) -> None:
-    """Acquire and release one key after the other, whatever happens, and note the grants."""
-    refusal = grpc_library().aio.AioRpcError
-    taken = 0
-    while not probe.over.is_set():
-        taken += 1
-        key = f"{prefix}{taken}".encode()
-        try:
-            # A new name an attempt: one that had no answer may hold the one before.
-            granted, revision = outcome(
-                await client.txn(acquire_request(key, lease), timeout=ATTEMPT_TIMEOUT_S)
-            )
-            if granted:
-                witness.granted_at.append(time.monotonic())
-                await client.txn(release_request(key, revision), timeout=ATTEMPT_TIMEOUT_S)
-        except refusal:
-            probe.refused += 1
-            await asyncio.sleep(RETRY_AFTER_S)
-        await asyncio.sleep(PACE_S)
+async def _probe(addresses: list[str], probe: Probe) -> None:
+    async def acquire(name: str) -> int:
+        return await client.txn(acquire_request(name.encode(), lease), ATTEMPT_TIMEOUT_S)
+
+    async def release(name: str, revision: int) -> None:
+        await client.txn(release_request(name.encode(), revision), ATTEMPT_TIMEOUT_S)
+
+    async with aclosing(Client(*addresses)) as client:
+        lease = await client.lease()
+        await probe_client(probe, f"gap:{os.urandom(4).hex()}:", acquire, release)
 
 
 async def _work(
-    client: Client, key: bytes, lease: int, tally: PeerTally, over: asyncio.Event
+    client: Client, lease: int, key: bytes, tally: PeerTally, over: asyncio.Event
 ) -> None:
-    """Acquire and release one key until it is over."""
-    refusal = grpc_library().aio.AioRpcError
-    acquire = acquire_request(key, lease)
-    revision = 0
+    """Acquire and release one key until the run is over."""
+    acquire, revision = acquire_request(key, lease), 0
     while not over.is_set():
         began = time.perf_counter()
-        request = release_request(key, revision) if revision else acquire
         try:
-            succeeded, after = outcome(await client.txn(request, timeout=CALL_TIMEOUT_S))
-        except refusal as error:
-            tally.failed(error.code().name)
+            after = await client.txn(release_request(key, revision) if revision else acquire)
+        except Refused as why:
+            tally.record(0.0, str(why))
             await asyncio.sleep(0.05)
-            continue
-        if succeeded:
-            tally.operations += 1
-            tally.latencies.append(time.perf_counter() - began)
         else:
-            tally.failed("not succeeded")
-        revision = 0 if revision or not succeeded else after
+            tally.record(time.perf_counter() - began)
+            revision = 0 if revision else after

@@ -1,12 +1,16 @@
-"""As much of etcd's gRPC API as the comparison needs, as bytes in and bytes out.
+"""The part of etcd's gRPC API that the comparison needs, as raw protobuf.
 
-Acquire: if the key does not exist, put it with a lease. Release: if it is still this grant, delete it. The revision is the
-fencing token.
+Acquire puts a key with a lease if it does not exist. Release deletes it if it is still the same
+grant. The revision serves as the fencing token.
 """
 
-import importlib
+import contextlib
+from collections.abc import Iterator
 from typing import Any
 
+import grpc  # type: ignore[import-untyped]
+
+from bench.harness.servers import Refused
 from bench.peers.protobuf import chunk, fields, number
 
 CALL_TIMEOUT_S = 10.0
@@ -34,11 +38,6 @@ def outcome(response: bytes) -> tuple[bool, int]:
     return bool(decoded.get(2, 0)), revision if isinstance(revision, int) else 0
 
 
-def grpc_library() -> Any:
-    """Return the module grpc. It is no dependency of raftlock: `Etcd.missing` says when it is not there."""
-    return importlib.import_module("grpc")
-
-
 def leads(status: bytes) -> bool | None:
     """Return whether the node that answered a Status leads; None if it knows no leader."""
     decoded = fields(status)
@@ -47,15 +46,23 @@ def leads(status: bytes) -> bool | None:
     return member == leader if leader else None
 
 
+@contextlib.contextmanager
+def _refusals() -> Iterator[None]:
+    try:
+        yield
+    except grpc.aio.AioRpcError as error:
+        raise Refused(error.code().name) from error
+
+
 class Client:
-    """A channel with etcd's services, as bytes in and bytes out. Over several addresses requests go round."""
+    """One gRPC channel. With several addresses, requests rotate among them."""
 
     def __init__(self, *addresses: str) -> None:
-        # A pool of its own: else grpc gives all channels to one address the same connection.
+        # Otherwise gRPC shares one connection among all channels to an address.
         options: list[tuple[str, Any]] = [("grpc.use_local_subchannel_pool", 1)]
         target = addresses[0]
         if len(addresses) > 1:
-            # As etcd's own client in Go does; and a node that is back is tried again soon.
+            # Round robin, like etcd's Go client, and with quick reconnects.
             options += [
                 ("grpc.lb_policy_name", "round_robin"),
                 ("grpc.initial_reconnect_backoff_ms", 100),
@@ -63,29 +70,38 @@ class Client:
                 ("grpc.max_reconnect_backoff_ms", 500),
             ]
             target = "ipv4:" + ",".join(addresses)
-        self.channel: Any = grpc_library().aio.insecure_channel(target, options=options)
-        self.txn = self.channel.unary_unary("/etcdserverpb.KV/Txn")
-        self.range = self.channel.unary_unary("/etcdserverpb.KV/Range")
-        self.keep_alive = self.channel.stream_stream("/etcdserverpb.Lease/LeaseKeepAlive")
-        self.status = self.channel.unary_unary("/etcdserverpb.Maintenance/Status")
+        self.channel: Any = grpc.aio.insecure_channel(target, options=options)
+        self._txn = self.channel.unary_unary("/etcdserverpb.KV/Txn")
+        self._status = self.channel.unary_unary("/etcdserverpb.Maintenance/Status")
         self._grant = self.channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")
         self._lock = self.channel.unary_unary("/v3lockpb.Lock/Lock")
         self._unlock = self.channel.unary_unary("/v3lockpb.Lock/Unlock")
 
-    async def lease(self, *, ttl_s: int = LEASE_S, wanted: int = 0) -> int:
-        """Return the id of a new lease: the one wanted, or for 0 one of etcd's choice."""
-        answer = await self._grant(number(1, ttl_s) + number(2, wanted), timeout=CALL_TIMEOUT_S)
-        lease = fields(answer)[2]
-        assert isinstance(lease, int)
-        return lease
+    async def txn(self, request: bytes, timeout_s: float = CALL_TIMEOUT_S) -> int:
+        """Return the revision after a transaction. Raise Refused unless its condition held."""
+        with _refusals():
+            succeeded, revision = outcome(await self._txn(request, timeout=timeout_s))
+        if not succeeded:
+            raise Refused("not succeeded")
+        return revision
+
+    async def role(self) -> bool | None:
+        with _refusals():
+            return leads(await self._status(b"", timeout=1.0))
+
+    async def lease(self) -> int:
+        with _refusals():
+            return int(fields(await self._grant(number(1, LEASE_S), timeout=CALL_TIMEOUT_S))[2])
+
+    async def aclose(self) -> None:
+        await self.channel.close()
 
     async def lock(self, name: bytes, lease: int) -> bytes:
-        """Wait for a lock. Return the key that stands for it."""
+        """Wait for a lock, and return the key that represents it."""
         answer = await self._lock(chunk(1, name) + number(2, lease))
         key = fields(answer)[2]
         assert isinstance(key, bytes)
         return key
 
     async def unlock(self, key: bytes) -> None:
-        """Release it."""
         await self._unlock(chunk(1, key), timeout=CALL_TIMEOUT_S)

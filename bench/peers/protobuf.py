@@ -1,4 +1,4 @@
-"""As much of protobuf as etcd's Txn and LeaseGrant need: fields of varints and bytes. It needs no generated code."""
+"""Minimal protobuf encoding (varints and length-delimited fields), to avoid generated code."""
 
 
 def varint(value: int) -> bytes:
@@ -12,17 +12,17 @@ def varint(value: int) -> bytes:
 
 
 def number(field: int, value: int) -> bytes:
-    """Encode a field of a number, also when it is 0: a Compare needs its target to be there."""
+    """Encode a numeric field, even if it is 0: etcd's Compare needs its target to be present."""
     return varint(field << 3) + varint(value)
 
 
 def chunk(field: int, value: bytes) -> bytes:
-    """Encode a field of bytes, text or a message."""
+    """Encode a length-delimited field."""
     return varint(field << 3 | 2) + varint(len(value)) + value
 
 
 def fields(message: bytes) -> dict[int, int | bytes]:
-    """Decode a message's fields by number; of one that is repeated, the last. Raise ValueError for another wire type."""
+    """Decode fields by number, keeping the last of a repeated one. Raise ValueError for other types."""
     found: dict[int, int | bytes] = {}
     at = 0
     while at < len(message):

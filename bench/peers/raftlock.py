@@ -1,4 +1,4 @@
-"""raftlock itself, as one of the systems that are compared: three nodes as a user runs them, with audit and metrics."""
+"""raftlock as one of the compared systems: three nodes with the audit log and metrics on."""
 
 import asyncio
 import contextlib
@@ -7,34 +7,31 @@ import sys
 from collections.abc import Iterator, Sequence
 from importlib.metadata import version
 from pathlib import Path
-from typing import Any
 
-from bench.gaps import Probe
-from bench.peers.base import (
-    LEASE_MS,
+from bench.harness.servers import (
     LOOPBACK,
     Place,
+    Refused,
     Running,
-    Waiter,
     free_ports,
     servers,
     until_ready,
 )
-from bench.promises import Load, Seen, lost
-from bench.throughput import measure
+from bench.loads.checked import Load, Observations, lost
+from bench.loads.closed_loop import Result, Shape, measure
+from bench.loads.waiters import Waiter
+from bench.peers.base import NODES
+from bench.stats.gaps import Probe
 from raftlock.client import AsyncClient, Lock, Unavailable
-from raftlock.client.async_client import fetch_status
-from raftlock.client.load import find_leader
+from raftlock.client.connection import fetch_status
+from raftlock.client.load import LEASE_TTL_MS, find_leader
 from raftlock.server.bootstrap import BootstrapError, bootstrap
 
-NODES = 3
 WAIT_S = 60.0
 STATUS_TIMEOUT_S = 1.0
 
 
 class RaftlockWaiter:
-    """An `AsyncClient` that wants one lock."""
-
     _held: Lock
 
     def __init__(self, address: str, name: str) -> None:
@@ -43,42 +40,36 @@ class RaftlockWaiter:
         self._name = name
 
     async def lock(self) -> None:
-        """See Waiter."""
-        held = await self._client.acquire(self._name, ttl=LEASE_MS / 1_000, wait=WAIT_S)
+        held = await self._client.acquire(self._name, ttl=LEASE_TTL_MS / 1_000, wait=WAIT_S)
         if held is None:
             raise TimeoutError(f"{self._name} was not free within {WAIT_S:g} s")
         self._held = held
 
     async def unlock(self) -> None:
-        """See Waiter."""
         await self._held.release()
 
     async def close(self) -> None:
-        """See Waiter."""
         await self._client.close()
 
 
 class Raftlock:
-    """Three raftlock nodes."""
-
     name = "raftlock"
-    differs = "three nodes, fsync on a majority before each answer; fencing tokens, fair queues; audit and metrics on"
-    recipe = "a fair queue at the leader"
+    differs = "three nodes, fsync on a quorum before each answer; fencing tokens, fair queues; audit log and metrics on"
+    recipe = "a FIFO queue on the leader"
     warm_up_s = 1.0
     rehearsals = 0
 
     def __init__(self) -> None:
         self.version = self.pinned = version("raftlock")
-        self.seen = Seen()
+        self.seen = Observations()
 
     def missing(self) -> str | None:
-        """See Peer: it is here."""
         return None
 
     @contextlib.contextmanager
     def running(self, folder: Path, places: Sequence[Place] = LOOPBACK) -> Iterator[Running]:
-        """Run three nodes on free ports. What the clients saw of an earlier cluster is forgotten."""
-        self.seen = Seen()
+        """Run a new cluster, forgetting what clients observed on the previous one."""
+        self.seen = Observations()
         ports = iter(free_ports(3 * NODES))
         client, peer, http = ([f"{place.host}:{next(ports)}" for place in places] for _ in range(3))
         commands = [
@@ -86,7 +77,7 @@ class Raftlock:
                 *places[i].prefix, sys.executable, "-m", "raftlock.cli.main", "server",
                 "--node-id", str(i + 1), "--data-dir", str(folder / f"node-{i + 1}"),
                 "--client", client[i], "--peer", peer[i], "--http", http[i],
-                "--insecure",  # a place may be a network namespace of the benchmark's own
+                "--insecure",  # in its own network namespace a node is not on loopback
             ]
             for i in range(NODES)
         ]  # fmt: skip
@@ -96,45 +87,35 @@ class Raftlock:
             try:
                 await asyncio.to_thread(bootstrap, members, wait_s=0.5)
             except BootstrapError as error:
-                raise ConnectionError(str(error)) from error
+                raise Refused(str(error)) from error
 
         with servers(commands, folder) as started:
             asyncio.run(until_ready(begin, self.name))
             asyncio.run(find_leader(client))
             yield Running(client, started)
 
-    async def measure(
-        self, leader: str, *, connections: int, depth: int, seconds: float
-    ) -> dict[str, Any]:
-        """Drive the leader as `bench throughput` does."""
-        return await measure(leader, connections=connections, depth=depth, seconds=seconds)
+    async def measure(self, leader: str, shape: Shape, seconds: float) -> Result:
+        return await measure(leader, shape, seconds)
 
     async def waiters(self, leader: str, name: str, count: int) -> list[Waiter]:
-        """See Queued."""
         return [RaftlockWaiter(leader, name) for _ in range(count)]
 
-    async def roles(self, running: Running) -> list[bool | None]:
-        """See Replicated."""
+    async def role(self, address: str) -> bool | None:
+        try:
+            status = await fetch_status(address, timeout=STATUS_TIMEOUT_S)
+        except OSError, TimeoutError, Unavailable:
+            return None
+        return status.role == "leader" if status.healthy else None
 
-        async def ask(address: str) -> bool | None:
-            try:
-                status = await fetch_status(address, timeout=STATUS_TIMEOUT_S)
-            except OSError, TimeoutError, Unavailable:
-                return None
-            return status.role == "leader" if status.healthy else None
-
-        return list(await asyncio.gather(*(ask(address) for address in running.addresses)))
-
-    async def acquire_all_the_time(self, running: Running, probe: Probe, clients: int) -> None:
-        """See Replicated. Every promise is checked meanwhile."""
+    async def run_probe(self, running: Running, probe: Probe, clients: int) -> None:
         await Load(probe, self.seen).run(running.addresses, clients, random.Random())
 
-    async def broken(self, running: Running) -> list[str]:
-        """Return what was promised and not kept, looking for all that was to be kept."""
+    async def violations(self, running: Running) -> list[str]:
+        """Return the probe's safety violations, after checking that all kept locks are still held."""
         missing = await lost(running.addresses, self.seen.kept)
         return [*self.seen.violations, *(f"acknowledged and lost: {name}" for name in missing)]
 
-    async def account(self, running: Running) -> dict[str, int]:
-        """Return what was looked at, and the last term: more than the faults, and there were elections without one."""
+    async def coverage(self, running: Running) -> dict[str, int]:
+        """Return how much was checked, and the term: any excess over the faults is extra elections."""
         status = await fetch_status(await find_leader(running.addresses))
         return {"answers": self.seen.answers, "kept": len(self.seen.kept), "term": status.term}

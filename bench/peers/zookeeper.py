@@ -1,64 +1,61 @@
-"""ZooKeeper: three servers with fsync. A lock is an ephemeral node that a pipelining client creates and deletes.
+"""ZooKeeper: three servers with fsync. In the closed loop a lock is one ephemeral node.
 
-That is less than kazoo's Lock recipe does (sequential nodes, children, watches: several round trips a lock), to
-ZooKeeper's advantage. kazoo is the client where a lock is waited for, around faults, and for batches of leases.
+That is less work than kazoo's Lock recipe (sequential nodes and watches), which favours ZooKeeper.
+kazoo itself is the client for contention and failover.
 """
 
 import asyncio
 import contextlib
-import importlib
 import logging
 import os
 import re
 import shutil
 import subprocess
-import time
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from importlib.metadata import PackageNotFoundError, version
+from importlib.metadata import version
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
-from bench.gaps import Probe, Witness
-from bench.peers.base import (
+from kazoo.client import KazooClient  # type: ignore[import-untyped]
+
+from bench.harness.servers import (
     LOOPBACK,
-    PeerTally,
     Place,
+    Refused,
     Running,
-    Waiter,
     free_ports,
-    result_of,
     servers,
-    timed,
     until_ready,
 )
-from bench.peers.calls import Refused, callers
-from bench.peers.zookeeper_calls import ZooKeeperLeases, answer, disconnect
+from bench.loads.closed_loop import Result, Shape
+from bench.loads.waiters import Waiter
+from bench.peers.base import NODES, PeerTally, probe_client
 from bench.peers.zookeeper_session import SESSION_S, NodeSlot, Session
+from bench.stats.gaps import Probe
+from raftlock.client.arguments import host_and_port
 
 JAR = Path("/usr/share/java/zookeeper.jar")
-"""Where Debian's package has it."""
-JAVA_OPTIONS = (
-    "-Xmx2g",
-    "-Dzookeeper.extendedTypesEnabled=true",
-    "-Dznode.container.checkIntervalMs=1000",
-    "-Dznode.container.maxPerMinute=60000",
+"""From Debian's package."""
+JAVA = ("java", "-Xmx2g", "-cp", str(JAR))
+SETTINGS = (
+    "tickTime=500",
+    "initLimit=20",
+    "syncLimit=10",
+    "maxClientCnxns=0",
+    "admin.enableServer=false",
+    "4lw.commands.whitelist=srvr",
 )
-"""Nodes with a ttl are off by default, and are looked for once a minute. One deletion a millisecond is the fastest pace that
-it has: without any, a mass expiry fills its queue until clients lose their connections."""
 CLIENTS_MAX = 8
-"""Of kazoo's, each of which has threads of its own: more waiters share them."""
-NODES = 3
+"""Each kazoo client has its own threads, so further waiters share clients."""
+OPENING_AT_ONCE = 32
+"""Below a JVM's listen backlog of 50."""
 FAILOVER_SESSION_S = 2.0
-"""Of a client around a fault: kazoo leaves a server that says nothing after two thirds of it."""
-RETRY_AFTER_S = 0.01
-WORKERS = 4
-PACE_S = 0.001
-MODE = b"srvr"
+"""kazoo abandons a silent server after two thirds of the session timeout."""
 
 
 class ZooKeeperWaiter:
-    """A client with kazoo's Lock recipe, whose calls block: in a thread of a pool."""
+    """A client of kazoo's Lock recipe, whose blocking calls run in a thread pool."""
 
     def __init__(self, client: Any, path: str, pool: ThreadPoolExecutor, *, owns: bool) -> None:
         self._client = client
@@ -67,193 +64,156 @@ class ZooKeeperWaiter:
         self._owns = owns
 
     async def lock(self) -> None:
-        """See Waiter."""
         await asyncio.get_running_loop().run_in_executor(self._pool, self._lock.acquire)
 
     async def unlock(self) -> None:
-        """See Waiter."""
         await asyncio.get_running_loop().run_in_executor(self._pool, self._lock.release)
 
     async def close(self) -> None:
-        """See Waiter."""
         if self._owns:
-            await disconnect(self._client)
+            await _disconnect(self._client)
 
 
 class ZooKeeper:
-    """Three ZooKeeper servers."""
-
     name = "zookeeper"
-    differs = "three nodes, fsync; an ephemeral node a lock, without a queue; driven by a pipelining client"
-    recipe = f"kazoo's Lock, {CLIENTS_MAX} clients, a thread a waiter"
+    differs = "three nodes, fsync; one ephemeral node per lock, no queue; a pipelining client"
+    recipe = f"kazoo's Lock, {CLIENTS_MAX} clients, one thread per waiter"
     pinned = "3.8"
+    version = ""
     warm_up_s = 60.0
-    """Three JVMs compile on the cores that they serve with. On two cores their rate rises for about 45 s."""
+    """Three JIT compilers share the cores with the load: on two, the rate rises for about 45 s."""
     rehearsals = 3
-    """Writes do not warm its reads: those were twice as fast in their third run as in their first."""
-
-    def __init__(self) -> None:
-        self.version = ""
 
     def missing(self) -> str | None:
-        """Look for Java, the server and the client library."""
         if shutil.which("java") is None or not JAR.exists():
-            return f"java or {JAR} is not there (Debian: zookeeper)"
-        try:
-            self.version = f"{_server_version()}, kazoo {version('kazoo')}"
-        except PackageNotFoundError:
-            return "kazoo is not installed (PyPI: kazoo)"
+            return f"java or {JAR} is not installed (Debian: zookeeper)"
+        command = [*JAVA, "org.apache.zookeeper.version.VersionInfoMain"]
+        output = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+        found = re.search(r"version ([\d.]+)", output)
+        self.version = f"{found[1] if found else 'unknown'}, kazoo {version('kazoo')}"
         return None
 
     @contextlib.contextmanager
     def running(self, folder: Path, places: Sequence[Place] = LOOPBACK) -> Iterator[Running]:
-        """Run three servers on free ports."""
-        ports = free_ports(3 * NODES)
-        clients, peers, elections = ports[:NODES], ports[NODES : 2 * NODES], ports[2 * NODES :]
-        addresses = [f"{place.host}:{port}" for place, port in zip(places, clients, strict=True)]
-        everyone = [
-            f"server.{i + 1}={place.host}:{peers[i]}:{elections[i]}"
-            for i, place in enumerate(places)
+        ports = iter(free_ports(3 * NODES))
+        members = [
+            f"server.{i}={place.host}:{next(ports)}:{next(ports)}"
+            for i, place in enumerate(places, 1)
         ]
-        commands = []
-        for i in range(NODES):
-            home = folder / f"n{i}"
+        addresses, commands = [], []
+        for i, (place, port) in enumerate(zip(places, ports, strict=True), 1):
+            home, config = folder / f"n{i}", folder / f"n{i}.cfg"
             home.mkdir()
-            (home / "myid").write_text(f"{i + 1}\n")
-            lines = [
-                "tickTime=500", "initLimit=20", "syncLimit=10", f"dataDir={home}", "maxClientCnxns=0",
-                f"clientPort={clients[i]}", f"clientPortAddress={places[i].host}", "admin.enableServer=false",
-                "4lw.commands.whitelist=srvr",
-                *everyone,
-            ]  # fmt: skip
-            config = folder / f"n{i}.cfg"
-            config.write_text("\n".join(lines) + "\n")
+            (home / "myid").write_text(f"{i}\n")
+            own = (f"dataDir={home}", f"clientPort={port}", f"clientPortAddress={place.host}")
+            config.write_text("\n".join([*SETTINGS, *own, *members, ""]))
             main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-            java = ["java", *JAVA_OPTIONS, "-cp", str(JAR), main, str(config)]
-            commands.append([*places[i].prefix, *java])
+            commands.append([*place.prefix, *JAVA, main, str(config)])
+            addresses.append(f"{place.host}:{port}")
 
         async def probe() -> None:
-            try:
-                async with callers(self, addresses, NODES):
-                    pass
-            except Refused as why:
-                raise ConnectionError(str(why)) from why
+            async with sessions(addresses):
+                pass
 
         with servers(commands, folder) as processes:
             asyncio.run(until_ready(probe, self.name))
             yield Running(addresses, processes)
 
-    @staticmethod
-    def _client(addresses: str, session_s: float = SESSION_S) -> Any:
-        # It logs each attempt to connect while the servers start; what fails later is counted as an error.
-        logging.getLogger("kazoo").setLevel(logging.CRITICAL)
-        # Else a client that lost its server pauses for up to a minute before the next attempt.
-        again = {"max_tries": -1, "delay": 0.02, "backoff": 2, "max_delay": 0.5}
-        library = importlib.import_module("kazoo.client")
-        return library.KazooClient(addresses, timeout=session_s, connection_retry=again)
-
-    async def waiters(self, leader: str, name: str, count: int) -> list[Waiter]:
-        """See Queued."""
-        clients = [self._client(leader) for _ in range(min(count, CLIENTS_MAX))]
-        await asyncio.gather(*(asyncio.to_thread(client.start) for client in clients))
-        pool = ThreadPoolExecutor(count, "waiter")
-        return [
-            ZooKeeperWaiter(
-                clients[i % len(clients)], f"/contended/{name}", pool, owns=i < len(clients)
-            )
-            for i in range(count)
-        ]
-
-    async def caller(self, address: str) -> Session:
-        """See Called."""
-        return await Session.connect(address)
-
-    async def leases(self, address: str) -> ZooKeeperLeases:
-        """See Leasing."""
-        return await ZooKeeperLeases.connect(self._client(address))
-
-    async def roles(self, running: Running) -> list[bool | None]:
-        """See Replicated."""
-
-        async def ask(address: str) -> bool | None:
-            host, _, port = address.rpartition(":")
-            try:
-                async with asyncio.timeout(1.0):
-                    reader, writer = await asyncio.open_connection(host, int(port))
-                    writer.write(MODE)
-                    said = await reader.read()
-                    writer.close()
-            except OSError, TimeoutError:
-                return None
-            return leads(said)
-
-        return list(await asyncio.gather(*(ask(address) for address in running.addresses)))
-
-    async def acquire_all_the_time(self, running: Running, probe: Probe, clients: int) -> None:
-        """See Replicated."""
-        everywhere = ",".join(running.addresses)
-        opened = [self._client(everywhere, FAILOVER_SESSION_S) for _ in range(clients)]
-        root = f"/gap-{os.urandom(3).hex()}"
-        try:
-            await asyncio.gather(*(asyncio.to_thread(client.start) for client in opened))
-            opened[0].create(root)
-            async with asyncio.TaskGroup() as group:
-                for i, client in enumerate(opened):
-                    witness = probe.witness()
-                    for worker in range(WORKERS):
-                        prefix = f"{root}/{i}-{worker}-"
-                        group.create_task(_acquire_on(client, prefix, probe, witness))
-        finally:
-            for client in opened:
-                await disconnect(client)
-
-    async def measure(
-        self, leader: str, *, connections: int, depth: int, seconds: float
-    ) -> dict[str, Any]:
-        """Keep so many requests in flight on each connection."""
+    async def measure(self, leader: str, shape: Shape, seconds: float) -> Result:
+        connections, depth = shape
         tally, run = PeerTally(), os.urandom(3).hex()
-        async with callers(self, [leader], connections) as opened:
-            slots = [
-                NodeSlot(session, f"bench-{run}-{number}", tally)
-                for number, session in enumerate(cast("list[Session]", opened) * depth)
-            ]
+        async with sessions([leader] * connections) as opened:
+            slots = [NodeSlot(s, f"/bench-{run}-{n}", tally) for n, s in enumerate(opened * depth)]
             for slot in slots:
-                slot.next()
+                slot.send()
             try:
-                return result_of(tally, await timed(tally, seconds))
+                return await tally.measure(seconds)
             finally:
                 for slot in slots:
                     slot.running = False
 
+    async def waiters(self, leader: str, name: str, count: int) -> list[Waiter]:
+        clients = [await _connect(leader) for _ in range(min(count, CLIENTS_MAX))]
+        pool, path = ThreadPoolExecutor(count, "waiter"), f"/contended/{name}"
+        return [
+            ZooKeeperWaiter(clients[i % len(clients)], path, pool, owns=i < len(clients))
+            for i in range(count)
+        ]
 
-def _server_version() -> str:
-    """Return the number in "Apache ZooKeeper, version 3.8.0-…"."""
-    command = ["java", "-cp", str(JAR), "org.apache.zookeeper.version.VersionInfoMain"]
-    said = subprocess.run(command, capture_output=True, text=True, check=False).stdout
-    found = re.search(r"version ([\d.]+)", said)
-    return found[1] if found else "unknown"
-
-
-def leads(said: bytes) -> bool | None:
-    """Return what a server's answer to `srvr` says of it; None if it does not serve."""
-    for line in said.decode(errors="replace").splitlines():
-        if line.startswith("Mode: "):
-            return line == "Mode: leader"
-    return None
-
-
-async def _acquire_on(client: Any, prefix: str, probe: Probe, witness: Witness) -> None:
-    """Create and delete one node after the other, whatever happens, and note the creations."""
-    taken = 0
-    while not probe.over.is_set():
-        taken += 1
-        # A new name an attempt: one that had no answer may be there.
-        path = f"{prefix}{taken}"
+    async def role(self, address: str) -> bool | None:
         try:
-            await answer(client.create_async(path, b"bench", ephemeral=True))
-            witness.granted_at.append(time.monotonic())
-            await answer(client.delete_async(path))
-        except Refused:
-            probe.refused += 1
-            await asyncio.sleep(RETRY_AFTER_S)
-        await asyncio.sleep(PACE_S)
+            async with asyncio.timeout(1.0):
+                reader, writer = await asyncio.open_connection(*host_and_port(address))
+                with contextlib.closing(writer):
+                    writer.write(b"srvr")
+                    return leads(await reader.read())
+        except OSError, TimeoutError:
+            return None
+
+    async def run_probe(self, running: Running, probe: Probe, clients: int) -> None:
+        async with asyncio.TaskGroup() as group:
+            for _ in range(clients):
+                group.create_task(_probe(running.addresses, probe))
+
+
+def leads(srvr: bytes) -> bool | None:
+    """Return whether a server leads, from its answer to `srvr`; None if it is not serving."""
+    mode = re.search(rb"^Mode: (\w+)", srvr, re.MULTILINE)
+    return mode[1] == b"leader" if mode else None
+
+
+@contextlib.asynccontextmanager
+async def sessions(addresses: Sequence[str]) -> AsyncIterator[list[Session]]:
+    """Yield a session for each address. If one cannot be opened, close the others and raise."""
+    room = asyncio.Semaphore(OPENING_AT_ONCE)
+
+    async def connect(address: str) -> Session:
+        async with room:
+            return await Session.connect(address)
+
+    tried = await asyncio.gather(*map(connect, addresses), return_exceptions=True)
+    opened = [one for one in tried if isinstance(one, Session)]
+    try:
+        for one in tried:
+            if isinstance(one, BaseException):
+                raise one
+        yield opened
+    finally:
+        await asyncio.gather(*(session.close() for session in opened))
+
+
+async def _connect(addresses: str, session_s: float = SESSION_S) -> Any:
+    # kazoo logs every failed attempt to connect; failures that matter are counted as errors.
+    logging.getLogger("kazoo").setLevel(logging.CRITICAL)
+    # By default it backs off for up to a minute.
+    retry = {"max_tries": -1, "delay": 0.02, "backoff": 2, "max_delay": 0.5}
+    client = KazooClient(addresses, timeout=session_s, connection_retry=retry)
+    await asyncio.to_thread(client.start)
+    return client
+
+
+async def _disconnect(client: Any) -> None:
+    await asyncio.to_thread(client.stop)
+    client.close()
+
+
+async def _awaited(result: Any) -> None:
+    """Wait for a kazoo result, which is set in another thread. Raise Refused if it failed."""
+    loop, done = asyncio.get_running_loop(), asyncio.Event()
+    result.rawlink(lambda _: loop.is_closed() or loop.call_soon_threadsafe(done.set))
+    await done.wait()
+    if result.exception is not None:
+        raise Refused(type(result.exception).__name__)
+
+
+async def _probe(addresses: list[str], probe: Probe) -> None:
+    client = await _connect(",".join(addresses), FAILOVER_SESSION_S)
+    try:
+        await probe_client(
+            probe,
+            f"/gap-{os.urandom(4).hex()}-",
+            lambda path: _awaited(client.create_async(path, b"bench", ephemeral=True)),
+            lambda path, _: _awaited(client.delete_async(path)),
+        )
+    finally:
+        await _disconnect(client)

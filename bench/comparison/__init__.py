@@ -1,0 +1,1 @@
+"""The measurements behind `compare` (other systems) and `against` (another build)."""

@@ -1,0 +1,1 @@
+"""Starting, observing and breaking the processes under test."""

@@ -1,0 +1,1 @@
+"""Load generators: what is sent to a cluster, and what is counted."""

@@ -1,0 +1,1 @@
+"""Command-line options, printed tables and result files."""

@@ -1,0 +1,184 @@
+"""The commands: their options, their verdicts and their files."""
+
+import argparse
+import asyncio
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from bench.__main__ import COMMANDS, main, parse
+from bench.commands import against, audit_bytes, expiry, scale, soak
+from bench.report.table import table
+from raftlock.audit.estimate import read_measured
+from tests.unit.server.simulated import run
+
+ROOT = Path(__file__).parents[3]
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_every_command_has_help(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="0"):
+        main([command, "--help"])
+
+    assert "--json" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "message"),
+    [
+        ("throughput --json no/such/x.json", 2, "no/such/x.json cannot be written"),
+        ("throughput --seconds nan", 2, "nan is not a number above 0"),
+        ("throughput --rounds 1.5", 2, "1.5 is not a whole number"),
+        ("compare --workloads pipelined,fast", 2, "'fast' is not one of pipelined, closed_1000"),
+        ("failover --peers redis", 2, "'redis' is not one of etcd, zookeeper"),
+        ("turnover --ttl 30", 2, "--ttl 30 must outlast"),
+        ("soak --full --long-leases", 2, "--long-leases needs a --rate"),
+        ("against no-such-branch", 2, "no-such-branch is not a commit"),
+        ("against --workload contended --rate 5", 2, "not contended"),
+        ("against --env AUDIT", 2, "'AUDIT' is not NAME=VALUE"),
+        ("plot no-such.json", 1, "no-such.json: No such file"),
+        (f"plot {ROOT}/bench/results/scale.json", 1, "not the --json output of compare or"),
+    ],
+)
+def test_bad_input_is_explained_before_anything_starts(
+    line: str, code: int, message: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(SystemExit, match=str(code)):
+        sys.exit(main(line.split()))
+
+    assert message in capsys.readouterr().err
+
+
+def test_table_aligns_numbers_to_the_right() -> None:
+    lines = table(
+        ("name", "op/s", "x", "errors"),
+        [("a", 1_234_567, None, {}), ("bcdef", 9, 1.5, {"HELD": 2})],
+    )
+
+    assert lines.splitlines() == [
+        "name        op/s    x  errors",
+        "a      1,234,567    -  none",
+        "bcdef          9  1.5  HELD 2",
+    ]  # fmt: skip
+
+
+def test_against_runs_the_commit_and_not_the_working_tree(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files = [tmp_path / "raftlock/__init__.py", tmp_path / "wire/raftlock_wire/__init__.py"]
+    for file in files:
+        file.parent.mkdir(parents=True)
+        file.write_text("print('then')")
+    who = ("-c", "user.name=a", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false")
+    for step in (("init",), ("add", "."), (*who, "commit", "--message", "then")):
+        subprocess.run(["git", *step], cwd=tmp_path, capture_output=True, check=True)
+    for file in files:
+        file.write_text("print('now')")
+    monkeypatch.setattr(against, "ROOT", tmp_path)
+    command = [sys.executable, "-c", "import raftlock, raftlock_wire"]
+
+    with against.sides_of(parse(["against", "HEAD", "--env", "SETTING=1"])) as sides:
+        envs = [{**os.environ, **side} for side in sides.values()]
+        output = [subprocess.check_output(command, cwd=tmp_path, env=env).split() for env in envs]
+
+    assert output == [[b"now", b"now"], [b"then", b"then"]]
+    assert [env.get("SETTING") for env in envs] == [None, "1"]
+
+
+def test_against_refuses_to_measure_the_source_as_the_compiled_build(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(against, "COMPILED_VENV", tmp_path)
+
+    assert (main(["against", "--compiled"]), "make compiled" in capsys.readouterr().err) == (
+        2,
+        True,
+    )
+
+
+@pytest.mark.parametrize(("late_s", "early"), [(2.0, 0), (-0.5, 10_000), (61.0, 0)])
+def test_expiry_sees_how_late_or_early_leases_end(
+    late_s: float, early: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def watch() -> Any:
+        now = asyncio.get_running_loop().time
+        deadline = now() + 5
+
+        async def status(*_: object, **__: object) -> SimpleNamespace:
+            return SimpleNamespace(locks=10_000 if now() < deadline + late_s else 0)
+
+        monkeypatch.setattr(expiry, "fetch_status", status)
+        options = argparse.Namespace(leases=10_000, quiet=2.0, rate=100.0)
+        return await expiry._watch("leader", lambda: 0, deadline, options)
+
+    assert run(watch)[:2] == (early, pytest.approx(late_s, abs=0.02) if late_s < 60 else None)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {},
+        {"terms_passed": 1},
+        {"errors": {"X": 1}},
+        {"catch_up_s": None},
+        {"counted": {"locks": 9}},
+    ],
+)
+def test_scale_judges_a_saved_size_without_measuring_it_again(
+    change: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    saved = json.loads((ROOT / "bench/results/scale.json").read_text())
+    saved["results"]["locks"]["10000"] |= change
+    (file := tmp_path / "scale.json").write_text(json.dumps(saved))
+    monkeypatch.delattr(scale, "local_cluster")
+
+    assert main(["scale", "--sizes", "10000", "--json", str(file)]) == bool(change)
+
+
+def minutes(count: int) -> list[dict[str, Any]]:
+    return [dict.fromkeys(soak.GROWTHS_MAX, 134.0) | {"minute": n} for n in range(count)]
+
+
+def test_a_soak_is_flat_despite_its_warm_up_unless_it_is_too_short() -> None:
+    samples = minutes(30)
+    samples[0]["rss_bytes"] = 1.0
+
+    assert soak.judge(samples, 60)["verdict"] == "flat"
+    assert soak.judge(samples[:5], 60)["verdict"].startswith("too short")
+
+
+@pytest.mark.parametrize(
+    ("key", "per_hour"), [("descriptors", 1), ("smallest_rss_bytes", 4), ("p99_ms", 90)]
+)
+def test_a_soak_names_what_grows(key: str, per_hour: int) -> None:
+    samples = [one | {key: 134 + one["minute"] / 60 * per_hour} for one in minutes(30)]
+
+    assert soak.judge(samples, 60)["verdict"] == f"grows: {key}"
+
+
+def test_the_audit_estimate_uses_the_sizes_that_audit_bytes_measures(tmp_path: Path) -> None:
+    (stored,) = [one for one in read_measured() if one.batch == 1]
+
+    found = audit_bytes.measure(tmp_path, batch=1, operations=4_000, seed=1)
+
+    assert found.raw_bytes == pytest.approx(stored.raw_bytes, rel=0.15)
+    assert found.node_bytes == pytest.approx(stored.node_bytes, rel=0.25)
+
+
+def test_the_plots_show_the_saved_results(tmp_path: Path) -> None:
+    files = [ROOT / f"bench/results/{name}.json" for name in ("compare", "failover")]
+    compare, failover = (json.loads(file.read_text())["results"] for file in files)
+    rate = compare["curve"]["raftlock"][-1]["operations_per_second"]
+    gap_ms = failover["systems"]["etcd"]["kill"]["gap_median_ms"]
+
+    assert main(["plot", *map(str, files), "--into", str(tmp_path)]) == 0
+
+    for folder in tmp_path, ROOT / "docs/images":
+        assert f">{rate:,}<" in (folder / "compare.svg").read_text()
+        assert f"etcd: median gap {gap_ms:,.0f} ms" in (folder / "failover.svg").read_text()
