@@ -42,8 +42,8 @@ def acquire_with(position: int, value: Any) -> tuple[Any, ...]:
         (acquire_with(6, True), "ttl_ms", "100 to 86400000"),
         (acquire_with(7, -1), "wait_ms", "0 to 86400000"),
         (acquire_with(7, 86_400_001), "wait_ms", "0 to 86400000"),
-        (acquire_with(8, {"k": "x" * 1_024}), "metadata", "exceed 1024"),
-        (acquire_with(8, {"k": 1}), "metadata", "text to text"),
+        (acquire_with(8, {"k": "x" * 1_024}), "metadata", "exceeds the limit of 1024"),
+        (acquire_with(8, {"k": 1}), "metadata", "keys and values must be text"),
         (acquire_with(8, "text"), "metadata", "map of text to text"),
         (acquire_with(2, 4_096), "slot", "0 to 4095"),
         (acquire_with(3, 0), "n", "1 to 9007199254740991"),
@@ -79,16 +79,19 @@ def test_a_value_out_of_range_is_named_with_its_range(
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ({"resource": ""}, "resource: 0 bytes of UTF-8 are not within 1 to 512"),
-        ({"resource": "x" * 513}, "resource: 513 bytes of UTF-8 are not within 1 to 512"),
-        ({"ttl": 0.05}, "ttl: 0.05 is not within 0.1 to 86400 seconds"),
-        ({"ttl": 86_401}, "ttl: 86401 is not within 0.1 to 86400 seconds"),
+        ({"resource": ""}, "resource: 0 bytes of UTF-8, but must be 1 to 512"),
+        ({"resource": "x" * 513}, "resource: 513 bytes of UTF-8, but must be 1 to 512"),
+        ({"ttl": 0.05}, "ttl: 0.05 is outside the range of 0.1 to 86400 seconds"),
+        ({"ttl": 86_401}, "ttl: 86401 is outside the range of 0.1 to 86400 seconds"),
         (
             {"wait": -1},
-            "wait: -1 is not within 0 to 86400 seconds; 0 does not wait, and nothing waits for ever",
+            "wait: -1 is outside the range of 0 to 86400 seconds; use 0 not to wait (there is no unlimited wait)",
         ),
-        ({"owner": "x" * 257}, "owner: 257 bytes of UTF-8 are not within 1 to 256"),
-        ({"metadata": {"k": "x" * 1_024}}, "metadata: 1030 bytes encoded exceed 1024"),
+        ({"owner": "x" * 257}, "owner: 257 bytes of UTF-8, but must be 1 to 256"),
+        (
+            {"metadata": {"k": "x" * 1_024}},
+            "metadata: its encoded size of 1030 bytes exceeds the limit of 1024",
+        ),
     ],
 )
 async def test_our_client_refuses_it_before_it_is_sent(

@@ -43,7 +43,7 @@ def test_a_client_that_never_reads_is_disconnected(steady: Cluster) -> None:
         with grows(steady.http(leader), unread), RawClient(endpoint) as deaf:
             pages = [[Op.LIST, 1, ListBy.PREFIX, "fat:", "", 1_000, True]] * 16
             send_frame(deaf, msgpack.packb(pages))
-            words = "it does not read what it is sent"
+            words = "the client is not reading its answers"
             until = time.monotonic() + 60
             while words not in log_of(steady, leader) and time.monotonic() < until:
                 assert serves(endpoint) == SERVED

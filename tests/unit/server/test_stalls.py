@@ -21,7 +21,10 @@ def leaders_and_terms(nodes: Nodes) -> set[tuple[int, int]]:
 def test_a_machine_that_stood_still_needs_no_election(
     idle_ms: int, pause_ms: int, late: set[int]
 ) -> None:
-    """Whenever and for however long, and whichever nodes get their core 40 ms after the others."""
+    """A node does not take its own pause for the silence of its peers, which would depose a healthy leader.
+
+    This holds whenever and for however long the machine pauses, and whichever nodes resume 40 ms after the others.
+    """
     nodes = Nodes()
     nodes.lead()
     nodes.run(100 + idle_ms)
