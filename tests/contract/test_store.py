@@ -225,7 +225,7 @@ def test_a_snapshot_that_is_not_what_its_name_says_is_refused(run: Run) -> None:
     assert meta is not None
     run.store.store_chunk(meta, 0, b"x" * meta.size)
 
-    with pytest.raises(BadSnapshot, match="is no snapshot"):
+    with pytest.raises(BadSnapshot, match="is not a valid snapshot"):
         run.store.install_snapshot(meta)
 
     assert (run.open(), [n for n in run.disk.list() if "snap" in n]) == (run.twin.recovered(), [])
@@ -273,7 +273,7 @@ def test_a_cluster_is_taken_once(run: Run) -> None:
 
 def test_the_directory_of_another_node_is_refused(run: Run) -> None:
     """A node opens only its own directory."""
-    with pytest.raises(NotOurs, match="node 1's, not node 2's"):
+    with pytest.raises(NotOurs, match="node 1, not node 2"):
         Store.open(run.disk, node_id=NodeId(2), config=CONFIG)
 
 

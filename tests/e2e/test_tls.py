@@ -119,7 +119,7 @@ def test_others_are_turned_away(secured: Secured, who: str, why: str) -> None:
 
     with (
         Client([endpoint], tls=tls, request_timeout=1) as client,
-        pytest.raises(Unavailable, match="does it ask for TLS, or a certificate"),
+        pytest.raises(Unavailable, match="whether it requires TLS or a client certificate"),
     ):
         client.get("demo")
 

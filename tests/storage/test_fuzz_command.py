@@ -241,7 +241,7 @@ def test_a_vote_whose_number_has_no_next_is_not_whole() -> None:
     """
     data = struct.pack(">8sQQQ", b"RLVOTE01", (1 << 64) - 1, 3, 2)
     copy = data + crc32c(data).to_bytes(4, "big")
-    with pytest.raises(Damaged, match="neither copy"):
+    with pytest.raises(Damaged, match="both copies"):
         VoteFile.recover(MemoryDisk(dict.fromkeys(VOTES, copy)))
 
 

@@ -273,7 +273,7 @@ def test_a_later_builds_snapshot_is_refused_for_its_version() -> None:
     _, _, *rest = unpack(chunks_of(full_table())[0])
     rest[3] = max(LockTable().versions) + 1
 
-    with pytest.raises(UnknownVersion, match="start a build that knows it"):
+    with pytest.raises(UnknownVersion, match="start a build that supports it"):
         LockTable.loader().feed(pack((HEAD, 4, *rest)))
 
 

@@ -49,7 +49,10 @@ def test_a_build_that_knows_more_keeps_to_the_version_in_force() -> None:
 
 def test_a_command_of_a_later_version_stops_a_node_that_could_carry_it_out() -> None:
     """It is not defined at its index, whatever the build knows."""
-    with pytest.raises(UnknownCommand, match=f"command {PASS_OVER} at index 2, version 1"):
+    with pytest.raises(
+        UnknownCommand,
+        match=f"command {PASS_OVER} at index 2 is not defined in state machine version 1",
+    ):
         upgraded().entry(("", "", (PASS_OVER, 0)))
 
 
@@ -107,8 +110,8 @@ def test_a_node_that_does_not_know_the_version_stops_and_says_what_to_do() -> No
         log.do(Op.SET_VERSION, NEXT)
 
     assert str(stopped.value) == (
-        f"version {NEXT} of the state machine is in force from index 2 on, and this build knows 1 to {NEXT - 1}: "
-        "start a build that knows it, on the same data directory"
+        f"the cluster uses state machine version {NEXT} from index 2 on, but this build supports only versions 1 to {NEXT - 1}: "
+        "start a build that supports it on the same data directory"
     )
 
 

@@ -84,4 +84,4 @@ def test_a_lock_between_two_holders_is_held_by_nobody() -> None:
     problem = run(main)
 
     assert (problem.kind, problem.extra) == ("held", {})
-    assert problem.detail == "it is being handed on to somebody who waits for it"
+    assert problem.detail == "the lock is being handed over to the next waiter"

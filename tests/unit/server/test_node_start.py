@@ -110,7 +110,7 @@ async def test_a_bootstrap_that_fails_halfway_ends_the_node(
     with pytest.raises(type(error)):
         await node.run()
 
-    assert said == [f"it failed, and ends: {error}", "the node is ending"]
+    assert said == [f"the node failed and is shutting down: {error}", "the node is shutting down"]
 
 
 @pytest.mark.usefixtures("_collector")

@@ -121,7 +121,9 @@ def test_a_caller_with_tls_is_told_as_such() -> None:
     """Its handshake is no frame of 369,295,618 bytes, which is what its first four bytes say."""
     size = int.from_bytes(ssl_hello()[:4], "big")
 
-    assert why_too_large(FrameTooLarge(size=size, size_max=65_536)).startswith("it speaks TLS")
+    assert why_too_large(FrameTooLarge(size=size, size_max=65_536)).startswith(
+        "the other side uses TLS"
+    )
     assert why_too_large(FrameTooLarge(size=65_537, size_max=65_536)) == (
         "frame of 65537 bytes exceeds 65536"
     )

@@ -84,7 +84,9 @@ def test_a_start_that_needs_room_says_how_much() -> None:
     disk.shorten("vote-b", 10)
     fill(disk)
 
-    with pytest.raises(DiskFailed, match="free more than 8192 bytes there, and start the node"):
+    with pytest.raises(
+        DiskFailed, match="free more than 8192 bytes on that volume and restart the node"
+    ):
         run.open()
 
     disk.capacity = None

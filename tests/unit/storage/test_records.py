@@ -56,7 +56,7 @@ def test_cut_entries_are_refused(log: list[Entry], data: st.DataObject) -> None:
     ends = {len(encode_entries(log[:count])) for count in range(1, len(log) + 1)}
     size = data.draw(st.integers(0, len(payload) - 1).filter(lambda n: n not in ends))
 
-    with pytest.raises(ValueError, match=r"cut off|holds none"):
+    with pytest.raises(ValueError, match=r"is truncated|contains no entries"):
         decode_entries(payload[:size])
 
 
@@ -82,7 +82,7 @@ def test_an_unknown_kind_is_refused() -> None:
     payload = bytearray(encode_entries([entry(5)]))
     payload[16] = 9
 
-    with pytest.raises(ValueError, match="entry 5 is of the unknown kind 9"):
+    with pytest.raises(ValueError, match="entry 5 has the unknown kind 9"):
         decode_entries(bytes(payload))
 
 
