@@ -231,7 +231,10 @@ def test_a_node_notices_what_was_rewritten_in_the_open_day(
 def test_a_node_notices_another_segment_in_the_place_of_its_own(
     tmp_path: Path, objects: dict[str, bytes]
 ) -> None:
-    """The newest object was written anew with a digest of its own: nothing follows it, and it is whole."""
+    """Comparing with a node detects that the newest object was replaced by another valid segment.
+
+    The hash chain cannot: the replacement has a correct digest, and no later segment refers to it.
+    """
     key = records_of(objects, "27")[-1]
     table = pq.read_table(io.BytesIO(objects[key]))
     said = {**table.schema.metadata, b"raftlock.segment": b"0" * 64}

@@ -143,7 +143,10 @@ def test_a_torn_end_of_the_segment_under_way_is_made_again() -> None:
 
 @pytest.mark.parametrize("snapshot", [True, False])
 def test_a_start_hides_nothing_until_something_is_recorded(snapshot: bool) -> None:
-    """A node that nobody leads applies nothing: what it has may be all that is left of the last hour."""
+    """A restarted node keeps its open audit segment readable until it records something new.
+
+    Without a quorum it applies nothing and cannot rebuild the segment, which may be the only record of the last hour.
+    """
     disk = sim_disk()
     log = audit_on(disk)
     log.append(records()[:31])
@@ -298,7 +301,7 @@ def test_a_full_disk_costs_audit_and_no_lock() -> None:
 
 
 def test_the_age_of_gaps_in_a_row_is_that_of_the_segment_behind_them() -> None:
-    """A node that got two snapshots before it had finished a segment has two gaps in a row, and goes on (seed 24)."""
+    """Two snapshots installed before a segment is finished leave two consecutive gaps; looking up their age must terminate."""
     disk = sim_disk()
     log = audit_on(disk)
     for index in (100, 190):

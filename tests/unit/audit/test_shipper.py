@@ -309,7 +309,7 @@ def test_another_cluster_is_refused(tmp_path: Path, versions: bool) -> None:
 def test_what_goes_to_a_bare_mount_point_does_not_count_as_shipped(
     tmp_path: Path, when: str
 ) -> None:
-    """A directory is unmounted for a while. The node would delete what it thinks is there."""
+    """Segments do not count as shipped while the target directory is unmounted, or the node would delete its only copy."""
     files, mount = dict(sorted(files_of_days().items())), tmp_path / "mount"
     tier = FileTier(mount)
     shipper = Shipper(node(tmp_path / "node", dict(list(files.items())[:8])), tier)
@@ -352,7 +352,7 @@ def test_a_damaged_segment_is_named_and_the_rest_is_shipped(
 def test_a_segment_that_the_node_deletes_meanwhile_is_passed_over(
     tmp_path: Path, tier: MemoryTier
 ) -> None:
-    """A node at its limits drops what waits; the worker looks at what is there after each segment, in the same pass."""
+    """A node at its disk limit deletes segments while the shipper catches up. The shipper skips them instead of crashing."""
     directory = node(tmp_path / "node")
     shipper, names = Shipper(directory, tier), sorted(files_of_days())
 
