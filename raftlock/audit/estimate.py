@@ -1,6 +1,6 @@
 """What the audit takes and costs a month in each tier, from bytes that were measured and prices that can be changed.
 
-Arithmetic alone. `measured.toml` and `prices.toml` beside this file have the numbers; the study's are in STUDY.
+Arithmetic alone. `measured.toml` and `prices.toml` beside this file have the numbers.
 """
 
 import math
@@ -56,7 +56,7 @@ class Prices:
         names = [f.name for f in fields(cls)]
         unknown = sorted(values.keys() - names)
         if unknown:
-            raise BadPrices(f"{path}: {unknown[0]!r} is none of {', '.join(names)}")
+            raise BadPrices(f"{path}: {unknown[0]!r} is not one of {', '.join(names)}")
         for name in names:
             value = values.get(name)
             if (
@@ -64,7 +64,9 @@ class Prices:
                 or not isinstance(value, int | float)
                 or not 0 <= value < math.inf
             ):
-                raise BadPrices(f"{path}: {name} must be dollars, 0 or more, and is {value!r}")
+                raise BadPrices(
+                    f"{path}: {name} must be a price in dollars, 0 or more, got {value!r}"
+                )
         return cls(**{name: float(values[name]) for name in names})
 
 
@@ -148,51 +150,3 @@ def _tier(name: str, days: float, each: float, size: float, gb_month: float) -> 
     return TierCost(
         tier=name, days=days, bytes_an_operation=each, size=size, dollars=size / 1e9 * gb_month
     )
-
-
-@dataclass(frozen=True, slots=True)
-class Study:
-    """A capacity study of such a service: what it takes for an operation, and at what prices. Its tiers overlap:
-    the warm one holds the hot one's days again, and each is rounded to whole months of 52 TB."""
-
-    rate: float = 66_667
-    bytes_an_operation: float = 300
-    hot_days: float = 7
-    warm_months: float = 3
-    cold_months: float = 12
-    hot_gb_month: float = 0.10
-    warm_gb_month: float = 0.02
-    cold_gb_month: float = 0.004
-    database_replicas: int = 3
-    database_disk_tb: float = 16
-    """Of each replica that serves the hot days; its plan counts them instead of the hot tier."""
-
-    def at(self, rate: float) -> Estimate:
-        """Return its arithmetic at a rate, without its rounding."""
-        a_day = rate * DAY_S
-        day = a_day * self.bytes_an_operation
-        each = self.bytes_an_operation
-        month = day * MONTH_DAYS
-        tiers = (
-            _tier("hot", self.hot_days, each, day * self.hot_days, self.hot_gb_month),
-            _tier(
-                "warm",
-                self.warm_months * MONTH_DAYS,
-                each,
-                month * self.warm_months,
-                self.warm_gb_month,
-            ),
-            _tier(
-                "cold",
-                self.cold_months * MONTH_DAYS,
-                each,
-                month * self.cold_months,
-                self.cold_gb_month,
-            ),
-        )
-        return Estimate(
-            operations_a_day=a_day, batch=1, size_a_day=day, tiers=tiers, requests_dollars=0.0
-        )
-
-
-STUDY = Study()

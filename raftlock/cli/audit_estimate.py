@@ -11,7 +11,6 @@ import click
 
 from raftlock.audit.estimate import (
     PRICES,
-    STUDY,
     BadPrices,
     Estimate,
     Prices,
@@ -40,7 +39,7 @@ class Rate(click.ParamType[float]):
             rate = float(value)
         # No comparison holds for nan.
         if not 0 < rate <= RATE_MAX:
-            self.fail(f"{value!r} is not a number above 0, up to {RATE_MAX}", param, ctx)
+            self.fail(f"{value!r} is not a number above 0 and at most {RATE_MAX}", param, ctx)
         return rate
 
 
@@ -75,7 +74,7 @@ class Kept(click.ParamType[Retention]):
     "rate",
     type=Rate(),
     required=True,
-    help="Acquires and releases, as the mean over a day.",
+    help="Acquires plus releases per second, averaged over a day.",
 )
 @click.option(
     "--retention",
@@ -84,28 +83,34 @@ class Kept(click.ParamType[Retention]):
     show_default=True,
     help="How long each tier keeps records.",
 )
-@click.option("--nodes", type=Whole(1, 7), default=3, show_default=True)
+@click.option("--nodes", type=Whole(1, 7), default=3, show_default=True, help="Number of nodes.")
 @click.option(
     "--prices",
     "prices_file",
     type=UserPath(dir_okay=False, path_type=Path),
     default=PRICES,
-    help="A TOML file of prices; without it those of raftlock/audit/prices.toml.",
+    help="A TOML file with your prices, in the format of the default, raftlock/audit/prices.toml.",
 )
 @json_option
 def estimate_command(
     rate: float, retention: Retention, nodes: int, prices_file: Path, as_json: bool
 ) -> None:
-    """Estimate how much room the audit takes, and what it costs a month.
+    """Estimate the audit log's size and monthly storage cost.
 
-    The size of a record was measured with generated names (`python -m bench audit-bytes`): yours depends on how long your
-    names are. For comparison it also shows what plain records of 300 bytes would cost.
+    Record sizes were measured with generated lock names of 13 to 36 bytes;
+    longer names take more space. Retrieval, egress and compute are not
+    included.
 
     \b
-    Example: raftlock audit estimate --ops-per-second 66667
-             raftlock audit estimate --ops-per-second 500 \\
-                 --retention nodes=48h,warm=30d,cold=7y --prices mine.toml
-    Exit codes: 0 done; 2 a wrong flag or file of prices.
+    Examples:
+      raftlock audit estimate --ops-per-second 66667
+      raftlock audit estimate --ops-per-second 500 \\
+          --retention nodes=48h,warm=30d,cold=7y --prices mine.toml
+
+    \b
+    Exit codes:
+      0   success
+      2   invalid usage, or an invalid price file
     """
     try:
         prices = Prices.of(prices_file)
@@ -115,50 +120,32 @@ def estimate_command(
         fail(f"--prices: {prices_file}: {error.strerror or error}", EXIT_USAGE)
     measured = batch_at(rate, read_measured())
     ours = estimate(rate=rate, measured=measured, prices=prices, retention=retention, nodes=nodes)
-    study = STUDY.at(rate)
     values = {
         "ours": {**asdict(ours), "dollars": round(ours.dollars, 2)},
-        "study": {**asdict(study), "dollars": round(study.dollars, 2)},
         "prices": asdict(prices),
     }
-    emit(as_json, values, as_text(ours, study))
+    emit(as_json, values, as_text(ours, nodes))
 
 
-def as_text(ours: Estimate, study: Estimate) -> str:
-    """Return both for people."""
-    head = f"{ours.operations_a_day:,.0f} operations a day, {ours.batch} in an entry of the log: {size(ours.size_a_day)} shipped a day"
-    lines = [head, "", *_table(ours.tiers)]
-    each = ours.tiers[0].size / int(ours.tiers[0].tier.split()[0])
-    lines.append(
-        f"A node keeps {size(each)} of it: set audit_size and audit_hours so (10 GiB and 168 h by default)."
-    )
-    lines.append(f"requests  {_dollars(ours.requests_dollars)} a month")
-    lines.append(f"in all    {_dollars(ours.dollars)} a month")
-    lines += [
+def as_text(found: Estimate, nodes: int) -> str:
+    """Return the estimate for people."""
+    lines = [
+        f"{found.operations_a_day:,.0f} operations per day ({found.batch} per log entry): "
+        f"{size(found.size_a_day)} shipped per day",
         "",
-        f"For comparison, a plan with plain records of {study.tiers[1].bytes_an_operation:g} bytes: {size(study.size_a_day)} a day",
+        *_table(found.tiers),
         "",
-        *_table(study.tiers),
-    ]
-    lines.append(f"in all    {_dollars(study.dollars)} a month")
-    parquet = ours.tiers[1].bytes_an_operation
-    times = study.tiers[1].bytes_an_operation / parquet
-    lines += [
+        f"requests  {_dollars(found.requests_dollars)} per month",
+        f"total     {_dollars(found.dollars)} per month",
         "",
-        "Where they differ:",
-        f"- The plan assumes {study.tiers[1].bytes_an_operation:g} bytes an operation. Here {parquet:g} were measured in "
-        f"Parquet, {times:.1f} times less: rows of one lock lie together, and columns compress.",
-        f"- The plan keeps the hot days in a database of {STUDY.database_replicas} replicas with "
-        f"{STUDY.database_disk_tb:g} TB each ({_dollars(STUDY.database_replicas * STUDY.database_disk_tb * 1e3 * STUDY.hot_gb_month)} "
-        "a month of disk at its rate). Here they are on the nodes' own disks, and counted once a node.",
-        "- In the plan the warm tier holds the hot days once more, and the cold tier all of the first year. Here a record is warm "
-        "and then cold, never both.",
+        f"Each node stores {size(found.tiers[0].size / nodes)}. Set audit_size and audit_hours to match "
+        "(defaults: 10 GiB, 168 hours).",
     ]
     return "\n".join(lines)
 
 
 def _table(tiers: Sequence[Any]) -> list[str]:
-    rows = [("tier", "days", "bytes an operation", "holds", "a month")]
+    rows = [("tier", "days", "bytes per operation", "size", "per month")]
     rows += [
         (t.tier, f"{t.days:g}", f"{t.bytes_an_operation:g}", size(t.size), _dollars(t.dollars))
         for t in tiers

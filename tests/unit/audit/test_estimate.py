@@ -1,4 +1,4 @@
-"""The estimate is its arithmetic, the study's figures come out of its assumptions, and prices are checked."""
+"""The estimate's arithmetic, its output, and the validation of prices."""
 
 import json
 from dataclasses import replace
@@ -7,11 +7,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.audit_bytes import measure
 from raftlock.audit.estimate import (
-    MEASURED,
     PRICES,
-    STUDY,
     Measured,
     Prices,
     Retention,
@@ -31,16 +28,6 @@ ROUND = Prices(
 def run(*arguments: object) -> Result:
     """Run `raftlock audit estimate …`."""
     return CliRunner().invoke(main, ["audit", "estimate", *map(str, arguments)])
-
-
-def test_the_studys_figures_come_out_of_its_assumptions() -> None:
-    """66,667 a second of 300 bytes: 1.73 TB a day; 12 TB, 156 TB and 624 TB in its tiers; about 6,816 dollars."""
-    found = STUDY.at(STUDY.rate)
-
-    assert found.size_a_day == pytest.approx(1.728e12, rel=0.001)
-    assert [tier.size for tier in found.tiers] == pytest.approx([12e12, 156e12, 624e12], rel=0.01)
-    assert [tier.dollars for tier in found.tiers] == pytest.approx([1_200, 3_120, 2_496], rel=0.01)
-    assert found.dollars == pytest.approx(6_816, rel=0.01)
 
 
 def test_ours_is_bytes_times_rate_times_days_times_price() -> None:
@@ -66,35 +53,28 @@ def test_requests_are_counted_by_the_segments() -> None:
     assert fast.requests_dollars == pytest.approx(100_000 * 86_400 * 80 / (64 << 20) * 30 / 1_000)
 
 
-def test_what_was_measured_is_what_the_bench_measures(tmp_path: Path) -> None:
-    """The file's figures are those that its command gives, within what a short run differs by."""
-    [single] = [one for one in read_measured() if one.batch == 1]
-
-    found = measure(tmp_path, batch=1, operations=4_000, seed=1)
-
-    assert "python -m bench audit-bytes" in MEASURED.read_text().splitlines()[0]
-    assert found.raw_bytes == pytest.approx(single.raw_bytes, rel=0.15)
-    assert found.node_bytes == pytest.approx(single.node_bytes, rel=0.25)
+def test_the_batch_size_follows_the_rate() -> None:
+    """Higher rates use the sizes measured with more operations per log entry."""
     assert [batch_at(rate, read_measured()).batch for rate in (1, 8_000, 66_667)] == [1, 10, 100]
 
 
-def test_the_command_prints_both() -> None:
-    """JSON has ours, the study's and the prices; the text says where they differ."""
-    values = json.loads(run("--ops-per-second", 66_667, "--json").stdout)
-    text = run("--ops-per-second", 66_667)
+def test_the_command_prints_sizes_and_the_total() -> None:
+    """The text has the JSON's total, and the share of one node."""
+    values = json.loads(run("--ops-per-second", 66_667, "--nodes", 5, "--json").stdout)
+    text = run("--ops-per-second", 66_667, "--nodes", 5).stdout
 
-    assert values["study"]["size_a_day"] == pytest.approx(1.728e12, rel=0.001)
-    assert values["ours"]["size_a_day"] < values["study"]["size_a_day"] / 5
-    assert (text.exit_code, "Where they differ" in text.stdout) == (0, True)
+    assert values.keys() == {"ours", "prices"}
+    assert f"total     ${values['ours']['dollars']:,.0f} per month" in text
+    assert f"Each node stores {values['ours']['tiers'][0]['size'] / 5e12:.3g} TB." in text
 
 
 @pytest.mark.parametrize(
     ("change", "says"),
     [
-        ("put_1000 = 0.005", "put_1000 must be dollars"),
-        ("put_1000 = -1", "put_1000 must be dollars, 0 or more, and is -1"),
-        ("put_1000 = 'much'", "and is 'much'"),
-        ("putt_1000 = 1", "'putt_1000' is none of node_gb_month"),
+        ("put_1000 = 0.005", "put_1000 must be a price in dollars"),
+        ("put_1000 = -1", "put_1000 must be a price in dollars, 0 or more, got -1"),
+        ("put_1000 = 'much'", "got 'much'"),
+        ("putt_1000 = 1", "'putt_1000' is not one of node_gb_month"),
         ("put_1000", "Expected '='"),
     ],
 )
@@ -125,4 +105,4 @@ def test_a_rate_that_is_none_says_what_is_allowed(rate: str) -> None:
     wrong = run("--ops-per-second", rate)
 
     assert (wrong.exit_code, wrong.stdout) == (2, "")
-    assert f"'{rate}' is not a number above 0, up to 10000000" in wrong.stderr
+    assert f"'{rate}' is not a number above 0 and at most 10000000" in wrong.stderr
