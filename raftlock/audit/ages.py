@@ -59,14 +59,16 @@ def parse_ages(moves: Sequence[str], expire_days: int, object_lock: str) -> Ages
         steps = ()
     days = [step.days for step in steps]
     if days != sorted(set(days)):
-        problem = f"each class must come later than the one before, and not at {days} days"
+        problem = f"transitions must be in increasing order of days, got {days}"
         raise BadAge("move", problem)
     if expire_days and days and expire_days <= days[-1]:
-        problem = f"objects cannot move at {days[-1]} days and go at {expire_days}"
+        problem = (
+            f"expiry ({expire_days} days) must be later than the last transition ({days[-1]} days)"
+        )
         raise BadAge("expire", problem)
     retention = _retention(object_lock) if object_lock.strip() else None
     if retention is not None and 0 < expire_days < retention.days:
-        problem = f"objects cannot go at {expire_days} days and be locked for {retention.days}"
+        problem = f"the retention period ({retention.days} days) must not be longer than the expiry ({expire_days} days)"
         raise BadAge("object_lock", problem)
     return Ages(steps, expire_days, retention)
 
@@ -75,7 +77,7 @@ def _step(text: str) -> Step:
     age, _, storage_class = text.upper().partition(":")
     days = _days(age)
     if days is None or storage_class not in CLASSES:
-        problem = f"{text!r} is not DAYS:CLASS, with 1 to {DAYS_MAX} days and a class of {', '.join(CLASSES)}"
+        problem = f"{text!r} is not DAYS:CLASS, where DAYS is 1 to {DAYS_MAX} and CLASS is one of {', '.join(CLASSES)}"
         raise BadAge("move", problem)
     return Step(days, storage_class)
 
@@ -84,9 +86,7 @@ def _retention(text: str) -> Retention:
     mode, _, length = text.strip().lower().partition(":")
     days = _days(length)
     if mode not in MODES or days is None:
-        problem = (
-            f"{text!r} is not MODE:DAYS, with governance or compliance and 1 to {DAYS_MAX} days"
-        )
+        problem = f"{text!r} is not MODE:DAYS, where MODE is governance or compliance and DAYS is 1 to {DAYS_MAX}"
         raise BadAge("object_lock", problem)
     return Retention(mode, days)
 

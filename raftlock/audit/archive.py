@@ -122,7 +122,7 @@ def compare_with_node(tier: Tier, directory: Directory, report: ArchiveReport) -
                 # Not shipped yet, or another object stands for these indexes: one with a digest or an hour of its own.
                 at = bisect_right(there, last, key=lambda one: one.first)
                 if at and there[at - 1].last >= first:
-                    problem = f"this node has {key} of these indexes"
+                    problem = f"this node has a different segment for these indexes: {key}"
                     report.problems.append((there[at - 1].key, problem))
                 else:
                     report.not_compared += 1
@@ -142,7 +142,7 @@ def compare_with_node(tier: Tier, directory: Directory, report: ArchiveReport) -
             # Reported already, and not parsed: pyarrow ends the process on some damaged footers.
             continue
         if differs := difference(theirs, ours, key=key):
-            report.problems.append((key, f"it is not what this node's segment gives: {differs}"))
+            report.problems.append((key, f"does not match this node's segment: {differs}"))
         else:
             report.compared += 1
 
@@ -160,9 +160,11 @@ def _versions(tier: Tier, after: str, report: ArchiveReport) -> tuple[set[str], 
             continue
         try:
             if read_first() != tier.read(key):
-                report.problems.append((key, "it was overwritten: its first version differs"))
+                report.problems.append((key, "overwritten: it differs from its first version"))
         except Frozen:
-            report.problems.append((key, "it was overwritten, and a version of it is frozen"))
+            report.problems.append(
+                (key, "overwritten, and one of its versions is archived and cannot be compared")
+            )
     hidden = {key for key in records.hidden if parse_key(Listed(key, 0))}
     hidden |= {key for key in manifests.hidden if manifest_day(key)}
     hidden |= {key for key in gaps.hidden if parse_gap_key(Listed(key, 0))}
@@ -174,7 +176,7 @@ def _read_json(tier: Tier, key: str, report: ArchiveReport) -> bytes | None:
     try:
         return tier.read(key)
     except Frozen:
-        problem = "it is frozen: restore it, and keep lifecycle rules to records/"
+        problem = "archived and unreadable: restore it, and limit lifecycle rules to records/"
         report.problems.append((key, problem))
         return None
 
@@ -188,7 +190,7 @@ def _manifests(tier: Tier, report: ArchiveReport, anchor: str) -> tuple[list[Man
     last: int | None = None
     for listed in tier.list(MANIFESTS):
         if manifest_day(listed.key) is None:
-            report.problems.append((listed.key, "it is no manifest"))
+            report.problems.append((listed.key, "not a manifest"))
             continue
         data = _read_json(tier, listed.key, report)
         if data is None:
@@ -203,12 +205,10 @@ def _manifests(tier: Tier, report: ArchiveReport, anchor: str) -> tuple[list[Man
             previous, last = report.digest, None
             continue
         if previous is not None and manifest.previous != previous:
-            problem = (
-                f"it follows {manifest.previous[:16]}..., and the one before is {previous[:16]}..."
-            )
+            problem = f"broken hash chain: expects the previous manifest to be {manifest.previous[:16]}..., but it is {previous[:16]}..."
             report.problems.append((listed.key, problem))
         elif last is not None and manifest.first != last + 1:
-            problem = f"it begins at {manifest.first}, and the one before ends at {last}"
+            problem = f"starts at index {manifest.first}, but the previous manifest ends at {last}"
             report.problems.append((listed.key, problem))
         previous, last = report.digest, manifest.last
         digests.add(report.digest)
@@ -216,7 +216,7 @@ def _manifests(tier: Tier, report: ArchiveReport, anchor: str) -> tuple[list[Man
     report.manifests = len(found)
     report.closed_until = found[-1].day if found else ""
     if anchor and anchor not in digests:
-        report.problems.append((MANIFESTS, f"none has the digest {anchor[:16]}... that was noted"))
+        report.problems.append((MANIFESTS, f"no manifest has the anchor digest {anchor[:16]}..."))
     return found, unread
 
 
@@ -232,13 +232,13 @@ def _compare_names(
     keys = {one.key for one in objects}
     days = {manifest.day for manifest in manifests}
     for key in named.keys() - keys:
-        report.problems.append((key, "a manifest names it, and it is not there"))
+        report.problems.append((key, "listed in a manifest but missing from the store"))
     for one in objects:
         if one.key in named:
             item = named[one.key]
             if (item.first, item.last, item.size) != (one.first, one.last, one.size):
                 report.problems.append(
-                    (one.key, "it is not of the range and size that its manifest says")
+                    (one.key, "its index range or size does not match the manifest")
                 )
             continue
         if manifest_key(one.day) in unread:
@@ -246,9 +246,9 @@ def _compare_names(
         if _is_late(one, manifests):
             late.add(one.key)
         elif one.day in days:
-            report.problems.append((one.key, "the manifest of its day does not name it"))
+            report.problems.append((one.key, "not listed in the manifest for its day"))
         elif one.day <= report.closed_until:
-            problem = f"{manifest_key(one.day)} is missing, and later days have theirs"
+            problem = f"{manifest_key(one.day)} is missing, although later days have manifests"
             report.problems.append((one.key, problem))
         else:
             report.open_objects += 1
@@ -274,7 +274,7 @@ def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> l
     named = [item for manifest in manifests for item in manifest.gaps]
     there = {one.key for one in noted_gaps(tier)}
     for key in sorted({item.key for item in named} - there):
-        report.problems.append((key, "a manifest names it, and it is not there"))
+        report.problems.append((key, "listed in a manifest but missing from the store"))
     for key in sorted(there):
         data = _read_json(tier, key, report)
         if data is None:
@@ -282,7 +282,7 @@ def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> l
         # One note may stand for several holes: some of what was given up may have turned up in time.
         items = [item for item in named if item.key == key]
         if any(item.sha256 != sha256_of(data) for item in items):
-            report.problems.append((key, "the content is not what its manifest says"))
+            report.problems.append((key, "the content does not match the hash in its manifest"))
         try:
             notes.append(decode_gap(data, file=key))
         except AuditDamaged as damage:
@@ -300,12 +300,12 @@ def _object(tier: Tier, one: Shipped, item: Item | None, report: ArchiveReport) 
         report.frozen += 1
         return None
     except FileNotFoundError:
-        report.problems.append((one.key, "it went away while this was read"))
+        report.problems.append((one.key, "deleted during verification"))
         return None
     noted = {item.sha256} if item is not None else tier.hashes(one.key) - {""}
     if noted and noted != {sha256_of(data)}:
-        who = "its manifest" if item is not None else "the note at its writing"
-        report.problems.append((one.key, f"the content is not what {who} says"))
+        who = "its manifest" if item is not None else "its metadata"
+        report.problems.append((one.key, f"the content does not match the hash in {who}"))
         # Not parsed: pyarrow ends the process on some damaged footers.
         return None
     try:
@@ -315,10 +315,10 @@ def _object(tier: Tier, one: Shipped, item: Item | None, report: ArchiveReport) 
         report.problems.append((one.key, damage.problem))
         return None
     if (origin.first, origin.last, origin.segment) != (one.first, one.last, one.segment):
-        report.problems.append((one.key, "its metadata is not what its name says"))
+        report.problems.append((one.key, "its metadata does not match its name"))
     if others:
         # A question with times leaves out objects by the hour in their names: these would not be found.
-        report.problems.append((one.key, f"it has records of {min(others)}"))
+        report.problems.append((one.key, f"contains records from another hour, {min(others)}"))
     return origin
 
 
@@ -327,11 +327,11 @@ def _one_cluster(tier: Tier, clusters: set[str], report: ArchiveReport) -> None:
     try:
         claim = tier.read(CLUSTER_KEY)
     except FileNotFoundError:
-        report.problems.append((CLUSTER_KEY, "it is not there"))
+        report.problems.append((CLUSTER_KEY, "missing from the store"))
         return
     others = sorted(cluster for cluster in clusters if encode_cluster(cluster) != claim)
     if others:
-        problem = f"there are records of another cluster, {others[0][:16]}..."
+        problem = f"the store has records of another cluster, {others[0][:16]}..."
         report.problems.append((CLUSTER_KEY, problem))
 
 
@@ -346,11 +346,11 @@ def _chain(
         if one.first > before.last + 1 and _is_given_up(before, one, notes, report):
             continue
         if one.first > before.last + 1:
-            problem = f"{before.last + 1} to {one.first - 1} are missing before it"
+            problem = f"records {before.last + 1} to {one.first - 1} are missing before this object"
         elif one.first <= before.last:
-            problem = f"{one.first} to {min(one.last, before.last)} are there twice"
+            problem = f"records {one.first} to {min(one.last, before.last)} are duplicated"
         elif origin is not None and origin.previous != before.segment:
-            problem = "its segment does not follow that of the object before"
+            problem = "broken hash chain: its segment does not follow the previous object's"
         else:
             continue
         report.problems.append((one.key, problem))

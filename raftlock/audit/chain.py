@@ -76,7 +76,7 @@ class Chain:
     def add(self, recorded: Recorded, encoded: bytes) -> bytes | None:
         """Take the next record. Return the block that it fills, if it does."""
         entry = recorded.entry
-        check(entry.index == self.last + 1, "the audit takes each entry once, in order")
+        check(entry.index == self.last + 1, "the audit log must receive each entry once, in order")
         if self.last < self.first:
             self._first_wall_us, self._version = entry.wall_us, recorded.version
         self.last, self._last_wall_us = entry.index, entry.wall_us
@@ -128,7 +128,7 @@ class Chain:
         """Return the chain that `encode` was called on. Raise BadFrame for a state that `encode` does not make."""
         fields = unpack(state, array_count_max=len(_STATE))
         if type(fields) is not tuple or tuple(map(type, fields)) != _STATE:
-            raise BadFrame("not the state of a segment under way")
+            raise BadFrame("invalid state of the open audit segment")
         first, last, previous, content, blocks, size, commands, *rest = fields
         first_wall_us, last_wall_us, version, pending = rest
         chain = cls(rule, cluster_id, first=first, previous=previous)

@@ -21,7 +21,7 @@ def difference(theirs: bytes, ours: bytes, *, key: str) -> str | None:
         return damage.problem
     our_origin = origin_of(read_schema(ours, file=key), file=key)
     if their_origin.writer == our_origin.writer:
-        return "the same writer gives other bytes"
+        return "the bytes differ although the writer version is the same"
     if their_origin._replace(writer=our_origin.writer) != our_origin:
         return "its metadata differs"
     expected = pq.read_table(pa.BufferReader(ours), use_threads=False)
@@ -48,7 +48,7 @@ def _row_difference(file: pq.ParquetFile, expected: pa.Table) -> str | None:
             if not rows[name].equals(wanted[name]):
                 return f"its rows differ in the column {name}"
         if name := _misleading_statistics(group, rows):
-            return f"its statistics of the column {name} do not match its rows"
+            return f"the statistics of the column {name} do not match its rows"
     return None
 
 

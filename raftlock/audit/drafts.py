@@ -53,7 +53,9 @@ def _rename_if_absent(temporary: Path, target: Path, mode: int) -> bool:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX)
         except OSError as error:
-            problem = f"the file system has neither hard links nor locks ({error.strerror})"
+            problem = (
+                f"the file system supports neither hard links nor file locks ({error.strerror})"
+            )
             raise OSError(error.errno, problem) from error
         if is_file(target):
             return False

@@ -87,15 +87,17 @@ def check_head(part: Part, wanted: Wanted, *, cluster_id: str) -> Header:
     header = decode_header(part.data, file=FETCHED)
     gap = wanted.gap
     if header.digest != gap.digest:
-        raise _wrong("its digest is not the one that the gap notes")
+        raise _wrong("its digest does not match the one in the gap marker")
     if (header.cluster_id, header.last) != (cluster_id, gap.last):
-        raise _wrong(f"it is of cluster {header.cluster_id} and ends at {header.last}")
+        raise _wrong(
+            f"wrong cluster or range: it belongs to cluster {header.cluster_id} and ends at index {header.last}"
+        )
     if not gap.first <= header.first <= header.last:
-        raise _wrong(f"it begins at {header.first}, before the gap does")
+        raise _wrong(f"it starts at index {header.first}, outside the gap")
     if header.first == gap.first and wanted.previous not in (None, header.previous):
-        raise _wrong("it does not follow what stands before the gap")
+        raise _wrong("it does not follow the segment before the gap")
     if part.size > file_size_max(header):
-        raise _wrong(f"a file of {part.size} bytes for a content of {header.size}")
+        raise _wrong(f"the file is too large: {part.size} bytes for {header.size} bytes of content")
     return header
 
 
@@ -132,7 +134,7 @@ def check_blocks(
     for _ in range(header.blocks):
         there = block_size(pread(offset, BLOCK_HEADER_SIZE))
         if offset + there > size:
-            raise _wrong("a block is cut off", offset=offset)
+            raise _wrong("truncated block", offset=offset)
         try:
             raw, _ = decode_block(pread(offset, there), 0, file=FETCHED)
         except AuditDamaged as error:
@@ -143,7 +145,7 @@ def check_blocks(
         offset += there
         rest(there)
     if (content, content_size, offset) != (header.content, header.size, size):
-        raise _wrong("the content is not what the header says", offset=HEADER_SIZE)
+        raise _wrong("the content does not match the header", offset=HEADER_SIZE)
 
 
 def _wrong(problem: str, *, offset: int = 0) -> AuditDamaged:

@@ -114,12 +114,14 @@ class Gap(NamedTuple):
 def decode_header(data: bytes, *, file: str) -> Header:
     """Decode a finished segment's first bytes. Raise AuditDamaged for anything else."""
     if len(data) < HEADER_SIZE or not data.startswith(SEGMENT_MAGIC):
-        raise AuditDamaged(file=file, offset=0, problem="it does not begin as a segment does")
+        raise AuditDamaged(
+            file=file, offset=0, problem="not an audit segment: the header is missing or truncated"
+        )
     _, format_, version, cluster_id, *fields = _HEADER.unpack_from(data)
     if hashlib.sha256(data[: _HEADER.size]).digest() != data[_HEADER.size : HEADER_SIZE]:
-        raise AuditDamaged(file=file, offset=0, problem="the header is not what its digest says")
+        raise AuditDamaged(file=file, offset=0, problem="the header does not match its digest")
     if format_ != FORMAT_VERSION:
-        raise AuditDamaged(file=file, offset=8, problem=f"format version {format_} is not known")
+        raise AuditDamaged(file=file, offset=8, problem=f"unsupported format version {format_}")
     return Header(version, cluster_id.rstrip(b"\0").decode(errors="replace"), *fields)
 
 
@@ -175,22 +177,28 @@ def decode_block(data: bytes | memoryview, offset: int, *, file: str) -> tuple[b
     """Return the content of the block at `offset`, and where the next one begins. Raise AuditDamaged if it is none."""
     head = bytes(data[offset : offset + BLOCK_HEADER_SIZE])
     if len(head) < BLOCK_HEADER_SIZE or not head.startswith(BLOCK_MAGIC):
-        raise AuditDamaged(file=file, offset=offset, problem="no block begins here")
+        raise AuditDamaged(
+            file=file, offset=offset, problem="the block header is missing or truncated"
+        )
     _, raw_size, packed_size = _BLOCK.unpack_from(head)
     start = offset + BLOCK_HEADER_SIZE
     packed = bytes(data[start : start + packed_size])
     (crc,) = _CRC.unpack_from(head, _BLOCK.size)
     if len(packed) != packed_size or crc != crc32c(packed, crc32c(head[: _BLOCK.size])):
-        raise AuditDamaged(file=file, offset=offset, problem="the block's checksum does not fit")
+        raise AuditDamaged(file=file, offset=offset, problem="block checksum mismatch")
     # LZ4 makes at most 255 bytes of one: a size beyond that is not what stands there, and nothing is allocated for it.
     if raw_size > min(BLOCK_SIZE_MAX, 255 * packed_size):
-        raise AuditDamaged(file=file, offset=offset, problem=f"a block of {raw_size} bytes")
+        raise AuditDamaged(
+            file=file, offset=offset, problem=f"invalid block size of {raw_size} bytes"
+        )
     try:
         raw: bytes = lz4.block.decompress(packed, uncompressed_size=raw_size)
     except lz4.block.LZ4BlockError as error:
         raise AuditDamaged(file=file, offset=offset, problem=str(error)) from error
     if len(raw) != raw_size:
-        raise AuditDamaged(file=file, offset=offset, problem="the block is shorter than it says")
+        raise AuditDamaged(
+            file=file, offset=offset, problem="the block is shorter than its declared size"
+        )
     return raw, start + packed_size
 
 
@@ -207,11 +215,11 @@ def decode_records(raw: bytes, *, file: str, offset: int) -> Iterator[Record]:
     at = 0
     while at < len(raw):
         if len(raw) - at < _RECORD.size:
-            raise AuditDamaged(file=file, offset=offset, problem="a record's head is cut off")
+            raise AuditDamaged(file=file, offset=offset, problem="truncated record header")
         index, term, kind, stamp_us, wall_us, size, results_size = _RECORD.unpack_from(raw, at)
         at += _RECORD.size
         if kind not in _KINDS or at + size + results_size > len(raw):
-            raise AuditDamaged(file=file, offset=offset, problem="a record is cut off")
+            raise AuditDamaged(file=file, offset=offset, problem="truncated or invalid record")
         data, results = raw[at : at + size], raw[at + size : at + size + results_size]
         at += size + results_size
         yield Record(
@@ -236,13 +244,13 @@ def encode_gap(gap: Gap) -> bytes:
 def decode_gap(data: bytes, *, file: str) -> Gap:
     """Decode a gap's file. Raise AuditDamaged for anything else."""
     if not data.startswith(GAP_MAGIC) or _CRC.pack(crc32c(data[:-4])) != data[-4:]:
-        raise AuditDamaged(file=file, offset=0, problem="the checksum does not fit")
+        raise AuditDamaged(file=file, offset=0, problem="checksum mismatch")
     try:
         fields = unpack(data[len(GAP_MAGIC) : -4], array_count_max=len(Gap._fields))
     except BadFrame as error:
         raise AuditDamaged(file=file, offset=0, problem=str(error)) from error
     if type(fields) is not tuple or tuple(map(type, fields)) != (int, int, bytes, str):
-        raise AuditDamaged(file=file, offset=0, problem="it does not hold what a gap says")
+        raise AuditDamaged(file=file, offset=0, problem="invalid gap marker")
     return Gap(*fields)
 
 

@@ -183,10 +183,10 @@ class AuditLog:
             header = decode_header(data, file=name)
             found, digest = (header.first, header.last), header.digest
             if header.cluster_id != self._cluster_id:
-                problem = f"it is of cluster {header.cluster_id}, not {self._cluster_id}"
+                problem = f"belongs to cluster {header.cluster_id}, not {self._cluster_id}"
                 raise AuditDamaged(file=name, offset=0, problem=problem)
         if found != (first, last):
-            problem = f"it says that it holds {found[0]} to {found[1]}"
+            problem = f"contains records {found[0]} to {found[1]}, which does not match its name"
             raise AuditDamaged(file=name, offset=0, problem=problem)
         return last, digest
 

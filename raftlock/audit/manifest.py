@@ -170,9 +170,13 @@ def decode_manifest(data: bytes, *, file: str) -> Manifest:
         manifest = Manifest(values["cluster"], values["day"], values["previous"], items, gaps)
         same = encode_manifest(manifest) == data and _fits(manifest)
     except (ValueError, KeyError, TypeError, IndexError, RecursionError) as error:
-        raise AuditDamaged(file=file, offset=0, problem=f"it is no manifest: {error}") from error
+        raise AuditDamaged(file=file, offset=0, problem=f"not a valid manifest: {error}") from error
     if not same or manifest_key(manifest.day) != file:
-        raise AuditDamaged(file=file, offset=0, problem="it is not what a shipper writes")
+        raise AuditDamaged(
+            file=file,
+            offset=0,
+            problem="not a valid manifest: inconsistent, or not in canonical form",
+        )
     return manifest
 
 

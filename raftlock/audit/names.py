@@ -53,7 +53,7 @@ def rows_of(record: Record, *, everything: bool = False) -> Iterator[Row]:
     try:
         yield from _rows_of(record, everything=everything)
     except (ArithmeticError, LookupError, OSError, TypeError, ValueError) as error:
-        problem = f"entry {record.entry.index} is not what a log holds: {error}"
+        problem = f"entry {record.entry.index} is malformed: {error}"
         raise BadFrame(problem) from error
 
 

@@ -23,8 +23,8 @@ def look(client: Any, bucket: str) -> Retention | None:
         if code_of(error) != _NO_LOCK:
             raise failure_of(error, f"s3://{bucket}: object lock") from error
         problem = (
-            "it was made without Object Lock. Use a new bucket, which this command makes with it; or turn on "
-            "versions and then Object Lock for this one in the store, where it can (AWS does), and repeat this"
+            "the bucket was created without Object Lock. Let this command create a new bucket, or enable versioning "
+            "and then Object Lock on this one (AWS allows that) and run the command again"
         )
         raise TierRefused(f"s3://{bucket}: {problem}") from error
     except BotoCoreError as error:

@@ -119,7 +119,7 @@ def origin_of(schema: pa.Schema, *, file: str) -> Origin:
         cluster, first, last, commands, segment, previous, writer = texts
         return Origin(cluster, int(first), int(last), int(commands), segment, previous, writer)
     except (KeyError, ValueError) as error:
-        problem = f"its metadata is not that of an audit file: {error}"
+        problem = f"missing or invalid audit metadata: {error}"
         raise AuditDamaged(file=file, offset=0, problem=problem) from error
 
 

@@ -42,22 +42,24 @@ class PutOptions(NamedTuple):
         """Raise BadPutOption for what a place of this scheme does not take."""
         for option, value in self._asdict().items():
             if scheme != "s3" and value != PutOptions._field_defaults[option]:
-                raise BadPutOption(option, "only an S3 bucket has it, and this is a directory")
+                raise BadPutOption(option, "applies only to an S3 bucket, not to a directory")
         if self.encryption not in ENCRYPTIONS:
             raise BadPutOption("encryption", _one_of(self.encryption, ENCRYPTIONS))
         if self.kms_key and not self.encryption.startswith("aws:kms"):
-            raise BadPutOption("kms_key", f"encryption is {self.encryption}: it must be aws:kms")
+            raise BadPutOption(
+                "kms_key", f"requires aws:kms encryption, but encryption is {self.encryption}"
+            )
         if self.storage_class not in READABLE_CLASSES:
             problem = _one_of(self.storage_class, READABLE_CLASSES)
             raise BadPutOption(
                 "storage_class",
-                f"{problem}: those can be read at once; init-bucket --move moves on from them",
+                f"{problem}; to archive records later, use `raftlock audit init-bucket --move`",
             )
         if self.bandwidth and self.bandwidth < BANDWIDTH_MIN:
-            problem = f"{self.bandwidth} is less than {BANDWIDTH_MIN} bytes a second (0: no limit)"
+            problem = f"{self.bandwidth} is less than {BANDWIDTH_MIN} bytes per second (use 0 for no limit)"
             raise BadPutOption("bandwidth", problem)
         if self.part_size and not PART_SIZE_MIN <= self.part_size <= PART_SIZE_MAX:
-            problem = f"{self.part_size} is not from {PART_SIZE_MIN} to {PART_SIZE_MAX} (0: none)"
+            problem = f"{self.part_size} is not between {PART_SIZE_MIN} and {PART_SIZE_MAX} (use 0 to disable multipart uploads)"
             raise BadPutOption("part_size", problem)
 
     @property

@@ -56,7 +56,7 @@ def decode_results(results: bytes, groups: Sequence[Any], index: int) -> Told:
     """Return what a batch's record says; groups and index are those of its entry. Raise BadFrame if it is none."""
     answers, effects, owners = _parts(results)
     if len(answers) != len(groups):
-        raise BadFrame(f"{len(answers)} groups of answers to {len(groups)} of requests")
+        raise BadFrame(f"{len(answers)} groups of answers for {len(groups)} groups of requests")
     in_full = [
         list(_in_full(given, group, index)) if _is_brief(given) else given
         for given, group in zip(answers, groups, strict=True)
@@ -76,7 +76,7 @@ def in_brief(results: bytes) -> tuple[Sequence[Brief], Sequence[str]] | None:
 def _parts(results: bytes) -> tuple[Any, ...]:
     parts = unpack(results, array_count_max=_ARRAY_MAX)
     if type(parts) is not tuple or tuple(map(type, parts)) not in _PARTS:
-        raise BadFrame("the results of a batch are not answers, effects and owners")
+        raise BadFrame("malformed batch results: expected answers, effects and owners")
     return parts if len(parts) == 3 else (*parts, ())
 
 

@@ -48,7 +48,7 @@ class Writer:
         except ClientError as error:
             if code_of(error) in THERE:
                 return False
-            refused = f"; the object was to have {options.asked}" if options.asked else ""
+            refused = f"; the upload requested {options.asked}" if options.asked else ""
             raise TierRefused(f"{key}: {error}{refused}") from error
         return True
 
@@ -104,14 +104,18 @@ class Writer:
                 raise
             self._probed = True
         else:
-            problem = "this store puts a multipart upload over what is there: it must be 0"
+            problem = (
+                "must be 0, because this store lets a multipart upload overwrite an existing object"
+            )
             raise TierRefused(f"part_size: {problem}")
 
     def _see(self, answer: Mapping[str, Any]) -> None:
         """Raise TierRefused if the store passed over the encryption."""
         asked = self._options.encryption
         if asked != DEFAULT and answer.get("ServerSideEncryption") != asked:
-            raise TierRefused(f"encryption: the store takes objects without {asked}")
+            raise TierRefused(
+                f"encryption: the store accepted an object without confirming {asked} encryption"
+            )
 
     def _body(self, data: bytes) -> dict[str, Any]:
         body = data if self._pacer is None else PacedBody(data, self._pacer)

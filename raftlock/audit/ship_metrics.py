@@ -30,16 +30,31 @@ class ShipMetrics:
         """Return the exposition."""
         values = [
             ("shipped_total", "counter", "Segments that this process shipped.", self.shipped),
-            ("failures_total", "counter", "Passes that the store broke off.", self.failures),
-            ("conflicts_total", "counter", "Objects that are not what they must be.", self.conflicts),
-            ("last_pass_timestamp_seconds", "gauge", "When a whole pass last ended.", self.passed_s),
+            ("failures_total", "counter", "Passes that failed because the object store was unavailable.", self.failures),
+            ("conflicts_total", "counter", "Objects in the store that conflict with this node's segments.", self.conflicts),
+            ("last_pass_timestamp_seconds", "gauge", "Unix time of the last completed pass.", self.passed_s),
         ]  # fmt: skip
         if self.lag is not None:
             behind_s = max(0.0, now_s - self.lag.since_us / 1e6) if self.lag.segments else 0.0
             values += [
-                ("lag_segments", "gauge", "Finished segments that wait.", self.lag.segments),
-                ("lag_bytes", "gauge", "Their bytes on this node.", self.lag.size),
-                ("lag_seconds", "gauge", "Since the oldest of them ended.", round(behind_s, 3)),
+                (
+                    "lag_segments",
+                    "gauge",
+                    "Finished segments waiting to be shipped.",
+                    self.lag.segments,
+                ),
+                (
+                    "lag_bytes",
+                    "gauge",
+                    "Size of the segments waiting to be shipped.",
+                    self.lag.size,
+                ),
+                (
+                    "lag_seconds",
+                    "gauge",
+                    "Age of the oldest segment waiting to be shipped.",
+                    round(behind_s, 3),
+                ),
             ]
         lines = []
         for name, kind, what, value in values:

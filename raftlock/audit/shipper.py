@@ -223,14 +223,12 @@ class Shipper:
             there = self._tier.read(CLUSTER_KEY)
         except FileNotFoundError as error:
             if self._cluster == cluster:
-                problem = "was there and is gone: the place is not mounted, or somebody emptied it"
+                problem = "has disappeared: the store was unmounted or emptied"
                 raise TierUnavailable(f"{where} {problem}") from error
             put(self._tier, CLUSTER_KEY, data)
         else:
             if there != data:
-                problem = (
-                    f"is of another cluster than {cluster[:16]}...: use a prefix for each cluster"
-                )
+                problem = f"belongs to another cluster, not to {cluster[:16]}...: use a separate prefix for each cluster"
                 raise AuditConflict(f"{where} {problem}")
         self._cluster = cluster
 
@@ -340,7 +338,7 @@ class Shipper:
         if closed not in self._closed:
             return
         if key not in {item.key for item in self._manifest(closed)[0].objects}:
-            raise AuditConflict(f"{self._tier.url}{closed} is written, and does not name {key}")
+            raise AuditConflict(f"{self._tier.url}{closed} already exists and does not list {key}")
 
     def _check_alone(self, key: str) -> None:
         """Raise AuditConflict if the store has another object of some of the same indexes, in the same hour."""
@@ -348,7 +346,7 @@ class Shipper:
         assert ours is not None
         for one in shipped(self._tier.list(key.rpartition("/")[0] + "/")):
             if one.key != key and one.first <= ours.last and ours.first <= one.last:
-                raise AuditConflict(f"{self._tier.url}{one.key} is there, and this node has {key}")
+                raise AuditConflict(f"{self._tier.url}{one.key} overlaps this node's segment {key}")
 
     def _close(self, found: Found) -> None:
         previous, after, closed_until = NO_MANIFEST, None, ""
@@ -386,7 +384,7 @@ class Shipper:
         for one in objects:
             if after is not None and one.first <= after:
                 # `_check_alone` looks at one hour only.
-                problem = f"{one.first} to {min(one.last, after)} are there twice"
+                problem = f"records {one.first} to {min(one.last, after)} are duplicated"
                 raise AuditConflict(f"{self._tier.url}{one.key}: {problem}")
             after = one.last
             yield one
@@ -411,7 +409,7 @@ def put(tier: Tier, key: str, data: bytes) -> bool:
     # After a put that worked, too: a bucket with versions takes a second object of a name.
     hashes = tier.hashes(key)
     if not hashes:
-        raise TierUnavailable(f"{tier.url}{key} is not there after it was written")
+        raise TierUnavailable(f"{tier.url}{key} is missing right after its upload")
     if hashes == {sha256}:
         return created
     if len(hashes) > 1:
@@ -423,7 +421,7 @@ def put(tier: Tier, key: str, data: bytes) -> bool:
         problem = None if tier.read(key) == data else "its bytes differ"
     if problem is not None:
         raise AuditConflict(
-            f"{tier.url}{key} is there with other content ({problem}); it was left as it is"
+            f"{tier.url}{key} already exists with different content ({problem}); it was not changed"
         )
     return created
 

@@ -58,9 +58,15 @@ def decode_gap(data: bytes, *, file: str) -> Gap:
         gap = Gap(**json.loads(data))
         same = encode_gap(gap) == data and gap_key(gap.first, gap.last) == file
     except (ValueError, TypeError, RecursionError) as error:
-        raise AuditDamaged(file=file, offset=0, problem=f"it notes no gap: {error}") from error
+        raise AuditDamaged(
+            file=file, offset=0, problem=f"not a valid gap declaration: {error}"
+        ) from error
     if not same:
-        raise AuditDamaged(file=file, offset=0, problem="it is not what `raftlock` writes")
+        raise AuditDamaged(
+            file=file,
+            offset=0,
+            problem="not a valid gap declaration: inconsistent, or not in canonical form",
+        )
     return gap
 
 
@@ -94,19 +100,19 @@ def give_up(tier: Tier, gap: Gap) -> None:
     key = gap_key(gap.first, gap.last)
     # A bucket with versions takes a second put of a name: who repeats this, since an answer was lost, must not reach it.
     if tier.hashes(key):
-        raise NotMissing(f"{gap.first}-{gap.last} was given up before: {tier.url}{key}")
+        raise NotMissing(f"{gap.first}-{gap.last} was already declared lost: {tier.url}{key}")
     closed = [one.key for one in tier.list(MANIFESTS) if manifest_day(one.key) is not None]
     after, behind = None, ""
     if closed:
         newest = decode_manifest(tier.read(closed[-1]), file=closed[-1])
         if gap.first <= newest.last:
-            problem = f"{newest.day} has its manifest: what is missing there was removed since"
+            problem = f"{newest.day} already has a manifest; records missing up to that day were deleted after shipping"
             raise NotMissing(f"{gap.first}-{gap.last}: {problem}")
         # Not from the objects of closed days: they expire.
         after, behind = newest.last, f"{RECORDS}day={newest.day}~"
     found = list(holes(shipped(tier.list(RECORDS, after=behind)), after=after))
     if all(one[:2] != (gap.first, gap.last) for one in found):
-        lacks = ", ".join(f"{one.first}-{one.last}" for one in found[:10]) or "nothing in between"
-        raise NotMissing(f"{gap.first}-{gap.last} is no hole of {tier.url}: it lacks {lacks}")
+        lacks = ", ".join(f"{one.first}-{one.last}" for one in found[:10]) or "none"
+        raise NotMissing(f"{gap.first}-{gap.last} is not a gap in {tier.url} (gaps: {lacks})")
     if not tier.put_new(key, encode_gap(gap)):
-        raise NotMissing(f"{gap.first}-{gap.last} was given up before: {tier.url}{key}")
+        raise NotMissing(f"{gap.first}-{gap.last} was already declared lost: {tier.url}{key}")

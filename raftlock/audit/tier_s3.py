@@ -256,7 +256,7 @@ class S3Tier:
 
     def _refused(self, error: ClientError, key: str) -> TierRefused:
         if code_of(error) == "InvalidObjectState":
-            problem = "its class has to be restored before it can be read: see raftlock audit thaw"
+            problem = "the object is archived: restore it with `raftlock audit thaw`"
             return Frozen(f"{self.url}{key}: {problem}")
         return TierRefused(f"{self.url}{key}: {error}")
 

@@ -56,7 +56,7 @@ class Changes(NamedTuple):
 
 
 NO_CHANGES = Changes(frozenset(), {})
-HIDDEN = "a delete marker hides it: remove the marker to bring it back"
+HIDDEN = "hidden by a delete marker: remove the marker to restore it"
 
 
 class Place(NamedTuple):
@@ -107,7 +107,7 @@ def parse_place(url: str) -> Place:
         return Place("file", "", path)
     parts = _split(url)
     if "?" in url or "#" in url:
-        raise BadTier(f"{url}: a tier's address has no ? and no #")
+        raise BadTier(f"{url}: an object store URL cannot contain ? or #")
     if parts.scheme == "s3" and parts.netloc:
         if not _BUCKET.fullmatch(parts.netloc):
             problem = f"{parts.netloc!r} is not a bucket name"
@@ -122,7 +122,9 @@ def parse_place(url: str) -> Place:
         hint = ", with three slashes"
     elif parts.scheme in ("http", "https"):
         hint = ", and give the store's URL as the endpoint"
-    raise BadTier(f"{url!r} is no tier: use s3://BUCKET/PREFIX or file:///ABSOLUTE/DIRECTORY{hint}")
+    raise BadTier(
+        f"{url!r} is not an object store URL: use s3://BUCKET/PREFIX or file:///ABSOLUTE/DIRECTORY{hint}"
+    )
 
 
 def parse_endpoint(text: str) -> str | None:
@@ -150,7 +152,9 @@ def parse_region(text: str) -> str | None:
 def _split(url: str) -> SplitResult:
     if re.match(r"(?i)(s3|https?)://([^/]*|[^/:]*:[^/\d].*)@", url):
         # The address is not repeated: it would put the secret into logs.
-        raise BadTier("an address takes no credentials: use AWS_ variables, a profile or a role")
+        raise BadTier(
+            "the URL must not contain credentials: use AWS_ variables, a profile or a role"
+        )
     try:
         return urlsplit(url)
     except ValueError as error:

@@ -113,10 +113,12 @@ def _follows(
     if first != report.last + 1:
         what = f"{report.last + 1} to {first - 1} are missing"
         if first <= report.last:
-            what = f"{first} to {report.last} are there twice"
-        raise AuditDamaged(file=name, offset=0, problem=f"the one before ends elsewhere: {what}")
+            what = f"{first} to {report.last} are duplicated"
+        raise AuditDamaged(
+            file=name, offset=0, problem=f"does not continue from the previous file: records {what}"
+        )
     if previous is not None and report.digest and previous != report.digest:
-        problem = f"it follows {previous.hex()[:16]}..., and the one before is {report.digest.hex()[:16]}..."
+        problem = f"broken hash chain: expects the previous segment to be {previous.hex()[:16]}..., but it is {report.digest.hex()[:16]}..."
         raise AuditDamaged(file=name, offset=0, problem=problem)
 
 
@@ -125,10 +127,12 @@ def _segment(
 ) -> None:
     header = decode_header(data, file=name)
     if (header.first, header.last) != named:
-        problem = f"it says that it holds {header.first} to {header.last}"
+        problem = f"contains records {header.first} to {header.last}, which does not match its name"
         raise AuditDamaged(file=name, offset=0, problem=problem)
     if header.first == 1 and header.previous != ZERO_DIGEST:
-        raise AuditDamaged(file=name, offset=0, problem="it is the first and follows another one")
+        raise AuditDamaged(
+            file=name, offset=0, problem="starts at index 1 but refers to a previous segment"
+        )
     _follows(report, name=name, first=header.first, previous=header.previous, beginning=beginning)
     check_content(data, header, name)
     report.segments += 1
@@ -147,16 +151,16 @@ def check_content(data: bytes, header: Header, name: str) -> None:
         size += len(raw)
         for record in decode_records(raw, file=name, offset=offset):
             if record.entry.index != index:
-                problem = f"entry {record.entry.index} stands where {index} belongs"
+                problem = f"expected entry {index}, found {record.entry.index}"
                 raise AuditDamaged(file=name, offset=offset, problem=problem)
             index, wall_us = index + 1, record.entry.wall_us
         offset = after
     found = (content, size, index - 1, wall_us)
     if found != (header.content, header.size, header.last, header.last_wall_us):
-        problem = "the content is not what the header says"
+        problem = "the content does not match the header"
         raise AuditDamaged(file=name, offset=HEADER_SIZE, problem=problem)
     if offset != len(data):
-        problem = f"{len(data) - offset} bytes follow the last block"
+        problem = f"{len(data) - offset} unexpected bytes after the last block"
         raise AuditDamaged(file=name, offset=offset, problem=problem)
 
 
@@ -165,7 +169,7 @@ def _gap(
 ) -> None:
     gap = decode_gap(data, file=name)
     if (gap.first, gap.last) != named:
-        problem = f"it says that it is of {gap.first} to {gap.last}"
+        problem = f"covers records {gap.first} to {gap.last}, which does not match its name"
         raise AuditDamaged(file=name, offset=0, problem=problem)
     _follows(report, name=name, first=gap.first, previous=None, beginning=beginning)
     report.gaps.append((gap.first, gap.last, gap.reason))
@@ -220,7 +224,7 @@ def _under_way(source: Source, report: Report) -> None:
         if name == open_name(segment):
             _open(source, name, shown, report)
         else:
-            problem = f"the segment under way should begin at {segment}"
+            problem = f"the open segment should start at index {segment}"
             report.damages.append(AuditDamaged(file=name, offset=0, problem=problem))
     if not files:
         # No damage: a node that got a snapshot, or had no room, keeps none of the blocks, and notes the gap at their end.
@@ -245,7 +249,7 @@ def _open(source: Source, name: str, shown: _Shown, report: Report) -> None:
             raw, after = decode_block(data, offset, file=name)
             for record in decode_records(raw, file=name, offset=offset):
                 if record.entry.index != index:
-                    problem = f"entry {record.entry.index} stands where {index} belongs"
+                    problem = f"expected entry {index}, found {record.entry.index}"
                     raise AuditDamaged(file=name, offset=offset, problem=problem)
                 index += 1
             offset, blocks = after, blocks + 1
@@ -254,7 +258,7 @@ def _open(source: Source, name: str, shown: _Shown, report: Report) -> None:
     report.open_last = max(report.open_last, index - 1)
     report.open_missing = shown.missing_from(index, segment=segment, blocks=blocks)
     if report.open_missing is not None and not shown.is_cut:
-        problem = "it ends here" if damage is None else damage.problem
+        problem = "unexpected end of file" if damage is None else damage.problem
         problem = f"{problem}: {missing_text(*report.open_missing)}"
         report.damages.append(AuditDamaged(file=name, offset=offset, problem=problem))
     elif damage is not None and _block_follows(data, offset + 1, name):

@@ -24,11 +24,15 @@ COMMANDS = {
 @click.group(name="audit", cls=Group, commands=Commands(COMMANDS))
 @group_options
 def audit(**_flags: str | None) -> None:
-    """Read the audit that a node keeps: every command of the log with its result, in a chain of hashes.
+    """Query, verify and ship the audit log.
 
-    tail, query, report and sql ask the nodes, or read a disk with --data; restore, diff and verify read a disk.
-    `raftlock history` tells the life of one lock. docs/audit.md says what is recorded and what is not.
+    The audit log records every replicated command and its result. tail,
+    query, report and sql ask the nodes, or read a data directory with --data.
+    restore, diff and verify read a data directory. For the history of one
+    lock, use `raftlock history`. See docs/audit.md for what is recorded.
 
     \b
-    Example: raftlock audit verify --data /var/lib/raftlock
+    Examples:
+      raftlock audit tail --follow
+      raftlock audit verify --data /var/lib/raftlock
     """

@@ -40,7 +40,7 @@ class AnchorFile:
         digest = parse_digest(re.sub(r"\s\d{4}-\d\d-\d\d\s*\Z", "", text))
         if digest is None:
             # An empty file too: one that was truncated must not pass for a first run.
-            problem = "holds no digest: write one into it, or name a file that does not exist yet"
+            problem = "contains no digest: write one into it, or use a file that does not exist yet"
             fail(f"--anchor-file: {self._path} {problem}", EXIT_USAGE)
         return digest
 
@@ -96,22 +96,24 @@ def verify_shipped(
 
 
 def _report_text(report: ArchiveReport, since: str) -> str:
-    lines = ["nothing was shipped, or nothing since then" if since else "nothing was shipped yet"]
+    lines = [f"no shipped records since {since}" if since else "nothing has been shipped yet"]
     if report.objects:
         lines = [
             f"{counted(report.objects, 'object')}, {report.size} bytes, index {report.first} to {report.last}"
         ]
     if report.first > 1:
-        lines.append(f"it begins at index {report.first}")
+        lines.append(f"the records start at index {report.first}")
     if report.manifests:
-        closed = f"{counted(report.manifests, 'manifest')}, closed until {report.closed_until}"
-        lines += [closed, f"digest {report.digest} of the newest"]
+        closed = f"{counted(report.manifests, 'manifest')}, up to {report.closed_until}"
+        lines += [closed, f"digest {report.digest} (newest manifest)"]
     if report.open_objects:
-        lines.append(f"{counted(report.open_objects, 'object')} of days without a manifest yet")
+        lines.append(f"{counted(report.open_objects, 'object')} not yet covered by a manifest")
     if report.late:
-        lines.append(f"{counted(report.late, 'object')} came too late for a manifest")
+        lines.append(
+            f"{counted(report.late, 'object')} arrived too late to be listed in a manifest"
+        )
     if report.compared:
-        lines.append(f"the same as {counted(report.compared, 'segment')} of this node")
+        lines.append(f"the store matches {counted(report.compared, 'segment')} on this node")
     lines += [f"NOT CHECKED {what}" for what in _not_checked(report)]
     lines += [
         f"gap {gap.first} to {gap.last}: {gap.reason} ({gap.by}, {gap.at})" for gap in report.gaps
@@ -125,13 +127,15 @@ def _not_checked(report: ArchiveReport) -> list[str]:
     lines = []
     if report.cold:
         objects = f"{counted(report.cold, 'object')} in cold storage, {report.cold_size} bytes"
-        lines.append(f"the content of {objects}: --cold downloads them, at the store's fees")
+        lines.append(
+            f"the content of {objects}: use --cold to download them (retrieval fees apply)"
+        )
     if report.frozen:
-        objects = counted(report.frozen, "frozen object")
-        lines.append(f"the content of {objects}: `raftlock audit thaw` restores them")
+        objects = counted(report.frozen, "archived object")
+        lines.append(f"the content of {objects}: restore them with `raftlock audit thaw`")
     if report.not_compared:
         segments = counted(report.not_compared, "segment")
-        lines.append(f"{segments} of this node: not in the store, or frozen there")
+        lines.append(f"{segments} on this node: not shipped, or archived in the store")
     if not report.versions_listed:
         lines.append("delete markers and overwritten objects: s3:ListBucketVersions is denied")
     return lines

@@ -50,7 +50,7 @@ def _by_config(context: click.Context, _: click.Parameter, file: Path | None) ->
     callback=_by_config,
     is_eager=True,
     expose_value=False,
-    help="A node's configuration (`raftlock config example`), which says what no flag does.",
+    help="Take defaults for the other options from this node configuration file.",
 )
 @tier_options("--to")
 @click.option(
@@ -61,7 +61,7 @@ def _by_config(context: click.Context, _: click.Parameter, file: Path | None) ->
     show_default=True,
     envvar="RAFTLOCK_AUDIT_MOVE",
     metavar="DAYS:CLASS",
-    help="Move objects so old to a storage class; may be given several times; '' for none.",
+    help="Move objects to this storage class after DAYS days. Repeatable; '' disables transitions.",
 )
 @click.option(
     "--expire",
@@ -69,16 +69,18 @@ def _by_config(context: click.Context, _: click.Parameter, file: Path | None) ->
     default=0,
     envvar="RAFTLOCK_AUDIT_EXPIRE",
     metavar="DAYS",
-    help="Delete objects so old; 0: never.",
+    help="Delete objects after DAYS days. The default, 0, keeps them forever.",
 )
 @click.option(
     "--object-lock",
     default="",
     envvar="RAFTLOCK_AUDIT_OBJECT_LOCK",
     metavar="MODE:DAYS",
-    help="Let nobody delete a new object for so long: governance (but for those with a permission of its own) or compliance (nobody at all, the account's owner included).",
+    help="Protect new objects from deletion for DAYS days. MODE is governance (s3:BypassGovernanceRetention overrides it) or compliance (nobody can override it, not even the account owner).",
 )
-@click.option("--apply/--dry-run", "do_it", default=False, help="Do it. Without it only show.")
+@click.option(
+    "--apply/--dry-run", "do_it", default=False, help="Make the changes. The default is a dry run."
+)
 @json_option
 def init_bucket(
     url: str,
@@ -90,17 +92,25 @@ def init_bucket(
     do_it: bool,
     as_json: bool,
 ) -> None:
-    """Show, and with --apply set, the rules by which a bucket moves old records to colder classes, and keeps them.
+    """Set up a bucket's lifecycle rule and Object Lock.
 
-    Other rules of the bucket stay. A bucket that does not exist is made. Repeating it changes nothing.
+    Shows the changes, and makes them only with --apply. Creates the bucket if
+    it does not exist, and keeps its other lifecycle rules. Running it again
+    changes nothing.
 
     \b
-    Example: raftlock audit init-bucket --config /etc/raftlock.toml
-             raftlock audit init-bucket --to s3://locks-audit/prod \\
-                 --move 90:GLACIER_IR --expire 2555 \\
-                 --object-lock compliance:365 --apply
+    Examples:
+      raftlock audit init-bucket --config /etc/raftlock.toml
+      raftlock audit init-bucket --to s3://locks-audit/prod \\
+          --move 90:GLACIER_IR --expire 2555 \\
+          --object-lock compliance:365 --apply
 
-    Exit codes: 0 done, or shown; 1 the store refused; 2 a wrong flag; 69 it does not answer.
+    \b
+    Exit codes:
+      0   success
+      1   the object store rejected a request
+      2   invalid usage
+      69  the object store is unreachable
     """
     place = parse_bucket(url)
     need_extra()
@@ -141,7 +151,7 @@ def _as_json(rules: object) -> Any:
 
 
 def _plan_text(values: dict[str, Any]) -> str:
-    lines = [] if values["exists"] else ["the bucket did not exist"]
+    lines = [] if values["exists"] else ["+ new bucket"]
     lines += [f"- {json.dumps(r)}" for r in values["before"] if r not in values["after"]]
     lines += [f"+ {json.dumps(r)}" for r in values["after"] if r not in values["before"]]
     lines += [f"  {json.dumps(r)}" for r in values["after"] if r in values["before"]]
@@ -152,5 +162,5 @@ def _plan_text(values: dict[str, Any]) -> str:
     if not values["changes"]:
         lines.append("nothing to do")
     else:
-        lines.append("done" if values["applied"] else "nothing was changed: --apply does it")
+        lines.append("done" if values["applied"] else "dry run: add --apply to make these changes")
     return "\n".join(lines)

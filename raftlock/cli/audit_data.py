@@ -17,7 +17,7 @@ data_option = click.option(
     envvar="RAFTLOCK_DATA_DIR",
     default=Path(".raftlock"),
     show_default=True,
-    help="The node's data directory (also RAFTLOCK_DATA_DIR); of a `raftlock dev`, its first node's.",
+    help="A node's data directory (env: RAFTLOCK_DATA_DIR). For a `raftlock dev` directory, the first node is used.",
 )
 
 
@@ -25,7 +25,7 @@ def find(data: Path) -> Directory:
     """Return the audit directory in or under `data`. End with a message if there is none."""
     found = [p for p in (data, *sorted(data.glob("node-*"))) if is_directory(p / AUDIT_DIRECTORY)]
     if not found:
-        fail(f"{data} holds no {AUDIT_DIRECTORY}: --data takes the data directory of a node")
+        fail(f"{data} has no {AUDIT_DIRECTORY} directory: set --data to a node's data directory")
     return Directory(found[0] / AUDIT_DIRECTORY)
 
 

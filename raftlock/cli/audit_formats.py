@@ -186,7 +186,12 @@ _MAKE: dict[str, Callable[[BinaryIO], Output]] = {
 def format_options(*forms: str, default: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Add --format."""
     return click.option(
-        "--format", "form", type=click.Choice(forms), default=default, show_default=True
+        "--format",
+        "form",
+        type=click.Choice(forms),
+        default=default,
+        show_default=True,
+        help="Output format.",
     )
 
 
@@ -195,7 +200,7 @@ def writing(form: str, out: Path | None) -> Iterator[Output]:
     """Write records in a form, to a file or stdout. A file that is not whole is not left behind."""
     if out is None:
         if form == "parquet" and sys.stdout.isatty():
-            fail("Parquet is nothing for a terminal: name a file with --out", EXIT_USAGE)
+            fail("cannot write Parquet to a terminal: use --out FILE", EXIT_USAGE)
         output = _MAKE[form](sys.stdout.buffer)
         yield output
         output.end()

@@ -24,7 +24,7 @@ class Indexes(click.ParamType[tuple[int, int]]):
         """Parse it, or fail with what is allowed."""
         match = re.fullmatch(r"([0-9]{1,19})\s*(?:-|to)\s*([0-9]{1,19})", str(value).strip())
         if match is None or not 1 <= int(match[1]) <= int(match[2]):
-            self.fail(f"{value!r} is no range: use FIRST-LAST, as `ship` names it", param, ctx)
+            self.fail(f"{value!r} is not a range: use FIRST-LAST, as printed by `ship`", param, ctx)
         return int(match[1]), int(match[2])
 
 
@@ -33,7 +33,7 @@ class Indexes(click.ParamType[tuple[int, int]]):
 @tier_options("--to")
 @put_options
 @click.option(
-    "--reason", type=Text(), required=True, help="Why they are lost: it stays in the audit."
+    "--reason", type=Text(), required=True, help="Why the records are lost. Stored permanently."
 )
 @json_option
 def give_up_command(
@@ -45,19 +45,28 @@ def give_up_command(
     put: PutOptions,
     as_json: bool,
 ) -> None:
-    """Note in the store that no node has these records any more.
+    """Declare a range of records permanently lost.
 
-    A hole keeps its day, and all days behind it, without a manifest. First let every node that may have the records ship them.
-    What is given up here stays given up once its day is closed: `verify` lists it, with who said so, when and why.
+    A gap in the object store blocks the manifest of its day and of all later
+    days. This command records the gap so that they can be written. First ship
+    from every node that may still have the records: once the day has its
+    manifest, they are no longer accepted. `verify` lists the gap with who
+    declared it, when and why.
 
     \b
-    Example: raftlock audit give-up 7898-15735 --to s3://locks-audit/prod \\
-                 --reason 'the store was away for a week'
+    Example:
+      raftlock audit give-up 7898-15735 --to s3://locks-audit/prod \\
+          --reason 'the store was down for a week'
 
-    Exit codes: 0 done; 1 the store lacks nothing there, or refused; 2 a wrong range; 69 the store does not answer.
+    \b
+    Exit codes:
+      0   success
+      1   the range is not a gap, or the object store rejected a request
+      2   invalid usage
+      69  the object store is unreachable
     """
     if not reason.strip():
-        raise click.BadParameter("it must say something", param_hint="'--reason'")
+        raise click.BadParameter("must not be empty", param_hint="'--reason'")
     tier = open_archive(url, endpoint, region, put)
     from raftlock.audit.format import AuditDamaged
     from raftlock.audit.store_gaps import Gap, NotMissing, give_up
@@ -76,5 +85,5 @@ def give_up_command(
     emit(
         as_json,
         gap._asdict(),
-        f"noted: {first} to {last} are lost; the next `ship` closes the days behind",
+        f"declared records {first} to {last} lost; the next `ship` writes the manifests that they blocked",
     )

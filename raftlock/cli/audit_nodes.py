@@ -160,7 +160,7 @@ def pass_over_silent(nodes: Sequence[AskedNode], timeout_s: float) -> None:
             of_clusters.setdefault(cluster, address)
     if len(of_clusters) > 1:
         one, other, *_ = of_clusters.values()
-        fail(f"--endpoints: {one} and {other} are of two clusters", EXIT_USAGE)
+        fail(f"--endpoints: {one} and {other} belong to different clusters", EXIT_USAGE)
 
 
 def open_nodes(endpoints: str, timeout: float, cluster_id: str | None = None) -> list[AskedNode]:
@@ -183,7 +183,7 @@ def operation_option(operations: Sequence[str]) -> Callable[[Callable[..., Any]]
         "--operation",
         type=click.Choice(operations),
         metavar="NAME",
-        help="Records of this operation: acquire, release, expire, …",
+        help="Only this operation, such as acquire, release or expire.",
     )
 
 
@@ -209,10 +209,12 @@ def say_trouble(nodes: Sequence[AskedNode]) -> None:
     """
     troubled = [node.trouble for node in nodes if node.trouble]
     if nodes and len(troubled) == len(nodes):
-        hint = "--endpoints takes the nodes' addresses, --data a node's directory, --from what was shipped"
-        problem = f"no node told its records: {'; '.join(troubled)}"
+        hint = (
+            "check --endpoints, or read a data directory with --data or an object store with --from"
+        )
+        problem = f"could not read records from any node: {'; '.join(troubled)}"
         if all(node.forbids for node in nodes):
             fail(problem, EXIT_ERROR, answered=True)
         fail(f"{problem} ({hint})", EXIT_UNAVAILABLE, answered=True)
     for trouble in troubled:
-        warn(f"{trouble}: the other nodes were asked")
+        warn(f"{trouble}; using the other nodes")

@@ -46,13 +46,13 @@ def tier_options(
         command = click.option(
             "--region",
             envvar="RAFTLOCK_AUDIT_REGION",
-            help="S3 region (also RAFTLOCK_AUDIT_REGION, then AWS_REGION).",
+            help="S3 region (env: RAFTLOCK_AUDIT_REGION, then AWS_REGION).",
         )(command)
         command = click.option(
             "--endpoint",
             envvar="RAFTLOCK_AUDIT_ENDPOINT",
             metavar="URL",
-            help="An S3 endpoint that is not AWS's (also RAFTLOCK_AUDIT_ENDPOINT).",
+            help="Endpoint of an S3-compatible store other than AWS (env: RAFTLOCK_AUDIT_ENDPOINT).",
         )(command)
         return click.option(
             name,
@@ -60,8 +60,8 @@ def tier_options(
             envvar="RAFTLOCK_AUDIT_TIER" if required else None,
             required=required,
             metavar="URL",
-            help="s3://BUCKET/PREFIX or file:///DIRECTORY"
-            + (" (also RAFTLOCK_AUDIT_TIER)." if required else "."),
+            help="The object store: s3://BUCKET/PREFIX or file:///DIRECTORY"
+            + (" (env: RAFTLOCK_AUDIT_TIER)." if required else "."),
         )(command)
 
     return add
@@ -84,11 +84,16 @@ def put_options(command: Callable[..., Any]) -> Callable[..., Any]:
         return command(*arguments, put=put, **others)
 
     added = (
-        ("--encryption", DEFAULT, ENCRYPTIONS, "Server-side encryption; default: the bucket's."),
-        ("--kms-key", "", None, "The key's id or ARN for aws:kms; else the account's own for S3."),
-        ("--storage-class", STANDARD, READABLE_CLASSES, "Of records."),
-        ("--bandwidth", 0, None, "Bytes a second at most; 0: no limit."),
-        ("--part-size", 0, None, "Send larger objects in parts of so many bytes; 0: in one."),
+        (
+            "--encryption",
+            DEFAULT,
+            ENCRYPTIONS,
+            "Server-side encryption; `default` uses the bucket's setting.",
+        ),
+        ("--kms-key", "", None, "KMS key ID or ARN. Defaults to the AWS managed key for S3."),
+        ("--storage-class", STANDARD, READABLE_CLASSES, "Storage class of record objects."),
+        ("--bandwidth", 0, None, "Upload limit in bytes per second; 0 means no limit."),
+        ("--part-size", 0, None, "Part size in bytes for multipart uploads; 0 disables them."),
     )
     wrapped: Callable[..., Any] = run
     for name, default, choices, text in reversed(added):
@@ -107,7 +112,7 @@ def put_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def need_extra() -> None:
     """End with what is missing, where only the server is installed."""
     if find_spec("boto3") is None or find_spec("pyarrow") is None:
-        fail("this needs boto3 and pyarrow: pip install 'raftlock[audit]'")
+        fail("this command needs boto3 and pyarrow: pip install 'raftlock[audit]'")
 
 
 def check_tier(url: str) -> None:
@@ -165,7 +170,9 @@ def _check_shipped(tier: Tier, url: str) -> None:
         changes = tier.changes(CLUSTER_KEY)
         if changes is not None and CLUSTER_KEY in changes.hidden:
             fail(f"{tier.url}{CLUSTER_KEY}: {HIDDEN}; other objects may be hidden too")
-        fail(f"{url} holds no shipped audit")
+        fail(
+            f"{url} contains no shipped audit log: check the URL, or wait until a segment is shipped"
+        )
 
 
 def cluster_of(tier: Tier) -> str:
@@ -173,7 +180,9 @@ def cluster_of(tier: Tier) -> str:
     try:
         return str(json.loads(tier.read(CLUSTER_KEY))["cluster"])
     except ValueError, LookupError, TypeError:
-        fail(f"{tier.url}{CLUSTER_KEY} names no cluster: it is damaged, or another program's")
+        fail(
+            f"{tier.url}{CLUSTER_KEY} has no cluster ID: it is damaged, or was written by another program"
+        )
 
 
 def parse_bucket(url: str) -> Place:
@@ -183,5 +192,5 @@ def parse_bucket(url: str) -> Place:
     except BadTier as error:
         fail(str(error), EXIT_USAGE)
     if place.scheme != "s3":
-        fail(f"{url}: only a bucket has such rules", EXIT_USAGE)
+        fail(f"{url}: this command needs an S3 bucket, not a directory", EXIT_USAGE)
     return place

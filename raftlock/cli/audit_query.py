@@ -16,10 +16,10 @@ from raftlock.cli.common import Text, UserPath, Whole
 
 @click.command()
 @source_options
-@click.option("--resource", type=Text(), help="Records of this resource.")
-@click.option("--prefix", type=Text(), help="Records of resources whose names begin with this.")
-@click.option("--owner", type=Text(), help="Records with this owner.")
-@click.option("--token", type=Whole(1), help="Records with this fencing token.")
+@click.option("--resource", type=Text(), help="Only records of this resource.")
+@click.option("--prefix", type=Text(), help="Only resources with this prefix.")
+@click.option("--owner", type=Text(), help="Only records with this owner.")
+@click.option("--token", type=Whole(1), help="Only records with this fencing token.")
 @operation_option(OPERATIONS)
 @times_options
 @format_options(*FORMATS, default="table")
@@ -27,10 +27,10 @@ from raftlock.cli.common import Text, UserPath, Whole
 @click.option(
     "--out",
     type=UserPath(dir_okay=False, path_type=Path),
-    help="Write to this file, whole or not at all.",
+    help="Write to this file (atomically) instead of stdout.",
 )
 @click.option("--limit", type=Whole(1), help="Print at most this many records.")
-@click.option("--cost", is_flag=True, help="Say on stderr how much was read.")
+@click.option("--cost", is_flag=True, help="Report on stderr how much data was read.")
 def query(
     since: str | None,
     until: str | None,
@@ -40,26 +40,34 @@ def query(
     cost: bool,
     **flags: Any,
 ) -> None:
-    """Print the records that match, the oldest first.
+    """Print or export matching records, oldest first.
 
-    They come from the nodes (--endpoints), or with --data from a node's disk, or with --from from what was shipped. With
-    --from and one of the others, both are read, and each record is printed once. `json` is one array, `jsonl` one object a
-    line; both leave out empty fields. Missing records are named on stderr, and so is where the records begin if
-    the question reaches further back.
+    Reads from the nodes (--endpoints), a data directory (--data) or an object
+    store (--from). Combine --from with one of the others to include records
+    that are not shipped yet; each record is printed once. Warns on stderr if
+    records are missing, or if the query reaches back past the oldest record.
+
+    The json format is one array, and jsonl is one object per line. Both omit
+    empty fields.
 
     \b
-    Example: raftlock audit query --resource order:7 --since 2h
-             raftlock audit query --from s3://locks-audit/prod \\
-                 --endpoints n1:7401,n2:7401 --format csv --out all.csv
+    Examples:
+      raftlock audit query --resource order:7 --since 2h
+      raftlock audit query --from s3://locks-audit/prod \\
+          --endpoints n1:7401,n2:7401 --format csv --out all.csv
 
-    Exit codes: 0 done, also when nothing fits; 1 the store refused, or an object or segment is damaged; 2 a wrong flag;
-    69 the store or no node answers.
+    \b
+    Exit codes:
+      0   success, even if nothing matches
+      1   records are damaged, or access was denied
+      2   invalid usage
+      69  the object store or all nodes are unreachable
     """
     began, ended = span(since, until)
     sources = open_sources(flags)
     question = Question(**flags, since=began, until=ended)
     spent = Cost()
-    with reading("asking", spent) as look:
+    with reading("querying", spent) as look:
         # Before anything is printed: a question that is refused has no answer that begins.
         found = sources.rows(question, spent)
         with writing(form, out) as output:
@@ -73,6 +81,6 @@ def query(
 def cost_text(spent: Cost) -> str:
     """Return what an answer took, for people."""
     opened = f"{spent.objects_opened} of {spent.objects} objects opened"
-    groups = f"{spent.groups_read} of {spent.groups} groups of rows read"
+    groups = f"{spent.groups_read} of {spent.groups} row groups read"
     asked = f"{spent.read_size} of {spent.size} bytes in {spent.requests} requests"
     return f"{opened}; {groups}; {asked}; {spent.records} entries read from nodes"

@@ -13,22 +13,24 @@ from raftlock.audit.whole_file import whole_file
 from raftlock.cli.audit_sources import beginning_text, open_sources, reading, source_options
 from raftlock.cli.audit_times import shown, span, span_in_words, times_options
 from raftlock.cli.common import Text, UserPath, Whole, emit, fail, json_option, printable
-from raftlock.cli.report_page import Cell, in_words, page
+from raftlock.cli.report_page import Cell, in_words, outcome, page
 
 
 @click.command()
 @source_options
 @times_options
-@click.option("--prefix", type=Text(), help="Only locks whose names begin with this.")
+@click.option("--prefix", type=Text(), help="Only resources with this prefix.")
 @click.option(
     "--top",
     type=Whole(1, 1_000),
     default=10,
     show_default=True,
-    help="Rows of each table, on the page too; 20 at most of the longest holds and waits.",
+    help="Rows per table (at most 20 for the longest holds and waits).",
 )
 @click.option(
-    "--html", type=UserPath(dir_okay=False, path_type=Path), help="Write one page with plots too."
+    "--html",
+    type=UserPath(dir_okay=False, path_type=Path),
+    help="Also write a self-contained HTML page with charts.",
 )
 @json_option
 def report(
@@ -40,23 +42,29 @@ def report(
     as_json: bool,
     **flags: Any,
 ) -> None:
-    """Add up the records: hot locks, contention, longest holds and waits, expiries by owner, forced releases, denials.
+    """Summarize lock usage as tables or an HTML page.
 
-    --html writes one page that needs no other file and no network. Memory is bounded: beyond 40,000 names the locks
-    with the least are forgotten, and the report says so.
+    Shows the busiest locks, contention, the longest holds and waits, expiries
+    by owner, forced releases and denied requests. To bound memory, the least
+    used locks are dropped beyond 40,000 names, and the report says so.
 
     \b
-    Example: raftlock audit report --since 24h --html report.html
-             raftlock audit report --from s3://locks-audit/prod --since 7d \\
-                 --prefix order: --json
+    Examples:
+      raftlock audit report --since 24h --html report.html
+      raftlock audit report --from s3://locks-audit/prod --since 7d \\
+          --prefix order: --json
 
-    Exit codes: 0 done; 1 the store refused, or records are damaged; 2 a wrong flag; 69 the store or no node
-    answers.
+    \b
+    Exit codes:
+      0   success
+      1   records are damaged, or access was denied
+      2   invalid usage
+      69  the object store or all nodes are unreachable
     """
     began, ended = span(since, until)
     question = Question(prefix=prefix, since=began, until=ended)
     sources, cost, tally = open_sources(flags), Cost(), Tally()
-    with reading("adding up", cost) as look:
+    with reading("summarizing", cost) as look:
         for row in sources.rows(question, cost):
             tally.add((row,))
             look()
@@ -123,7 +131,7 @@ def as_text(tally: Tally, top: int, asked: str = "") -> str:
         return f"no records{asked}"
     lines = [f"{tally.rows:,} records, {tally.first} to {tally.last}"]
     if tally.uses.cut:
-        lines.append("there were more names than are kept: numbers of single locks may be too low")
+        lines.append("too many distinct locks to track: per-lock counts may be too low")
     hot = [
         (name, use.granted, use.refused, use.queued, use.expired, use.held_ms, use.held_max_ms)
         for name, use in tally.uses.top(top)
@@ -136,13 +144,17 @@ def as_text(tally: Tally, top: int, asked: str = "") -> str:
         for name, use in tally.uses.top(top, by=lambda use: use.waited_ms)
     ]
     lines += _table("contention", ("queued", "waited", "longest"), contended)
-    for title, found in (("longest holds", tally.holds), ("longest waits", tally.waits)):
+    for title, found, unfinished in (
+        ("longest holds", tally.holds, "still held"),
+        ("longest waits", tally.waits, "still waiting"),
+    ):
         longest = [
-            (o.resource, o.ms, o.owner, o.since, o.end) for o in sorted(found, reverse=True)[:top]
+            (o.resource, o.ms, o.owner, o.since, outcome(o.end, unfinished))
+            for o in sorted(found, reverse=True)[:top]
         ]
-        lines += _table(title, ("for", "owner", "since", "and then"), longest)
+        lines += _table(title, ("duration", "owner", "since", "outcome"), longest)
     expired = [(owner, count[0]) for owner, count in tally.expired_owners.top(top)]
-    lines += _table("expired, by owner", ("times",), expired)
+    lines += _table("expiries by owner", ("count",), expired)
     forced = [
         (
             r["resource"],
@@ -154,11 +166,11 @@ def as_text(tally: Tally, top: int, asked: str = "") -> str:
         )
         for r in tally.forced[-top:]
     ]
-    lines += _table("forced", ("holder", "when", "time", "by", "reason"), forced)
+    lines += _table("forced releases", ("holder", "when", "time", "by", "reason"), forced)
     denied = [
         (f"{op} {status}", who, host, n[0]) for (op, status, who, host), n in tally.denied.top(top)
     ]
-    lines += _table("denied", ("who", "host", "times"), denied)
+    lines += _table("denied requests", ("client", "host", "count"), denied)
     return "\n".join(lines)
 
 

@@ -52,7 +52,7 @@ class When(click.ParamType[Moment]):
             return Moment(wall_us=int(parse_moment(str(value)).timestamp() * 1e6))
         except ValueError as error:
             name = param.human_readable_name if isinstance(param, click.Argument) else "--at"
-            fail(f"{name}: {error}, or an index of the log", EXIT_USAGE)
+            fail(f"{name}: {error}, or a log index", EXIT_USAGE)
 
 
 @click.command()
@@ -62,33 +62,41 @@ class When(click.ParamType[Moment]):
     required=True,
     type=When(),
     metavar="TIME|INDEX",
-    help=f"An index of the log, or a time: {FORMS}.",
+    help=f"A log index, or a time such as {FORMS}.",
 )
 @click.option(
     "--out",
     type=UserPath(file_okay=False, path_type=Path),
-    help="Make this directory, with the table as JSON and as a snapshot.",
+    help="Write table.json and a snapshot to this new or empty directory.",
 )
 @click.option(
     "--list", "show_locks", is_flag=True, help="Print each lock that was held or offered."
 )
-@click.option("--prefix", default="", help="With --list: only names that begin with this.")
+@click.option("--prefix", default="", help="With --list, only resources with this prefix.")
 @json_option
 def restore(
     data: Path, at: Moment, out: Path | None, show_locks: bool, prefix: str, as_json: bool
 ) -> None:
-    """Build the lock table as it was at a moment: who held what, who waited, which sessions there were.
+    """Reconstruct the lock table at a past time or log index.
 
-    The audit's records are applied again, behind the newest snapshot that is not later. The result is the state that each
-    node had then: its digest is the same. Nothing in --data is changed. --out gets `table.json`, and the snapshot that
-    a node would have written (it is no way to put a cluster back: tokens that were given since would be given again).
+    Replays the audit log on top of the nearest earlier snapshot. The result
+    has the same digest as the table that every node had then. The data
+    directory is not modified.
+
+    Do not start a cluster from the snapshot that --out writes: it would
+    reissue fencing tokens. Use `raftlock recover` for that.
 
     \b
-    Example: raftlock audit restore --at 2026-11-25T13:00:00Z \\
-                 --data /var/lib/raftlock --list
-             raftlock audit restore --at 41231 --data /var/lib/raftlock --out then
+    Examples:
+      raftlock audit restore --at 2026-11-25T13:00:00Z \\
+          --data /var/lib/raftlock --list
+      raftlock audit restore --at 41231 --data /var/lib/raftlock --out then
 
-    Exit codes: 0 done; 1 the records do not lead there, or are damaged; 2 a wrong flag.
+    \b
+    Exit codes:
+      0   success
+      1   the required records are missing or damaged
+      2   invalid usage
     """
     if out is not None and out.exists() and any(out.iterdir()):
         fail(f"--out: {out} is not empty", EXIT_USAGE)
@@ -130,19 +138,24 @@ def restore(
 @data_option
 @click.argument("a", type=When(), metavar="A")
 @click.argument("b", type=When(), metavar="B")
-@click.option("--prefix", default="", help="Only names that begin with this.")
+@click.option("--prefix", default="", help="Only resources with this prefix.")
 @json_option
 def diff(data: Path, a: Moment, b: Moment, prefix: str, as_json: bool) -> None:
-    """Show which locks another held at moment B than at moment A. Each is an index of the log, or a time.
+    """Show which locks changed between two points in time.
 
-    What was acquired and released in between is not seen: `raftlock history` tells of it.
+    A and B are each a log index or a time. A lock that was acquired and
+    released in between does not appear; use `raftlock history` for that.
 
     \b
-    Example: raftlock audit diff 41000 41231 --data /var/lib/raftlock
-             raftlock audit diff 2h 1h --data /var/lib/raftlock \\
-                 --prefix order: --json
+    Examples:
+      raftlock audit diff 41000 41231 --data /var/lib/raftlock
+      raftlock audit diff 2h 1h --data /var/lib/raftlock --prefix order:
 
-    Exit codes: 0 shown; 1 the records do not lead there, or are damaged; 2 a wrong value.
+    \b
+    Exit codes:
+      0   success
+      1   the required records are missing or damaged
+      2   invalid usage
     """
     with going(data, "comparing") as past:
         past.begin(a)
@@ -151,9 +164,9 @@ def diff(data: Path, a: Moment, b: Moment, prefix: str, as_json: bool) -> None:
         first = past.table.applied_index
         past.go_to(b)
         if past.table.applied_index < first or (b.index is not None and b.index < first):
-            fail("B is before A", EXIT_USAGE)
+            fail("B is before A: give the earlier one first", EXIT_USAGE)
         if b.wall_us is not None and b.wall_us < past.table.wall_us:
-            fail("B is before A", EXIT_USAGE)
+            fail("B is before A: give the earlier one first", EXIT_USAGE)
         after = {g.resource: (g, waiters) for g, waiters in locks_of(past.table, prefix)}
         last = past.table.applied_index
     found = list(changes(before, after))
@@ -215,16 +228,20 @@ def as_values(grant: Grant, waiters: int) -> dict[str, Any]:
 
 def as_line(lock: dict[str, Any]) -> str:
     """Return a lock as a line for people."""
-    line = f"{lock['resource']}  {lock['state']} by {lock['owner']} since {lock['since']}, token {lock['token']}"
+    line = f"{lock['resource']}  {_state_of(lock['state'], lock['owner'])} since {lock['since']}, token {lock['token']}"
     line += f", {lock['waiters']} waiting" if lock["waiters"] else ""
     return printable(line)
+
+
+def _state_of(state: str, owner: str) -> str:
+    return f"offered to {owner}" if state == "offered" else f"{state} by {owner}"
 
 
 def _side(grant: Grant | None, waiters: int) -> str:
     if grant is None:
         return "free"
     waiting = f", {waiters} waiting" if waiters else ""
-    return f"{grant.state.name.lower()} by {grant.owner} (token {grant.token}{waiting})"
+    return f"{_state_of(grant.state.name.lower(), grant.owner)} (token {grant.token}{waiting})"
 
 
 def _change_line(change: Change) -> str:

@@ -37,15 +37,27 @@ ATTEMPTS_ONCE = 6
 @data_option
 @tier_options("--to")
 @put_options
-@click.option("--once", is_flag=True, help="Ship what is there and end.")
-@click.option("--status", is_flag=True, help="Say what the store lacks, and ship nothing.")
-@click.option("--every", type=Duration("1s", "1h"), default="10s", show_default=True)
+@click.option("--once", is_flag=True, help="Ship the finished segments, then exit.")
+@click.option("--status", is_flag=True, help="Show the backlog without shipping anything.")
+@click.option(
+    "--every",
+    type=Duration("1s", "1h"),
+    default="10s",
+    show_default=True,
+    help="How often to check for finished segments.",
+)
 @click.option(
     "--metrics",
     type=UserPath(dir_okay=False, path_type=Path),
-    help="A file for node_exporter's textfile collector, rewritten after each pass.",
+    help="Write metrics to this file after each pass, for node_exporter's textfile collector.",
 )
-@click.option("--nice", type=Whole(0, 19), default=10, show_default=True)
+@click.option(
+    "--nice",
+    type=Whole(0, 19),
+    default=10,
+    show_default=True,
+    help="Lower the CPU priority by this much.",
+)
 @json_option
 def ship(
     data: Path,
@@ -60,17 +72,24 @@ def ship(
     put: PutOptions,
     as_json: bool,
 ) -> None:
-    """Copy finished segments to S3 or a directory, as Parquet, each once; go on until Ctrl-C.
+    """Copy finished segments to S3 or a directory, as Parquet.
 
-    It runs beside the server and may be killed at any moment. Several may run at once, for one node or for all. It
-    deletes nothing. Credentials are found as boto3 finds them.
+    Runs until interrupted, unless --once or --status is given. It never
+    deletes or overwrites records and is safe to kill at any time. Several
+    shippers may run at once. Credentials come from boto3's default chain.
+    Nodes that have audit_tier set run a shipper themselves.
 
     \b
-    Example: raftlock audit ship --data /var/lib/raftlock \\
-                 --to s3://locks-audit/prod
+    Example:
+      raftlock audit ship --data /var/lib/raftlock --to s3://locks-audit/prod
 
-    Exit codes: 0 done; 1 the store refused, or a segment is damaged; 2 a wrong address or option; 4 the store holds something
-    else (nothing was overwritten); 69 the store does not answer (--once).
+    \b
+    Exit codes:
+      0   success
+      1   a segment is damaged, or the object store rejected a request
+      2   invalid usage
+      4   the object store has conflicting content (nothing was overwritten)
+      69  the object store is unreachable (with --once or --status)
     """
     directory = find(data)
     tier = open_place(url, endpoint, region, put, attempts_max=1)
@@ -85,7 +104,7 @@ def ship(
     def complain(error: TierUnavailable, wait_s: float) -> None:
         counts.failures += 1
         report_metrics()
-        warn(f"{error}; again in {wait_s:.1f} s")
+        warn(f"{error}; retrying in {wait_s:.1f} s")
 
     def report_metrics(lag: Lag | None = None) -> None:
         if metrics is None:
@@ -133,9 +152,9 @@ def show_lag(as_json: bool, lag: Lag, now_s: float) -> None:
     """Print what the store lacks."""
     behind_s = max(0.0, now_s - lag.since_us / 1e6) if lag.segments else 0.0
     values = {"segments": lag.segments, "bytes": lag.size, "seconds": round(behind_s, 3)}
-    text = "the store has every finished segment of this node"
+    text = "all finished segments on this node have been shipped"
     if lag.segments:
-        text = f"{counted(lag.segments, 'segment')}, {lag.size} bytes wait; the oldest ended {behind_s:.0f} s ago"
+        text = f"{counted(lag.segments, 'segment')} ({lag.size} bytes) waiting to be shipped; the oldest was finished {behind_s:.0f} s ago"
     emit(as_json, values, text)
 
 
@@ -151,16 +170,20 @@ def show_found(as_json: bool, found: Found) -> None:
         "damages": [str(damage) for damage in found.damages],
     }
     lines = [f"shipped {key}" for key in found.shipped]
-    lines += [f"closed {day}" for day in found.closed]
+    lines += [f"wrote the manifest for {day}" for day in found.closed]
     lines += [
-        f"{m.day} stays open: {m.first} to {m.last} are not there; ship from a node that has them, or "
-        f"give them up: raftlock audit give-up {m.first}-{m.last}"
+        f"cannot write the manifest for {m.day}: records {m.first} to {m.last} are missing; ship from a node that has them, or "
+        f"declare them lost: raftlock audit give-up {m.first}-{m.last}"
         for m in found.missing
     ]
     if found.older:
-        lines.append(f"{counted(found.older, 'segment')} older than what the store begins with")
+        lines.append(
+            f"skipped {counted(found.older, 'segment')} older than the store's first manifest"
+        )
     if found.given_up:
-        lines.append(f"{counted(found.given_up, 'segment')} of what was given up: not shipped")
+        lines.append(f"skipped {counted(found.given_up, 'segment')} already declared lost")
     emit(
-        as_json, values, "\n".join(lines) or f"nothing new; {counted(found.there, 'segment')} there"
+        as_json,
+        values,
+        "\n".join(lines) or f"nothing new; {counted(found.there, 'segment')} already shipped",
     )

@@ -96,8 +96,8 @@ class Sources:
 
 def beginning_text(beginning: Beginning) -> str:
     """Say where the records begin, and that the answer does not cover the time before."""
-    when = f"{'in the hour after' if beginning.within else 'at'} {shown(beginning.time)}"
-    return f"the records begin {when} (index {beginning.entry_index}); older ones are not kept here"
+    when = f"{'from the hour after' if beginning.within else 'from'} {shown(beginning.time)}"
+    return f"the oldest available record is {when} (index {beginning.entry_index}); earlier activity is not shown"
 
 
 def _or_end(found: Iterator[Row]) -> Iterator[Row]:
@@ -116,23 +116,25 @@ def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
             "url",
             envvar="RAFTLOCK_AUDIT_TIER",
             metavar="URL",
-            help="What was shipped: s3://BUCKET/PREFIX or file:///DIRECTORY (also RAFTLOCK_AUDIT_TIER).",
+            help="Read shipped records from s3://BUCKET/PREFIX or file:///DIRECTORY (env: RAFTLOCK_AUDIT_TIER).",
         ),
         click.option(
             "--endpoint",
             envvar="RAFTLOCK_AUDIT_ENDPOINT",
             metavar="URL",
-            help="For --from: an S3 endpoint that is not AWS's (also RAFTLOCK_AUDIT_ENDPOINT).",
+            help="With --from, the endpoint of an S3-compatible store other than AWS (env: RAFTLOCK_AUDIT_ENDPOINT).",
         ),
-        click.option("--region", envvar="RAFTLOCK_AUDIT_REGION", help="For --from: S3 region."),
+        click.option(
+            "--region", envvar="RAFTLOCK_AUDIT_REGION", help="With --from, the S3 region."
+        ),
         endpoints_option,
         click.option(
             "--data",
             type=UserPath(file_okay=False, path_type=Path),
             envvar="RAFTLOCK_DATA_DIR",
             multiple=True,
-            help="Instead of asking nodes: a node's data directory, also while it runs (also RAFTLOCK_DATA_DIR); of a "
-            "`raftlock dev`, its first node's. Several fill in what one lacks.",
+            help="Read this data directory instead of asking the nodes (env: RAFTLOCK_DATA_DIR). The node may be running. "
+            "Repeat it to fill one node's gaps from another. For a `raftlock dev` directory, the first node is used.",
         ),
     )
     for option in reversed(add):
@@ -164,7 +166,7 @@ def open_sources(flags: dict[str, Any]) -> Sources:
         for one in directories:
             whose = _whose(one)
             if whose not in (None, cluster_id) and cluster_id is not None:
-                fail(f"{one.path} is of another cluster than {first}", EXIT_USAGE)
+                fail(f"{one.path} and {first} belong to different clusters", EXIT_USAGE)
             if whose is not None and cluster_id is None:
                 cluster_id, first = whose, str(one.path)
         return Sources(tier, directories=directories, words=words)
@@ -180,7 +182,7 @@ def offline(has_data: bool) -> bool:
     on_line = ParameterSource.COMMANDLINE
     data, endpoints = _source("data"), _source("endpoints")
     if data is on_line and endpoints is on_line:
-        raise click.UsageError("--data reads a disk and --endpoints asks nodes: give one of them")
+        raise click.UsageError("--data and --endpoints cannot be combined: use one of them")
     return has_data and endpoints is not on_line
 
 
@@ -206,7 +208,7 @@ def reading(what: str, cost: Cost) -> Iterator[Callable[[], None]]:
     with Progress(what) as progress:
 
         def look() -> None:
-            progress.detail = f"index {cost.index}, {cost.objects_opened} objects, {cost.records} entries of nodes"
+            progress.detail = f"index {cost.index}, {cost.objects_opened} objects, {cost.records} entries from nodes"
 
         try:
             yield look

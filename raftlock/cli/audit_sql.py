@@ -46,7 +46,7 @@ VIEW = "records"
 @times_options
 @format_options("table", "json", "jsonl", "csv", default="table")
 @click.option("--json", "form", flag_value="json", help="The same as --format json.")
-@click.option("--cost", is_flag=True, help="Say on stderr how much was read.")
+@click.option("--cost", is_flag=True, help="Report on stderr how much data was read.")
 def sql(
     statement: str,
     since: str | None,
@@ -55,29 +55,35 @@ def sql(
     cost: bool,
     **flags: Any,
 ) -> None:
-    """Run a SQL STATEMENT on the table `records`, with DuckDB.
+    """Run a SQL statement over the audit log with DuckDB.
 
-    The table has the records of the nodes (--endpoints), of a node's disk (--data), and of what was shipped (--from).
-    `describe records` names its columns; fields without a column are JSON in `detail`. --since and --until save the most
-    time, since whole files need not be read.
+    The table `records` holds the records from the nodes (--endpoints), a data
+    directory (--data) or an object store (--from). `describe records` lists
+    its columns; other fields are JSON in `detail`. Use --since and --until to
+    skip whole files.
 
     \b
-    Example: raftlock audit sql "select owner, count(*) n from records
-                 where operation = 'expire' group by 1 order by 2 desc"
-             raftlock audit sql "select * from records where resource = 'a'" \\
-                 --from s3://locks-audit/prod --since 2h
+    Examples:
+      raftlock audit sql "select owner, count(*) n from records
+          where operation = 'expire' group by 1 order by 2 desc"
+      raftlock audit sql "select * from records where resource = 'a'" \\
+          --from s3://locks-audit/prod --since 2h
 
-    Exit codes: 0 done; 1 the statement or an object is wrong, or the store refused; 2 a wrong flag, or DuckDB is not
-    installed; 69 the store or no node answers.
+    \b
+    Exit codes:
+      0   success
+      1   the statement failed, records are damaged, or access was denied
+      2   invalid usage, or DuckDB is not installed
+      69  the object store or all nodes are unreachable
     """
     if find_spec("duckdb") is None:
-        fail("this needs duckdb: pip install 'raftlock[sql]'", EXIT_USAGE)
+        fail("this command needs duckdb: pip install 'raftlock[sql]'", EXIT_USAGE)
     need_extra()
     began, ended = span(since, until)
     question = Question(since=began, until=ended)
     sources, spent = open_sources(flags), Cost()
     with ExitStack() as stack:
-        look = stack.enter_context(reading("asking", spent))
+        look = stack.enter_context(reading("querying", spent))
         engine = start(sources, question, spent, stack, look)
         result = _run(engine, statement)
         if result.description is not None:
@@ -191,7 +197,7 @@ class Unread:
 def _run(engine: Engine, statement: str) -> Any:
     result = engine.ask(engine.connection.execute, statement)
     if result is None:
-        fail(f"{statement!r} is no statement", EXIT_USAGE)
+        fail(f"{statement!r} contains no SQL statement", EXIT_USAGE)
     return result
 
 

@@ -34,25 +34,37 @@ LOOK_EVERY_S = 0.5
     "--data",
     type=UserPath(file_okay=False, path_type=Path),
     envvar="RAFTLOCK_DATA_DIR",
-    help="Instead of asking nodes: a node's data directory (also RAFTLOCK_DATA_DIR); of a `raftlock dev`, its first "
-    "node's.",
+    help="Read this data directory instead of asking the nodes (env: RAFTLOCK_DATA_DIR). For a `raftlock dev` "
+    "directory, the first node is used.",
 )
 @endpoints_option
-@click.option("-n", "--lines", type=Whole(0), default=10, show_default=True)
-@click.option("-f", "--follow", is_flag=True, help="Print new records as they come, until Ctrl-C.")
-@click.option("--resource", type=Text(), help="Records of this resource.")
-@click.option("--prefix", type=Text(), help="Records of resources whose names begin with this.")
-@click.option("--owner", type=Text(), help="Records with this owner.")
+@click.option(
+    "-n",
+    "--lines",
+    type=Whole(0),
+    default=10,
+    show_default=True,
+    help="Number of records to print.",
+)
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new records until interrupted.")
+@click.option("--resource", type=Text(), help="Only records of this resource.")
+@click.option("--prefix", type=Text(), help="Only resources with this prefix.")
+@click.option("--owner", type=Text(), help="Only records with this owner.")
 @operation_option((*OPERATIONS, *TIMERS))
 @click.option(
     "--since",
     metavar="TIME",
-    help=f"From this moment on: {FORMS}. Without a zone it is UTC.",
+    help=f"Only records from this time on, such as {FORMS}. The default time zone is UTC.",
 )
 @click.option(
-    "--all", "everything", is_flag=True, help="With --data: also timers that found nothing to end."
+    "--all",
+    "everything",
+    is_flag=True,
+    help="With --data, include the leader's timer commands that had no effect.",
 )
-@click.option("--json", "as_json", is_flag=True, help="One JSON object a line, as without it.")
+@click.option(
+    "--json", "as_json", is_flag=True, help="Has no effect on records, which are always JSON."
+)
 def tail(
     data: Path | None,
     endpoints: str,
@@ -64,27 +76,34 @@ def tail(
     as_json: bool,
     **of: str | None,
 ) -> None:
-    """Print the last records that match, one JSON object a line.
+    """Print the latest matching records as JSON lines.
 
-    They come from a node (--endpoints), or from a node's disk (--data). A new record is there within a second. With -f
-    another node is asked when one is gone.
+    Reads from a node (--endpoints) or a data directory (--data). New records
+    appear within a second. With --follow, it switches to another node if the
+    current one fails.
 
     \b
-    Example: raftlock audit tail -n 100 --resource order:7 -f
+    Example:
+      raftlock audit tail -n 100 --resource order:7 -f
 
-    Exit codes: 0 done; 1 there is no audit, or it is damaged; 2 a wrong flag; 69 no node answers.
+    \b
+    Exit codes:
+      0   success
+      1   the audit log is missing or damaged, or access was denied
+      2   invalid usage
+      69  all nodes are unreachable
     """
     # What is not told to people: a failure looks for it by itself.
     del as_json
     question = Question(**of, since=moment_or_none(since, "since"))  # type: ignore[arg-type]
     if of["operation"] in TIMERS and not everything:
-        raise click.UsageError(f"--operation {of['operation']}: its records need --data and --all")
+        raise click.UsageError(f"--operation {of['operation']} requires --data and --all")
     try:
         if data is not None and offline(has_data=True):
             _tail_of_disk(data, lines, question, follow=follow, everything=everything)
         else:
             if everything:
-                raise click.UsageError("--all reads a disk: add --data")
+                raise click.UsageError("--all requires --data")
             with closing(AnyNode(open_nodes(endpoints, timeout), timeout)) as nodes:
                 _tail_of_nodes(nodes, lines, question, timeout_s=timeout, follow=follow)
     except KeyboardInterrupt:
@@ -126,7 +145,7 @@ def say_missing(directory: Directory, gaps: Sequence[tuple[int, int]]) -> None:
     """Say on stderr what is not there: what was printed must not look whole when it is not."""
     for first, last in gaps:
         text = f"{directory.path}: {missing_text(first, last)}"
-        warn(f"{text} (`raftlock audit verify` says more)")
+        warn(f"{text} (run `raftlock audit verify` for details)")
 
 
 def _tail_of_nodes(
@@ -142,7 +161,7 @@ def _tail_of_nodes(
             _say_beginning(nodes.beginning(), question)
         if not is_all:
             # Nobody leads since it was started, for one: the newest records look like what is shown here.
-            warn(f"{missing_text(place[0], 0)}: the node does not show them")
+            warn(f"{missing_text(place[0], 0)}: the node cannot serve them yet")
         while follow:
             with asking(timeout_s):
                 page = nodes.ask(question, *place)

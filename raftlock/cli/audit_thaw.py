@@ -9,7 +9,7 @@ from raftlock.audit.question import Cost, Question
 from raftlock.audit.tiers import TierRefused, TierUnavailable
 from raftlock.cli.audit_place import open_archive, parse_bucket, tier_options
 from raftlock.cli.audit_times import span, times_options
-from raftlock.cli.common import EXIT_UNAVAILABLE, Whole, emit, fail, json_option
+from raftlock.cli.common import EXIT_UNAVAILABLE, Whole, counted, emit, fail, json_option
 from raftlock.cli.progress import Progress
 
 if TYPE_CHECKING:
@@ -24,16 +24,21 @@ if TYPE_CHECKING:
     type=Whole(1, 365),
     default=7,
     show_default=True,
-    help="How long to keep them readable; INTELLIGENT_TIERING decides that itself.",
+    help="How many days restored objects stay readable. Ignored for INTELLIGENT_TIERING.",
 )
 @click.option(
     "--speed",
     type=click.Choice(("bulk", "standard", "expedited")),
     default="bulk",
     show_default=True,
-    help="Bulk is the cheapest and takes up to two days.",
+    help="Retrieval tier. Bulk is the cheapest and takes up to two days.",
 )
-@click.option("--apply/--dry-run", "do_it", default=False, help="Do it. Without it only show.")
+@click.option(
+    "--apply/--dry-run",
+    "do_it",
+    default=False,
+    help="Request the restores. The default is a dry run.",
+)
 @json_option
 def thaw(
     url: str,
@@ -46,16 +51,24 @@ def thaw(
     do_it: bool,
     as_json: bool,
 ) -> None:
-    """Ask S3 to restore archived records so that they can be read; only show them without --apply.
+    """Ask S3 to restore archived records so they can be read.
 
-    That is GLACIER, DEEP_ARCHIVE and the archive tiers of INTELLIGENT_TIERING.
-    Run it again to see how far S3 is. It costs money: name only the hours that you need. The objects stay in their class.
+    Applies to GLACIER, DEEP_ARCHIVE and the archive tiers of
+    INTELLIGENT_TIERING. Without --apply it only counts the objects; run it
+    again to see the progress. S3 charges for restores, so limit the range
+    with --since and --until. Objects keep their storage class.
 
     \b
-    Example: raftlock audit thaw --from s3://locks-audit/prod \\
-               --since 2025-03-01 --until 2025-03-02 --apply
+    Example:
+      raftlock audit thaw --from s3://locks-audit/prod \\
+          --since 2025-03-01 --until 2025-03-02 --apply
 
-    Exit codes: 0 done, or shown; 1 the store refused; 2 a wrong flag; 69 it does not answer.
+    \b
+    Exit codes:
+      0   success
+      1   the object store rejected a request
+      2   invalid usage
+      69  the object store is unreachable
     """
     place = parse_bucket(url)
     began, ended = span(since, until)
@@ -67,7 +80,7 @@ def thaw(
 
     records = ShippedRecords(tier, question, Cost())
     try:
-        with Progress("looking") as progress:
+        with Progress("checking objects") as progress:
 
             def look(key: str) -> None:
                 progress.detail = key
@@ -90,8 +103,8 @@ def thaw(
 
 
 def _text(found: Thawing, did: bool) -> str:
-    lines = [f"{found.readable} objects can be read, {found.under_way} are on their way"]
+    lines = [f"{counted(found.readable, 'object')} readable, {found.under_way} being restored"]
     if found.frozen:
-        lines.append(f"{found.frozen} of {found.frozen_size} bytes in all are frozen")
-        lines.append("they were asked for" if did else "nothing was asked for: --apply does it")
+        lines.append(f"{counted(found.frozen, 'object')} archived ({found.frozen_size} bytes)")
+        lines.append("restore requested" if did else "dry run: add --apply to request the restore")
     return "\n".join(lines)

@@ -18,12 +18,12 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 def times_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add --since and --until."""
     command = click.option(
-        "--until", metavar="TIME", help="Before this moment, in the same forms."
+        "--until", metavar="TIME", help="Only records before this time (same formats as --since)."
     )(command)
     return click.option(
         "--since",
         metavar="TIME",
-        help=f"From this moment on: {FORMS}. Without a zone it is UTC.",
+        help=f"Only records from this time on, such as {FORMS}. The default time zone is UTC.",
     )(command)
 
 
@@ -43,13 +43,13 @@ def parse_moment(text: str, now: datetime | None = None) -> datetime:
         try:
             return max(EPOCH, (now or datetime.now(UTC)) - timedelta(**{unit: int(match[1])}))
         except OverflowError:
-            raise ValueError(f"{text} ago is before all time") from None
+            raise ValueError(f"{text} is too far in the past") from None
     try:
         found = datetime.fromisoformat(text)
         # Times are compared as texts too, and those of years below 1000 do not sort. No record is older than this.
         return max(EPOCH, (found if found.tzinfo else found.replace(tzinfo=UTC)).astimezone(UTC))
     except ValueError, OverflowError:
-        raise ValueError(f"{text!r} is no moment: use {FORMS}") from None
+        raise ValueError(f"{text!r} is not a valid time: use a form such as {FORMS}") from None
 
 
 def span(since: str | None, until: str | None) -> tuple[datetime | None, datetime | None]:

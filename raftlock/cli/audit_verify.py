@@ -24,23 +24,28 @@ from raftlock.cli.progress import Progress
 @data_option
 @tier_options("--from", required=False)
 @click.option(
-    "--compare", is_flag=True, help="With --from: compare with the segments in --data too."
+    "--compare",
+    is_flag=True,
+    help="With --from, also compare the objects with the segments in --data.",
 )
 @click.option(
     "--cold",
     is_flag=True,
-    help="With --from: also download objects in cold storage classes. The store charges for that.",
+    help="With --from, also download objects in cold storage classes (retrieval fees apply).",
 )
 @click.option(
     "--since",
     metavar="TIME",
-    help=f"Only from this moment's segment on; with --from, from its day on (UTC): {FORMS}.",
+    help=f"Start at the segment (with --from, the UTC day) that contains this time, such as {FORMS}.",
 )
-@click.option("--anchor", help="With --from: a digest that was printed before and noted elsewhere.")
+@click.option(
+    "--anchor",
+    help="With --from, require this digest from an earlier run to be in the manifest chain.",
+)
 @click.option(
     "--anchor-file",
     type=UserPath(dir_okay=False, path_type=Path),
-    help="With --from: the same, from this file; when all is whole, the newest digest is noted there.",
+    help="Like --anchor, but read the digest from this file, and save the newest digest there on success.",
 )
 @json_option
 def verify_command(
@@ -55,37 +60,46 @@ def verify_command(
     anchor_file: Path | None,
     as_json: bool,
 ) -> None:
-    """Check every hash, and that each segment follows the one before; with --from, of what was shipped.
+    """Check the audit log's hash chain, on a node or in a store.
 
-    The digest that it prints stands for everything up to that index: it is the same on every node of the cluster. With
-    --from it is that of the newest day's manifest. Objects in cold storage classes are checked by name and size only,
-    unless --cold is given; lines that begin with NOT CHECKED say what was left out.
+    Prints a digest that covers all records up to an index and is the same on
+    every node. With --from, it prints the digest of the newest daily
+    manifest. Objects in cold storage classes are checked by name and size
+    only, unless --cold is given; lines starting with NOT CHECKED list what
+    was skipped.
 
     \b
-    Example: raftlock audit verify --data /var/lib/raftlock
-             raftlock audit verify --from s3://locks-audit/prod --compare \\
-                 --data /var/lib/raftlock
-             raftlock audit verify --from s3://locks-audit/prod \\
-                 --anchor-file /mnt/elsewhere/locks.anchor
+    Examples:
+      raftlock audit verify --data /var/lib/raftlock
+      raftlock audit verify --from s3://locks-audit/prod --compare \\
+          --data /var/lib/raftlock
+      raftlock audit verify --from s3://locks-audit/prod \\
+          --anchor-file /mnt/elsewhere/locks.anchor
 
-    Exit codes: 0 all is whole (gaps that the node noted are listed); 1 damaged, with file and offset, or no audit; 69
-    the store does not answer.
+    \b
+    Exit codes:
+      0   no damage found (recorded gaps are listed, but are not damage)
+      1   the audit log is damaged or missing, or access was denied
+      2   invalid usage
+      69  the object store is unreachable
     """
     moment = moment_or_none(since, "since")
     if url is not None:
         if anchor is not None and anchor_file:
-            fail("--anchor and --anchor-file are two ways to say the same: use one", EXIT_USAGE)
+            fail("--anchor and --anchor-file cannot be combined: use one of them", EXIT_USAGE)
         digest = parse_digest(anchor or "")
         # An empty one, of a variable that was not set, must not pass for one that was found.
         if anchor is not None and digest is None:
             fail(
-                f"--anchor: {anchor!r} is no digest: 64 digits, as `verify` printed it", EXIT_USAGE
+                f"--anchor: {anchor!r} is not a digest: expected 64 hex digits, as printed by `verify`",
+                EXIT_USAGE,
             )
         source = click.get_current_context().get_parameter_source("data")
         if source is ParameterSource.COMMANDLINE and not compare:
             # Elsewhere the two are read as one: here the disk would not be looked at.
             fail(
-                "--data with --from is for --compare: add it, or verify each by itself", EXIT_USAGE
+                "--data with --from requires --compare: add it, or verify each separately",
+                EXIT_USAGE,
             )
         note = None if anchor_file is None else AnchorFile(anchor_file)
         verify_shipped(
@@ -99,7 +113,7 @@ def verify_command(
         )
         return
     if compare or cold or anchor is not None or anchor_file:
-        problem = "--compare, --cold, --anchor and --anchor-file are about what was shipped"
+        problem = "--compare, --cold, --anchor and --anchor-file apply only to shipped records"
         fail(f"{problem}: add --from", EXIT_USAGE)
     directory = find(data)
     after = 0 if moment is None else last_before(directory, moment)
@@ -158,14 +172,14 @@ def as_text(report: Report, *, after: int = 0) -> str:
     else:
         lines.append("no finished segment yet")
     if report.first > 1:
-        older = "older segments were deleted, or removed"
+        older = "older segments were deleted, by retention or by hand"
         if after:
-            older = "what is older was not looked at (--since)"
-        lines.append(f"it begins at index {report.first}: {older}")
+            older = "older segments were not checked (--since)"
+        lines.append(f"the records start at index {report.first}: {older}")
     if report.open_last or report.open_missing:
-        shown = f"up to index {report.open_last}" if report.open_last else "nothing"
+        shown = f"records up to index {report.open_last}" if report.open_last else "no records"
         missing = f": {missing_text(*report.open_missing)}" if report.open_missing else ""
-        lines.append(f"the segment under way shows {shown}{missing}")
+        lines.append(f"the open segment has {shown}{missing}")
     lines += [f"gap {a} to {b}: {why}" for a, b, why in report.gaps]
     lines += [f"DAMAGED {damage}" for damage in report.damages]
     return "\n".join(lines)

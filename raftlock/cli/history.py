@@ -32,18 +32,18 @@ from raftlock.cli.common import EXIT_NOT_HELD, Text, counted, printable, warn
 
 _HELD = {
     RELEASED: "released",
-    EXPIRED: "its time passed without a renewal",
-    CANCELLED: "its client cancelled the acquire",
-    SESSION_ENDED: "its session ended",
-    NOT_TAKEN_UP: "it was not taken up in time",
-    UNKNOWN: "how it ended is not recorded: records are missing, or the cluster was restored",
+    EXPIRED: "expired: the lease was not renewed in time",
+    CANCELLED: "cancelled by the client",
+    SESSION_ENDED: "the session ended",
+    NOT_TAKEN_UP: "the offer was not accepted in time",
+    UNKNOWN: "end unknown: records are missing, or the cluster was recovered",
 }
 _WAITED = {
-    TIMED_OUT: "its wait was over",
-    CANCELLED: "its client cancelled the acquire",
-    SESSION_ENDED: "its session ended",
-    GIVEN_UP: "its client sent a later acquire instead",
-    UNKNOWN: "why is not recorded",
+    TIMED_OUT: "timed out",
+    CANCELLED: "cancelled by the client",
+    SESSION_ENDED: "the session ended",
+    GIVEN_UP: "replaced by a later acquire from the same client",
+    UNKNOWN: "the reason is not recorded",
 }
 
 
@@ -52,7 +52,12 @@ _WAITED = {
 @source_options
 @times_options
 @click.option(
-    "--format", "form", type=click.Choice(("text", "json")), default="text", show_default=True
+    "--format",
+    "form",
+    type=click.Choice(("text", "json")),
+    default="text",
+    show_default=True,
+    help="Output format.",
 )
 @click.option("--json", "form", flag_value="json", help="The same as --format json.")
 def history(
@@ -62,24 +67,32 @@ def history(
     form: str,
     **flags: Any,
 ) -> None:
-    """Tell the life of the lock NAME: who held it from when to when, who waited, and why each of these ended.
+    """Show who held or waited for a lock, and why each hold ended.
 
-    The audit's records come from the nodes (--endpoints), from a node's disk (--data), or from what was shipped (--from).
-    Lines are in the order in which the holds and waits ended.
+    Prints one line for each hold, and for each wait that did not lead to a
+    grant, in the order in which they ended. Reads the audit log from the
+    nodes (--endpoints), a data directory (--data) or an object store
+    (--from). "Still holds" and "still waiting" are as of the last record
+    read; `raftlock get` shows the current holder.
 
     \b
-    Example: raftlock history order:7
-             raftlock history order:7 --from s3://locks-audit/prod --since 7d \\
-                 --format json
+    Examples:
+      raftlock history order:7
+      raftlock history order:7 --from s3://locks-audit/prod --since 7d --json
 
-    Exit codes: 0 told; 1 the store refused, or records are damaged; 2 a wrong flag; 3 the records have nothing of it;
-    69 the store or no node answers.
+    \b
+    Exit codes:
+      0   success
+      1   records are damaged, or access was denied
+      2   invalid usage
+      3   there are no records of this lock
+      69  the object store or all nodes are unreachable
     """
     began, ended = span(since, until)
     question = Question(resource=resource, since=began, until=ended)
     sources = open_sources(flags)
     cost, count = Cost(), 0
-    with reading(f"reading of {resource!r}", cost) as look:
+    with reading(f"reading the history of {resource!r}", cost) as look:
         for chapter in Story().tell(sources.rows(question, cost)):
             look()
             if form == "json":
@@ -94,16 +107,16 @@ def history(
     sources.say_missing(cost, beginning)
     if not count:
         if beginning is None:
-            said = f"nothing is recorded of {resource!r}{span_in_words(began, ended)}"
+            said = f"no records of {resource!r}{span_in_words(began, ended)}"
         else:
-            said = f"the records that are kept have nothing of {resource!r}{span_in_words(began, ended)}"
+            said = f"no retained records of {resource!r}{span_in_words(began, ended)}"
         if beginning is not None and sources.tier is None:
             said += "; if older ones were shipped, add --from"
         elif began is not None:
             # Who holds a lock for hours does nothing that is recorded.
-            said += "; whoever held it all that time got it earlier"
+            said += "; it may have been acquired earlier and held throughout: try without --since"
         if not sources.nodes:
-            said += "; the newest records are with the nodes alone: add --endpoints"
+            said += "; to include records that are not shipped yet, add --endpoints"
         warn(said)
         click.get_current_context().exit(EXIT_NOT_HELD)
 
@@ -126,18 +139,19 @@ def in_words(chapter: Chapter) -> str:
 
 def _holding(holding: Holding) -> str:
     began = holding.since if holding.taken_up else holding.offered
-    who = holding.owner or "somebody"
-    verb = "held it" if holding.taken_up else "was offered it"
-    parts = [f"{_clock(began)}  {who} {verb}{_how_long(began, holding.until, holding.end)}"]
+    who = holding.owner or "an unknown owner"
+    verb = "held the lock" if holding.taken_up else "was offered the lock"
+    if holding.end == OPEN:
+        verb = "still holds the lock" if holding.taken_up else f"{verb} and has not accepted yet"
+    parts = [f"{_clock(began)}  {who} {verb}{_how_long(began, holding.until)}"]
     if holding.end == FORCED:
-        parts.append(_forced(holding.forced))
+        parts.append(f"force-released {_by(holding.forced)}")
     elif holding.end != OPEN:
         parts.append(_HELD[holding.end] + _from_elsewhere(holding))
     if holding.forced is not None and holding.end != FORCED:
-        since = "is taken any more" if holding.end == OPEN else "was taken since"
-        parts.append(f"no renewal {since}: {_forced(holding.forced)}")
+        parts.append(f"renewals blocked {_by(holding.forced)}")
     if holding.waited_ms is not None:
-        parts.append(f"it had waited {duration(holding.waited_ms)} for it")
+        parts.append(f"waited {duration(holding.waited_ms)} in the queue")
     if holding.refused:
         parts.append(f"{counted(holding.refused, 'acquire')} refused meanwhile")
     parts.append(f"token {holding.token}")
@@ -153,22 +167,21 @@ def _from_elsewhere(holding: Holding) -> str:
 
 
 def _waiting(waiting: Waiting) -> str:
-    how_long = _how_long(waiting.since, waiting.until, waiting.end)
-    line = f"{_clock(waiting.since)}  {waiting.owner or 'somebody'} waited for it{how_long}"
-    return line if waiting.end == OPEN else f"{line}; {_WAITED[waiting.end]}"
+    who = f"{_clock(waiting.since)}  {waiting.owner or 'an unknown owner'}"
+    if waiting.end == OPEN:
+        return f"{who} is still waiting"
+    return f"{who} waited{_how_long(waiting.since, waiting.until)}; {_WAITED[waiting.end]}"
 
 
-def _forced(forced: Force | None) -> str:
+def _by(forced: Force | None) -> str:
     if forced is None:
-        return "forced"
+        return "by an administrator"
     who = forced.by or "an administrator"
     who += f" at {forced.address}" if forced.address else ""
-    return f"forced by {who} ({forced.when}): {forced.reason!r}"
+    return f"by {who}: {forced.reason!r}"
 
 
-def _how_long(since: str | None, until: str | None, end: str) -> str:
-    if end == OPEN:
-        return ", and this is not over at the last record"
+def _how_long(since: str | None, until: str | None) -> str:
     if until is None:
         return ""
     if since is None:

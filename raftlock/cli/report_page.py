@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from html import escape
 
 from raftlock.audit.reader import missing_text
-from raftlock.audit.tally import SERIES, Tally
+from raftlock.audit.tally import OPEN, SERIES, Tally
 from raftlock.cli.common import printable
 
 type Cell = str | int | float
@@ -46,6 +46,14 @@ ROUND_TIMES = tuple(
     for count in counts
 )
 """Milliseconds and their name, for the axis of durations."""
+_OUTCOMES = {
+    "its wait was over": "timed out",
+    "its session ended": "session ended",
+    "its client closed it": "session closed",
+    "it was cancelled": "cancelled",
+    "a later acquire took its place": "replaced by a later acquire",
+}
+"""Labels for the reasons in records, which are part of the shipped format and cannot be reworded."""
 
 _STYLE = """
 :root { color-scheme: light dark; --ink: #1c2928; --soft: #5d6b69; --paper: #fff; --line: #e0e6e5; --tile: #f3f6f5;
@@ -109,23 +117,28 @@ def page(
     about = (
         f"{span}, {tally.rows:,} records from {source}" if tally.rows else f"{span} from {source}"
     )
-    about += f", only locks whose names begin with {prefix}" if prefix else ""
+    about += f", only locks with the prefix {prefix}" if prefix else ""
     parts = [
         "<!doctype html><html lang='en'><meta charset='utf-8'>",
         "<meta name='viewport' content='width=device-width, initial-scale=1'>",
-        f"<title>Locks, {escape(span)}</title><style>{_STYLE}</style>",
-        f"<h1>What happened to the locks</h1><p class='soft'>{escape(printable(about))}</p>",
+        f"<title>Lock activity, {escape(span)}</title><style>{_STYLE}</style>",
+        f"<h1>Lock activity</h1><p class='soft'>{escape(printable(about))}</p>",
     ]
     if begins:
         parts.append(f"<p><b>{escape(begins[0].upper() + begins[1:])}.</b></p>")
     parts += [f"<p><b>{missing_text(first, last).capitalize()}.</b></p>" for first, last in missing]
     if tally.uses.cut:
         parts.append(
-            "<p>There were more names than are kept: numbers of single locks may be too low.</p>"
+            "<p>There were too many distinct locks to track: per-lock counts may be too low.</p>"
         )
     parts += [_tiles(tally), *_timeline(tally), *_tables_of_locks(tally, top), *_times(tally)]
     parts += [*_longest(tally, top), *_trouble(tally, top)]
     return "\n".join(parts) + "</html>\n"
+
+
+def outcome(end: str, unfinished: str) -> str:
+    """Return the label for how a hold or wait ended; `unfinished` if it has not."""
+    return unfinished if end == OPEN else _OUTCOMES.get(end, end)
 
 
 def time_span(ms: float, *, longest: float = 0.0) -> str:
@@ -176,7 +189,7 @@ def _timeline(tally: Tally) -> Iterable[str]:
         return
     step = f"{width_s:.0f} s" if width_s < 600 else time_span(width_s * 1_000)
     shown = [name for name in STACKED if any(one[name] for one in bins)]
-    yield f"<h2>Over time</h2><p class='soft'>Counts in steps of {step}. Times are UTC.</p>"
+    yield f"<h2>Over time</h2><p class='soft'>Counts per {step} interval. Times are UTC.</p>"
     yield "<figure class='plot'>"
     yield _key(shown) + _panel(_stack(bins), scale(max(_stacked(one) for one in bins)), height=11)
     for name in SERIES:
@@ -238,7 +251,7 @@ def _times(tally: Tally) -> Iterable[str]:
             _bar(power - low, count, numbers[-1], f"fill:var(--{colour})", _between(power))
             for power, count in sorted(counts.items())
         )
-        yield f"<section><h2>{title}</h2><p class='soft'>{sum(counts.values()):,} {what} that ended.</p>"
+        yield f"<section><h2>{title}</h2><p class='soft'>Completed {what}: {sum(counts.values()):,}.</p>"
         yield f"<figure class='plot'>{_panel(_svg(high - low, numbers[-1], bars), numbers, height=9)}"
         yield f"{_x_axis(duration_labels(low, high))}</figure></section>"
     yield "</div>"
@@ -324,31 +337,40 @@ def _tables_of_locks(tally: Tally, top: int) -> Iterable[str]:
         (name, use.granted, use.refused, use.queued, use.expired, use.held_ms, use.held_max_ms)
         for name, use in tally.uses.top(top)
     ]
-    head = ("lock", "granted", "refused", "queued", "expired", "held in all", "longest")
+    head = ("lock", "granted", "refused", "queued", "expired", "total held", "longest")
     count = f"{len(tally.uses):,}{' or more' if tally.uses.cut else ''}"
-    note = f"{len(hot)} of {count}, by how often they were asked for."
+    note = f"Top {len(hot)} of {count}, by number of acquire requests."
     yield _table("Hot locks", head, hot, note=note)
     contended = [
         (name, use.waited_ms, use.waited_max_ms, use.queued, use.refused)
         for name, use in tally.uses.top(top, by=lambda use: use.waited_ms)
     ]
-    columns = ("lock", "waited in all", "longest", "queued", "refused")
-    note = "By how long all who queued for them waited."
+    columns = ("lock", "total wait", "longest", "queued", "refused")
+    note = "By total time that clients spent waiting."
     yield _table("Contention", columns, contended, note=note)
 
 
 def _longest(tally: Tally, top: int) -> Iterable[str]:
-    for title, found in (("Longest holds", tally.holds), ("Longest waits", tally.waits)):
+    for title, found, unfinished in (
+        ("Longest holds", tally.holds, "still held"),
+        ("Longest waits", tally.waits, "still waiting"),
+    ):
         rows = [
-            (one.resource, one.ms, one.owner, _moment(tally, one.since), one.end)
+            (
+                one.resource,
+                one.ms,
+                one.owner,
+                _moment(tally, one.since),
+                outcome(one.end, unfinished),
+            )
             for one in sorted(found, reverse=True)[:top]
         ]
-        yield _table(title, ("lock", "for", "owner", "since", "and then"), rows)
+        yield _table(title, ("lock", "duration", "owner", "since", "outcome"), rows)
 
 
 def _trouble(tally: Tally, top: int) -> Iterable[str]:
     expired = [(owner, count[0]) for owner, count in tally.expired_owners.top(top)]
-    yield _table("Owners whose leases and offers ran out", ("owner", "times"), expired)
+    yield _table("Expired leases and offers by owner", ("owner", "count"), expired)
     forced = [
         (
             row["resource"], row.get("owner", ""), _moment(tally, row["time"]), row.get("reason", ""),
@@ -359,7 +381,7 @@ def _trouble(tally: Tally, top: int) -> Iterable[str]:
     head = ("lock", "holder", "time", "reason", "when", "by")
     yield _table(f"Forced releases ({tally.forced_count:,})", head, forced)
     denied = [(*key, count[0]) for key, count in tally.denied.top(top)]
-    yield _table("Denied", ("operation", "status", "who", "host", "times"), denied)
+    yield _table("Denied requests", ("operation", "status", "client", "host", "count"), denied)
 
 
 def _moment(tally: Tally, time: str) -> str:

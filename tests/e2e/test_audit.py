@@ -177,5 +177,5 @@ def test_verify_names_what_is_damaged(tmp_path: Path) -> None:
     (tmp_path / "audit" / name).write_bytes(b"RLAUDIT1" + bytes(400))
     damaged = cli("audit", "verify", "--data", tmp_path)
 
-    assert (nothing.returncode, "holds no audit" in nothing.stderr) == (1, True)
+    assert (nothing.returncode, "has no audit directory" in nothing.stderr) == (1, True)
     assert (damaged.returncode, f"{name} at offset 0" in damaged.stderr) == (1, True)

@@ -89,7 +89,7 @@ async def test_every_node_tells_a_lock_s_life(cluster: Cluster) -> None:
         ("release", "OK", token),
     ]
     assert by_token == rows[0][1:] == [json.loads(tailed.stdout)]
-    assert (story.returncode, "me held it" in story.stdout, "released" in story.stdout) == (
+    assert (story.returncode, "me held the lock" in story.stdout, "released" in story.stdout) == (
         0, True, True,
     )  # fmt: skip
     assert [hot["resource"] for hot in json.loads(report.stdout)["hot"]] == ["demo"]
@@ -219,7 +219,10 @@ async def test_what_is_wrong_is_named(cluster: Cluster, tmp_path: Path) -> None:
     assert (operation.returncode, "--operation" in operation.stderr) == (2, True)
     assert (nobody.returncode, "127.0.0.1:9" in nobody.stderr) == (69, True)
     assert (other.returncode, "not this cluster" in other.stderr) == (69, True)
-    assert (both.returncode, "--data reads a disk" in both.stderr) == (2, True)
+    assert (both.returncode, "--data and --endpoints cannot be combined" in both.stderr) == (
+        2,
+        True,
+    )
 
 
 async def test_one_node_that_is_down_leaves_the_answer_whole(cluster: Cluster) -> None:

@@ -155,7 +155,7 @@ def test_a_shipper_outlasts_an_outage(s3: S3Store, tmp_path: Path) -> None:
     finally:
         s3.do("start")
 
-    assert (down.exit_code, "again in" in down.stderr) == (69, True)
+    assert (down.exit_code, "retrying in" in down.stderr) == (69, True)
     assert "raftlock_audit_ship_failures_total 0\n" not in failed
     assert place.objects() == expected
     report = ok(place.run("verify", "--json", "--compare", "--data", data))

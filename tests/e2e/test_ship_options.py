@@ -88,7 +88,7 @@ def test_a_store_that_refuses_an_option_is_an_error_that_names_it(
 
     assert (done.exit_code, s3.client().list_objects_v2(Bucket=bucket)["KeyCount"]) == (1, 0)
     assert "InvalidRequest" in done.stderr
-    assert "the object was to have encryption aws:kms with kms_key k1" in done.stderr
+    assert "the upload requested encryption aws:kms with kms_key k1" in done.stderr
 
 
 def test_a_storage_class_is_taken(store: Store, tmp_path: Path) -> None:
@@ -125,7 +125,9 @@ def test_a_store_that_would_put_parts_over_what_is_there_is_found_out(s3: S3Stor
     bucket = new_bucket(s3)
     tier = tier_of(s3, bucket, PutOptions(part_size=5 * MIB))
 
-    with pytest.raises(TierRefused, match="part_size: this store puts a multipart upload over"):
+    with pytest.raises(
+        TierRefused, match="part_size: must be 0, because this store lets a multipart"
+    ):
         tier.put_new("k", os.urandom(6 * MIB))
 
     assert list(heads(s3, bucket)) == ["prod/multipart.probe"]
@@ -220,7 +222,7 @@ def test_a_bucket_without_object_lock_is_an_error_that_says_what_to_do(
         "--move", "",
     )  # fmt: skip
 
-    assert (done.exit_code, "made without Object Lock. Use a new bucket" in done.stderr) == (1, True)  # fmt: skip
+    assert (done.exit_code, "created without Object Lock. Let this command" in done.stderr) == (1, True)  # fmt: skip
     with pytest.raises(store.client().exceptions.ClientError, match="NoSuchLifecycle"):
         store.client().get_bucket_lifecycle_configuration(Bucket=bucket)
 

@@ -50,7 +50,11 @@ def test_a_day_is_shown_asked_for_and_read(moto: MotoStore, frozen: int) -> None
     after = json.loads(audit(moto, "thaw", *DAY, "--json").stdout)
     answered = audit(moto, "query", *DAY, "--format", "jsonl")
 
-    assert (refused.exit_code, "see raftlock audit thaw" in refused.stderr, still) == (1, True, 1)
+    assert (refused.exit_code, "with `raftlock audit thaw`" in refused.stderr, still) == (
+        1,
+        True,
+        1,
+    )
     assert [(one["frozen"], one["readable"], one["asked"]) for one in (shown, asked, after)] == [
         (frozen, 0, False),
         (frozen, 0, True),

@@ -88,7 +88,7 @@ def test_objects_behind_delete_markers_are_named(
         archive.client.delete_object(Bucket=archive.bucket, Key=f"prod/{key}", VersionId=marker)
 
     assert (code, list(problems)) == (1, hidden)
-    assert all("a delete marker hides it" in problem for problem in problems.values())
+    assert all("hidden by a delete marker" in problem for problem in problems.values())
     assert archive.verify()[0] == 0
 
 
@@ -116,7 +116,7 @@ def test_a_hidden_store_is_not_taken_for_a_wrong_prefix(store: Store, tmp_path: 
 
     done = archive.run("verify")
 
-    assert (done.exit_code, "cluster.json: a delete marker hides it" in done.stderr) == (1, True)
+    assert (done.exit_code, "cluster.json: hidden by a delete marker" in done.stderr) == (1, True)
 
 
 def test_an_overwritten_manifest_is_named_until_it_is_put_back(
@@ -134,7 +134,7 @@ def test_an_overwritten_manifest_is_named_until_it_is_put_back(
     problems = archive.verify()[2]
     archive.put(key)
 
-    assert problems == {key: "it was overwritten: its first version differs"}
+    assert problems == {key: "overwritten: it differs from its first version"}
     assert archive.verify()[0] == 0
 
 

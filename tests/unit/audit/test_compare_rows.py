@@ -57,7 +57,7 @@ FORGERIES = pytest.mark.parametrize(
         (lambda: by_another_writer(ROWS.slice(1)), f"rows instead of {ROWS.num_rows}"),
         (lambda: by_another_writer(ROWS.drop_columns("reason")), "its columns differ"),
         (lambda: by_another_writer(ROWS, commands="0"), "its metadata differs"),
-        (false_statistics, "its statistics of the column operation"),
+        (false_statistics, "the statistics of the column operation"),
         (broken_page, "its rows cannot be read"),
     ],
 )

@@ -35,12 +35,20 @@ def test_what_is_allowed_passes() -> None:
     ("put", "option", "says"),
     [
         (PutOptions(encryption="rot13"), "encryption", "not one of default, AES256, aws:kms"),
-        (PutOptions(kms_key="k"), "kms_key", "encryption is default: it must be aws:kms"),
-        (PutOptions("AES256", "k"), "kms_key", "encryption is AES256: it must be aws:kms"),
-        (PutOptions(storage_class="GLACIER"), "storage_class", "can be read at once"),
-        (PutOptions(bandwidth=16_383), "bandwidth", "less than 16384 bytes a second"),
-        (PutOptions(bandwidth=-1), "bandwidth", "less than 16384 bytes a second"),
-        (PutOptions(part_size=1 << 20), "part_size", "not from 5242880 to 5368709120"),
+        (
+            PutOptions(kms_key="k"),
+            "kms_key",
+            "requires aws:kms encryption, but encryption is default",
+        ),
+        (
+            PutOptions("AES256", "k"),
+            "kms_key",
+            "requires aws:kms encryption, but encryption is AES256",
+        ),
+        (PutOptions(storage_class="GLACIER"), "storage_class", "to archive records later"),
+        (PutOptions(bandwidth=16_383), "bandwidth", "less than 16384 bytes per second"),
+        (PutOptions(bandwidth=-1), "bandwidth", "less than 16384 bytes per second"),
+        (PutOptions(part_size=1 << 20), "part_size", "not between 5242880 and 5368709120"),
     ],
 )
 def test_what_is_not_allowed_names_the_option(put: PutOptions, option: str, says: str) -> None:
@@ -54,7 +62,7 @@ def test_what_is_not_allowed_names_the_option(put: PutOptions, option: str, says
 @pytest.mark.parametrize("put", [PutOptions("AES256"), PutOptions(bandwidth=1 << 20)])
 def test_a_directory_has_none_of_them(put: PutOptions) -> None:
     """They would be passed over in silence."""
-    with pytest.raises(BadPutOption, match="only an S3 bucket has it"):
+    with pytest.raises(BadPutOption, match="applies only to an S3 bucket"):
         put.check("file")
 
 
@@ -91,7 +99,7 @@ def test_a_field_is_named(field: str, value: object) -> None:
 )
 def test_a_directory_deletes_nothing_by_itself(field: str, value: object) -> None:
     """What the bucket's rules would do is refused, and not passed over in silence."""
-    with pytest.raises(ConfigError, match=f"{field}: only an S3 bucket has it"):
+    with pytest.raises(ConfigError, match=f"{field}: .*S3 bucket.*audit_tier is a directory"):
         config_from({"node_id": 1, "data_dir": "x", "audit_tier": "file:///x", field: value})
 
 
@@ -156,7 +164,9 @@ def test_a_store_that_passes_over_the_encryption_gets_no_record() -> None:
     writer = Writer(call, PutOptions("AES256"), prefix="p/")
 
     for _ in range(2):
-        with pytest.raises(TierRefused, match="encryption: the store takes objects without AES256"):
+        with pytest.raises(
+            TierRefused, match="encryption: the store accepted an object without confirming AES256"
+        ):
             writer.write("k", b"x", {}, record=True)
     assert put == ["p/encryption.probe"] * 2
 

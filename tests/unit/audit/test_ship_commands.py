@@ -51,7 +51,7 @@ def test_from_the_node_to_the_answer(data: Path, tmp_path: Path) -> None:
 
     assert json.loads(before.output)["segments"] == segments
     assert len(json.loads(done.output)["shipped"]) == segments
-    assert after.output == "the store has every finished segment of this node\n"
+    assert after.output == "all finished segments on this node have been shipped\n"
     report = json.loads(verified.output)
     assert (report["ok"], report["objects"], report["compared"]) == (True, segments, segments)
     rows = [json.loads(line) for line in asked.output.splitlines()]
@@ -88,7 +88,7 @@ def test_metrics_that_cannot_be_written_end_no_shipper(data: Path, tmp_path: Pat
     )
 
     assert (done.exit_code, f"{file}: No such file" in done.stderr) == (0, True)
-    assert "closed " in done.stdout
+    assert "wrote the manifest for " in done.stdout
 
 
 def test_an_anchor_file_goes_along_and_stays_when_something_is_wrong(
@@ -114,7 +114,11 @@ def test_an_anchor_file_goes_along_and_stays_when_something_is_wrong(
         (0, days[-1]),
     ]
     assert second[1].split()[0] == hashlib.sha256(newest).hexdigest()
-    assert (lost.exit_code, "was noted" in lost.stderr, note.read_text()) == (1, True, second[1])
+    assert (
+        lost.exit_code,
+        "no manifest has the anchor digest" in lost.stderr,
+        note.read_text(),
+    ) == (1, True, second[1])
 
 
 def test_an_anchor_file_of_something_else_is_left_alone(data: Path, tmp_path: Path) -> None:
@@ -139,7 +143,7 @@ def test_damage_is_named_and_ends_with_1(data: Path, tmp_path: Path) -> None:
     verified = audit("verify", "--from", url)
 
     assert (shipped.exit_code, name in shipped.stderr) == (1, True)
-    assert (verified.exit_code, "are missing before it" in verified.stderr) == (1, True)
+    assert (verified.exit_code, "are missing before this object" in verified.stderr) == (1, True)
 
 
 def test_what_is_wrong_is_one_object_too(data: Path, tmp_path: Path) -> None:
@@ -188,7 +192,7 @@ def test_a_verify_of_a_node_begins_with_the_segment_of_a_moment(data: Path) -> N
     damaged = audit("verify", "--data", data, "--since", "0s")
 
     assert [one.exit_code for one in (whole, day, ago, damaged)] == [1, 0, 0, 1]
-    assert "what is older was not looked at (--since)" in day.stdout
+    assert "older segments were not checked (--since)" in day.stdout
     assert ago.stdout.startswith("1 segment, ")
     assert newest.name in damaged.stderr
 
@@ -203,9 +207,12 @@ def test_a_configuration_says_which_bucket(tmp_path: Path) -> None:
     wrong = audit("init-bucket", "--config", config)
 
     assert [one.exit_code for one in (place, flag, wrong)] == [2, 2, 2]
-    assert ("file:///x: only" in place.stderr, "file:///y: only" in flag.stderr) == (True, True)
     assert (
-        f"{config}, line 2: audit_expire: objects cannot move at 30 days and go at 9"
+        "file:///x: this command" in place.stderr,
+        "file:///y: this command" in flag.stderr,
+    ) == (True, True)
+    assert (
+        f"{config}, line 2: audit_expire: expiry (9 days) must be later than the last transition (30 days)"
         in wrong.stderr
     )
 
@@ -214,22 +221,30 @@ def test_a_configuration_says_which_bucket(tmp_path: Path) -> None:
     ("arguments", "code", "says"),
     [
         (("ship", "--to", "bucket/x"), 2, "use s3://BUCKET/PREFIX or file:///"),
-        (("query", "--from", "file:///nowhere/at/all"), 1, "holds no shipped audit"),
-        (("verify", "--from", "file:///nowhere/at/all"), 1, "holds no shipped audit"),
-        (("query", "--from", "file:///x", "--since", "soon"), 2, "'soon' is no moment: use 2h"),
-        (("verify", "--since", "soon"), 2, "'soon' is no moment: use 2h"),
-        (("verify", "--from", "file:///x", "--since", "soon"), 2, "'soon' is no moment: use 2h"),
-        (("verify", "--from", "file:///x", "--data", "x"), 2, "is for --compare: add it"),
+        (("query", "--from", "file:///nowhere/at/all"), 1, "contains no shipped audit"),
+        (("verify", "--from", "file:///nowhere/at/all"), 1, "contains no shipped audit"),
+        (
+            ("query", "--from", "file:///x", "--since", "soon"),
+            2,
+            "'soon' is not a valid time: use a form such as 2h",
+        ),
+        (("verify", "--since", "soon"), 2, "'soon' is not a valid time: use a form such as 2h"),
+        (
+            ("verify", "--from", "file:///x", "--since", "soon"),
+            2,
+            "'soon' is not a valid time: use a form such as 2h",
+        ),
+        (("verify", "--from", "file:///x", "--data", "x"), 2, "requires --compare: add it"),
         (("verify", "--anchor", "00"), 2, "add --from"),
         (("verify", "--anchor", ""), 2, "add --from"),
-        (("verify", "--from", "file:///x", "--anchor", ""), 2, "'' is no digest"),
+        (("verify", "--from", "file:///x", "--anchor", ""), 2, "'' is not a digest"),
         (("verify", "--anchor-file", "x"), 2, "add --from"),
-        (("init-bucket", "--to", "file:///x"), 2, "only a bucket has such rules"),
+        (("init-bucket", "--to", "file:///x"), 2, "needs an S3 bucket"),
         (("init-bucket", "--to", "s3://b", "--move", "9:COLD"), 2, "is not DAYS:CLASS"),
         (
             ("init-bucket", "--to", "s3://b", "--move", "30:GLACIER", "--expire", "9"),
             2,
-            "cannot move at 30 days and go",
+            "later than the last transition (30 days)",
         ),
         (("init-bucket",), 2, "Missing option '--to'"),
     ],

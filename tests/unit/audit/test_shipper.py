@@ -227,7 +227,7 @@ def test_other_content_under_our_name_is_an_alarm_and_stays(
     # It did not see it in its listing: as if it came in between.
     shipper = Shipper(directory, BlindTier(tier))
 
-    with pytest.raises(AuditConflict, match="other content"):
+    with pytest.raises(AuditConflict, match="different content"):
         shipper.run_once()
     assert tier.read(key) == b"something else"
 
@@ -243,7 +243,7 @@ def test_a_bucket_with_versions_is_not_overwritten_unseen(
         shipper = Shipper(node(tmp_path / f"node-{alarm}"), BlindTier(tier))
 
         if alarm:
-            with pytest.raises(AuditConflict, match="other content"):
+            with pytest.raises(AuditConflict, match="different content"):
                 shipper.run_once()
         else:
             shipper.run_once()
@@ -274,7 +274,9 @@ def test_other_records_of_the_same_indexes_are_an_alarm(
         Shipper(node(tmp_path / when, has), tier).run_once()
         before = contents(tier)
 
-        with pytest.raises(AuditConflict, match="is there, and" if when == "open" else "."):
+        with pytest.raises(
+            AuditConflict, match="overlaps this node's segment" if when == "open" else "."
+        ):
             Shipper(theirs, tier).run_once()
         assert contents(tier) == before
 
@@ -287,7 +289,7 @@ def test_indexes_that_are_there_twice_close_no_day(tmp_path: Path, tier: MemoryT
     again = f"{RECORDS}day={one.day}/hour=23/{one.first:020d}-{one.last:020d}-{'0' * 64}.parquet"
     tier.put_new(again, b"")
 
-    with pytest.raises(AuditConflict, match=f"{one.first} to {one.last} are there twice"):
+    with pytest.raises(AuditConflict, match=f"{one.first} to {one.last} are duplicated"):
         Shipper(node(tmp_path / "b", files), tier).run_once()
     assert list(tier.list(MANIFESTS)) == []
 
@@ -322,7 +324,7 @@ def test_what_goes_to_a_bare_mount_point_does_not_count_as_shipped(
 
     if when == "between two passes":
         unmount()
-    with pytest.raises(TierUnavailable, match="was there and is gone"):
+    with pytest.raises(TierUnavailable, match="has disappeared"):
         shipper.run_once(told=unmount)
     there = shipper.waiting()[1]
     mount.rename(tmp_path / "bare")

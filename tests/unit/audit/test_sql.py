@@ -165,7 +165,9 @@ def test_no_statement_is_a_wrong_value(places: tuple[str, Path]) -> None:
 
     results = [run("sql", statement, "--data", places[1]) for statement in ("", "/* all */")]
 
-    assert [(one.exit_code, "is no statement" in one.stderr) for one in results] == [(2, True)] * 2
+    assert [(one.exit_code, "contains no SQL statement" in one.stderr) for one in results] == [
+        (2, True)
+    ] * 2
 
 
 def test_a_wrong_statement_is_said(places: tuple[str, Path]) -> None:

@@ -160,7 +160,10 @@ def test_a_note_of_what_is_not_lost_is_not_told(tmp_path: Path) -> None:
 
     assert (whole.gaps, whole.problems, given.problems) == (told, [], [])
     assert given.gaps == [*told, everything._replace(first=opened.first, last=opened.last)]
-    assert f"{closed.first} to {closed.last} are missing before it" in dict(lost.problems).values()
+    assert (
+        f"records {closed.first} to {closed.last} are missing before this object"
+        in dict(lost.problems).values()
+    )
 
 
 @pytest.mark.parametrize("how", ["removed", "changed"])
@@ -183,15 +186,13 @@ def test_only_a_hole_can_be_given_up(tmp_path: Path) -> None:
     removed = shipped(tier.list(RECORDS))[1]
     del tier.objects[removed.key]
 
-    with pytest.raises(NotMissing, match="has its manifest"):
+    with pytest.raises(NotMissing, match="already has a manifest"):
         give_up(tier, gap(removed.first, removed.last))
-    with pytest.raises(NotMissing, match="before"):
+    with pytest.raises(NotMissing, match="already declared lost"):
         give_up(tier, gap(first, last))
     for one in list(tier.list(MANIFESTS)):
         del tier.objects[one.key]
-    with pytest.raises(
-        NotMissing, match=f"it lacks {removed.first}-{removed.last}, {first}-{last}"
-    ):
+    with pytest.raises(NotMissing, match=f"gaps: {removed.first}-{removed.last}, {first}-{last}"):
         give_up(tier, gap(first, last + 1))
 
 
@@ -222,7 +223,7 @@ def test_a_bucket_with_versions_takes_one_note_of_a_hole(tmp_path: Path, at_once
     if at_once:
         tier.put_new(gap_key(note.first, note.last), encode_gap(note._replace(by="bob@ops")))
     else:
-        with pytest.raises(NotMissing, match="was given up before"):
+        with pytest.raises(NotMissing, match="was already declared lost"):
             give_up(tier, note._replace(at="2026-11-28T08:00:09Z"))
 
     assert shipper.run_once().closed == ["2026-11-25", "2026-11-26"]
@@ -254,9 +255,9 @@ def test_the_command_does_what_ship_says(tmp_path: Path) -> None:
 
     assert f"raftlock audit give-up {first}-{last}" in named
     assert (refused.exit_code, silent.exit_code, wrong.exit_code) == (1, 2, 2)
-    assert "--encryption: only an S3 bucket has it" in written.stderr
+    assert "--encryption: applies only to an S3 bucket" in written.stderr
     assert (noted.exit_code, again.exit_code) == (0, 1)
-    assert "closed 2026-11-25\nclosed 2026-11-26" in closed
+    assert "wrote the manifest for 2026-11-25\nwrote the manifest for 2026-11-26" in closed
     assert verified.exit_code == 0
     assert [(g["first"], g["reason"]) for g in json.loads(verified.stdout)["gaps"]] == [
         (first, "the disk burnt")

@@ -48,12 +48,12 @@ def test_an_address_as_it_is_typed(typed: str, clean: str, monkeypatch: pytest.M
     ("arguments", "says"),
     [
         (("file://mnt/audit",), "with three slashes"),
-        (("file:///mnt/a%00",), "is no tier"),
+        (("file:///mnt/a%00",), "is not an object store URL"),
         (("https://localhost/bucket",), "give the store's URL as the endpoint"),
         (("s3://localhost:9000/bucket",), "is not a bucket name"),
         (("s3://[bucket/prod",), "is not a URL"),
         (("s3://bucket/prod\u200b",), "has an invisible character"),
-        (("s3://key:sec/ret@bucket/prod",), "takes no credentials"),
+        (("s3://key:sec/ret@bucket/prod",), "must not contain credentials"),
         (("s3://b", "--endpoint", "localhost:9000"), "is not https://HOST[:PORT] or http://"),
         (("s3://b", "--endpoint", "http://localhost:90000"), "is not https://HOST[:PORT]"),
         (("s3://b", "--region", "EU (Frankfurt)"), "is not a name such as eu-central-1"),
@@ -114,7 +114,7 @@ def test_a_damaged_cluster_file_is_named(tmp_path: Path) -> None:
 
     done = audit("give-up", "41 to 60", "--to", store, "--reason", "lost")
 
-    assert (done.exit_code, "cluster.json names no cluster" in done.stderr) == (1, True)
+    assert (done.exit_code, "cluster.json has no cluster ID" in done.stderr) == (1, True)
 
 
 def test_names_in_a_store_cannot_drive_the_terminal(tmp_path: Path) -> None:

@@ -54,7 +54,7 @@ def test_no_answer_and_later_are_tried_again_and_no_is_not(
     [
         (NoCredentialsError(), "put_object: Unable to locate credentials"),
         (answered("AccessDenied", 403), "An error occurred (AccessDenied)"),
-        ([{}], "encryption: the store takes objects without AES256"),
+        ([{}], "encryption: the store accepted an object without confirming AES256"),
     ],
 )
 def test_a_refused_write_names_its_object_once(answer: object, says: str) -> None:

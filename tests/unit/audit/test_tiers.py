@@ -78,7 +78,7 @@ def test_without_hard_links_and_locks_nothing_is_written(
     monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.ENOSYS, "not implemented")))
     monkeypatch.setattr(fcntl, "flock", Mock(side_effect=OSError(errno.ENOLCK, "no locks")))
 
-    with pytest.raises(TierUnavailable, match="neither hard links nor locks"):
+    with pytest.raises(TierUnavailable, match="neither hard links nor file locks"):
         FileTier(tmp_path).put_new("a", b"one")
     assert list(FileTier(tmp_path).list("")) == []
 
@@ -258,7 +258,7 @@ def test_addresses(url: str, place: Place) -> None:
 )
 def test_what_is_no_address_is_refused_with_what_is_allowed(url: str) -> None:
     """The message says the two forms, or what must not be in one."""
-    with pytest.raises(BadTier, match=r"s3://BUCKET/PREFIX or file:///|no \? and no #"):
+    with pytest.raises(BadTier, match=r"s3://BUCKET/PREFIX or file:///|cannot contain \? or #"):
         parse_place(url)
 
 

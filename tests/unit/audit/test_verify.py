@@ -200,7 +200,7 @@ def test_a_last_block_that_is_lost_is_caught_also_where_nothing_is_behind_it() -
     at = offsets(disk)[2]
     disk.flip_bit(OPEN, at + 20, 0)
 
-    problem = "the block's checksum does not fit: the records from 30 on are missing"
+    problem = "block checksum mismatch: the records from 30 on are missing"
     assert said(report_of(disk)) == ([f"{OPEN} at offset {at}: {problem}"], (30, 0), 29)
 
 
@@ -210,7 +210,7 @@ def test_blocks_that_were_cut_off_are_missed() -> None:
     at = offsets(disk)[1]
     disk.shorten(OPEN, at)
 
-    problem = "it ends here: the records 27 to 34 are missing"
+    problem = "unexpected end of file: the records 27 to 34 are missing"
     assert said(report_of(disk)) == ([f"{OPEN} at offset {at}: {problem}"], (27, 34), 36)
 
 

@@ -14,7 +14,7 @@ from tests.unit.audit.ship_kit import files_of_days, node
 FILES = sorted(files_of_days().items())
 FIRST = decode_header(FILES[-4][1], file="first")
 TIME = datetime.fromtimestamp(FIRST.first_wall_us // 1_000_000, UTC)
-BEGINS = f"the records begin at {TIME:%Y-%m-%dT%H:%M:%S}.000Z (index {FIRST.first})"
+BEGINS = f"the oldest available record is from {TIME:%Y-%m-%dT%H:%M:%S}.000Z (index {FIRST.first})"
 COMMANDS = [
     ("history", "unknown"),
     ("audit", "query", "--limit", "1"),
@@ -61,14 +61,14 @@ def test_it_is_said_when_the_question_reaches_further_back(
     ]
 
     assert [BEGINS in text for text in said[:2]] == [True, True]
-    assert ["the records begin" in text for text in said[2:]] == [False, False]
+    assert ["the oldest available record" in text for text in said[2:]] == [False, False]
 
 
 def test_history_does_not_claim_that_nothing_was_recorded(late: Path) -> None:
     """The lock may have been used before the oldest record."""
     result = run("history", "unknown", "--data", late)
 
-    assert (result.exit_code, "nothing is recorded" in result.stderr) == (3, False)
+    assert (result.exit_code, "no records of" in result.stderr) == (3, False)
     assert "add --from" in result.stderr
 
 
@@ -91,5 +91,5 @@ def test_the_oldest_of_all_sources_counts(late: Path, tmp_path: Path) -> None:
         for url in stores
     )
 
-    assert f"in the hour after {hour:%Y-%m-%dT%H}:00:00.000Z (index {older.first})" in some
-    assert "the records begin" not in everything
+    assert f"from the hour after {hour:%Y-%m-%dT%H}:00:00.000Z (index {older.first})" in some
+    assert "the oldest available record" not in everything

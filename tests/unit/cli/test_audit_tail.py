@@ -180,7 +180,7 @@ def test_nodes_of_two_clusters_are_not_one_audit(recorders: dict[str, Recorder])
     result = run("query", "--endpoints", ",".join(addresses), "--format", "jsonl")
 
     assert (result.exit_code, result.stdout) == (2, "")
-    assert f"{addresses[0]} and {addresses[1]} are of two clusters" in result.stderr
+    assert f"{addresses[0]} and {addresses[1]} belong to different clusters" in result.stderr
 
 
 def test_another_node_takes_over(recorders: dict[str, Recorder]) -> None:

@@ -121,5 +121,5 @@ def test_the_report_page_shows_markup_and_controls_as_text(data: Path, tmp_path:
 
     page = (tmp_path / "page.html").read_bytes().decode()
     text = escape(CELLS[CONTROLS])
-    assert (f"begin with {text}" in page, f">{text}</td>" in page) == (True, True)
+    assert (f"with the prefix {text}" in page, f">{text}</td>" in page) == (True, True)
     assert page.replace("\n", "").isprintable()

@@ -94,7 +94,10 @@ def test_what_no_record_can_have_is_a_wrong_value(data: Path, arguments: tuple[s
     """A name that was no UTF-8 on the command line, and a moment before the first year."""
     result = run(*arguments, "--data", data)
 
-    assert (result.exit_code, "\\udcff" in result.stderr or "is no moment" in result.stderr) == (
+    assert (
+        result.exit_code,
+        "\\udcff" in result.stderr or "is not a valid time" in result.stderr,
+    ) == (
         2,
         True,
     )
@@ -293,8 +296,11 @@ def test_clusters_are_not_mixed(data: Path, tmp_path: Path) -> None:
     disks = run("audit", "query", "--data", data, "--data", tmp_path / "other")
 
     assert [(one.exit_code, one.stdout) for one in (result, disks)] == [(2, "")] * 2
-    assert f"is of another cluster than {url}" in result.stderr
-    assert f"{tmp_path / 'other' / 'audit'} is of another cluster than {data}" in disks.stderr
+    assert f"and {url} belong to different clusters" in result.stderr
+    assert (
+        f"{tmp_path / 'other' / 'audit'} and {data / 'audit'} belong to different clusters"
+        in disks.stderr
+    )
 
 
 def test_all_timers_are_on_the_disk_only(data: Path) -> None:
@@ -302,7 +308,7 @@ def test_all_timers_are_on_the_disk_only(data: Path) -> None:
     on_disk = run("audit", "tail", "--all", "--data", data)
     asked = run("audit", "tail", "--all", "--endpoints", "127.0.0.1:9")
 
-    assert (on_disk.exit_code, asked.exit_code, "add --data" in asked.stderr) == (0, 2, True)
+    assert (on_disk.exit_code, asked.exit_code, "requires --data" in asked.stderr) == (0, 2, True)
 
 
 def test_a_force_that_is_under_way_is_told() -> None:
@@ -311,8 +317,8 @@ def test_a_force_that_is_under_way_is_told() -> None:
     held = Holding(token=9, owner="w", since=AT.format(1), forced=force)
 
     assert in_words(held) == (
-        "2026-11-25T10:00:01.000Z  w held it, and this is not over at the last record; no renewal is taken any more: "
-        "forced by root at a:1 (at_expiry): 'INC-1'; token 9"
+        "2026-11-25T10:00:01.000Z  w still holds the lock; renewals blocked "
+        "by root at a:1: 'INC-1'; token 9"
     )
 
 
@@ -341,10 +347,10 @@ def test_nothing_recorded_names_the_time_as_it_was_understood(data: Path) -> Non
     assert [(since.exit_code, since.stderr), (until.exit_code, until.stderr)] == [
         (
             3,
-            "raftlock: nothing is recorded of 'a' since 2027-01-01T00:00:00.000Z; whoever held it all that time got "
-            "it earlier\n",
+            "raftlock: no records of 'a' since 2027-01-01T00:00:00.000Z; it may have been acquired earlier and "
+            "held throughout: try without --since\n",
         ),
-        (3, "raftlock: nothing is recorded of 'a' until 2026-01-01T12:00:00.000Z\n"),
+        (3, "raftlock: no records of 'a' until 2026-01-01T12:00:00.000Z\n"),
     ]
     assert report.stdout == "no records since 2027-01-01T00:00:00.000Z\n"
 
@@ -399,7 +405,7 @@ def test_what_is_told_of_a_name_can_be_told_apart() -> None:
     lines = io.BytesIO()
     Table(lines).write({"resource": "a\x07", "owner": "b\u202e", "reason": "c\n"})
 
-    assert r"  a\x1b held it" in in_words(held)
+    assert r"  a\x1b still holds the lock" in in_words(held)
     assert lines.getvalue().decode().splitlines()[1].split() == [r"a\x07", r"b\u202e", r"c\n"]
 
 
@@ -428,12 +434,20 @@ def test_words() -> None:
     before = Holding(token=9, owner="w", until=AT.format(3), end="released")
 
     assert [in_words(chapter) for chapter in (forced, offered, waited, before)] == [
-        "2026-11-25T10:00:01.000Z  w held it for 2.5 s, until 2026-11-25T10:00:03.500Z; forced by root at a:1 (now): "
-        "'drain'; it had waited 40 ms for it; 2 acquires refused meanwhile; token 9",
-        "2026-11-25T10:00:04.000Z  v was offered it for 2 s, until 2026-11-25T10:00:06.000Z; it was not taken up in "
+        "2026-11-25T10:00:01.000Z  w held the lock for 2.5 s, until 2026-11-25T10:00:03.500Z; force-released by root at a:1: "
+        "'drain'; waited 40 ms in the queue; 2 acquires refused meanwhile; token 9",
+        "2026-11-25T10:00:04.000Z  v was offered the lock for 2 s, until 2026-11-25T10:00:06.000Z; the offer was not accepted in "
         "time; token 10",
-        "2026-11-25T10:00:02.000Z  u waited for it for 1 s, until 2026-11-25T10:00:03.000Z; its wait was over",
-        "earlier                   w held it until 2026-11-25T10:00:03.000Z; released; token 9",
+        "2026-11-25T10:00:02.000Z  u waited for 1 s, until 2026-11-25T10:00:03.000Z; timed out",
+        "earlier                   w held the lock until 2026-11-25T10:00:03.000Z; released; token 9",
+    ]
+    unfinished = (
+        Waiting(owner="u", session=1, slot=0, n=1),
+        Holding(token=10, owner="v", taken_up=False),
+    )
+    assert [in_words(chapter).removeprefix("earlier").lstrip() for chapter in unfinished] == [
+        "u is still waiting",
+        "v was offered the lock and has not accepted yet; token 10",
     ]
     assert as_values(offered)["what"] == "offered"
     assert [duration(ms) for ms in (0.5, 90_000, 600_000, 7_200_000, 864_000_000)] == [

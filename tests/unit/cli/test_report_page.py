@@ -59,7 +59,18 @@ def test_the_page_says_which_locks_it_is_about() -> None:
     """Whoever gets it does not see the command."""
     text = page(tally_of(grant(1), grant(2)), source="here", top=3, prefix="<order:")
 
-    assert "2 records from here, only locks whose names begin with &lt;order:</p>" in text
+    assert "2 records from here, only locks with the prefix &lt;order:</p>" in text
+
+
+def test_outcomes_are_labelled_in_plain_words() -> None:
+    """A hold and a wait that have not ended, and a wait whose record has a fixed reason."""
+    queued = {**grant(1), "status": "QUEUED", "session": 1, "n": 1}
+    timeout = {**queued, "operation": "timeout", "status": "OK", "slot": 0}
+    tally = tally_of(grant(1), {**queued, "slot": 0}, {**queued, "slot": 1}, timeout)
+
+    outcomes = re.findall(r"data-as='outcome'.*?>(.*?)<", page(tally, source="here", top=3))
+
+    assert outcomes == ["still held", "timed out", "still waiting"]
 
 
 def test_a_column_has_one_unit() -> None:

@@ -82,11 +82,15 @@ def test_diff_names_both_sides(data: Path) -> None:
         (
             ("restore", "--at", "soon"),
             2,
-            f"raftlock: --at: 'soon' is no moment: use {FORMS}, or an index",
+            f"raftlock: --at: 'soon' is not a valid time: use a form such as {FORMS}, or a log index",
         ),
-        (("restore", "--at", "²"), 2, "'²' is no moment"),
+        (("restore", "--at", "²"), 2, "'²' is not a valid time"),
         (("diff", "60", "40"), 2, "B is before A"),
-        (("diff", "then", "40"), 2, f"raftlock: A: 'then' is no moment: use {FORMS}, or an index"),
+        (
+            ("diff", "then", "40"),
+            2,
+            f"raftlock: A: 'then' is not a valid time: use a form such as {FORMS}, or a log index",
+        ),
     ],
 )
 def test_a_wrong_moment_says_what_is_allowed(
