@@ -57,6 +57,18 @@ def test_every_command_has_an_example(path: tuple[str, ...]) -> None:
     assert "raftlock " + path[0] in result.output
 
 
+def test_every_option_is_explained() -> None:
+    """The manual leaves the options to --help."""
+    unexplained = [
+        (*path, option.opts[0])
+        for path in commands()
+        for option in command_at(path).params
+        if isinstance(option, click.Option) and not option.help
+    ]
+
+    assert unexplained == []
+
+
 @pytest.mark.parametrize("path", list(commands()), ids=" ".join)
 def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
     """Each command has --json, but for groups and the node itself, which logs."""
@@ -99,7 +111,7 @@ def test_every_command_speaks_json(path: tuple[str, ...]) -> None:
         (("audit", "query", "--operation", "aquire"), "'--operation': 'aquire' is not one of 'acquire', 'add_member'"),
         (("audit", "query", "--operation", "expire_lock"), "'expire_lock' is not one of 'acquire'"),
         (("audit", "tail", "--operation", "aquire"), "'--operation': 'aquire' is not one of 'acquire', 'add_member'"),
-        (("audit", "tail", "--operation", "expire_lock"), "--operation expire_lock: its records need --data and --all"),
+        (("audit", "tail", "--operation", "expire_lock"), "--operation expire_lock requires --data and --all"),
         (("get", "x", "--timeout", "1h"), "1h is too long: use 100ms to 10m"),
         (("list", "--session", "abc"), "'abc' is not a whole number of at least 1"),
         (("force-release", "x", "--reason", ""), "reason: must be 1 to 1024 bytes"),
