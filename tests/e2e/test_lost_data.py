@@ -108,6 +108,7 @@ async def test_a_follower_on_an_older_copy_halts_and_is_replaced(cluster: Cluste
     wait_until(lambda: status(cluster)["warnings"] == [])
 
 
+@pytest.mark.slow
 async def test_the_intact_node_halts_beside_two_older_copies(cluster: Cluster) -> None:
     """It keeps its log, and `raftlock recover` begins a new cluster from it."""
     await work(cluster, "a", 1)
@@ -121,16 +122,18 @@ async def test_the_intact_node_halts_beside_two_older_copies(cluster: Cluster) -
     await asyncio.to_thread(
         wait_until, lambda: (now := cluster.status(3)) and now.commit_index >= before.commit_index
     )
-    stop(cluster, 3)
+    # These go first: a leader that is stopped beside them hands over, and its term rises.
     for node_id in (1, 2):
         cluster.kill(node_id)
         roll_back(cluster, node_id)
+    intact = await fetch_status(cluster.endpoint(3), timeout=60)
+    stop(cluster, 3)
     for node_id in (1, 2):
         cluster.start(node_id)
     # In an earlier term their leader would be deposed by the intact node.
     while (
         await fetch_status(cluster.endpoint(leader := await cluster.leader()), timeout=60)
-    ).term < before.term:
+    ).term < intact.term:
         cluster.kill(leader)
         cluster.start(leader)
     await work(cluster, "other", 8)

@@ -149,10 +149,10 @@ async def test_only_who_reads_nothing_is_disconnected(
             connection.send(bytes(1 << 20))
         drained = connection._drained()
         with caller:
-            await asyncio.to_thread(caller.recv, 16 << 10)
-            async with asyncio.timeout(20):
-                while connection._drained() == drained:
-                    await asyncio.sleep(0.01)
+            # TCP reopens a closed window only after several reads. Half a frame is enough.
+            for _ in range(32):
+                await asyncio.to_thread(caller.recv, 16 << 10)
+            assert connection._drained() > drained
             monkeypatch.setattr(limits, "UNREAD_MS", 200)
             connection.pause_writing()
             async with asyncio.timeout(60):
