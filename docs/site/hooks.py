@@ -1,8 +1,7 @@
-"""Hooks of the site: pages that are not files of docs/, and links that lead out of it.
+"""MkDocs hooks: add the pages that are outside docs/, and rewrite links for the site.
 
-The protocol, the architecture and the formats live beside the code. They are shown without a copy, under `reference/`;
-the reference of the command line and of the configuration is made of the program itself. Links are written as they work
-in the repository. Here each is checked against the repository and made to work in the site.
+The README, the protocol and the formats stay where they are in the repository. Links are written so that they work
+there; each is checked here and rewritten. The page of all commands' help exists only in the site.
 """
 
 import logging
@@ -18,18 +17,18 @@ from mkdocs.structure.files import File, Files, InclusionLevel
 from mkdocs.structure.pages import Page
 
 from raftlock.cli.main import main
-from raftlock.server.settings import SETTINGS, Setting
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = "docs"
 LOG = logging.getLogger("mkdocs.raftlock")  # under "mkdocs", so that --strict counts its warnings
 
 BESIDE_THE_CODE = {
+    "README.md": "index.md",
     "wire/PROTOCOL.md": "reference/protocol.md",
     "raftlock/ARCHITECTURE.md": "reference/architecture.md",
     "raftlock/storage/FORMAT.md": "reference/storage-format.md",
     "raftlock/audit/FORMAT.md": "reference/audit-format.md",
-    "tests/PAINS.md": "reference/pains.md",
+    "jepsen-style/README.md": "reference/chaos.md",
     "tests/RULES.md": "reference/rules.md",
     "CONTRIBUTING.md": "reference/contributing.md",
     "CHANGELOG.md": "reference/changelog.md",
@@ -49,7 +48,6 @@ def on_files(files: Files, *, config: MkDocsConfig) -> Files:
     """Add the documents beside the code and the pages that are made of the program."""
     pages = {page: (ROOT / path).read_text() for path, page in BESIDE_THE_CODE.items()}
     pages["reference/commands.md"] = commands_page()
-    pages["reference/configuration.md"] = configuration_page()
     for page, text in pages.items():
         files.append(File.generated(config, page, content=text))
     return files
@@ -123,24 +121,3 @@ def helps(
             below = command.get_command(context, each)
             assert below is not None
             yield from helps(below, each, context)
-
-
-def configuration_page() -> str:
-    """Return the reference of a node's configuration, from the list that the node itself reads it by."""
-    head = """# Configuration
-
-A node reads a TOML file (`raftlock server --config FILE`), variables and flags. A flag wins over a variable, a variable
-over the file. `raftlock config example` prints a whole file with these words, and `raftlock config check --config FILE`
-says what is wrong with one. A field that is not in this list is refused.
-
-"""
-    return head + "\n".join(_setting_section(setting) for setting in SETTINGS)
-
-
-def _setting_section(setting: Setting) -> str:
-    default = "required" if setting.default is None else f"default `{setting.default!r}`"
-    return (
-        f"## {setting.name}\n\n{setting.doc}\n\n"
-        f"{setting.allowed[0].upper()}{setting.allowed[1:]}; {default}. Flag `{setting.option}`, variable"
-        f" `{setting.variable}`.\n"
-    )

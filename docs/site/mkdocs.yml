@@ -8,11 +8,9 @@ site_dir: ../../.site
 use_directory_urls: false
 hooks: [hooks.py]
 
-# What stands beside the pages and is none of them. Examples are shown as the files that they are.
 exclude_docs: |
   site/
   generate/
-  clients/javascript/
   examples/ruff.toml
   __pycache__/
 
@@ -63,55 +61,37 @@ validation:
   nav: {omitted_files: warn, not_found: warn, absolute_links: warn}
   links: {not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn}
 
-# Pages under `reference/` are made by hooks.py: of documents beside the code, of the command line, of the configuration.
+# hooks.py makes index.md and the pages under reference/.
 nav:
   - Home: index.md
-  - Start:
-      - A first hour: first-hour.md
-      - A first hour, recorded: first-hour-transcript.md
-      - Concepts: concepts.md
-      - Guarantees and limits: guarantees.md
+  - Get started:
+      - Tutorial: tutorial.md
+      - Concepts and guarantees: concepts.md
       - Comparison: comparison.md
-      - Questions: faq.md
-  - Use:
+  - Take locks:
+      - Python: python.md
+      - JavaScript: javascript.md
       - Command line: cli.md
-      - Python: clients.md
-      - JavaScript: clients/README.md
       - HTTP: http.md
-      - Fencing: fencing.md
-      - Leader election: leader-election.md
-      - Cron on many hosts: cron.md
-      - FastAPI: fastapi.md
-      - Celery: celery.md
-  - Operate:
-      - Running a cluster: operations.md
-      - Configuration: reference/configuration.md
-      - TLS and certificates: tls.md
-      - Who may do what: access.md
-      - Containers: containers.md
-      - Compiled build: compiled.md
-      - Metrics: metrics.md
-      - Log events: logs.md
-      - Audit: audit.md
-      - Asking the audit: history.md
-      - Bad input and faults: faults.md
-  - Proof:
-      - How it is tested: proof.md
-      - What the tools found: proof-found.md
-      - Small worlds: proof-small-worlds.md
-      - Disks and bytes: proof-storage.md
-      - Chaos and abuse: proof-chaos.md
-      - Rules and their tests: reference/rules.md
-      - Pains and their tests: reference/pains.md
-      - Benchmarks: benchmarks.md
-      - Benchmarks of other days: benchmarks-other-days.md
-      - Long runs: benchmarks-soak.md
-      - Measuring: measuring.md
+      - Recipes: recipes.md
+  - Run a cluster:
+      - Operations: operations.md
+      - Security: security.md
+      - Monitoring: monitoring.md
+      - Audit log: audit.md
+      - Performance: performance.md
   - Reference:
+      - Python API: python-api.md
       - Commands: reference/commands.md
+      - Configuration: configuration.md
       - Protocol: reference/protocol.md
-      - Architecture: reference/architecture.md
-      - Format of the log: reference/storage-format.md
-      - Format of the audit: reference/audit-format.md
-      - Contributing: reference/contributing.md
+      - Storage format: reference/storage-format.md
+      - Audit format: reference/audit-format.md
       - Changelog: reference/changelog.md
+  - Develop:
+      - Contributing: reference/contributing.md
+      - Architecture: reference/architecture.md
+      - Design decisions: decisions.md
+      - Testing: testing.md
+      - Rules and their tests: reference/rules.md
+      - Chaos harness: reference/chaos.md

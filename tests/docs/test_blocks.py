@@ -1,4 +1,4 @@
-"""Every `python` and `sh` block of the documents runs on a cluster, or stands in a reviewed list with the reason."""
+"""Every `python` and `sh` block of the manual runs on a cluster, unless a comment before it says why not."""
 
 import ast
 import asyncio
@@ -29,15 +29,6 @@ RUN = ("python", "sh")
 EXCERPT = "# docs/examples/"
 EXEMPTION = re.compile(r"<!-- not run: .+ -->\s*\Z")
 
-# (document, first line of the block): why it is not run.
-NOT_RUN = {
-    ("README.md", "make cluster    # three nodes on loopback, until Ctrl-C; data stays in .raftlock/"): "runs until Ctrl-C, on the default ports; CI runs both verbs",
-    ("docs/compiled.md", "make compiled        # .venv-compiled, with the project installed in it; some minutes, needs a C compiler"): "minutes of a C compiler, and then a cluster until Ctrl-C",
-    ("docs/compiled.md", "HATCH_BUILD_HOOK_ENABLE_CUSTOM=true .venv-compiled/bin/python -m pip wheel --no-build-isolation --no-deps --wheel-dir dist ."): "needs the build before it",
-    ("docs/http.md", "$ H=http://127.0.0.1:7421/api/v1/locks"): "a transcript with the tokens of one run; tests/e2e/test_http.py sends the same requests",
-    ("docs/tls.md", "import ssl"): "names files that its reader has; tests/e2e/test_tls.py connects in the same way",
-}  # fmt: skip
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Block:
@@ -51,11 +42,6 @@ class Block:
     """What a `text` block right behind it says of its output."""
     is_exempt: bool
     """Whether a comment `<!-- not run: reason -->` stands before it."""
-
-    @property
-    def key(self) -> tuple[str, str]:
-        """Return what the list of those that are not run names it by."""
-        return self.document, self.text.splitlines()[0]
 
 
 def blocks_of(document: str, source: str) -> list[Block]:
@@ -182,8 +168,6 @@ def was_at(moment: Moment, data: Path) -> bool:
 @pytest.mark.parametrize("block", BLOCKS, ids=lambda b: f"{b.document}:{b.line}")
 def test_a_block_does_what_it_says(block: Block, used_cluster: Cluster, tmp_path: Path) -> None:
     """A block of an example stands in the example; any other runs without an error and prints what is shown."""
-    if block.key in NOT_RUN:
-        pytest.skip(NOT_RUN[block.key])
     if block.text.startswith(EXCERPT):
         head, _, excerpt = block.text.partition("\n")
         assert excerpt in (ROOT / head.removeprefix("# ")).read_text()

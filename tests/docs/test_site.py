@@ -18,7 +18,6 @@ from raftlock.cli.main import main
 pytestmark = pytest.mark.xdist_group("site")
 ROOT = Path(__file__).resolve().parents[2]
 CONFIG = ROOT / "docs" / "site" / "mkdocs.yml"
-LINK = re.compile(r"\]\((?!https?:|#)([^()\s#]+)")
 
 
 @pytest.fixture(scope="module")
@@ -97,33 +96,25 @@ def test_a_command_is_shown_with_its_own_flags(hooks: ModuleType) -> None:
     assert dict(hooks.helps(main, "raftlock"))["raftlock config check"] == printed.output.strip()
 
 
-def test_each_field_of_the_configuration_is_there(site: Path) -> None:
-    """The reference of the configuration has the fields that `raftlock config example` prints."""
-    example = CliRunner().invoke(main, ["config", "example"]).output
-    fields = re.findall(r"^(?:# )?(\w+) = ", example, re.MULTILINE)
-
-    assert headings(site / "reference" / "configuration.html") == fields
-
-
 @pytest.mark.parametrize(
     ("document", "written", "shown"),
     [
-        ("docs/faq.md", "[p](../wire/PROTOCOL.md#rules)", "[p](reference/protocol.md#rules)"),
+        ("docs/cli.md", "[p](../wire/PROTOCOL.md#rules)", "[p](reference/protocol.md#rules)"),
         ("wire/PROTOCOL.md", "[v](vectors/)", "v (`wire/vectors`)"),
         ("wire/PROTOCOL.md", "[vectors/](vectors/)", "`wire/vectors`"),
-        ("raftlock/ARCHITECTURE.md", "[h](../docs/faq.md)", "[h](../faq.md)"),
+        ("raftlock/ARCHITECTURE.md", "[h](../docs/cli.md)", "[h](../cli.md)"),
         ("tests/RULES.md", "[a](#b) [c](https://d.e/f.md)", "[a](#b) [c](https://d.e/f.md)"),
-        ("docs/faq.md", "`[p](../wire/PROTOCOL.md)`", "`[p](../wire/PROTOCOL.md)`"),
-        ("docs/faq.md", "```\n[p](faq.md)\n```", "```\n[p](faq.md)\n```"),
-        ("docs/faq.md", "[`a`](../Makefile)", "`a` (`Makefile`)"),
-        ("docs/faq.md", "![a](images/fencing.svg)", "![a](images/fencing.svg)"),
+        ("docs/cli.md", "`[p](../wire/PROTOCOL.md)`", "`[p](../wire/PROTOCOL.md)`"),
+        ("docs/cli.md", "```\n[p](cli.md)\n```", "```\n[p](cli.md)\n```"),
+        ("docs/cli.md", "[`a`](../Makefile)", "`a` (`Makefile`)"),
+        ("docs/cli.md", "![a](images/fencing.svg)", "![a](images/fencing.svg)"),
     ],
 )
 def test_a_link_works_in_the_site(
     hooks: ModuleType, document: str, written: str, shown: str
 ) -> None:
     """A link of the repository leads to the page, or becomes the name of a file that has none."""
-    files = {"faq.md", "images/fencing.svg", "reference/protocol.md"}
+    files = {"cli.md", "images/fencing.svg", "reference/protocol.md"}
 
     assert hooks.relink(written, document, files) == shown
 
@@ -133,17 +124,8 @@ def test_a_link_to_nothing_fails_the_build(
 ) -> None:
     """A link to a file that is not in the repository is a warning, which --strict counts."""
     with caplog.at_level(logging.WARNING, logger="mkdocs"):
-        hooks.relink("[x](../nothing.py)", "docs/faq.md", set())
+        hooks.relink("[x](../nothing.py)", "docs/cli.md", set())
 
     assert [(r.name, r.getMessage()) for r in caplog.records] == [
-        ("mkdocs.raftlock", "docs/faq.md links to nothing.py, which is not there")
+        ("mkdocs.raftlock", "docs/cli.md links to nothing.py, which is not there")
     ]
-
-
-@pytest.mark.parametrize("document", ["README.md", "CONTRIBUTING.md", "CHANGELOG.md"])
-def test_the_links_of_the_repository_lead_somewhere(document: str) -> None:
-    """What the documents at the top link to is there."""
-    text = re.sub(r"^```.*?^```$", "", (ROOT / document).read_text(), flags=re.M | re.S)
-    targets = set(LINK.findall(text))
-
-    assert {target for target in targets if not (ROOT / target).exists()} == set()
