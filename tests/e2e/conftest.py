@@ -92,9 +92,13 @@ class Cluster:
         """Return the root of a node's HTTP."""
         return f"http://127.0.0.1:{self._ports[node_id][2]}"
 
+    def place(self, node_id: int, ports: list[int]) -> None:
+        """Give a node that is down these client, peer and HTTP ports."""
+        self._ports[node_id] = ports
+
     def move(self, node_id: int, *, to: int) -> None:
         """Give a node that is down the addresses of one that was never started."""
-        self._ports[node_id] = self._ports.pop(to)
+        self.place(node_id, self._ports.pop(to))
 
     def start(self, node_id: int) -> None:
         """Start a node."""

@@ -1,11 +1,8 @@
 """What an abuse run says: its figures, its verdicts, its page; and the table of what is known to be bad."""
 
-import sys
 from pathlib import Path
 
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[3] / "jepsen-style"))
 
 from chaos.abuse.abuser import ABUSES
 from chaos.abuse.page import as_json, page, text

@@ -1,13 +1,10 @@
 """The comparison of the clients' ledger with the audit finds what is missing, twice, other or invented, and nothing else."""
 
 import random
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[3] / "jepsen-style"))
 
 from chaos.audit.agree import Verdict, compare
 from chaos.audit.asks import Ask

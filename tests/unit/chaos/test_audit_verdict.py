@@ -1,11 +1,6 @@
 """When a run of the audit's chaos passes: all of it, enough of it, and with a planted record for the right reason."""
 
-import sys
-from pathlib import Path
-
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[3] / "jepsen-style"))
 
 from chaos.audit.command import verdict
 from chaos.audit.judge import AGREE

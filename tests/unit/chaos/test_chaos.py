@@ -8,8 +8,6 @@ from typing import Any
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parents[3] / "jepsen-style"))
-
 from chaos.checks import all_checks, longest_gap, no_two_believe
 from chaos.drill import around
 from chaos.history import Recorder, merged

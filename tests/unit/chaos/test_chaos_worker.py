@@ -4,13 +4,10 @@ import argparse
 import asyncio
 import contextlib
 import json
-import sys
 import time
 from pathlib import Path
 
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[3] / "jepsen-style"))
 
 from chaos.checks import all_checks
 from chaos.history import Recorder, deadline_ns

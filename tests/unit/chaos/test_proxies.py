@@ -3,14 +3,10 @@
 import contextlib
 import socket
 import struct
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import msgpack
 import pytest
-
-sys.path.insert(0, str(Path(__file__).parents[3] / "jepsen-style"))
 
 from chaos.proxies import CLIENTS, ProxyNetwork, _caller
 
