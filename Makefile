@@ -1,4 +1,4 @@
-# The verbs people type. `make` alone lists them.
+# `make` alone lists the targets.
 SHELL := /bin/bash
 PYTHON_VERSION := $(shell cat .python-version)
 PYTHON ?= $(if $(shell python$(PYTHON_VERSION) -V 2>/dev/null),python$(PYTHON_VERSION),python3)
@@ -9,9 +9,9 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled compiled-test compiled-proof compiled-bench cluster test test-oldest sim chaos abuse lint bench etcd docs image docker-cluster docker-test compose-test clean
+.PHONY: help setup compiled compiled-test compiled-proof compiled-bench cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd docs image docker-cluster docker-test compose-test clean
 
-help: ## List the verbs
+help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 setup: $(STAMP) ## Make .venv with the locked versions (skipped when nothing changed)
@@ -25,7 +25,7 @@ $(1)/bin/python $(IS_NEW_ENOUGH) 2>/dev/null || { \
   echo "setting up $(1), once: $(2)"; $(PYTHON) -m venv --clear $(1); }
 endef
 
-# A cluster needs ten packages, the tests and tools a hundred more: whoever only looks does not wait for those.
+# A cluster needs ten packages and the tests a hundred more, so they are installed separately.
 PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint requirements.lock
 
 $(RUN_STAMP): pyproject.toml requirements.lock
@@ -64,7 +64,7 @@ $(COMPILED_STAMP): pyproject.toml requirements.lock deploy/compiled_hook.py $(sh
 compiled: $(COMPILED_STAMP) ## Make .venv-compiled, with consensus and the driver compiled by mypyc (needs a C compiler)
 	@$(COMPILED_RUN) -c 'from raftlock.server import driver; print("compiled:", driver.__file__)'
 
-compiled-test: $(COMPILED_STAMP) ## Run the tests of what is compiled against the compiled build
+compiled-test: $(COMPILED_STAMP) ## Run the tests of the compiled modules against the compiled build
 	@$(COMPILED_RUN) -m pytest --import-mode=append --quiet --numprocesses 3 --dist loadgroup $(COMPILED_SUITES)
 
 compiled-proof: $(COMPILED_STAMP) ## Run seeds (SEEDS=0-199), planted bugs and chaos against the compiled build
@@ -73,29 +73,35 @@ compiled-proof: $(COMPILED_STAMP) ## Run seeds (SEEDS=0-199), planted bugs and c
 	@$(COMPILED)/bin/python jepsen-style
 
 compiled-bench: $(STAMP) $(COMPILED_STAMP) ## Measure the compiled build beside the plain one (WORKLOAD=closed_1)
-	@$(BIN)/python -m bench compiled --workload $(or $(WORKLOAD),closed_1)
+	@$(BIN)/python -m bench against --compiled --workload $(or $(WORKLOAD),closed_1)
 
 cluster: $(if $(AUDIT_S3),$(SHIP_STAMP),$(RUN_STAMP)) ## Run three nodes on loopback until Ctrl-C; data in .raftlock/ (AUDIT_S3=s3://BUCKET/PREFIX ships the audit)
 	@exec $(BIN)/raftlock dev --nodes 3 --data .raftlock --base-port 7401 $(if $(AUDIT_S3),--audit-s3 '$(AUDIT_S3)')
 
-# Where no S3 store is named, a folder beside the repository may know how to start one (CONTRIBUTING.md).
-test: export RAFTLOCK_TEST_S3 ?= $(abspath $(wildcard ../shared/s3/server))
-test: $(STAMP) ## Run the whole test suite
-	@$(BIN)/pytest --quiet --numprocesses 3 --dist loadgroup
+# More workers than cores, because many tests wait for real processes.
+PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup
 
-test-oldest: $(STAMP) ## Run it with the oldest libraries that pyproject.toml allows a user
+test: $(STAMP) ## Run the quick tests (under four minutes on two cores)
+	@$(PYTEST) -m 'not slow'
+
+test-slow: $(STAMP) ## Run the slow tests, and the property tests at full size
+	@$(PYTEST) -m 'slow or hypothesis' --hypothesis-profile full
+
+test-all: test test-slow ## Run both
+
+test-oldest: $(STAMP) ## Run all tests with the oldest libraries that pyproject.toml allows
 	@rm -rf $(VENV)/oldest
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --target $(VENV)/oldest \
 	  $$(sed -n '/^dependencies/,/^sql/p' pyproject.toml | grep -o '[a-z0-9-]*>=[0-9.]*' | tr '>' '=')
-	@PYTHONPATH=$(abspath $(VENV)/oldest) $(MAKE) --no-print-directory test
+	@PYTHONPATH=$(abspath $(VENV)/oldest) $(MAKE) --no-print-directory test-all
 
 sim: $(STAMP) ## Run 200 seeds of the simulator
 	@$(BIN)/python -m raftlock.testing.sim --seeds 0-199 --jobs 2
 
-chaos: $(STAMP) ## Break a real cluster for three minutes and check it (SEED=… MINUTES=… repeat and lengthen)
+chaos: $(STAMP) ## Inject faults into a real cluster and check its history (SEED=… MINUTES=…)
 	@exec $(BIN)/python jepsen-style $(if $(SEED),--seed $(SEED)) $(if $(MINUTES),--minutes $(MINUTES))
 
-abuse: $(STAMP) ## Honest clients beside dishonest ones and a member that lies
+abuse: $(STAMP) ## Check that normal clients are served beside malformed input and floods
 	@exec $(BIN)/python jepsen-style abuse
 
 lint: $(STAMP) ## Check style and types
@@ -103,14 +109,14 @@ lint: $(STAMP) ## Check style and types
 	@$(BIN)/ruff format --check .
 	@$(BIN)/mypy
 
-bench: $(STAMP) ## Measure throughput of a cluster started for it
+bench: $(STAMP) ## Measure the throughput of a temporary local cluster
 	@$(BIN)/python -m bench throughput
 
 etcd: $(STAMP) ## Put Debian's etcd 3.5 into .venv, for `bench compare` (needs apt)
 	@bench/peers/get-etcd $(BIN)
 
 docs: $(STAMP) ## Build the documentation as a site, into .site/
-	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --quiet --strict --config-file docs/site/mkdocs.yml
+	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --config-file docs/site/mkdocs.yml
 	@echo "built; read it with: python3 -m http.server --bind 127.0.0.1 --directory .site 8000"
 
 DEPLOY = $(PYTHON) -m deploy.$(1)
@@ -121,10 +127,10 @@ image: ## Build the container image (CONTAINER_ENGINE=docker|podman|..., IMAGE_E
 docker-cluster: ## Run three nodes in containers until Ctrl-C
 	@exec $(call DEPLOY,docker_cluster)
 
-docker-test: ## Test a cluster in containers: leader cut off, node killed, all restarted (77: no engine)
+docker-test: ## Test a cluster in containers under a partition, a kill and a restart
 	@exec $(call DEPLOY,docker_test)
 
-compose-test: ## Bring compose.yaml up, use it, take it down and up again (77: no engine or no compose)
+compose-test: ## Test compose.yaml: up, use, down and up again
 	@exec $(call DEPLOY,compose_test)
 
 clean: ## Remove .venv, caches and the cluster's data

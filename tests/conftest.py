@@ -6,16 +6,13 @@ import signal
 from collections import Counter
 
 import pytest
-from hypothesis import HealthCheck, settings
 
-# No deadline: a test must not depend on how fast the machine is.
-settings.register_profile("raftlock", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-# To see which lines tests reach, a few examples of each property are enough (.ci/run).
-settings.register_profile("few", settings.get_profile("raftlock"), max_examples=15)
-settings.load_profile("raftlock")
+from raftlock.locks import table
+from tests.properties import register_profiles
 
-# A lock table is thousands of containers, and properties make one for each example: looking through them after every 700
-# took a third of their time.
+register_profiles()
+
+# Property tests build many lock tables. At the default threshold, collecting takes a third of their time.
 gc.set_threshold(50_000)
 
 # A shell without job control starts background commands with SIGINT ignored, nohup with SIGHUP, and all their children
@@ -40,3 +37,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     shared = [f"{count} tests have the id {name}" for name, count in counts.items() if count > 1]
     if shared:
         raise pytest.UsageError(*shared)
+
+
+@pytest.fixture(autouse=True)
+def few_buckets(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give the tables of property tests 16 buckets: quicker to scan, and names collide more often."""
+    if request.node.get_closest_marker("hypothesis"):
+        monkeypatch.setattr(table, "BUCKETS", 16)
+        monkeypatch.setattr(table, "_MASK", 15)

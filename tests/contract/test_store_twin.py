@@ -15,6 +15,7 @@ from raftlock.testing.disk import CrashPoint, Kept, SimDisk
 from raftlock.testing.storage_run import Run, Twin
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
+from tests.properties import examples
 
 type Operation = Callable[[Run], object]
 
@@ -170,6 +171,6 @@ class StoreMachine(RuleBasedStateMachine):
 
 
 StoreMachine.TestCase.settings = settings(
-    max_examples=60, stateful_step_count=25, deadline=None, print_blob=True
+    max_examples=examples(60), stateful_step_count=25, print_blob=True
 )
 TestStore = StoreMachine.TestCase

@@ -16,6 +16,8 @@ from typing import Any
 
 import pytest
 
+from tests.tools import unavailable
+
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("postgresql")]
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 SCHEMA, UPDATE, UPSERT = re.findall(
@@ -35,7 +37,7 @@ def postgresql_programs() -> Path:
         Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None
     )
     if found is None:
-        pytest.skip("PostgreSQL is not installed (Debian: apt-get install postgresql)")
+        unavailable("PostgreSQL is not installed (Debian: apt-get install postgresql)")
     return Path(found).resolve().parent
 
 

@@ -9,9 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-import pytest
-
 from tests.e2e.conftest import Cluster, free_ports
+from tests.tools import unavailable
 
 SHIM = Path(__file__).parents[2] / "jepsen-style" / "chaos" / "faults.c"
 
@@ -89,5 +88,5 @@ def fault_library(folder: Path) -> Path:
             timeout=60,
         )
     except (OSError, subprocess.CalledProcessError) as error:
-        pytest.skip(f"no C compiler: {error}")
+        unavailable(f"no C compiler: {error}")
     return library

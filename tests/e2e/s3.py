@@ -15,6 +15,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from raftlock.testing.s3_store import KEYS, REGION, SERVER, S3Store, runs_already
+from tests.tools import unavailable
 
 _RUN = f"raftlock-test-{uuid4().hex[:8]}-"
 _numbers = count(1)
@@ -68,7 +69,7 @@ def s3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Store]:
     """A real store that the tests of a module may pause and stop, with its keys in the environment."""
     program = os.environ.get(SERVER)
     if not program:
-        pytest.skip(f"{SERVER} names no S3 store")
+        unavailable(f"{SERVER} names no S3 store")
     if runs_already(program):
         pytest.skip(f"{SERVER} names a store that runs already: this test needs one of its own")
     store = S3Store(program, tmp_path_factory.mktemp("s3") / "store")
@@ -80,7 +81,7 @@ def s3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Store]:
         except OSError as error:
             with suppress(OSError):
                 store.do("stop")
-            pytest.skip(f"the S3 store does not start: {error}")
+            unavailable(f"the S3 store does not start: {error}")
     with pytest.MonkeyPatch.context() as environment:
         for name, value in KEYS.items():
             environment.setenv(name, value)

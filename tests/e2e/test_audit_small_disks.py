@@ -27,7 +27,7 @@ from tests.e2e.scrape import becomes, scrape, settled
 from tests.e2e.test_audit import cli
 from tests.e2e.test_full_disks import on_small_disks
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("full_disks")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("full_disks"), pytest.mark.slow]
 
 DISK_MIB = 224
 PER_FRAME = 500

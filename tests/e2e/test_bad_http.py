@@ -86,6 +86,7 @@ def dribble(client: RawClient, *, seconds: int) -> None:
         time.sleep(0.5)
 
 
+@pytest.mark.slow
 def test_headers_that_never_end_are_cut_off(steady: Cluster) -> None:
     """A request that dribbles has 10 s for its headers, whatever it sends meanwhile."""
     with (
@@ -99,6 +100,7 @@ def test_headers_that_never_end_are_cut_off(steady: Cluster) -> None:
     assert serves(steady.endpoint(1)) == SERVED
 
 
+@pytest.mark.slow
 def test_http_connections_are_bounded(steady: Cluster) -> None:
     """Beyond 4,096 an idle connection is closed for each new one: a scrape and clients of the protocol are served."""
     soft, hard = rlimits.getrlimit(rlimits.RLIMIT_NOFILE)

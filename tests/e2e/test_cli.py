@@ -123,6 +123,7 @@ def test_a_signal_before_the_command_withdraws_the_acquire(raftlock: CommandLine
     assert (process.returncode, raftlock.json("get", "r")[1]["waiters"]) == (-signal.SIGTERM, 0)
 
 
+@pytest.mark.slow
 def test_the_command_is_dead_by_the_deadline(cluster: Cluster, tmp_path: Path) -> None:
     """All nodes stopped: SIGTERM a grace before the deadline, SIGKILL to the whole group by it (guarantee 10)."""
     raftlock = CommandLine(cluster)

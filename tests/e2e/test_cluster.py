@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from raftlock.client import AsyncClient, Lock, LockLost, NotAcquired, OutcomeUnknown, Unavailable
+from raftlock.client import AsyncClient, Lock, LockLost, NotAcquired
 from raftlock.client.acquiring import AcquireResult
 from raftlock.client.async_client import client_now_us, fetch_status
 from raftlock_wire.messages import Op
@@ -21,11 +21,11 @@ HOUR_S = 3_600.0
 """For what must not run out while a test is at work."""
 
 
-async def test_a_lock_excludes_and_its_tokens_grow(cluster: Cluster) -> None:
+async def test_a_lock_excludes_and_its_tokens_grow(empty: Cluster) -> None:
     """One holder at a time; who is refused learns who holds; each grant has a larger token."""
     async with (
-        AsyncClient(cluster.endpoints, owner="a") as a,
-        AsyncClient(cluster.endpoints, owner="b") as b,
+        AsyncClient(empty.endpoints, owner="a") as a,
+        AsyncClient(empty.endpoints, owner="b") as b,
     ):
         async with a.lock("demo", ttl=10) as first:
             refused = await b.try_acquire("demo")
@@ -41,9 +41,9 @@ async def test_a_lock_excludes_and_its_tokens_grow(cluster: Cluster) -> None:
         assert second.token > first.token
 
 
-async def test_a_release_serves_waiters_in_order(cluster: Cluster) -> None:
+async def test_a_release_serves_waiters_in_order(empty: Cluster) -> None:
     """300 waiters of one resource, from two clients, are served in the order in which they were queued."""
-    async with AsyncClient(cluster.endpoints) as a, AsyncClient(cluster.endpoints) as b:
+    async with AsyncClient(empty.endpoints) as a, AsyncClient(empty.endpoints) as b:
         held = await a.acquire("queue")
         assert held is not None
         order: list[int] = []
@@ -66,9 +66,9 @@ async def test_a_release_serves_waiters_in_order(cluster: Cluster) -> None:
         assert order == list(range(300))
 
 
-async def test_a_cancelled_acquire_leaves_nothing(cluster: Cluster) -> None:
+async def test_a_cancelled_acquire_leaves_nothing(empty: Cluster) -> None:
     """An acquire whose caller left is withdrawn: no waiter, no lock."""
-    async with AsyncClient(cluster.endpoints) as a, AsyncClient(cluster.endpoints) as b:
+    async with AsyncClient(empty.endpoints) as a, AsyncClient(empty.endpoints) as b:
         held = await a.acquire("orphan", ttl=30)
         assert held is not None
         waiting = asyncio.create_task(b.acquire("orphan", wait=HOUR_S))
@@ -84,9 +84,9 @@ async def test_a_cancelled_acquire_leaves_nothing(cluster: Cluster) -> None:
         assert await a.get("orphan") is None
 
 
-async def test_a_dead_holder_passes_on(cluster: Cluster) -> None:
+async def test_a_dead_holder_passes_on(empty: Cluster) -> None:
     """A lock whose holder stopped renewing goes to the waiter, not before its ttl has passed."""
-    async with AsyncClient(cluster.endpoints) as a, AsyncClient(cluster.endpoints) as b:
+    async with AsyncClient(empty.endpoints) as a, AsyncClient(empty.endpoints) as b:
         began = time.monotonic()
         held = await a.acquire("dead", ttl=1.0, renew=False)
         assert held is not None
@@ -220,21 +220,9 @@ async def test_a_stopped_node_catches_up_and_grants_nothing_stale(
         assert await client.check("stop", held.token)
 
 
-async def test_a_minority_grants_nothing(cluster: Cluster) -> None:
-    """With two of three nodes gone there is no grant, and the caller learns that in bounded time."""
-    leader = await cluster.leader()
-    for node_id in cluster.ids:
-        if node_id != leader:
-            cluster.kill(node_id)
-    async with AsyncClient([cluster.endpoint(leader)]) as client:
-        with pytest.raises((OutcomeUnknown, Unavailable)):
-            await client.check("x", 1)
-        await client.close(timeout=0.1)
-
-
-async def test_the_body_is_cancelled_when_the_lock_is_taken_away(cluster: Cluster) -> None:
+async def test_the_body_is_cancelled_when_the_lock_is_taken_away(empty: Cluster) -> None:
     """A lock that an administrator ends cancels the body of `async with`, which raises LockLost."""
-    async with AsyncClient(cluster.endpoints) as client, AsyncClient(cluster.endpoints) as admin:
+    async with AsyncClient(empty.endpoints) as client, AsyncClient(empty.endpoints) as admin:
 
         async def body() -> None:
             async with client.lock("forced", ttl=60) as lock:
@@ -245,10 +233,10 @@ async def test_the_body_is_cancelled_when_the_lock_is_taken_away(cluster: Cluste
             await body()
 
 
-async def test_locks_live_with_their_session(cluster: Cluster) -> None:
+async def test_locks_live_with_their_session(empty: Cluster) -> None:
     """A client that closes takes the locks of its session along, and leaves those with a lease that it does not renew."""
-    async with AsyncClient(cluster.endpoints) as watcher:
-        async with AsyncClient(cluster.endpoints) as client:
+    async with AsyncClient(empty.endpoints) as watcher:
+        async with AsyncClient(empty.endpoints) as client:
             mine = await client.acquire("in-session")
             left = await client.acquire("left", ttl=60, renew=False)
         while await watcher.get("in-session") is not None:

@@ -17,7 +17,7 @@ from tests.e2e.node import events, log_of, wait_until
 from tests.e2e.raw import RawClient
 from tests.e2e.scrape import becomes, scrape
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("full_disks")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("full_disks"), pytest.mark.slow]
 
 
 @contextlib.contextmanager

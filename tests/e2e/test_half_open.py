@@ -24,8 +24,9 @@ from tests.e2e.conftest import Cluster
 from tests.e2e.processes import start_program
 from tests.e2e.raw import RawClient
 from tests.e2e.scrape import becomes, grows
+from tests.tools import unavailable
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("half_open")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("half_open"), pytest.mark.slow]
 
 CLONE_NEWNET = 0x40000000
 SLACK_S = 10.0
@@ -36,7 +37,7 @@ SLACK_S = 10.0
 def network() -> Iterator[None]:
     """A network of this thread's own, with a loopback and nothing else: processes started meanwhile are in it."""
     if not shutil.which("nft") or not shutil.which("ip"):
-        pytest.skip("nft and ip are needed to drop packets")
+        unavailable("nft and ip are needed to drop packets")
     libc = ctypes.CDLL(None, use_errno=True)
     before = os.open(f"/proc/self/task/{threading.get_native_id()}/ns/net", os.O_RDONLY)
     try:

@@ -16,6 +16,7 @@ from schemathesis.specs.openapi.checks import (
 from raftlock.server.bootstrap import bootstrap
 from raftlock.server.http.openapi import document
 from tests.e2e.conftest import Cluster
+from tests.properties import examples
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("http_schema")]
 
@@ -38,9 +39,7 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 @pytest.mark.parametrize("operation", OPERATIONS, ids=lambda operation: operation.label)
 @given(data=st.data())
 @settings(
-    max_examples=80,
-    deadline=None,
-    derandomize=True,
+    max_examples=examples(80),
     phases=[Phase.explicit, Phase.generate],
     suppress_health_check=list(HealthCheck),
 )

@@ -14,6 +14,7 @@ import pytest
 from raftlock.client import Client
 from tests.e2e.conftest import Cluster
 from tests.e2e.test_tls import Secured
+from tests.tools import unavailable
 
 ROOT = Path(__file__).parents[2]
 CLIENT = ROOT / "wire" / "clients" / "javascript"
@@ -39,21 +40,21 @@ def node_major() -> int:
     return int(done.stdout.strip().removeprefix("v").split(".")[0])
 
 
-@pytest.fixture
-def installed(tmp_path: Path) -> Path:
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the client with the locked version of its dependency."""
     if (major := node_major()) < NODE_MAJOR_MIN:
-        pytest.skip(
+        unavailable(
             f"node {NODE_MAJOR_MIN} or later and npm are needed; node here: {major or 'none'}"
         )
-    copy = tmp_path / "javascript"
+    copy = tmp_path_factory.mktemp("npm") / "javascript"
     shutil.copytree(CLIENT, copy, ignore=shutil.ignore_patterns("node_modules"))
     done = subprocess.run(
         ["npm", "ci", "--omit=dev", "--no-audit", "--no-fund", "--prefer-offline"],
         cwd=copy, capture_output=True, text=True, timeout=INSTALL_S_MAX, check=False,
     )  # fmt: skip
     if done.returncode != 0 and "network" in done.stderr.lower():
-        pytest.skip(f"npm ci reaches no registry: {done.stderr.strip().splitlines()[-1]}")
+        unavailable(f"npm ci reaches no registry: {done.stderr.strip().splitlines()[-1]}")
     assert done.returncode == 0, done.stderr
     return copy
 
@@ -80,6 +81,7 @@ def run_tests(installed: Path, environment: dict[str, str]) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_the_javascript_client_works_on_real_nodes(installed: Path, cluster: Cluster) -> None:
     """Vectors, rules and a cluster whose nodes are stopped and killed: every test of the client passes, none is skipped."""
     printed = run_tests(
@@ -96,13 +98,13 @@ def test_the_javascript_client_works_on_real_nodes(installed: Path, cluster: Clu
 
 
 @pytest.mark.parametrize("document", DOCUMENTS)
-def test_what_the_documents_show_runs(document: str, installed: Path, cluster: Cluster) -> None:
+def test_what_the_documents_show_runs(document: str, installed: Path, empty: Cluster) -> None:
     """Each `js` block of a document takes its lock on a real cluster, and gives it back."""
     blocks = re.findall(r"^```js\n(.*?)^```$", (ROOT / document).read_text(), re.S | re.M)
     (installed / "elsewhere.mjs").write_text("globalThis.fetch = async () => {};\n")
     for block in blocks:
-        for node_id in cluster.ids:
-            block = block.replace(f"127.0.0.1:{7400 + node_id}", cluster.endpoint(node_id))
+        for node_id in empty.ids:
+            block = block.replace(f"127.0.0.1:{7400 + node_id}", empty.endpoint(node_id))
         (installed / "block.mjs").write_text(block)
         done = subprocess.run(
             ["node", "--import", "./elsewhere.mjs", "block.mjs"],
@@ -110,7 +112,7 @@ def test_what_the_documents_show_runs(document: str, installed: Path, cluster: C
         )  # fmt: skip
 
         assert (done.returncode, done.stderr) == (0, "")
-    with Client(cluster.endpoints) as client:
+    with Client(empty.endpoints) as client:
         assert (bool(blocks), list(client.list())) == (True, [])
 
 

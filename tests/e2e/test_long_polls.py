@@ -21,7 +21,7 @@ from tests.e2e.raw import RawClient
 from tests.e2e.scrape import becomes
 from tests.e2e.strangers import SERVED, serves
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("long_polls")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("long_polls"), pytest.mark.slow]
 
 LOCKS = "/api/v1/locks"
 HOT = {"resourceId": "hot", "clientId": "me", "ttl": 600}

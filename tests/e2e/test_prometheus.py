@@ -15,8 +15,9 @@ import yaml
 from deploy import dashboard
 from raftlock.client import Client
 from tests.e2e.conftest import Cluster, free_ports
+from tests.tools import unavailable
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("prometheus")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("prometheus"), pytest.mark.slow]
 ROOT = Path(__file__).resolve().parents[2]
 PATIENCE_S = 60.0
 
@@ -68,7 +69,7 @@ def prometheus(cluster: Cluster, tmp_path: Path) -> Iterator[Prometheus]:
     """Debian's Prometheus, which scrapes the cluster."""
     program = shutil.which("prometheus")
     if program is None:
-        pytest.skip("prometheus is not installed (Debian: prometheus)")
+        unavailable("prometheus is not installed (Debian: prometheus)")
     address = f"127.0.0.1:{free_ports(1)[0]}"
     (tmp_path / "prometheus.yml").write_text(yaml.safe_dump(as_documented(cluster)))
     with (tmp_path / "prometheus.log").open("wb") as log:

@@ -18,7 +18,7 @@ from tests.e2e.node import events
 from tests.e2e.scrape import becomes, grows, scrape
 from tests.e2e.test_audit import cli, directory, wait_for
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("shipping")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("shipping"), pytest.mark.slow]
 
 
 class Shipped:

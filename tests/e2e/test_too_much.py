@@ -18,7 +18,7 @@ from tests.e2e.raw import RawClient
 from tests.e2e.scrape import becomes, grows, scrape
 from tests.e2e.strangers import SERVED, open_session, rss, send_frame, serves
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("too_much")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("too_much"), pytest.mark.slow]
 
 
 def test_a_client_that_never_reads_is_disconnected(steady: Cluster) -> None:

@@ -10,6 +10,7 @@ from raftlock.locks import VERSIONS, LockTable
 from raftlock.testing.model_checks import ModelChecks
 from raftlock_wire.messages import ListBy, Op
 from tests.model.logs import FIRST_TOKEN, NAMES
+from tests.properties import examples
 
 names = st.sampled_from(NAMES[:2])
 sessions = st.integers(1, 4)
@@ -158,6 +159,4 @@ class Tables(RuleBasedStateMachine):
 
 
 TestTables = Tables.TestCase
-TestTables.settings = settings(
-    max_examples=150, stateful_step_count=60, deadline=None, derandomize=True
-)
+TestTables.settings = settings(max_examples=examples(150), stateful_step_count=60)

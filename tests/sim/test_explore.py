@@ -263,6 +263,7 @@ def _planted(name: str) -> Searched:
 
 
 @pytest.mark.parametrize("name", PLANTED)
+@pytest.mark.slow
 def test_a_planted_bug_is_found(name: str) -> None:
     """Each planted bug breaks the property that it must break, and the search says by which way."""
     found = _planted(name)
@@ -271,6 +272,7 @@ def test_a_planted_bug_is_found(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", PLANTED)
+@pytest.mark.slow
 def test_without_the_bug_its_world_is_well(name: str) -> None:
     """Where a planted bug is found, the code as it is breaks nothing."""
     found = search(PLANTED[name].world(), states_max=1_500)
@@ -279,6 +281,7 @@ def test_without_the_bug_its_world_is_well(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", WORLDS)
+@pytest.mark.slow
 def test_the_named_worlds_hold(name: str) -> None:
     """No property breaks in the first states of any named world."""
     found = search(world(name), states_max=1_000)

@@ -104,6 +104,7 @@ def test_shares_take_turns_and_leave_out_no_bug(count: int) -> None:
     assert share(count, parts) == shares[0]
 
 
+@pytest.mark.slow
 def test_a_bug_that_nobody_notices_fails_the_hunt(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -154,6 +155,7 @@ def test_an_edit_that_only_crashes_on_a_missing_name_is_not_caught(
         "a list of a session answered without a quorum",
     ],
 )
+@pytest.mark.slow
 def test_a_planted_bug_is_caught(name: str) -> None:
     """Neither the simulator nor the directed tests are blind. (The command hunts all of them.)"""
     hunted = hunt(name, range(100))

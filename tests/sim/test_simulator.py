@@ -46,6 +46,7 @@ def traces(script: str, hash_seed: str, *profiles: str) -> list[str]:
 
 
 @pytest.mark.parametrize("profile", sorted(PROFILES))
+@pytest.mark.slow
 def test_a_seed_breaks_no_promise(profile: str) -> None:
     """A run of each profile ends without a violation, and drains."""
     result = run_seed(26, profile)
@@ -60,6 +61,7 @@ def test_a_run_that_grants_nothing_has_not_passed(monkeypatch: pytest.MonkeyPatc
     assert run_seed(26, "idle", faults=()).invariant == "enough was tried"
 
 
+@pytest.mark.slow
 def test_a_seed_decides_a_run() -> None:
     """One seed gives one trace, also the second time in a process, whatever the hash seed of the process."""
     one, again = traces(SEEDS, "0", "everything", "everything")
@@ -69,6 +71,7 @@ def test_a_seed_decides_a_run() -> None:
     assert one == again == other != versions == versions_again
 
 
+@pytest.mark.slow
 def test_an_order_that_depends_on_hashes_changes_the_trace() -> None:
     """The comparison can fail: one loop over a set is enough."""
     assert traces(BY_HASH, "1", "default") != traces(BY_HASH, "4242", "default")

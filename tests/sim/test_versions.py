@@ -15,6 +15,8 @@ from raftlock.testing.profiles import draw
 from raftlock.testing.run import run_seed
 from raftlock.testing.world import World
 
+pytestmark = pytest.mark.slow
+
 SECOND_US = 1_000_000
 OURS = NEXT - 1
 

@@ -216,21 +216,21 @@ def test_a_block_says_no_size_that_lz4_cannot_have() -> None:
     head = block[:4] + struct.pack(">II", 1 << 27, len(packed))
     forged = head + struct.pack(">I", crc32c(packed, crc32c(head))) + packed
 
-    with pytest.raises(AuditDamaged, match="a block of 134217728 bytes"):
+    with pytest.raises(AuditDamaged, match="invalid block size of 134217728 bytes"):
         decode_block(forged, 0, file="x")
 
 
 def test_a_gap_holds_what_a_gap_says() -> None:
     """A gap that is not two indexes, a digest and a string is damage, even with a valid checksum."""
     forged = encode_gap(Gap("1", 9, bytes(32), "why"))  # type: ignore[arg-type]
-    with pytest.raises(AuditDamaged, match="what a gap says"):
+    with pytest.raises(AuditDamaged, match="invalid gap marker"):
         decode_gap(forged, file="gap")
 
 
 @pytest.mark.parametrize("data", [b"[" * 100_000, b'{"objects": 1}', b"9" * 5_000])
 def test_a_manifest_that_is_none_is_damage(data: bytes) -> None:
     """An invalid manifest is reported as damage, whichever exception the JSON parser raises."""
-    with pytest.raises(AuditDamaged, match="it is no manifest"):
+    with pytest.raises(AuditDamaged, match="not a valid manifest"):
         decode_manifest(data, file="manifests/day=2026-11-25.json")
 
 
@@ -311,6 +311,7 @@ def _with(name: str, run: Callable[[bytes], Any]) -> Any:
     ],
     ids=["length", "except", "quadratic", "memory", "round trip"],
 )  # fmt: skip
+@pytest.mark.slow
 def test_a_planted_bug_is_found(bug: Any, name: str, problem: str, seen: str) -> None:
     """Within 3,000 inputs; and the input that shows it still does when it was made smaller."""
     with bug:

@@ -122,6 +122,7 @@ def _no_rewrite(self: Wal) -> None:
         "short segment",
     ],
 )
+@pytest.mark.slow
 def test_a_planted_bug_is_seen(
     target: type, name: str, bug: Callable[..., None], task: Task
 ) -> None:

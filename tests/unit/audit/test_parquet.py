@@ -15,6 +15,7 @@ from raftlock.locks import Applied
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import Index
 from raftlock_wire.messages import Op
+from tests.properties import examples
 from tests.unit.audit.kit import CLUSTER, audit_on, finished_files, records, sim_disk, twin_files
 from tests.unit.audit.ship_kit import START_US, files_of_days
 
@@ -40,7 +41,7 @@ def read(data: bytes) -> list[Row]:
     return rows
 
 
-@settings(max_examples=15)
+@settings(max_examples=examples(15))
 @given(seed=st.integers(0, 10_000), length=st.integers(2, 120))
 def test_every_record_comes_back(seed: int, length: int) -> None:
     """What is read of a segment's Parquet is what its records tell, every field, in order, nothing else."""

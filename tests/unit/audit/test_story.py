@@ -103,7 +103,10 @@ def rows_through_the_recorder(entry: Entry, table: LockTable, groups: Any) -> li
 
 @given(seed=st.integers(0, 1 << 32), length=st.integers(1, 150))
 def test_the_story_is_what_a_twin_saw(seed: int, length: int) -> None:
-    """Whatever happens to three locks: who held each from when to when, with which ttl, who waited, why each ended, and what is open."""
+    """The audit history of three locks matches a reference model: holders, times, TTLs, waiters, and why each ended.
+
+    In particular each wait ends for the right reason, and a grant is listed after the release that allowed it.
+    """
     rng, table = random.Random(seed), LockTable()
     twins = [Twin(name) for name in NAMES]
     rows: list[dict[str, Any]] = []

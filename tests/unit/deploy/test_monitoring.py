@@ -20,6 +20,7 @@ from raftlock.telemetry.metrics import (
     PEER_REASONS,
     Kind,
 )
+from tests.tools import unavailable
 
 ALERTS = Path(dashboard.FILE).with_name("alerts.yml")
 OTHERS = {"process_cpu_seconds_total", "process_resident_memory_bytes", "up"}
@@ -133,7 +134,7 @@ def promtool(path: Path, verb: str = "check") -> str:
     """Let Prometheus' own tool check or test rules. Return what it says when it refuses."""
     program = shutil.which("promtool")
     if program is None:
-        pytest.skip("promtool is not installed (Debian: prometheus)")
+        unavailable("promtool is not installed (Debian: prometheus)")
     done = subprocess.run(
         [program, verb, "rules", str(path)], capture_output=True, text=True, check=False
     )

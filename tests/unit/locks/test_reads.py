@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from raftlock.locks import LockTable
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
+from tests.properties import examples
 from tests.unit.locks.kit import ADDRESS, ID, Log, wall
 
 type Info = tuple[Any, ...]
@@ -123,7 +124,7 @@ commands = st.lists(
 )
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150))
 @given(commands=commands, prefix=prefixes, owner=owners, limit=st.integers(1, 4))
 def test_lists_are_those_of_a_twin_that_sorts_everything(
     commands: list[tuple[str, str, str]], prefix: str, owner: str, limit: int

@@ -28,6 +28,7 @@ from raftlock_wire.invariant import InvariantViolation
 from raftlock_wire.messages import Op
 from tests.model import logs
 from tests.model.logs import apply, fresh, random_log
+from tests.properties import examples
 from tests.unit.locks.kit import Log
 
 VERSIONS = st.sampled_from([PACKED_SINCE - 1, PACKED_SINCE])
@@ -92,7 +93,7 @@ def full_table(version: int = PACKED_SINCE) -> LockTable:
     return log.table
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60))
 @given(
     seed=st.integers(0, 10_000),
     begun=st.integers(1, 80),
@@ -124,7 +125,7 @@ def test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_inte
     assert (loaded.applied_index, loaded.digest(), content_of(chunks)) == (begun, expected, at_once)
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=examples(30))
 @given(seed=st.integers(0, 10_000), length=st.integers(2, 120), version=VERSIONS)
 def test_a_loaded_table_counts_and_goes_on_as_the_one_it_was_made_of(
     seed: int, length: int, version: int

@@ -7,12 +7,13 @@ from hypothesis import strategies as st
 
 from raftlock.raft.quorum import VoteResult, majority, quorum_value, vote_result
 from raftlock_wire.ids import NodeId
+from tests.properties import examples
 
 ids = st.integers(1, 9).map(NodeId)
 voters_of = st.frozensets(ids, max_size=7)
 
 
-@settings(max_examples=200)
+@settings(max_examples=examples(200))
 @given(voters=voters_of, values=st.dictionaries(ids, st.integers(0, 20)))
 def test_quorum_value_is_what_some_majority_has_reached(
     voters: frozenset[NodeId], values: dict[NodeId, int]
@@ -27,7 +28,7 @@ def test_quorum_value_is_what_some_majority_has_reached(
     assert quorum_value(voters, values) == expected
 
 
-@settings(max_examples=200)
+@settings(max_examples=examples(200))
 @given(voters=voters_of.filter(bool), votes=st.dictionaries(ids, st.booleans()))
 def test_an_election_is_won_lost_or_open(
     voters: frozenset[NodeId], votes: dict[NodeId, bool]

@@ -15,6 +15,7 @@ from raftlock.raft import (
 from raftlock_wire.entry import EntryKind, SnapshotMeta
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.invariant import InvariantViolation
+from tests.properties import examples
 from tests.unit.raft.kit import (
     ELECTION_US,
     append,
@@ -164,7 +165,7 @@ def test_a_lost_link_to_anybody_but_the_leader_changes_nothing() -> None:
 evens, odds = st.sampled_from([2, 4, 6, 8]), st.sampled_from([1, 3, 5, 7, 9])
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 @given(
     ours=st.lists(evens, max_size=25).map(sorted),
     beyond=st.lists(odds, max_size=25).map(sorted),

@@ -16,6 +16,7 @@ from raftlock_wire.codec import pack, unpack
 from raftlock_wire.ids import NodeId
 from raftlock_wire.limits import LIGHT_REQUESTS_MAX
 from raftlock_wire.messages import Op
+from tests.properties import examples
 
 
 def origin(number: int = 1, *, principal: str = "ops") -> Origin:
@@ -49,7 +50,7 @@ requests_of = st.lists(
 )
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200))
 @given(groups=st.lists(requests_of, max_size=6), own=st.integers(0, 20))
 def test_what_is_decoded_is_what_apply_takes(
     groups: list[list[tuple[object, ...]]], own: int

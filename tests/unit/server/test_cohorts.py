@@ -14,6 +14,7 @@ from raftlock.server import cohorts, remains
 from raftlock.server.cohorts import Cohort, KnownRequest, LockTimers
 from raftlock.server.remains import Remains
 from raftlock.server.timers import BUCKET_US
+from tests.properties import examples
 from tests.unit.server import test_timers
 from tests.unit.server.test_timers import keys, spans
 
@@ -77,9 +78,9 @@ class SettlingCohorts(InCohorts, test_timers.Settling):
 
 
 TestInCohorts: Any = InCohorts.TestCase
-TestInCohorts.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)
+TestInCohorts.settings = settings(max_examples=examples(100), stateful_step_count=40)
 TestSettlingCohorts: Any = SettlingCohorts.TestCase
-TestSettlingCohorts.settings = settings(max_examples=50, stateful_step_count=40, deadline=None)
+TestSettlingCohorts.settings = settings(max_examples=examples(50), stateful_step_count=40)
 
 
 @given(st.lists(st.tuples(st.integers(0, 4), spans), max_size=6), st.integers(1, 5))

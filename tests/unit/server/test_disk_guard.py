@@ -1,5 +1,6 @@
 """A leader hands over for a disk that is stuck, but not for one that all nodes are waiting for (decision 17)."""
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -30,6 +31,7 @@ def write_slowly(nodes: Nodes, every_ms: dict[int, int], *, ms: int) -> None:
 )
 @example(done=2, stall_ms=400, late_ms=60)
 @example(done=0, stall_ms=400, late_ms=60)
+@pytest.mark.slow
 def test_a_stall_of_all_disks_costs_no_leader(done: int, stall_ms: int, late_ms: int) -> None:
     """However many followers were done just before it, and if the leader is the last after it; and the next time again."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
@@ -51,6 +53,7 @@ def test_a_stall_of_all_disks_costs_no_leader(done: int, stall_ms: int, late_ms:
 
 
 @given(write_ms=st.integers(1, 400))
+@pytest.mark.slow
 def test_a_dead_disk_is_left_however_slow_the_others_are(write_ms: int) -> None:
     """After two writes of theirs, and one and a half timeouts."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)

@@ -13,6 +13,7 @@ from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
+from tests.properties import examples
 
 ACQUIRE, RELEASE = int(Op.ACQUIRE), int(Op.RELEASE)
 NUMBER_MAX = limits.NUMBER_MAX
@@ -76,7 +77,7 @@ def decoded(requests: tuple[Any, ...]) -> tuple[bytes, tuple[Any, ...]]:
         raise AssertionError from None
 
 
-@settings(max_examples=1_500, deadline=None)
+@settings(max_examples=examples(1_500))
 @given(
     requests=st.one_of(frames, plain_frames),
     attached=st.sampled_from([None, set(), {1}, {1, 2}]),
@@ -96,7 +97,7 @@ def test_the_short_way_and_the_careful_one_agree(
     )
 
 
-@settings(max_examples=800, deadline=None)
+@settings(max_examples=examples(800))
 @given(requests=frames, attached=st.sampled_from([None, {1}]), room=st.sampled_from([0, 2, 100]))
 def test_each_request_goes_one_way_and_keeps_its_bytes(
     requests: tuple[Any, ...], attached: set[int] | None, room: int

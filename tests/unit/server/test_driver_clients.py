@@ -11,6 +11,7 @@ from raftlock_wire import limits
 from raftlock_wire.codec import pack
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
+from tests.properties import examples
 from tests.unit.server.kit import ACQUIRE, CLUSTER_ID, RELEASE, WALL_US, Nodes, keep_alive, renew
 
 HELLO, OPEN, ATTACH = int(Op.HELLO), int(Op.OPEN_SESSION), int(Op.ATTACH)
@@ -120,7 +121,7 @@ real = st.sampled_from(
 )
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 @given(frames=st.lists(st.lists(st.one_of(odd, real), min_size=1, max_size=6), max_size=4))
 def test_no_input_ends_a_node(frames: list[list[Any]]) -> None:
     """No well-formed msgpack from a client stops the node from serving others.

@@ -7,6 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftlock.server.fair_queue import FairQueue
+from tests.properties import examples
 
 SHARE = 10
 type Costs = dict[str, list[int]]
@@ -34,7 +35,7 @@ def taken(queue: FairQueue[str, tuple[int, int]]) -> list[tuple[str, int, int]]:
     return found
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200))
 @given(lines=costs_of_lines)
 def test_everything_comes_out_once_and_each_line_in_its_order(lines: Costs) -> None:
     """Nothing is lost, doubled or overtaken by what came later on the same connection."""
@@ -45,7 +46,7 @@ def test_everything_comes_out_once_and_each_line_in_its_order(lines: Costs) -> N
     assert found == {source: list(enumerate(costs)) for source, costs in lines.items()}
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200))
 @given(lines=costs_of_lines)
 def test_no_line_gets_ahead_of_another_by_more_than_a_share_and_an_item(lines: Costs) -> None:
     """While two lines both have something, the work done for them differs by one share and one item at most."""
@@ -109,7 +110,7 @@ def test_nothing_can_be_taken_out_of_an_empty_queue() -> None:
         filled({}).take(SHARE)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200))
 @given(lines=costs_of_lines, dropped=st.sets(st.sampled_from("abcdef")), data=st.data())
 def test_what_is_dropped_is_as_if_it_had_never_waited(
     lines: Costs, dropped: set[str], data: st.DataObject

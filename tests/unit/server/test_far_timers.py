@@ -9,6 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from raftlock.server import far_timers
 from raftlock.server.far_timers import NEVER_US, FarTimers
+from tests.properties import examples
 
 keys = st.integers(0, 40)
 times = st.integers(0, 30)
@@ -73,7 +74,7 @@ class AgainstTwin(RuleBasedStateMachine):
 
 
 TestAgainstTwin: Any = AgainstTwin.TestCase
-TestAgainstTwin.settings = settings(max_examples=300, stateful_step_count=50, deadline=None)
+TestAgainstTwin.settings = settings(max_examples=examples(300), stateful_step_count=50)
 
 
 def test_what_is_due_soon_is_taken_out_a_block_at_a_time() -> None:

@@ -23,6 +23,7 @@ from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NodeId
 from raftlock_wire.membership import Member, cluster_id_of
+from tests.properties import examples
 from tests.unit.server.kit import members_of
 
 FIRST = members_of(3)
@@ -72,7 +73,7 @@ odd = st.recursive(
 )
 
 
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=examples(500))
 @given(payload=st.one_of(st.binary(max_size=30), odd.map(pack)))
 def test_anything_else_is_a_bad_frame(payload: bytes) -> None:
     """Anybody may connect to the port: no bytes do more than close their own connection."""

@@ -160,6 +160,7 @@ def kept_after(use: Callable[[User], None], user: User) -> Counter[str]:
 @pytest.mark.parametrize("bounds", [(), AS_IF_LARGE], ids=["small", "large"])
 @pytest.mark.parametrize("through", [Nodes.leader, Nodes.follower])
 @pytest.mark.parametrize("use", USES)
+@pytest.mark.slow
 def test_what_is_over_leaves_nothing(
     use: Callable[[User], None],
     through: Callable[[Nodes], int],

@@ -21,6 +21,7 @@ from raftlock_wire.codec import array_header, pack, unpack
 from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import Index, NodeId, Term
+from tests.properties import examples
 from tests.unit.server.kit import Nodes, members_of
 
 numbers = st.integers(0, (1 << 53) - 1)
@@ -117,7 +118,7 @@ messages: st.SearchStrategy[Message] = st.one_of(
 )
 
 
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=examples(500))
 @given(message=messages)
 def test_a_message_comes_out_as_it_went_in(message: Message) -> None:
     """Every field, of every kind, entries and their kinds included."""
@@ -197,7 +198,7 @@ def damaged(draw: Any) -> bytes:
     return pack(fields)
 
 
-@settings(max_examples=1_000, deadline=None)
+@settings(max_examples=examples(1_000))
 @given(payload=st.one_of(st.binary(max_size=40), odd.map(pack), damaged()))
 def test_what_is_no_message_is_refused_where_the_link_can_be_closed(payload: bytes) -> None:
     """BadFrame, when the frame arrives and by nothing else: a turn that failed would end the node."""

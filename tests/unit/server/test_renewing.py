@@ -3,6 +3,7 @@
 from typing import Any
 from unittest.mock import PropertyMock, patch
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -119,6 +120,7 @@ def told(story: list[Step], *, together_min: int, young_max: int) -> list[tuple[
     [("renew", ALIKE), ("slow disks", True), ("shorten", 6), ("renew", ALIKE), ("wait", 60)], 0
 )
 @example([("renew", ALIKE), ("wait", 60), ("renew", (6,)), ("wait", 60), ("renew", ALIKE)], 0)
+@pytest.mark.slow
 def test_leases_fare_together_as_they_do_alone(story: list[Step], young_max: int) -> None:
     """The same answers at the same time, the same deadlines, and the same counts for the audit (L3, L4, L6, R8)."""
     together = told(story, together_min=1, young_max=young_max)

@@ -13,6 +13,7 @@ from raftlock_wire.codec import pack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.limits import NUMBER_MAX
 from raftlock_wire.messages import Op
+from tests.properties import examples
 
 RENEW = int(Op.RENEW)
 FEW = (("a", 1), ("é", 300))
@@ -44,7 +45,7 @@ def sorted_out(payload: bytes, known: Collection[bytes]) -> Any:
     return found, work
 
 
-@settings(max_examples=400)
+@settings(max_examples=examples(400))
 @given(st.lists(requests, min_size=1, max_size=3), splices)
 @example([(RENEW, 1, FEW)], [(99, 0, b"\xc0")])  # a byte behind the frame
 @example([(RENEW, 1, FEW)], [(0, 1, b"\x92")])  # a request is missing

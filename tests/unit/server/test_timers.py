@@ -12,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from raftlock.server import key_ranges, timers
 from raftlock.server.timers import BUCKET_US, Timers
+from tests.properties import examples
 
 keys = st.integers(0, 2)
 spans = st.integers(0, 8 * BUCKET_US) | st.integers(0, 8).map(lambda n: n * BUCKET_US)
@@ -178,13 +179,13 @@ class Overflowing(AgainstTwin):
 
 
 TestAgainstTwin: Any = AgainstTwin.TestCase
-TestAgainstTwin.settings = settings(max_examples=120, stateful_step_count=50, deadline=None)
+TestAgainstTwin.settings = settings(max_examples=examples(120), stateful_step_count=50)
 TestSplitting: Any = Splitting.TestCase
 TestSplitting.settings = TestAgainstTwin.settings
 TestTidying: Any = Tidying.TestCase
-TestTidying.settings = settings(max_examples=80, stateful_step_count=50, deadline=None)
+TestTidying.settings = settings(max_examples=examples(80), stateful_step_count=50)
 TestSettling: Any = Settling.TestCase
-TestSettling.settings = settings(max_examples=120, stateful_step_count=50, deadline=None)
+TestSettling.settings = settings(max_examples=examples(120), stateful_step_count=50)
 TestOverflowing: Any = Overflowing.TestCase
 TestOverflowing.settings = TestAgainstTwin.settings
 

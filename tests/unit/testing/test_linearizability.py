@@ -25,6 +25,7 @@ from raftlock.testing.linearizability.check import check_lock
 from raftlock.testing.linearizability.history import FUNCTIONS, NEVER_NS
 from raftlock.testing.linearizability.lock_model import LockState, has_no_effect, step
 from raftlock.testing.linearizability.search import Search
+from tests.properties import examples
 from tests.unit.testing.lock_histories import honest_history
 
 MS = 1_000_000
@@ -81,7 +82,7 @@ def by_trying_all(ops: list[Operation]) -> bool:
 
 
 @given(st.integers(0, 1 << 32), st.integers(2, 6), st.sampled_from([0.0, 0.1, 0.4]))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60))
 def test_an_honest_lock_passes(seed: int, processes: int, unknown: float) -> None:
     """A history of a lock that keeps its promises is linearizable, also where answers were lost."""
     events = honest_history(seed, processes=processes, count=60, unknown=unknown)
@@ -293,7 +294,7 @@ def test_an_offer_that_was_taken_away_at_once_needs_no_other_origin() -> None:
 
 
 @given(st.integers(0, 1 << 32))
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(40))
 def test_a_stolen_lock_in_a_real_history_is_found(seed: int) -> None:
     """In an honest history, a grant whose deadline is believed for an hour, and then another one, is a violation."""
     events = honest_history(seed, processes=3, count=80)
@@ -343,7 +344,7 @@ def short_histories(draw: st.DrawFn) -> list[Operation]:
         acquired(2, 0, 0, 1, 1),
     ]
 )
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(400))
 def test_the_search_agrees_with_trying_every_order(ops: list[Operation]) -> None:
     """On every short history the search finds an order exactly when there is one."""
     assert (check_lock(ops, Limits()).verdict is Verdict.LINEARIZABLE) == by_trying_all(ops)

@@ -13,6 +13,7 @@ from raftlock_wire.errors import BadField, BadFrame
 from raftlock_wire.membership import decode_membership
 from raftlock_wire.messages import Event, Op, check_request
 from raftlock_wire.status import Status
+from tests.properties import examples
 from tests.unit.wire import samples
 from tests.unit.wire.samples import USUAL
 from tests.unit.wire.served import Served, messages
@@ -63,7 +64,7 @@ def damaged(draw: st.DrawFn) -> bytes:
     return bytes(data)
 
 
-@settings(max_examples=400)
+@settings(max_examples=examples(400))
 @given(damaged() | st.binary(max_size=80))
 def test_a_frame_is_decoded_or_bad(data: bytes) -> None:
     """Damaged and random bytes give requests or BadFrame."""
@@ -75,7 +76,7 @@ def test_a_frame_is_decoded_or_bad(data: bytes) -> None:
         assert 1 <= len(requests) <= limits.FRAME_MESSAGES_MAX
 
 
-@settings(max_examples=600)
+@settings(max_examples=examples(600))
 @given(nearly_requests())
 def test_a_request_is_good_or_names_its_field(request_: Any) -> None:
     """A request passes, or its BadField names a field and what is wrong with it."""
@@ -88,7 +89,7 @@ def test_a_request_is_good_or_names_its_field(request_: Any) -> None:
         assert pack(request_)
 
 
-@settings(max_examples=400)
+@settings(max_examples=examples(400))
 @given(st.lists(nearly_requests(), min_size=1, max_size=5), st.integers(0, 5), st.booleans())
 def test_each_request_of_a_frame_is_let_in_or_refused_once(
     requests: list[Any], room: int, attached: bool
@@ -128,7 +129,7 @@ def served() -> Served:
     return cluster
 
 
-@settings(max_examples=150)
+@settings(max_examples=examples(150))
 @given(st.lists(nearly_requests(), min_size=1, max_size=8).map(pack) | damaged())
 def test_a_server_answers_everything_and_lives_on(served: Served, payload: bytes) -> None:
     """Each request is answered once, or the connection closed with a word; the next client is served as ever."""
