@@ -137,6 +137,7 @@ async def test_tail_tells_what_happened_while_the_node_runs(cluster: Cluster) ->
         assert rows(node_id)[0]["owner"] == "me"
 
 
+@pytest.mark.slow
 async def test_three_nodes_restore_the_same_table(cluster: Cluster) -> None:
     """At any index each node's records lead to the same table, and it has who held the lock then; its story agrees."""
     async with AsyncClient(cluster.endpoints, owner="me") as client:

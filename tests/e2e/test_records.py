@@ -119,6 +119,7 @@ def clock(tmp_path: Path) -> Iterator[WallClock]:
         yield clock
 
 
+@pytest.mark.slow
 async def test_pages_and_a_shipped_prefix_are_one(clock: WallClock, tmp_path: Path) -> None:
     """Over more than a segment: small pages, large pages, another node in between, and behind what was shipped."""
     cluster = clock.cluster

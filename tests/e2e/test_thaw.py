@@ -16,6 +16,8 @@ from raftlock.testing.s3_store import KEYS
 from tests.e2e.moto_store import MotoStore, moto
 from tests.unit.audit.ship_kit import node
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["moto"]
 DAY = ("--since", "2026-11-26", "--until", "2026-11-26T23:59:59Z")
 

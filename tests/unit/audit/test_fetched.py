@@ -19,6 +19,7 @@ from raftlock.audit.fetched import (
 from raftlock.audit.format import HEADER_SIZE, decode_header, encode_block
 from raftlock.audit.shelf import FETCHED
 from raftlock.testing.disk import CrashPoint, SimDisk
+from tests.properties import examples
 from tests.unit.audit.kit import (
     CLUSTER,
     audit_on,
@@ -246,7 +247,7 @@ def _check(data: bytes, header_of: bytes) -> None:
     check_blocks(pread, _header(header_of), len(data), rest=lambda _: None)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200))
 @given(which=st.integers(0, 19), at=st.integers(HEADER_SIZE, 1 << 20), bit=st.integers(0, 7))
 def test_no_flipped_bit_and_no_other_length_is_believed(which: int, at: int, bit: int) -> None:
     """A file behind the right header is taken only if its content is what the header stands for."""

@@ -19,6 +19,7 @@ from raftlock.audit.remote import LOOKS_MAX, Remote, last_rows
 from raftlock.audit.union import Disk, rows
 from raftlock.storage.disk_os import OsDisk
 from raftlock_wire.codec import unpack
+from tests.properties import examples
 from tests.unit.audit.kit import CLUSTER, records
 from tests.unit.audit.ship_kit import START_US, files_of_days, node
 from tests.unit.audit.test_union import running
@@ -103,7 +104,7 @@ def as_wire(found: list[Row]) -> list[Row]:
     return [{k: tuple(v) if isinstance(v, list) else v for k, v in row.items()} for row in found]
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(40))
 @given(question=QUESTIONS, of=bounds())
 def test_wherever_pages_end_the_records_are_the_same(
     whole: Directory, last_index: int, question: Question, of: Bounds
@@ -118,7 +119,7 @@ def test_wherever_pages_end_the_records_are_the_same(
     assert covered == list(range(1, last_index + 1))
 
 
-@settings(max_examples=20, deadline=None)
+@settings(max_examples=examples(20))
 @given(question=QUESTIONS, of=bounds(), seed=st.integers(0, 1 << 20))
 def test_nodes_far_away_are_a_source_like_disks(
     tmp_path_factory: pytest.TempPathFactory, question: Question, of: Bounds, seed: int
@@ -140,7 +141,7 @@ def test_nodes_far_away_are_a_source_like_disks(
     assert (list(asked), far.missing) == (as_wire(on_disk), near.missing)
 
 
-@settings(max_examples=20, deadline=None)
+@settings(max_examples=examples(20))
 @given(lines=st.integers(0, 30), resource=st.sampled_from((None, "a", "nobody")), of=bounds())
 def test_the_last_rows_are_the_last(
     whole: Directory, last_index: int, lines: int, resource: str | None, of: Bounds

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from raftlock.audit import Keep, shelf
 from raftlock.audit.format import parse_name
 from raftlock.testing.disk import CrashPoint, SimDisk
+from tests.properties import examples
 from tests.unit.audit.kit import (
     audit_on,
     finished_files,
@@ -36,7 +37,7 @@ def test_a_chain_goes_from_the_first_operation_on() -> None:
     assert report.segments > 10
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(40))
 @given(cuts=st.lists(st.integers(0, 300), max_size=12), shows=st.booleans())
 def test_how_a_node_gets_its_log_changes_nothing(cuts: list[int], shows: bool) -> None:
     """However the entries come in turns, and whoever reads meanwhile, the finished bytes are the same."""
@@ -99,7 +100,7 @@ def _run(disk: SimDisk, log_length: int, steps: list[tuple[int, bool]], crashes:
         return
 
 
-@settings(max_examples=250, deadline=None)
+@settings(max_examples=examples(250))
 @given(
     seed=st.integers(0, 1 << 30),
     steps=st.lists(st.tuples(st.integers(1, 60), st.booleans()), max_size=20),

@@ -21,6 +21,7 @@ from raftlock.audit.shipper import (
     run_with_patience,
 )
 from raftlock.audit.tiers import FileTier, Listed, Tier, TierUnavailable
+from tests.properties import examples
 from tests.unit.audit.ship_kit import FEW, MemoryTier, ShakyTier, contents, files_of_days, node
 
 
@@ -78,7 +79,7 @@ def test_a_second_pass_finds_nothing_to_do(tmp_path: Path, tier: MemoryTier) -> 
     assert shipper.lag() == Lag()
 
 
-@settings(max_examples=30)
+@settings(max_examples=examples(30))
 @given(st.integers(0, 1 << 32), st.integers(1, 3))
 def test_whatever_fails_the_store_ends_the_same(
     expected_few: dict[str, bytes], seed: int, nodes: int
@@ -105,7 +106,7 @@ def test_whatever_fails_the_store_ends_the_same(
         assert contents(store) == expected_few
 
 
-@settings(max_examples=8)
+@settings(max_examples=examples(8))
 @given(st.data())
 def test_nodes_that_lack_some_ship_the_whole_together(
     expected_few: dict[str, bytes], data: st.DataObject

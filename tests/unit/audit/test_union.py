@@ -20,6 +20,7 @@ from raftlock.audit.shipper import Shipper
 from raftlock.audit.union import Disk, rows
 from raftlock.audit.union import records as union_records
 from raftlock.storage.disk_os import OsDisk
+from tests.properties import examples
 from tests.unit.audit.kit import CLUSTER, records
 from tests.unit.audit.ship_kit import RULE, START_US, STEP_US, MemoryTier, files_of_days, node
 from tests.unit.audit.test_query import fits
@@ -113,7 +114,7 @@ def going(tmp_path_factory: pytest.TempPathFactory) -> dict[int, Going]:
     return tiers
 
 
-@settings(max_examples=30)
+@settings(max_examples=examples(30))
 @given(begins=st.sampled_from((0, 7)), which=st.sets(st.integers(0, len(FILES) - 8)))
 def test_what_goes_away_meanwhile_is_no_empty_answer(
     whole: Directory,
@@ -173,7 +174,7 @@ def test_a_damaged_segment_is_asked_for_in_part(whole: Directory, tmp_path: Path
     assert [span.first for span in spans] == list(range(first, last))
 
 
-@settings(max_examples=30)
+@settings(max_examples=examples(30))
 @given(seed=st.integers(0, 1 << 20), question=st.data())
 def test_holes_are_filled_by_whoever_can(
     whole: Directory,

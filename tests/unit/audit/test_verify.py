@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from raftlock.audit.format import HEADER_SIZE, block_size, decode_header, open_name, parse_name
 from raftlock.audit.verify import Report, verify
 from raftlock.testing.disk import CrashPoint, SimDisk
+from tests.properties import examples
 from tests.unit.audit.kit import (
     Busy,
     audit_on,
@@ -49,7 +50,7 @@ def test_a_whole_directory_verifies() -> None:
     assert (report.damages, report.segments, report.gaps) == ([], len(twin_files()), [])
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200))
 @given(data=st.data())
 def test_a_flipped_bit_is_caught(data: st.DataObject) -> None:
     """Any bit of any finished segment: the file is named."""
@@ -62,7 +63,7 @@ def test_a_flipped_bit_is_caught(data: st.DataObject) -> None:
     assert [damage.file for damage in verify(source).damages] == [name]
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60))
 @given(data=st.data())
 def test_a_truncated_or_longer_segment_is_caught(data: st.DataObject) -> None:
     """A file that ends early, or goes on, is named."""
@@ -176,7 +177,7 @@ def test_the_segment_under_way_is_whole() -> None:
     ]
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100))
 @given(data=st.data())
 def test_a_flipped_bit_in_the_segment_under_way_is_caught(data: st.DataObject) -> None:
     """Any bit of any block, also of the last one: file and offset are named, and what is missing with it."""
