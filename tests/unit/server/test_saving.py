@@ -128,7 +128,7 @@ def test_a_node_whose_log_keeps_growing_is_not_calm() -> None:
 
 
 def test_a_longer_log_does_not_make_load_pass_for_calm() -> None:
-    """Who allows 1 GiB wants fewer snapshots under load. 4 MiB a second are the study's steady load."""
+    """A limit of 1 GiB means fewer snapshots under load. 4 MiB a second is about 67,000 operations a second."""
     node = Growing(scale=32)
     seen = [node.saves(mib=4, after_us=1_000_000) for _ in range(128)]
 
