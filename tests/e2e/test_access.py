@@ -79,9 +79,9 @@ async def test_a_key_opens_its_locks_and_no_others(guarded: Guarded) -> None:
             lock = await billing.acquire("billing/1", ttl=10)
             info = await ops.get("billing/1")
             assert (info.principal, info.token) == ("billing", lock.token)
-            with pytest.raises(Forbidden, match="no lock of that name"):
+            with pytest.raises(Forbidden, match="to acquire this lock"):
                 await billing.acquire("orders/1", ttl=10)
-            with pytest.raises(Forbidden, match="end no lock of that name"):
+            with pytest.raises(Forbidden, match="to force-release this lock"):
                 await billing.force_release("billing/1", lock.token, reason="mine", now=True)
             assert await ops.force_release("billing/1", lock.token, reason="test", now=True)
 

@@ -153,7 +153,7 @@ def test_a_node_of_another_cluster_takes_no_part(cluster: Cluster, tmp_path: Pat
 
     first = events(log_of(cluster, leader), "refused_by_peer")[0]
     why = str(first["why"])
-    assert (first["peer"], why.endswith(f" is not {other_cluster}")) == (str(other), True)
+    assert (first["peer"], why.endswith(f", expected {other_cluster}")) == (str(other), True)
     assert asyncio.run(cluster.leader(other_than=other)) in cluster.ids
 
 
