@@ -112,7 +112,7 @@ class ServerConfig:
             if setting.name in ("audit_move", "audit_expire", "audit_object_lock"):
                 said = getattr(self, setting.name) != setting.default
                 if said and parse_place(self.audit_tier).scheme != "s3":
-                    problem = "only an S3 bucket has it, and audit_tier is a directory"
+                    problem = "applies only to an S3 bucket, but audit_tier is a directory"
                     raise ConfigError(setting.name, problem)
         try:
             parse_ages(self.audit_move.split(), self.audit_expire, self.audit_object_lock)
