@@ -196,6 +196,7 @@ def test_http_hides_a_lock_from_a_client_that_may_not_read_it(guarded: Guarded) 
                 assert (free[0], held) == (status, [free, free])
 
 
+@pytest.mark.slow
 def test_a_key_that_is_taken_out_is_no_good_any_more(guarded: Guarded) -> None:
     """Without a restart, also on connections that are open: its locks are lost by their deadlines."""
     with Client(

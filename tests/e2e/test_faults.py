@@ -323,6 +323,7 @@ async def test_a_failed_sync_ends_the_node_and_loses_nothing(
         assert "Traceback" not in log_of(cluster, leader)
 
 
+@pytest.mark.slow
 async def test_a_minority_grants_nothing(cluster: Cluster) -> None:
     """Two of three killed: the third answers NO_QUORUM or UNKNOWN, never a grant; our client says so in bounded time."""
     survivor = 2
