@@ -1,4 +1,4 @@
-"""Benchmarks for raftlock. Each starts its own three-node cluster, unless it is given --endpoints.
+"""Benchmarks for raftlock. Most start a three-node cluster of their own on loopback.
 
 The exit code is 1 if a request was refused or a guarantee was violated.
 """

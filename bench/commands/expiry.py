@@ -1,4 +1,4 @@
-"""Mass expiry: N leases with the same deadline, unrelated an open loop of other clients.
+"""Mass expiry: N leases with the same deadline, beside an open loop of other clients.
 
 The leader's lock count is polled to see how late the last lease ends (to about 10 ms), and whether
 any ends early. A thousand extra leases with waiters show whether they end in deadline order.

@@ -1,1 +1,1 @@
-"""The measurements behind `compare` (other systems) and `against` (another build)."""
+"""Side-by-side measurements: against other systems, another build, or an empty cluster."""

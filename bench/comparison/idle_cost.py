@@ -12,6 +12,7 @@ from bench.harness.cluster import LocalCluster
 from bench.harness.process import CpuMeter, node_pids
 from bench.loads.closed_loop import PIPELINED, drive
 from bench.loads.idle import Holding, Pause
+from bench.report.results import EMPTY_SLICE, BenchError
 from bench.stats.summaries import median_interval
 from raftlock.client.load import find_leader
 
@@ -48,6 +49,8 @@ async def alternate(
         for leader, seen, pause in sides:
             with pause():
                 tally, took = await drive(leader, PIPELINED, seconds, warmup=SLICE_WARM_UP_S)
+            if not tally.operations:
+                raise BenchError(EMPTY_SLICE)
             seen.append(tally.operations / took)
             errors.update(tally.statuses)
         sides.reverse()

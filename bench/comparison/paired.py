@@ -19,6 +19,7 @@ from bench.loads import contention, turnover
 from bench.loads.closed_loop import PIPELINED, WORKLOADS, drive
 from bench.loads.mixed import MixConnection, SkewConnection, run_mixed
 from bench.loads.open_loop import OpenTally, open_loop
+from bench.report.results import EMPTY_SLICE, BenchError
 from bench.stats.summaries import latency_summary, mean_ratio
 from raftlock.client.load import OWN_LEASE, Terms, find_leader
 
@@ -103,11 +104,13 @@ class Side:
 def figures(slices: list[Figures]) -> Figures:
     """Average one cluster's slices. Means, because occasional work is part of the cost."""
     mean = {key: statistics.fmean(one[key] for one in slices) for key in slices[0]}
+    if round(mean["rate"]) == 0:
+        raise BenchError(EMPTY_SLICE)
     return {
         "operations_per_second": round(mean["rate"]),
         "p50_ms": round(mean["p50_ms"], 3),
         "p99_ms": round(mean["p99_ms"], 3),
-        "nodes_us_per_operation": round(mean["cores"] / max(1, mean["rate"]) * 1e6, 3),
+        "nodes_us_per_operation": round(mean["cores"] / mean["rate"] * 1e6, 3),
     }
 
 

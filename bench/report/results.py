@@ -9,6 +9,8 @@ from typing import Any
 
 from bench.report.machine import commit, machine
 
+EMPTY_SLICE = "no operation finished within a slice: increase --seconds"
+
 
 class BenchError(Exception):
     """A benchmark cannot produce a valid result. The command exits with 1."""

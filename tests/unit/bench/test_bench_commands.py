@@ -4,6 +4,8 @@ import argparse
 import asyncio
 import json
 import os
+import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -11,8 +13,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import uvloop
 
-from bench.__main__ import COMMANDS, main, parse
+from bench.__main__ import COMMANDS, leave, main, parse
 from bench.commands import against, audit_bytes, expiry, scale, soak
 from bench.report.table import table
 from raftlock.audit.estimate import read_measured
@@ -53,6 +56,29 @@ def test_bad_input_is_explained_before_anything_starts(
         sys.exit(main(line.split()))
 
     assert message in capsys.readouterr().err
+
+
+def test_a_signal_while_answers_are_read_ends_the_run() -> None:
+    """An exit raised inside a protocol callback would only close that connection."""
+
+    class Interrupted(asyncio.Protocol):
+        def data_received(self, data: bytes) -> None:
+            leave(signal.SIGTERM, data)
+
+    async def load() -> None:
+        loop = asyncio.get_running_loop()
+        ours, theirs = socket.socketpair()
+        transport, _ = await loop.create_connection(Interrupted, sock=ours)
+        with theirs:
+            theirs.send(b"answer")
+            theirs.setblocking(False)
+            try:
+                await loop.sock_recv(theirs, 1)
+            finally:
+                transport.close()
+
+    with pytest.raises(SystemExit, match="143"):
+        uvloop.run(load())
 
 
 def test_table_aligns_numbers_to_the_right() -> None:

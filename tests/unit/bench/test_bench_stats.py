@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bench.comparison import paired
+from bench.report.results import BenchError
 from bench.stats.gaps import ClientTrace, FaultWindow, Probe, gap_ms, pooled, summary
 from bench.stats.rounds import interleaved, median_round, shares, spread
 from bench.stats.summaries import Served, jain, latency_summary, median_interval, overtaken
@@ -55,6 +56,11 @@ def test_a_cluster_is_compared_with_the_other_of_its_own_round() -> None:
         {"on": 100, "off": 200, "ratio": 1.0, "low": 0.179, "high": 5.596},
         {"on": 100, "off": 200, "ratio": 0.5, "low": None, "high": None},
     ]
+
+
+def test_slices_without_an_operation_are_explained() -> None:
+    with pytest.raises(BenchError, match="increase --seconds"):
+        paired.figures([dict.fromkeys(("rate", "cores", "p50_ms", "p99_ms"), 0.0)])
 
 
 def test_rounds_rotate_the_systems_and_share_the_kills() -> None:
