@@ -78,7 +78,7 @@ class SnapshotStream:
         self._copied_count = 0
         self._handing_on: dict[int, list[str]] = {}
         for name in table.handing_on:
-            self._handing_on.setdefault(_number(name), []).append(name)
+            self._handing_on.setdefault(self._number(name), []).append(name)
         self._work = 0
         """Done since a turn had enough. Locks do not count: they are quick, and the bytes of a part bound them."""
         self._changed = table.changes or Changes(0)
@@ -141,6 +141,9 @@ class SnapshotStream:
         if session_id & 255 >= self._done_sessions:
             self._session_copies[session_id & 255][session_id] = None
 
+    def _number(self, name: str) -> int:
+        return crc32(name.encode()) % len(self._buckets)
+
     def _bucket(self, number: int) -> Bucket:
         held, noted = self._buckets[number], self._before[number]
         # Who waits, waits for a grant or until the resource is handed on: no look at every queue there is.
@@ -163,7 +166,7 @@ class SnapshotStream:
         while self._nursery:
             resource, grant = self._nursery.popitem()
             # Over what was noted if it has moved since: then its bucket had nothing.
-            self._before[_number(resource)][resource] = grant
+            self._before[self._number(resource)][resource] = grant
             self._changed.note(resource)
             if self._changes is not None:
                 # It may be released from there, and the hot path would tell nobody.
@@ -263,7 +266,7 @@ class IncrementStream(SnapshotStream):
             names = [name for name in page if name not in queued]
             if not names:
                 continue
-            numbers = [crc & 4_095 for crc in map(crc32, map(str.encode, names))]
+            numbers = [crc % len(self._buckets) for crc in map(crc32, map(str.encode, names))]
             self._work += len(names) // _NAMES_TO_A_SLOT
             yield pack_own((CHANGED, names, packed_all(self._grants_then(numbers, names))))
             if not (self._all_queues or self._queues_before):
@@ -325,10 +328,6 @@ def encode_state(table: LockTable) -> Iterator[bytes]:
         for session_id in sorted(sessions):
             yield b"".join(_encode_session(sessions[session_id], in_order=True))
     yield pack_own((ORDER, list(table.handing_on), list(table.ending)))
-
-
-def _number(name: str) -> int:
-    return crc32(name.encode()) & 4_095
 
 
 def _head(table: LockTable) -> bytes:
