@@ -1,4 +1,4 @@
-"""The examples and the documents run against a cluster: one for all of them."""
+"""The examples and the documents run against a real cluster."""
 
 from collections.abc import Iterator
 
@@ -7,9 +7,9 @@ import pytest
 from tests.e2e.conftest import Cluster
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes that serve all tests of this folder."""
+    """Three nodes for one module. Modules share none: the pages leave locks behind that the examples would meet."""
     running = Cluster(tmp_path_factory.mktemp("cluster"))
     try:
         running.start_all()

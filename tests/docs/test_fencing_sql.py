@@ -99,6 +99,7 @@ def sqlite() -> Iterator[Execute]:
     [(SCHEMA, UPDATE), (SCHEMA, UPSERT), (EXAMPLE["SCHEMA"], EXAMPLE["WRITE"])],
     ids=["update", "upsert", "example"],
 )
+@pytest.mark.slow
 def test_a_stale_token_writes_nothing(
     request: pytest.FixtureRequest, database: str, schema: str, write: str
 ) -> None:

@@ -86,6 +86,7 @@ def wait_for(condition: Any, what: str, *, paused_s: float = 0) -> None:
         time.sleep(0.05)
 
 
+@pytest.mark.slow
 async def test_three_nodes_write_the_same_bytes(cluster: Cluster) -> None:
     """Over more than a segment, with a node killed and started again on the way, all three have the same files."""
     leader = await cluster.leader()

@@ -57,12 +57,12 @@ def test_a_stranger_on_the_peer_port_is_cut_off(steady: Cluster, data: bytes, se
         ),
         (
             {"version": 2},
-            "version 2 is not 1",
+            "protocol version mismatch: got 2, expected 1",
             'raftlock_peer_connections_refused_total{reason="version"}',
         ),
         (
             {"cluster_id": "other"},
-            "cluster other is not ",
+            "cluster id mismatch: got other, expected ",
             'raftlock_peer_connections_refused_total{reason="cluster_id"}',
         ),
         (

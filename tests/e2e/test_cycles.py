@@ -144,6 +144,7 @@ def test_a_client_leaves_no_cycle(telling: Cluster) -> None:
     assert left_by(telling, 1, work) == {}
 
 
+@pytest.mark.slow
 def test_a_member_that_is_down_leaves_no_cycle(telling: Cluster) -> None:
     """It is called five times a second, perhaps for weeks."""
 

@@ -223,6 +223,7 @@ async def listens(http: str) -> bool:
     return True
 
 
+@pytest.mark.slow
 async def test_a_wall_clock_set_back_takes_nothing_away(cluster: Cluster, tmp_path: Path) -> None:
     """The wall clock of all nodes goes back an hour: tokens still grow, and no lease ends early."""
     library = fault_library(tmp_path.parent)

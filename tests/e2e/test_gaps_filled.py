@@ -18,7 +18,7 @@ from tests.e2e.raw import RawClient
 from tests.e2e.strangers import send_frame
 from tests.e2e.test_audit import cli, directory, fill, segments, wait_for
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("gaps_filled")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("gaps_filled"), pytest.mark.slow]
 
 
 FRAMES = 30

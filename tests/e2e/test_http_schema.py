@@ -18,7 +18,7 @@ from raftlock.server.http.openapi import document
 from tests.e2e.conftest import Cluster
 from tests.properties import examples
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("http_schema")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("http_schema"), pytest.mark.slow]
 
 OPERATIONS = [one.ok() for one in schemathesis.openapi.from_dict(document()).get_all_operations()]
 

@@ -14,7 +14,7 @@ from tests.e2e.conftest import Cluster
 from tests.e2e.test_audit import wait_for
 from tests.e2e.test_cli import CommandLine
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cli")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("cli"), pytest.mark.slow]
 
 
 def test_a_leaking_client_is_refused_and_holders_go_on(cluster: Cluster) -> None:

@@ -77,6 +77,7 @@ async def test_a_node_without_its_log_does_not_start(cluster: Cluster) -> None:
     assert "raftlock members remove 2" in why
 
 
+@pytest.mark.slow
 async def test_a_follower_on_an_older_copy_halts_and_is_replaced(cluster: Cluster) -> None:
     """The leader reports it in its log, its status and a metric; the remedy in the message works."""
     leader = await cluster.leader()

@@ -20,7 +20,7 @@ from tests.e2e.node import events, log_of, wait_until
 from tests.e2e.scrape import grows, scrape
 from tests.e2e.test_audit import fill as fill_log
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("members")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("members"), pytest.mark.slow]
 
 
 def members_command(cluster: Cluster, *arguments: str) -> tuple[int, Any]:

@@ -33,6 +33,7 @@ def new_lives(data: Path) -> list[dict[str, Any]]:
     return list(json.loads(done.stdout or "[]"))
 
 
+@pytest.mark.slow
 async def test_a_cluster_begins_anew_with_the_disk_that_is_left(cluster: Cluster) -> None:
     """No old lock is held in it, none is granted while an old holder may believe in his, and all tokens are new."""
     async with AsyncClient(cluster.endpoints) as client:
@@ -95,7 +96,7 @@ def test_a_wrong_flag_is_named(tmp_path: Path, arguments: tuple[str, ...], probl
     assert (done.returncode, problem in done.stderr, list(tmp_path.iterdir())) == (2, True, [])
 
 
-@pytest.mark.parametrize(("holds", "problem"), [([], "it is empty"), (["photo"], "holds photo")])
+@pytest.mark.parametrize(("holds", "problem"), [([], "it is empty"), (["photo"], "contains photo")])
 def test_what_is_no_node_s_directory_is_refused(
     tmp_path: Path, holds: list[str], problem: str
 ) -> None:

@@ -12,7 +12,7 @@ from tests.e2e.test_audit import wait_for
 from tests.e2e.test_cli import CommandLine
 from tests.e2e.test_recover import recover
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("members")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("members"), pytest.mark.slow]
 
 
 def test_an_operator_shortens_the_wait_and_the_audit_says_why(cluster: Cluster) -> None:

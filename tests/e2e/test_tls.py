@@ -256,6 +256,7 @@ def test_a_node_says_when_its_certificate_ends(secured: Secured) -> None:
     assert told == ssl.cert_time_to_seconds(str(shown["notAfter"]))
 
 
+@pytest.mark.slow
 def test_silent_callers_leave_a_node_its_files(tmp_path: Path) -> None:
     """Nobody needs a certificate to connect and say nothing: a node that may open few files serves on."""
     ports = free_ports(3)

@@ -61,6 +61,7 @@ def test_a_random_log_reaches_every_command(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
 def test_a_snapshot_at_every_index_is_the_state_there(seed: int) -> None:
     """A snapshot begun at any index, streamed while the log goes on, holds the state at that index and no later one."""
     log = random_log(seed, 120)
@@ -122,6 +123,7 @@ def derived(table: LockTable) -> tuple[object, ...]:
 
 @pytest.mark.parametrize("packed", [False, True])
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
 def test_leases_end_together_as_they_do_alone(seed: int, packed: bool) -> None:
     """Runs of Expire commands, with wrong ones and the same lease twice, between the commands of any log."""
     rng, fast, slow = random.Random(seed), fresh(), LongWay()

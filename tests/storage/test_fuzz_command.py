@@ -60,6 +60,7 @@ def test_every_kept_input_is_taken_or_refused_as_documented(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", TARGETS)
+@pytest.mark.slow
 def test_fresh_inputs_are_taken_or_refused_as_documented(name: str) -> None:
     """A share of what the command does: a few hundred inputs, each made of the kept ones."""
     ran = run_batch(Batch(name, 7, 0, 400, KEPT.inputs(name)[:50]))

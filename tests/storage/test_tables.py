@@ -32,6 +32,7 @@ from raftlock_wire.entry import HardState
 
 
 @pytest.mark.parametrize(("table", "row"), rows())
+@pytest.mark.slow
 def test_no_case_of_a_row_is_wrong(table: str, row: str) -> None:
     """A sample of each row never gives a wrong state, a refusal that names no file, or a traceback.
 
@@ -59,6 +60,7 @@ def test_only_the_last_unsealed_record_can_be_lost() -> None:
     assert within.counts[LAST_LOST] > 0
 
 
+@pytest.mark.slow
 def test_the_command_prints_tables_and_ends_well(capsys: pytest.CaptureFixture[str]) -> None:
     """Exit code 0, and every table and row stands in what is printed."""
     code = main(["--share", "20000"])

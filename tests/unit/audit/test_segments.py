@@ -118,6 +118,7 @@ def test_a_crash_between_any_two_calls_leaves_no_trace(
     assert (problems(report_of(disk)), report_of(disk).gaps) == ([], [])
 
 
+@pytest.mark.slow
 def test_a_torn_end_of_the_segment_under_way_is_made_again() -> None:
     """The segment under way is cut at each byte in turn: the node rebuilds it from its snapshot's state and the log."""
     disk = sim_disk()

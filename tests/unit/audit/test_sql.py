@@ -274,6 +274,7 @@ main(sys.argv[1:])
     ("statement", "code"),
     [("select * from records limit 1", 0), ("select nothing from records", 1)],
 )
+@pytest.mark.slow
 def test_the_process_ends_well_with_reads_under_way(
     places: tuple[str, Path], statement: str, code: int
 ) -> None:
@@ -304,6 +305,7 @@ main(sys.argv[1:])
 
 
 @pytest.mark.parametrize("to", ["the process", "a reading thread"])
+@pytest.mark.slow
 def test_ctrl_c_ends_it_while_a_store_says_nothing(places: tuple[str, Path], to: str) -> None:
     """Whichever thread the system gives the signal to. What was written beside the engine is removed."""
     pytest.importorskip("duckdb", reason="duckdb is not installed")

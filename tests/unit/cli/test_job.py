@@ -198,6 +198,7 @@ def test_the_group_dies_when_wrapper_and_supervisor_are_killed_together(
 
 @pytest.mark.parametrize("wrap", ["", "setsid"])
 @pytest.mark.parametrize("cause", ["SIGTERM", "deadline"])
+@pytest.mark.slow
 def test_the_grace_is_for_the_whole_tree(
     start: Start, node: FakeNode, wrap: str, cause: str
 ) -> None:

@@ -297,6 +297,7 @@ def _from_columns(some: Timers[int], count: int, deadline_us: int) -> None:
 
 
 @pytest.mark.parametrize("arm", [_one_by_one, _together, _by_renewals, _from_columns])
+@pytest.mark.slow
 def test_no_bucket_holds_all_that_is_due_at_one_moment(
     arm: Callable[[Timers[int], int, int], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -399,6 +400,7 @@ def test_a_bucket_that_looks_empty_while_it_is_tidied_is_due_in_time(
 
 @pytest.mark.parametrize("near_max", [timers.NEAR_MAX, 0], ids=["buckets", "columns"])
 @pytest.mark.parametrize("staying", [0, 1])
+@pytest.mark.slow
 def test_what_was_given_back_keeps_no_room_until_its_deadline(
     staying: int, near_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,11 +4,14 @@ import sys
 from subprocess import run
 from unittest.mock import patch
 
+import pytest
+
 from raftlock.testing.sources import source_id, sources_of
 
 SIMULATOR = "raftlock.testing.sim"
 
 
+@pytest.mark.slow
 def test_all_that_a_program_loads_is_its_source() -> None:
     """Every module of ours that the simulator has loaded when it runs a seed is among those that are hashed."""
     program = (
