@@ -13,7 +13,7 @@ from bench.peers.raftlock import Raftlock
 from bench.peers.selection import PEERS
 from bench.peers.warm_up import closed_loop, fresh_servers, leader_of
 
-pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bench peers")]
+pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("bench peers"), pytest.mark.slow]
 type System = tuple[Peer, Running]
 
 
