@@ -50,7 +50,7 @@ COMPILED_STAMP := $(COMPILED)/.set-up
 COMPILED_PIP = $(COMPILED)/bin/python -m pip install --quiet --disable-pip-version-check --constraint requirements.lock
 # Tests and benches come from here, raftlock from the venv: the folder must not be searched first.
 COMPILED_RUN = PYTHONPATH= PYTHONSAFEPATH=1 $(COMPILED)/bin/python
-COMPILED_SUITES := tests/unit/server tests/unit/wire tests/unit/locks tests/unit/raft tests/paper \
+COMPILED_SUITES := tests/unit/replica tests/unit/server tests/unit/gateways tests/unit/wire tests/unit/locks tests/unit/raft tests/paper \
 	tests/model tests/contract tests/unit/telemetry tests/unit/deploy/test_compiled_hook.py tests/e2e
 
 $(COMPILED_STAMP): pyproject.toml requirements.lock deploy/compiled_hook.py $(shell find raftlock wire -name '*.py')

@@ -19,7 +19,7 @@ What is not compiled:
 - `transport` and the wiring: the simulator does not run them, so equal traces would prove nothing about them.
 - `locks` and `storage`: they make few calls per entry, and tests and the model checker copy and subclass their objects.
 - `raftlock_wire` and `audit`: compiling either made no measurable difference.
-- `server/refusals.py`: the simulator must see its calls to check that each refusal is counted once.
+- `replica/audit/refusal_counts.py`: the simulator must see its calls to check that each refusal is counted once.
 """
 
 import os
@@ -32,21 +32,33 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-_BY_PACKAGE = {
-    "raft": (
-        "block", "core", "election", "log", "quorum", "ready", "replication", "rollback", "snapshots", "state", "transfer",
-    ),
-    "server": (
-        "applying", "auditing", "batcher", "chores", "clients", "cohorts", "column", "commit_notes", "disk_guard", "door", "driver",
-        "due_window", "effects", "fair_queue", "far_timers", "first_revs", "front", "in_flight", "jobs_done", "key_ranges", "leaderless",
-        "leading", "lease_clock", "leases", "origin", "outbox", "peer_codec", "proposals", "reads", "records", "remains",
-        "removal", "renewing", "routes", "sending_on", "singles", "snapshots", "stalls", "ticks", "timers", "writing",
-    ),
-    "telemetry": ("counters", "histogram"),
-}  # fmt: skip
-MODULES = tuple(
-    f"raftlock.{package}.{name}" for package, names in _BY_PACKAGE.items() for name in names
-)
+_PACKAGE = Path(__file__).parents[1] / "raftlock"
+_PATTERNS = ("raft/*.py", "replica/**/*.py", "telemetry/counters.py", "telemetry/histogram.py")
+_PLAIN = {
+    "raft.messages",
+    "raft.peer_view",
+    "replica.admission.authorization",
+    "replica.admission.concealing",
+    "replica.admission.tracing",
+    "replica.audit.jobs",
+    "replica.audit.query_jobs",
+    "replica.audit.refusal_counts",
+    "replica.config",
+    "replica.disk.jobs",
+    "replica.handshake",
+    "replica.leader.membership",
+    "replica.leader.table_limit",
+    "replica.leader.upgrade",
+    "replica.leases.repeats",
+    "replica.status",
+}
+_FOUND = {
+    ".".join(path.relative_to(_PACKAGE).with_suffix("").parts)
+    for pattern in _PATTERNS
+    for path in _PACKAGE.glob(pattern)
+    if path.stem != "__init__"
+}
+MODULES = tuple(f"raftlock.{name}" for name in sorted(_FOUND - _PLAIN))
 """Nearly all that is pure and runs in each turn: a call is quick only where both of its ends are compiled."""
 
 SETUP = """

@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from raftlock.locks import table
+from raftlock.locks import state_machine as table
 from tests.properties import register_profiles
 
 register_profiles()

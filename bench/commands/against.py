@@ -91,7 +91,7 @@ def compiled_build() -> dict[str, str]:
     site = sysconfig.get_path("platlib", "venv", {"platbase": str(COMPILED_VENV)})
     variables = importing(Path(site))
     # Without it the nodes would silently fall back to the source, and both sides be the same.
-    ask = "from raftlock.server.build import build_name; print(build_name())"
+    ask = "from raftlock.server.runtime.build import build_name; print(build_name())"
     build = subprocess.check_output([sys.executable, "-c", ask], env=os.environ | variables)
     if build.strip() != b"compiled":
         raise UsageError(f"{COMPILED_VENV} has no compiled build: run `make compiled`")

@@ -15,10 +15,10 @@ from bench.report.options import count
 from bench.report.results import write
 from bench.report.table import table
 from raftlock.audit import AuditLog, Recorded
-from raftlock.audit.estimate import MEASURED, Measured
-from raftlock.audit.parquet import encode_segment
-from raftlock.audit.reader import Directory
-from raftlock.audit.results import encode_results
+from raftlock.audit.segments.reader import Directory
+from raftlock.audit.segments.results import encode_results
+from raftlock.audit.shipping.estimate import MEASURED, Measured
+from raftlock.audit.shipping.parquet import encode_segment
 from raftlock.locks import VERSIONS, LockTable
 from raftlock.storage.disk_os import OsDisk
 from raftlock_wire.codec import pack
@@ -142,7 +142,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--operations", type=count, default=200_000, help="for each batch size")
     add("--seed", type=int, default=1, help="of the generated requests")
-    add("--write", action="store_true", help="update raftlock/audit/measured.toml")
+    add("--write", action="store_true", help="update raftlock/audit/shipping/measured.toml")
 
 
 def run(options: argparse.Namespace) -> int:

@@ -26,9 +26,9 @@ from bench.report.options import add_endpoints, count, positive
 from bench.report.results import BenchError, write
 from bench.report.table import LATENCY_COLUMNS, records_table
 from bench.stats.summaries import latency_summary
-from raftlock.client.connection import fetch_status
-from raftlock.client.lean import open_all, sleep_and_keep_alive
-from raftlock.client.load import find_leader
+from raftlock.client.net.connection import fetch_status
+from raftlock.loadgen.connection import open_all, sleep_and_keep_alive
+from raftlock.loadgen.load import find_leader
 
 POLL_S = 0.01
 FAR_POLL_S, FAR_LEASES = 0.1, 100_000

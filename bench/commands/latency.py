@@ -18,7 +18,7 @@ from bench.report.options import add_endpoints, add_seconds, count, positive
 from bench.report.results import write
 from bench.report.table import records_table
 from bench.stats.summaries import latency_summary
-from raftlock.client.load import find_leader
+from raftlock.loadgen.load import find_leader
 
 WARM_UP_S = 1.0
 COLUMNS = {

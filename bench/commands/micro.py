@@ -17,16 +17,16 @@ from bench.report.table import table
 from raftlock.audit import AuditLog
 from raftlock.locks import Applied, LockTable
 from raftlock.raft.messages import AppendEntries
-from raftlock.server import peer_codec
-from raftlock.server.audit_jobs import AuditRunner
-from raftlock.server.auditing import Auditing
-from raftlock.server.batcher import BATCH_COMMANDS_MAX, Batch, Batcher
-from raftlock.server.door import Sorted, decode_frame, sort_out
-from raftlock.server.effects import Effects
-from raftlock.server.leases import Leases
-from raftlock.server.origin import Origin
-from raftlock.server.outbox import Outbox
-from raftlock.server.timers import Timers
+from raftlock.replica import peer_messages
+from raftlock.replica.admission.classify import ClassifiedFrame, decode_frame, sort_out
+from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.audit.jobs import AuditRunner
+from raftlock.replica.audit.recorder import AuditRecorder
+from raftlock.replica.effects import Effects
+from raftlock.replica.leader.batcher import BATCH_COMMANDS_MAX, Batch, Batcher
+from raftlock.replica.leases.deadlines import Deadlines
+from raftlock.replica.leases.timers import Timers
 from raftlock.storage.records import encode_entries, encode_record
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import Entry, EntryKind
@@ -103,16 +103,16 @@ class Audit:
     """One node's audit log: the event loop's part, and the audit thread's."""
 
     def __init__(self, first: int) -> None:
-        self.auditing = Auditing(on=True)
+        self.recorder = AuditRecorder(on=True)
         log = AuditLog(MemoryAuditDisk(), cluster_id="0" * 32, keep=None)
         log.recover(snapshot_index=first - 1, state=None)
         self._runner = AuditRunner(log)
 
     def run(self) -> None:
         """Run the pending jobs, as the audit thread would."""
-        self.auditing.show()
-        for job in self.auditing.take_jobs(0):
-            self.auditing.job_done(job, self._runner.run(job))
+        self.recorder.show()
+        for job in self.recorder.take_jobs(0):
+            self.recorder.job_done(job, self._runner.run(job))
 
 
 class Pipeline:
@@ -121,7 +121,7 @@ class Pipeline:
     def __init__(self, connections: int, depth: int) -> None:
         self.stages = Stages()
         self.leader, self.follower = LockTable(), LockTable()
-        self.leases = Leases()
+        self.leases = Deadlines()
         self.outbox = Outbox()
         self.batcher = Batcher()
         self.origins = [
@@ -192,7 +192,7 @@ class Pipeline:
             lambda: self._audit(entry, applied, self.audits[0]),
         )
         timed(LEADER, f"answers: send {kind}", ops, lambda: self._answer(batch, applied))
-        timed(FOLLOWER, f"append entries: decode {kind}", ops, lambda: peer_codec.decode(sent))
+        timed(FOLLOWER, f"append entries: decode {kind}", ops, lambda: peer_messages.decode(sent))
         timed(FOLLOWER, f"entry and record {kind}", ops, lambda: self._record(entry))
         unpacked = timed(
             FOLLOWER, f"unpack {kind}", ops, lambda: unpack(entry.data, array_count_max=1 << 24)
@@ -208,13 +208,13 @@ class Pipeline:
         )
         return applied
 
-    def _admit(self, frames: list[bytes], requests: list[tuple[Any, ...]]) -> list[Sorted]:
+    def _admit(self, frames: list[bytes], requests: list[tuple[Any, ...]]) -> list[ClassifiedFrame]:
         return [
             sort_out(frame, decoded, origin.attached, ORDINARY_ROOM, "")
             for frame, decoded, origin in zip(frames, requests, self.origins, strict=True)
         ]
 
-    def _batch(self, sorted_: list[Sorted]) -> Batch:
+    def _batch(self, sorted_: list[ClassifiedFrame]) -> Batch:
         for origin, one in zip(self.origins, sorted_, strict=True):
             self.batcher.add(origin, one.logged, one.body, ordinary=one.ordinary, plain=one.plain)
         return self.batcher.take()
@@ -226,7 +226,7 @@ class Pipeline:
         return record
 
     def _append(self, entry: Entry) -> bytes:
-        return peer_codec.encode(
+        return peer_messages.encode(
             AppendEntries(
                 term=Term(1),
                 leader_id=NodeId(1),
@@ -248,7 +248,7 @@ class Pipeline:
             self.leases.ended(applied.ended)
 
     def _audit(self, entry: Entry, applied: Applied, audit: Audit) -> None:
-        audit.auditing.applied(entry, applied, commands=self.operations, version=1)
+        audit.recorder.applied(entry, applied, commands=self.operations, version=1)
 
     def audit_threads(self, operations: int) -> None:
         """Time the audit threads, including hashing and compression."""

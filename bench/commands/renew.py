@@ -20,7 +20,7 @@ from bench.report.options import UsageError, add_endpoints, add_seconds, count, 
 from bench.report.results import write
 from bench.report.table import LATENCY_COLUMNS, records_table
 from bench.stats.summaries import latency_summary
-from raftlock.client.load import find_leader
+from raftlock.loadgen.load import find_leader
 from raftlock_wire.limits import RENEW_ITEMS_MAX
 
 COLUMNS = {

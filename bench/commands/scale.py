@@ -32,7 +32,7 @@ from bench.report.machine import commit, machine, machine_line
 from bench.report.options import add_seconds, count
 from bench.report.results import BenchError, reading, write
 from bench.report.table import records_table
-from raftlock.client.load import find_leader
+from raftlock.loadgen.load import find_leader
 
 SIZES = {
     "locks": (10_000, 100_000, 1_000_000),

@@ -28,7 +28,7 @@ from bench.report.results import BenchError, write
 from bench.report.table import table
 from bench.stats.summaries import latency_summary
 from raftlock.client import Client
-from raftlock.client.load import LEASE_TTL_MS, Tally, find_leader
+from raftlock.loadgen.load import LEASE_TTL_MS, Tally, find_leader
 from raftlock_wire.limits import TTL_MS_MAX
 
 WARM_UP_MINUTES = 3

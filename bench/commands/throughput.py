@@ -15,7 +15,7 @@ from bench.report.machine import machine_line
 from bench.report.options import add_endpoints, add_seconds, count, names_in
 from bench.report.results import write
 from bench.report.table import LATENCY_COLUMNS, records_table
-from raftlock.client.load import find_leader
+from raftlock.loadgen.load import find_leader
 
 COLUMNS = {
     "name": "workload",

@@ -21,7 +21,7 @@ from bench.report.options import UsageError, add_seconds, add_turnover_options, 
 from bench.report.results import write
 from bench.report.table import records_table
 from bench.stats.summaries import latency_summary
-from raftlock.client.load import find_leader
+from raftlock.loadgen.load import find_leader
 
 COLUMNS = {
     "locks": "locks",

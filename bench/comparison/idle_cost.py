@@ -14,7 +14,7 @@ from bench.loads.closed_loop import PIPELINED, drive
 from bench.loads.idle import Holding, Pause
 from bench.report.results import EMPTY_SLICE, BenchError
 from bench.stats.summaries import median_interval
-from raftlock.client.load import find_leader
+from raftlock.loadgen.load import find_leader
 
 SLICES = 10
 UPKEEP_SLICES = 30

@@ -21,7 +21,7 @@ from bench.loads.mixed import MixConnection, SkewConnection, run_mixed
 from bench.loads.open_loop import OpenTally, open_loop
 from bench.report.results import EMPTY_SLICE, BenchError
 from bench.stats.summaries import latency_summary, mean_ratio
-from raftlock.client.load import OWN_LEASE, Terms, find_leader
+from raftlock.loadgen.load import OWN_LEASE, Terms, find_leader
 
 FIGURES = {
     "operations_per_second": "op/s",

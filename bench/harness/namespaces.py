@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from bench.harness.servers import Place
-from raftlock.cli.child import die_with_parent
+from raftlock.cli.supervise.child import die_with_parent
 
 SUBNET = "10.78.0"
 CLIENTS = f"{SUBNET}.254"

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from raftlock.client import NodeStatus, Unavailable
-from raftlock.client.connection import fetch_status
+from raftlock.client.net.connection import fetch_status
 
 CPUCLOCK_SCHED = 2
 TICKS = os.sysconf("SC_CLK_TCK")

@@ -20,8 +20,8 @@ from bench.loads.open_loop import OpenConnection, OpenLoop, OpenTally, slots_eac
 from bench.report.results import BenchError
 from raftlock.client import NodeStatus, Unavailable
 from raftlock.client.arguments import host_and_port
-from raftlock.client.connection import fetch_status
-from raftlock.client.lean import REPEAT_AFTER_S
+from raftlock.client.net.connection import fetch_status
+from raftlock.loadgen.connection import REPEAT_AFTER_S
 
 CONNECTIONS = 8
 POLL_S = 0.05

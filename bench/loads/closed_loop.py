@@ -7,7 +7,7 @@ import statistics
 from collections import Counter
 from typing import Any
 
-from raftlock.client.load import Tally, run_load
+from raftlock.loadgen.load import Tally, run_load
 
 WORKLOADS = {
     "pipelined": (8, 256),

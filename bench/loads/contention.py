@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from bench.stats.summaries import Served, jain, latency_summary, overtaken
-from raftlock.client.lean import LeanConnection, open_all, sleep_and_keep_alive
-from raftlock.client.load import LEASE_TTL_MS, find_leader
+from raftlock.loadgen.connection import LeanConnection, open_all, sleep_and_keep_alive
+from raftlock.loadgen.load import LEASE_TTL_MS, find_leader
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 

@@ -11,8 +11,8 @@ from collections import Counter
 from typing import Any
 
 from bench.stats.summaries import Served, overtaken
-from raftlock.client.lean import LeanConnection
-from raftlock.server.timers import BUCKET_US
+from raftlock.loadgen.connection import LeanConnection
+from raftlock.replica.leases.timers import BUCKET_US
 from raftlock_wire.limits import TTL_MS_MIN
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status

@@ -13,7 +13,7 @@ from typing import Any
 from bench.harness.timeouts import within
 from bench.loads.leases import RENEWALS_PER_TTL, Renewals, acquire_leases
 from bench.stats.rounds import shares
-from raftlock.client.lean import LeanConnection, open_all
+from raftlock.loadgen.connection import LeanConnection, open_all
 from raftlock_wire.limits import (
     RENEW_ITEMS_MAX,
     SESSIONS_PER_CONNECTION_MAX,

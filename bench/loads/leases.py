@@ -14,7 +14,7 @@ from typing import Any
 from bench.harness.timeouts import within
 from bench.loads.open_loop import KEEP_ALIVE_EVERY_S, PACE_S
 from bench.stats.rounds import shares
-from raftlock.client.lean import LeanConnection, open_all
+from raftlock.loadgen.connection import LeanConnection, open_all
 from raftlock_wire.codec import array_header, pack, unpack
 from raftlock_wire.limits import TTL_MS_MAX, TTL_MS_MIN
 from raftlock_wire.messages import Op

@@ -13,8 +13,8 @@ from typing import Any
 from bench.harness.timeouts import within
 from bench.loads.closed_loop import PIPELINED, WARM_UP_S
 from bench.loads.open_loop import DRAIN_S
-from raftlock.client.lean import LeanConnection, open_all, sleep_and_keep_alive
-from raftlock.client.load import LEASE_TTL_MS, Tally
+from raftlock.loadgen.connection import LeanConnection, open_all, sleep_and_keep_alive
+from raftlock.loadgen.load import LEASE_TTL_MS, Tally
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 

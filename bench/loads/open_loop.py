@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from raftlock.client.lean import LeanConnection, open_all
-from raftlock.client.load import LEASE_TTL_MS
+from raftlock.loadgen.connection import LeanConnection, open_all
+from raftlock.loadgen.load import LEASE_TTL_MS
 from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status

@@ -15,7 +15,7 @@ from bench.harness.process import CpuMeter
 from bench.harness.timeouts import within
 from bench.loads.closed_loop import PIPELINED
 from bench.loads.open_loop import DRAIN_S, OpenConnection, OpenLoop, OpenTally, slots_each
-from raftlock.client.lean import open_all
+from raftlock.loadgen.connection import open_all
 
 CONNECTIONS, DEPTH = PIPELINED
 POLL_S = 0.01

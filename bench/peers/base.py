@@ -14,7 +14,7 @@ from bench.harness.servers import LOOPBACK, Place, Refused, Running
 from bench.loads.closed_loop import WARM_UP_S, Result, Shape, result_of
 from bench.loads.waiters import Waiter
 from bench.stats.gaps import Probe
-from raftlock.client.load import Tally
+from raftlock.loadgen.load import Tally
 
 NODES = 3
 PROBE_WORKERS = 4

@@ -22,10 +22,10 @@ from bench.loads.closed_loop import Result, Shape, measure
 from bench.loads.waiters import Waiter
 from bench.peers.base import NODES
 from bench.stats.gaps import Probe
+from raftlock.admin.bootstrap import BootstrapError, bootstrap
 from raftlock.client import AsyncClient, Lock, Unavailable
-from raftlock.client.connection import fetch_status
-from raftlock.client.load import LEASE_TTL_MS, find_leader
-from raftlock.server.bootstrap import BootstrapError, bootstrap
+from raftlock.client.net.connection import fetch_status
+from raftlock.loadgen.load import LEASE_TTL_MS, find_leader
 
 WAIT_S = 60.0
 STATUS_TIMEOUT_S = 1.0

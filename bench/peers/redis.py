@@ -24,7 +24,7 @@ from bench.loads.closed_loop import Result, Shape
 from bench.loads.waiters import Waiter
 from bench.peers.base import PeerTally
 from raftlock.client.arguments import host_and_port
-from raftlock.client.load import LEASE_TTL_MS
+from raftlock.loadgen.load import LEASE_TTL_MS
 
 RELEASE = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0"
 

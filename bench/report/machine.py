@@ -13,7 +13,7 @@ from typing import Any
 
 import msgpack
 
-from raftlock.server.build import build_name
+from raftlock.server.runtime.build import build_name
 
 
 def yardstick_ms(repeat: int = 15) -> float:

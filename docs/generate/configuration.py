@@ -3,7 +3,7 @@
 import re
 
 from docs.generate import table
-from raftlock.server.settings import SETTINGS, Setting
+from raftlock.server.config.schema import SETTINGS, Setting
 
 GROUPS = {
     "Node and network": (),

@@ -17,7 +17,7 @@ from typing import Any
 
 from chaos.checks import Check
 from raftlock.client import AsyncClient, RaftlockError
-from raftlock.client.connection import Connection, fetch_status
+from raftlock.client.net.connection import Connection, fetch_status
 from raftlock.client.values import lock_info
 from raftlock.transport.dialer import Dialer
 from raftlock_wire.codec import unpack

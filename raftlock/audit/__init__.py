@@ -4,11 +4,11 @@ FORMAT.md has the bytes. `format`, `results`, `chain`, `shelf`, `log` and `verif
 the simulator. `reader` reads a directory beside a running node, `names` says what a record means.
 """
 
-from raftlock.audit.chain import CutRule
-from raftlock.audit.format import AuditDamaged, Recorded
-from raftlock.audit.log import AUDIT_DIRECTORY, AuditLog
-from raftlock.audit.results import encode_results
-from raftlock.audit.shelf import DROPPED, AuditDisk, Finished, Held, Keep, Oldest
+from raftlock.audit.segments.chain import CutRule
+from raftlock.audit.segments.format import AuditDamaged, Recorded
+from raftlock.audit.segments.results import encode_results
+from raftlock.audit.segments.retention import DROPPED, AuditDisk, Finished, Held, Keep, Oldest
+from raftlock.audit.segments.writer import AUDIT_DIRECTORY, AuditLog
 
 __all__ = [
     "AUDIT_DIRECTORY",

@@ -13,40 +13,40 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from raftlock.cli.commands import Commands, Group
 from raftlock.cli.common import EXIT_INTERRUPTED, EXIT_PIPE_CLOSED, die_of, fail, printable_lines
 from raftlock.cli.connection_flags import group_options
+from raftlock.cli.lazy import Commands, Group
 
 SECTIONS = {
     "Locks": {
-        "lock": "lock_command:lock",
-        "acquire": "locks:acquire",
-        "renew": "locks:renew",
-        "release": "locks:release",
-        "check": "looking:check",
-        "get": "looking:get",
-        "list": "looking:list_locks",
-        "force-release": "force_release:force_release",
-        "history": "history:history",
+        "lock": "commands.run_locked:lock",
+        "acquire": "commands.locks:acquire",
+        "renew": "commands.locks:renew",
+        "release": "commands.locks:release",
+        "check": "commands.inspect:check",
+        "get": "commands.inspect:get",
+        "list": "commands.inspect:list_locks",
+        "force-release": "commands.force_release:force_release",
+        "history": "audit.history:history",
     },
     "Cluster": {
-        "dev": "dev:dev",
-        "status": "status:status",
-        "members": "members:members_group",
-        "settings": "cluster_settings:settings_group",
-        "bench": "bench:bench",
+        "dev": "commands.dev:dev",
+        "status": "commands.status:status",
+        "members": "commands.members:members_group",
+        "settings": "commands.cluster_settings:settings_group",
+        "bench": "commands.bench:bench",
     },
     "Nodes": {
-        "server": "nodes:server",
-        "bootstrap": "nodes:bootstrap",
-        "recover": "recover:recover",
-        "shorten-wait": "shorten_wait:shorten_wait",
-        "config": "nodes:config_group",
-        "access": "access:access_group",
-        "healthcheck": "healthcheck:healthcheck",
-        "audit": "audit:audit",
+        "server": "commands.server:server",
+        "bootstrap": "commands.server:bootstrap",
+        "recover": "commands.recover:recover",
+        "shorten-wait": "commands.shorten_wait:shorten_wait",
+        "config": "commands.server:config_group",
+        "access": "commands.access:access_group",
+        "healthcheck": "commands.healthcheck:healthcheck",
+        "audit": "audit.group:audit",
     },
-    "Other": {"completion": "about:completion", "version": "about:version"},
+    "Other": {"completion": "commands.about:completion", "version": "commands.about:version"},
 }
 """Every command by what it is for, and where it is: MODULE:ATTRIBUTE in `raftlock.cli`."""
 OF_THE_SERVER = (
@@ -128,7 +128,7 @@ def failures_in_words() -> Iterator[None]:
         what = f"{error.filename}: " if error.filename else ""
         fail(f"{what}{error.strerror}")
     except KeyboardInterrupt:
-        reading = sys.modules.get("raftlock.audit.ahead")
+        reading = sys.modules.get("raftlock.audit.query.prefetch")
         if reading and any(t.name.startswith(reading.THREADS) for t in threading.enumerate()):
             # The interpreter would wait for what they ask of a store that says nothing.
             leave_broken_stdout()

@@ -1,7 +1,7 @@
 """The Python client for raftlock. Start with `Client`, or with `AsyncClient` for asyncio."""
 
-from raftlock.client.acquiring import AcquireResult
 from raftlock.client.async_client import AsyncClient
+from raftlock.client.core.acquire import AcquireResult
 from raftlock.client.errors import (
     BadRequest,
     ChangeRefused,

@@ -15,10 +15,11 @@ from types import TracebackType
 from typing import Any, NoReturn, cast
 
 from raftlock.client import arguments
-from raftlock.client.acquiring import Acquire, AcquireResult, check_taken
 from raftlock.client.arguments import DEFAULT_ENDPOINTS, Tls
 from raftlock.client.clock import client_now_us
-from raftlock.client.connection import fetch_status
+from raftlock.client.core.acquire import Acquire, AcquireResult, check_taken
+from raftlock.client.core.core import ClientSession
+from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.errors import (
     ClientClosed,
     LockLost,
@@ -28,13 +29,12 @@ from raftlock.client.errors import (
     Unavailable,
     refusal,
 )
-from raftlock.client.handles import Handle, HandleState
-from raftlock.client.link import Link
 from raftlock.client.lock import Holding, Lock
+from raftlock.client.net.connection import fetch_status
+from raftlock.client.net.reconnect import Link
 from raftlock.client.owners import default_owner
-from raftlock.client.questions import Questions
-from raftlock.client.session import ClientSession
-from raftlock.client.waiting import Waiting, resolver
+from raftlock.client.pending_calls import PendingCalls, resolver
+from raftlock.client.queries import Queries
 from raftlock_wire import limits
 from raftlock_wire.status import Status
 
@@ -48,7 +48,7 @@ GIVE_UP_S = 2.0
 """How long a caller waits for an acquire to be cancelled after its time; then the outcome is unknown to it."""
 
 
-class AsyncClient(Questions):
+class AsyncClient(Queries):
     """The client for asyncio. It belongs to one event loop in one process.
 
     Share it between tasks: it keeps one connection and one session, and batches their requests.
@@ -115,7 +115,7 @@ class AsyncClient(Questions):
         )
         self._pid = os.getpid()
         self._link = Link(self._core, rng.sample(addresses, len(addresses)), rng, tls, access_key)
-        self._waiting = Waiting()
+        self._waiting = PendingCalls()
         self._closing: asyncio.Task[None] | None = None
 
     # life

@@ -7,8 +7,8 @@ from types import TracebackType
 from typing import Any, Protocol
 
 from raftlock.client.clock import client_now_us
+from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.errors import LockLost, RaftlockError
-from raftlock.client.handles import Handle, HandleState
 
 
 class Keeper(Protocol):

@@ -13,14 +13,14 @@ from types import TracebackType
 from typing import Any
 
 from raftlock.client import arguments
-from raftlock.client.acquiring import AcquireResult, check_taken
 from raftlock.client.arguments import DEFAULT_ENDPOINTS, Tls
 from raftlock.client.async_client import CLOSE_TIMEOUT_S, REQUEST_TIMEOUT_S, AsyncClient
-from raftlock.client.engine import Engine
+from raftlock.client.core.acquire import AcquireResult, check_taken
 from raftlock.client.errors import ClientClosed, NotAcquired
 from raftlock.client.lock import Lock
 from raftlock.client.records import AuditPage, AuditQuestion, Record, check_whole
 from raftlock.client.sync_lock import SyncHolding, SyncLock
+from raftlock.client.threads.engine import Engine
 from raftlock.client.values import LockInfo, Members
 from raftlock.transport.threads import unpatched
 from raftlock_wire import limits

@@ -8,12 +8,12 @@ from functools import partial
 from types import TracebackType
 from typing import NoReturn
 
-from raftlock.client.engine import Engine
+from raftlock.client.core.handles import HandleState
 from raftlock.client.errors import ClientClosed, LockLost, RaftlockError
-from raftlock.client.handles import HandleState
-from raftlock.client.latch import Latch
 from raftlock.client.lock import Lock
-from raftlock.client.loop_thread import Callbacks, can_wait
+from raftlock.client.threads.engine import Engine
+from raftlock.client.threads.latch import Latch
+from raftlock.client.threads.loop_thread import Callbacks, can_wait
 from raftlock.transport.threads import unpatched
 
 

@@ -1,13 +1,13 @@
 """The lock table: a deterministic state machine. Apply is a function of (state, entry) and of nothing else (decision 6)."""
 
 from raftlock.locks.applied import Applied
-from raftlock.locks.life import AUTO, setting_problem
-from raftlock.locks.loader import SnapshotLoader
-from raftlock.locks.packing import Lease
-from raftlock.locks.reads import OwnLease, RenewalClass, Terms, own_leases
-from raftlock.locks.records import Grant, PlainGrant, Session, Settings, Waiter
-from raftlock.locks.snapshot import SnapshotStream
-from raftlock.locks.table import LockTable
+from raftlock.locks.commands.cluster import AUTO, setting_problem
+from raftlock.locks.model import Grant, PlainGrant, Session, Settings, Waiter
+from raftlock.locks.queries import OwnLease, RenewalClass, Terms, own_leases
+from raftlock.locks.snapshot.reader import SnapshotLoader
+from raftlock.locks.snapshot.writer import SnapshotStream
+from raftlock.locks.state_machine import LockTable
+from raftlock.locks.store.packing import Lease
 from raftlock.locks.versions import (
     SETTINGS_SINCE,
     SIZE_SINCE,

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from raftlock.locks.records import Grant, PlainGrant
+from raftlock.locks.model import Grant, PlainGrant
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 

@@ -3,8 +3,8 @@
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from raftlock.locks.records import Grant, Outcome, Session, Waiter
-from raftlock.locks.size import waiter_size
+from raftlock.locks.model import Grant, Outcome, Session, Waiter
+from raftlock.locks.store.size import waiter_size
 from raftlock_wire.effects import Effect
 from raftlock_wire.limits import STEPS_PER_COMMAND_MAX
 from raftlock_wire.messages import Event, GrantState, Op
@@ -12,7 +12,7 @@ from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
     from raftlock.locks.applied import Applied
-    from raftlock.locks.table import LockTable
+    from raftlock.locks.state_machine import LockTable
 
 SWEEP_STEPS_AT_ONCE = 500
 """Steps of the Sweeps that a leader proposes together: all nodes apply them in one go, and other clients wait for that (bench:

@@ -8,13 +8,15 @@ as long as a log or a snapshot of it may have to be read.
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from raftlock.locks import commands, handover, life
+from raftlock.locks import handover
+from raftlock.locks.commands import cluster
+from raftlock.locks.commands import locks as commands
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
     from raftlock.locks.applied import Applied
-    from raftlock.locks.table import LockTable
+    from raftlock.locks.state_machine import LockTable
 
 type Handler = Callable[["LockTable", tuple[Any, ...], str, str, "Applied"], tuple[Any, ...]]
 type Versions = Mapping[int, Mapping[int, Handler]]
@@ -75,22 +77,22 @@ COMMANDS: Mapping[int, Handler] = {
     Op.SWEEP_SESSION: handover.sweep_session,
     Op.SWEEP_RESOURCE: handover.sweep_resource,
     Op.LOGGED_RENEW: commands.logged_renew,
-    Op.GENESIS: life.genesis,
-    Op.NEW_LIFE: life.new_life,
-    Op.SET_SETTINGS: life.set_settings,
+    Op.GENESIS: cluster.genesis,
+    Op.NEW_LIFE: cluster.new_life,
+    Op.SET_SETTINGS: cluster.set_settings,
     Op.SET_VERSION: set_version,
-    Op.REFUSALS: life.for_the_audit,
-    Op.RENEWALS: life.for_the_audit,
-    Op.MEMBER_CHANGE: life.for_the_audit,
+    Op.REFUSALS: cluster.for_the_audit,
+    Op.RENEWALS: cluster.for_the_audit,
+    Op.MEMBER_CHANGE: cluster.for_the_audit,
 }
 
 _TELLING = {**COMMANDS, Op.RELEASE: commands.release_told}
-_CHANGING_SETTINGS = {**_TELLING, Op.CHANGE_SETTING: life.change_setting}
+_CHANGING_SETTINGS = {**_TELLING, Op.CHANGE_SETTING: cluster.change_setting}
 _BOUNDED = {
     **_CHANGING_SETTINGS,
     Op.CANCEL: commands.cancel_bounded,
-    Op.SET_SETTINGS: life.set_settings_sized,
-    Op.SHORTEN_RECOVERY_WAIT: life.shorten_recovery_wait,
+    Op.SET_SETTINGS: cluster.set_settings_sized,
+    Op.SHORTEN_RECOVERY_WAIT: cluster.shorten_recovery_wait,
 }
 
 VERSIONS: Versions = {

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from operator import attrgetter
 
-from raftlock.locks.records import Waiter
+from raftlock.locks.model import Waiter
 
 BLOCK_MAX = 128
 """Waiters in a block. Two neighbours hold more than half of that together: an emptied dict keeps its room."""

@@ -1,1 +1,1 @@
-"""The node: the pure driver and its parts, and the wiring that joins them to sockets, threads and files."""
+"""The node: the pure replica and its parts, and the wiring that joins them to sockets, threads and files."""

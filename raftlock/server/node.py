@@ -9,31 +9,32 @@ import random
 import time
 from typing import Any, Protocol
 
+from raftlock.gateways.http.server import HttpServer
 from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.raft import Diverged, RolledBack
-from raftlock.server import garbage, handshake
-from raftlock.server.alarm import Alarm
-from raftlock.server.audit_threads import AuditThreads
-from raftlock.server.client_listener import ClientListener
-from raftlock.server.complaints import Complaints
-from raftlock.server.config import ServerConfig
-from raftlock.server.disk_thread import DiskThread
-from raftlock.server.driver import Driver
-from raftlock.server.effects import Effects
-from raftlock.server.elections import WINDOW_S, Elections
-from raftlock.server.exposure import mismatches, open_ports
-from raftlock.server.files import Descriptors, file_limit
-from raftlock.server.http.server import HttpServer
-from raftlock.server.jobs import Job
-from raftlock.server.listening import listen
-from raftlock.server.membership_store import NodeStore
-from raftlock.server.memory import memory_limit
+from raftlock.replica import handshake
+from raftlock.replica.disk.jobs import Job
+from raftlock.replica.effects import Effects
+from raftlock.replica.replica import Replica
+from raftlock.server.audit.shipped_file import ShippedFile
+from raftlock.server.audit.shipper_process import Shipping, shipper_command
+from raftlock.server.audit.threads import AuditThreads
+from raftlock.server.config.exposure import mismatches, open_ports
+from raftlock.server.config.load import ServerConfig
+from raftlock.server.config.reload import Reloader
+from raftlock.server.data_dir import DataDir
+from raftlock.server.election_log import WINDOW_S, Elections
+from raftlock.server.log_throttle import LogThrottle
 from raftlock.server.meter import Meter, TimedRunner
-from raftlock.server.peer_listener import PeerListener
-from raftlock.server.peers import Peers
-from raftlock.server.reloading import Reloader
-from raftlock.server.shipped_file import ShippedFile
-from raftlock.server.shipping import Shipping, shipper_command
+from raftlock.server.net.client_listener import ClientListener
+from raftlock.server.net.listening import listen
+from raftlock.server.net.peer_listener import PeerListener
+from raftlock.server.net.peers import Peers
+from raftlock.server.runtime import gc_policy
+from raftlock.server.runtime.disk_thread import DiskThread
+from raftlock.server.runtime.memory import memory_limit
+from raftlock.server.runtime.rlimit import Descriptors, file_limit
+from raftlock.server.runtime.timer import Alarm
 from raftlock.telemetry import logs
 from raftlock.transport.connections import Connection
 from raftlock_wire.errors import BadFrame
@@ -69,14 +70,14 @@ class ClientPort(Protocol):
 class Node:
     """One running node. Create it in a running loop; `run` returns when it has stopped."""
 
-    def __init__(self, config: ServerConfig, store: NodeStore) -> None:
+    def __init__(self, config: ServerConfig, store: DataDir) -> None:
         self._config = config
         self._store = store
         self.reloader = Reloader(config, wake=self.wake)
         self.certificates = self.reloader.certificates
         self._loop = asyncio.get_running_loop()
         self._rng = random.Random()
-        self._driver: Driver | None = None
+        self._replica: Replica | None = None
         self._disk: DiskThread[Job] | None = None
         self.audit_threads: AuditThreads | None = None
         self._failure: BaseException | None = None
@@ -88,7 +89,7 @@ class Node:
         # A result meant for a connection of an earlier life of this process finds none: ids start anywhere.
         self._next_conn_id = self._rng.randrange(1, 1 << 50)
         self.descriptors = Descriptors(files=file_limit(), tls=bool(config.tls_cert))
-        self.complaints = Complaints()
+        self.log_throttle = LogThrottle()
         self._peers = Peers(self, store, jitter=self._rng.random)
         self._peer_listener = PeerListener(self, store, self._peers)
         self._client_listener = ClientListener(self)
@@ -137,8 +138,8 @@ class Node:
                 logs.event(log, "insecure", level=logging.WARNING, ports=",".join(ports))
             if self._store.cluster_id is None:
                 logs.event(log, "waiting", why="no_cluster", incarnation=self._store.incarnation)
-            elif self._driver is None:
-                # A bootstrap may have come since the peers' port is open, and has started the driver then.
+            elif self._replica is None:
+                # A bootstrap may have come since the peers' port is open, and has started the replica then.
                 self.start_driver()
             await self._stopped.wait()
         finally:
@@ -162,22 +163,22 @@ class Node:
 
     def start_driver(self) -> None:
         """Begin to take part in the cluster that the store knows."""
-        self._driver = self._store.make_driver(
+        self._replica = self._store.make_driver(
             self._config, now_us=self._now_us(), rng=self._rng, memory_size=memory_limit()
         )
-        self._driver.reaches = self._peers.can_ask
-        self.reloader.attach(self._driver)
+        self._replica.reaches = self._peers.can_ask
+        self.reloader.attach(self._replica)
         self.runner = TimedRunner(self._store.store)
         self._disk = DiskThread(
             self.runner, name="raftlock-disk", done=self._job_done, failed=self.fail
         )
         self._disk.start()
-        self.audit_threads = AuditThreads(self, self._driver)
+        self.audit_threads = AuditThreads(self, self._replica)
         self.audit_threads.start()
         if self.shipping is not None:
             self.shipping.start()
         self._peers.follow()
-        garbage.begin(self._loop)
+        gc_policy.begin(self._loop)
         self.meter.watch(self._loop)
         self.wake()
 
@@ -199,17 +200,17 @@ class Node:
             self._stopped.set()
 
     async def _leave(self) -> None:
-        driver = self._driver
-        if driver is not None:
+        replica = self._replica
+        if replica is not None:
             until = self._loop.time() + HAND_OVER_S
-            if driver.hand_over(self._now_us()):
+            if replica.hand_over(self._now_us()):
                 self.wake()
-                # Leadership ends in a turn of the driver, which tells nobody: it is looked at now and then.
-                while driver.is_leader and self._loop.time() < until:  # noqa: ASYNC110
+                # Leadership ends in a turn of the replica, which tells nobody: it is looked at now and then.
+                while replica.is_leader and self._loop.time() < until:  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
             if self._http is not None:
                 await self._http.withdraw()
-            driver.stop()
+            replica.stop()
             self._turn()
         for connection in list(self._connections.values()):
             connection.close()
@@ -224,11 +225,11 @@ class Node:
 
     def _turn(self) -> None:
         self._turn_due = False
-        if self._driver is None or self._stopped.is_set():
+        if self._replica is None or self._stopped.is_set():
             return
         began_us = self._now_us()
         try:
-            effects = self._driver.turn(began_us, time.time_ns() // 1_000)
+            effects = self._replica.turn(began_us, time.time_ns() // 1_000)
             self._carry_out(effects)
         except (RolledBack, Diverged) as error:
             self.fail(error)
@@ -241,23 +242,23 @@ class Node:
             logs.event(log, "failed", level=logging.ERROR, error=repr(error), exc_info=True)
             self.fail(error)
             return
-        liar = self._driver.raft.contradicted_by
+        liar = self._replica.raft.contradicted_by
         if liar != NO_NODE:
-            self._driver.raft.contradicted_by = NO_NODE
+            self._replica.raft.contradicted_by = NO_NODE
             why = "its message contradicts what this node knows about the current term"
-            self.complaints.say("bad_peer_frame", peer=liar, why=why)
+            self.log_throttle.say("bad_peer_frame", peer=liar, why=why)
             self._peers.hang_up(liar)
         self._peers.follow()
-        if self._driver.raft.membership is not self._membership:
-            self._check_advertised(self._driver.raft.membership)
-        if self._driver.raft.leader_id == NO_NODE and not self._driver.removal.known:
+        if self._replica.raft.membership is not self._membership:
+            self._check_advertised(self._replica.raft.membership)
+        if self._replica.raft.leader_id == NO_NODE and not self._replica.removal.known:
             self._say_none_leads()
         if self.shipping is not None:
-            self.shipping.lead(leads=self._driver.serving)
-            self._driver.auditing.shipped(self.shipping.spans)
+            self.shipping.lead(leads=self._replica.serving)
+            self._replica.recorder.shipped(self.shipping.spans)
         ended_us = self._now_us()
-        self.meter.turn(began_us, ended_us, self._driver.counters)
-        garbage.after_turn()
+        self.meter.turn(began_us, ended_us, self._replica.counters)
+        gc_policy.after_turn()
         if effects.wake_us <= ended_us:
             assert self._disk is not None
             # Not here and now: this turn's frames leave first.
@@ -295,7 +296,7 @@ class Node:
         for event, fields in effects.notices:
             if event == "client_refused":
                 self.meter.clients_refused[str(fields["reason"])] += 1
-                self.complaints.say(event, **fields)
+                self.log_throttle.say(event, **fields)
                 continue
             self.meter.notice(event)
             logs.notice(log, event, fields)
@@ -339,16 +340,16 @@ class Node:
         return -(-time.monotonic_ns() // 1_000)
 
     def _job_done(self, job: Job, result: Any) -> None:
-        assert self._driver is not None
-        if self._driver.job_done(job, result):
+        assert self._replica is not None
+        if self._replica.job_done(job, result):
             self.wake()
 
     # clients
 
     @property
-    def driver(self) -> Driver | None:
-        """Return the driver, or None while the node has no cluster."""
-        return self._driver
+    def replica(self) -> Replica | None:
+        """Return the replica, or None while the node has no cluster."""
+        return self._replica
 
     @property
     def stopping(self) -> bool:
@@ -358,13 +359,13 @@ class Node:
     def attach(self, port: ClientPort) -> str:
         """Let a client in. Return why not, or empty text."""
         _, why = self.unwelcome()
-        if why or self._driver is None:
+        if why or self._replica is None:
             return why
         port.tag = self._next_conn_id
         self._next_conn_id += 1
         self._connections[port.tag] = port
         self._count(port, 1)
-        self._driver.client_opened(port.tag, port.address, port.principal)
+        self._replica.client_opened(port.tag, port.address, port.principal)
         return ""
 
     def _count(self, port: ClientPort, change: int) -> None:
@@ -375,7 +376,7 @@ class Node:
 
     def unwelcome(self) -> tuple[str, str]:
         """Return why no client is let in now: the reason that is counted, and the same in words. Empty if one is."""
-        if self._driver is None:
+        if self._replica is None:
             return "no_cluster", "this node has no cluster yet"
         if self._stopping:
             return "stopping", "this node is being stopped"
@@ -389,38 +390,38 @@ class Node:
 
     def client_frame(self, connection: ClientPort, payload: bytes) -> None:
         """Take a client's frame."""
-        if self._driver is not None and connection.tag:
+        if self._replica is not None and connection.tag:
             self.meter.from_clients.add(len(payload))
             # Nothing more is read from one with too much without an answer (decision 16).
-            wanted = self._driver.client_frame(connection.tag, payload)
+            wanted = self._replica.client_frame(connection.tag, payload)
             if wanted != connection.wanted:
                 connection.want_input(wanted)
-            if not self._turn_due and self._driver.ticks.is_worth_turn(payload):
+            if not self._turn_due and self._replica.ticks.is_worth_turn(payload):
                 self.wake()
 
     def complain(self, address: str, reason: str, why: str) -> None:
         """Count and log that a client is turned away or given up."""
         self.meter.clients_refused[reason] += 1
-        self.complaints.say("client_refused", address=address, reason=reason, why=why)
+        self.log_throttle.say("client_refused", address=address, reason=reason, why=why)
 
     def client_disconnected(self, connection: ClientPort) -> None:
         """Forget a client's connection."""
-        if self._connections.pop(connection.tag, None) is not None and self._driver is not None:
+        if self._connections.pop(connection.tag, None) is not None and self._replica is not None:
             self._count(connection, -1)
-            self._driver.client_closed(connection.tag)
+            self._replica.client_closed(connection.tag)
             self.wake()
 
     # peers
 
     def peer_frame(self, connection: Connection, peer: NodeId, payload: bytes) -> None:
         """Take a member's frame."""
-        assert self._driver is not None
+        assert self._replica is not None
         self.meter.from_peers.add(len(payload))
         try:
-            wants_turn = self._driver.peer_frame(peer, payload)
+            wants_turn = self._replica.peer_frame(peer, payload)
         except BadFrame as error:
             self.meter.peers_refused["bad_frame"] += 1
-            self.complaints.say("bad_peer_frame", peer=peer, why=str(error))
+            self.log_throttle.say("bad_peer_frame", peer=peer, why=str(error))
             connection.abort()
             return
         if wants_turn:
@@ -432,8 +433,8 @@ class Node:
 
     def peer_lost(self, peer: NodeId) -> None:
         """Learn that a link with a member is gone."""
-        if self._driver is not None:
-            self._driver.link_lost(peer)
+        if self._replica is not None:
+            self._replica.link_lost(peer)
             self.wake()
 
     @property
@@ -443,14 +444,14 @@ class Node:
 
     def peer_said(self, peer: NodeId, version_max: int) -> None:
         """Learn by a member's hello that a link with it stands, and which version of the state machine it knows."""
-        if self._driver is not None:
-            self._driver.link_made(peer, version_max)
+        if self._replica is not None:
+            self._replica.link_made(peer, version_max)
             self.wake()
 
     def greeted(self, peer: NodeId, *, removed: bool) -> None:
         """Learn how a member answered our call."""
-        if self._driver is not None:
-            self._driver.removal.greeted(peer, removed=removed)
+        if self._replica is not None:
+            self._replica.removal.greeted(peer, removed=removed)
             self.wake()
 
     def bootstrap(self, message: handshake.BootstrapSet) -> str:
@@ -476,7 +477,7 @@ class Node:
     # for HTTP and metrics
 
     @property
-    def store(self) -> NodeStore:
+    def store(self) -> DataDir:
         """Return who this node is."""
         return self._store
 

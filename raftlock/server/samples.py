@@ -9,12 +9,12 @@ from importlib.metadata import PackageNotFoundError, version
 from typing import TYPE_CHECKING, Any
 
 from raftlock.audit import AuditLog
-from raftlock.server.driver import Driver
-from raftlock.server.leases import Leases
+from raftlock.replica.leases.deadlines import Deadlines
+from raftlock.replica.leases.timers import Timers
+from raftlock.replica.replica import Replica
+from raftlock.replica.status import ROLES
+from raftlock.server.audit.shipper_process import Shipping
 from raftlock.server.meter import Meter, TimedRunner
-from raftlock.server.shipping import Shipping
-from raftlock.server.standing import ROLES
-from raftlock.server.timers import Timers
 from raftlock.telemetry.counters import EVENTS, Counters
 from raftlock.telemetry.exposition import Samples, Value
 from raftlock_wire.ids import NO_NODE
@@ -32,7 +32,7 @@ def node_samples(node: Node) -> Samples:
     """Return every metric of a node. Before it has a cluster most of them have no value."""
     found: Found = {
         "raftlock_build_info": {(package_version(),): 1},
-        "raftlock_has_cluster": {_ONE: int(node.driver is not None)},
+        "raftlock_has_cluster": {_ONE: int(node.replica is not None)},
     }
     _wiring(found, node.meter)
     found["raftlock_tls_expiry_timestamp_seconds"] = {
@@ -42,13 +42,13 @@ def node_samples(node: Node) -> Samples:
         (name,): int(failed) for name, failed in node.reloader.failed.items()
     }
     found["raftlock_client_connections_open"] = {_ONE: node.connection_count}
-    if node.driver is not None:
-        _consensus(found, node, node.driver)
-        _table(found, node.driver)
-        _leases(found, node.driver)
-        if node.driver.counters is not None:
-            _core(found, node.driver.counters)
-        _audit(found, node.driver, node.store.audit)
+    if node.replica is not None:
+        _consensus(found, node, node.replica)
+        _table(found, node.replica)
+        _leases(found, node.replica)
+        if node.replica.counters is not None:
+            _core(found, node.replica.counters)
+        _audit(found, node.replica, node.store.audit)
         if node.audit_threads is not None and node.audit_threads.gaps is not None:
             filler = node.audit_threads.gaps.filler
             found["raftlock_audit_filled_total"] = {_ONE: filler.filled}
@@ -105,30 +105,30 @@ def _wiring(found: Found, meter: Meter) -> None:
     found["raftlock_snapshot_duration_seconds"] = {_ONE: (meter.snapshots, _US)}
 
 
-def _consensus(found: Found, node: Node, driver: Driver) -> None:
-    raft = driver.raft
-    found["raftlock_role"] = {(role,): int(driver.standing.role == role) for role in ROLES}
+def _consensus(found: Found, node: Node, replica: Replica) -> None:
+    raft = replica.raft
+    found["raftlock_role"] = {(role,): int(replica.standing.role == role) for role in ROLES}
     found["raftlock_members"] = {
         ("voter",): len(raft.membership.voters),
         ("learner",): len(raft.membership.learners),
     }
-    found["raftlock_serving"] = {_ONE: int(driver.serving)}
+    found["raftlock_serving"] = {_ONE: int(replica.serving)}
     found["raftlock_term"] = {_ONE: raft.term}
     found["raftlock_leader_id"] = {_ONE: raft.leader_id if raft.leader_id != NO_NODE else 0}
     found["raftlock_commit_index"] = {_ONE: raft.commit_index}
-    found["raftlock_applied_index"] = {_ONE: driver.applied_index}
+    found["raftlock_applied_index"] = {_ONE: replica.applied_index}
     found["raftlock_durable_index"] = {_ONE: raft.state.durable_index}
     found["raftlock_last_index"] = {_ONE: raft.last_index}
     behind_us = raft.last_wall_us - time.time_ns() // 1_000
     found["raftlock_wall_clock_behind_seconds"] = {_ONE: max(0, behind_us) * _US}
-    others = [m.node_id for m in raft.membership.members if m.node_id != driver.config.node_id]
+    others = [m.node_id for m in raft.membership.members if m.node_id != replica.config.node_id]
     found["raftlock_peer_connected"] = {
         (str(peer),): int(node.peer_is_connected(peer)) for peer in others
     }
     found["raftlock_refused_by_peer_total"] = {
         (str(peer),): node.meter.refused_by.get(peer, 0) for peer in others
     }
-    if driver.is_leader:
+    if replica.is_leader:
         found["raftlock_replication_lag_entries"] = {
             (str(peer),): max(0, raft.last_index - progress.match_index)
             for peer, progress in raft.state.progress.items()
@@ -137,13 +137,13 @@ def _consensus(found: Found, node: Node, driver: Driver) -> None:
             (str(view.node_id),): int(view.rolled_back) for view in raft.peer_views()
         }
     found["raftlock_queue_length"] = {
-        (name,): length for name, length in driver.standing.queue_lengths().items()
+        (name,): length for name, length in replica.standing.queue_lengths().items()
     }
-    found["raftlock_wal_room"] = {_ONE: int(driver.writing.room)}
+    found["raftlock_wal_room"] = {_ONE: int(replica.log_writer.room)}
 
 
-def _table(found: Found, driver: Driver) -> None:
-    table = driver.table
+def _table(found: Found, replica: Replica) -> None:
+    table = replica.table
     found["raftlock_locks"] = {_ONE: table.lock_count}
     found["raftlock_waiters"] = {_ONE: table.waiter_count}
     found["raftlock_sessions"] = {_ONE: table.session_count}
@@ -153,8 +153,8 @@ def _table(found: Found, driver: Driver) -> None:
     found["raftlock_table_size_max_bytes"] = {_ONE: table.settings.size_limit}
 
 
-def _leases(found: Found, driver: Driver) -> None:
-    leases = driver.leading.leases
+def _leases(found: Found, replica: Replica) -> None:
+    leases = replica.leadership.leases
     timers: dict[str, Timers[Any]] = {
         "lock": leases.locks,
         "session": leases.sessions,
@@ -163,12 +163,12 @@ def _leases(found: Found, driver: Driver) -> None:
     found["raftlock_deadlines_armed"] = {(kind,): len(t) for kind, t in timers.items()}
     found["raftlock_timer_entries_dead"] = {(kind,): t.dead for kind, t in timers.items()}
     found["raftlock_lease_commands_in_flight"] = {_ONE: leases.commands_in_flight}
-    found["raftlock_deadline_overdue_seconds"] = {_ONE: _overdue_us(driver, leases) * _US}
+    found["raftlock_deadline_overdue_seconds"] = {_ONE: _overdue_us(replica, leases) * _US}
 
 
-def _overdue_us(driver: Driver, leases: Leases) -> int:
+def _overdue_us(replica: Replica, leases: Deadlines) -> int:
     next_us = leases.next_us()
-    return 0 if next_us is None else max(0, driver.clock.stamp_us - next_us)
+    return 0 if next_us is None else max(0, replica.clock.stamp_us - next_us)
 
 
 def _core(found: Found, counters: Counters) -> None:
@@ -197,28 +197,28 @@ def _disk(found: Found, node: Node, runner: TimedRunner) -> None:
     }
 
 
-def _audit(found: Found, driver: Driver, audit: AuditLog | None) -> None:
+def _audit(found: Found, replica: Replica, audit: AuditLog | None) -> None:
     found["raftlock_audit_on"] = {_ONE: int(audit is not None)}
     if audit is None:
         return
-    auditing = driver.auditing
+    recorder = replica.recorder
     # The log's own, which also knows what was recorded before this process began.
     recorded = audit.last_index
     found["raftlock_audit_recorded_index"] = {_ONE: recorded}
-    found["raftlock_audit_lag_entries"] = {_ONE: max(0, driver.applied_index - recorded)}
-    found["raftlock_audit_under_way_bytes"] = {_ONE: auditing.under_way_size}
-    found["raftlock_audit_entries_total"] = {_ONE: auditing.entries_recorded}
-    found["raftlock_audit_commands_total"] = {_ONE: auditing.commands_recorded}
-    found["raftlock_audit_read_records_total"] = {_ONE: driver.front.records.records}
-    found["raftlock_audit_read_bytes_total"] = {_ONE: driver.front.records.scanned}
+    found["raftlock_audit_lag_entries"] = {_ONE: max(0, replica.applied_index - recorded)}
+    found["raftlock_audit_under_way_bytes"] = {_ONE: recorder.under_way_size}
+    found["raftlock_audit_entries_total"] = {_ONE: recorder.entries_recorded}
+    found["raftlock_audit_commands_total"] = {_ONE: recorder.commands_recorded}
+    found["raftlock_audit_read_records_total"] = {_ONE: replica.admission.records.records}
+    found["raftlock_audit_read_bytes_total"] = {_ONE: replica.admission.records.scanned}
     kept = audit.kept
     found["raftlock_audit_segments"] = {("segment",): kept.segments, ("gap",): kept.gaps}
     found["raftlock_audit_size_bytes"] = {_ONE: kept.size}
-    oldest_us = auditing.oldest.wall_us if auditing.oldest else 0
+    oldest_us = recorder.oldest.wall_us if recorder.oldest else 0
     found["raftlock_audit_oldest_record_timestamp_seconds"] = {_ONE: oldest_us * _US}
-    found["raftlock_audit_full"] = {_ONE: int(auditing.full)}
+    found["raftlock_audit_full"] = {_ONE: int(recorder.full)}
     found["raftlock_audit_segments_finished_total"] = {
-        (kind,): count for kind, count in auditing.finished.items()
+        (kind,): count for kind, count in recorder.finished.items()
     }
 
 

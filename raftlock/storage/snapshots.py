@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 
 from crc32c import crc32c
 
+from raftlock.storage.deferred_delete import leave
 from raftlock.storage.disk import Disk
 from raftlock.storage.errors import BadSnapshot, Damaged, SnapshotGone, disk_errors
-from raftlock.storage.leavings import leave
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.errors import BadFrame

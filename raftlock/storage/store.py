@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from raftlock.storage.deferred_delete import DeferredDelete, remove_all
 from raftlock.storage.disk import Disk
 from raftlock.storage.errors import (
     ClusterMismatch,
@@ -18,8 +19,7 @@ from raftlock.storage.errors import (
     NotOurs,
     disk_errors,
 )
-from raftlock.storage.leavings import Leavings, remove_all
-from raftlock.storage.small_files import (
+from raftlock.storage.metadata import (
     IDENTITY,
     VOTES,
     Identity,
@@ -94,7 +94,7 @@ class Store:
         self._wal = wal
         self._votes = votes
         self._snapshots = snapshots
-        self._leavings = Leavings(disk)
+        self._leavings = DeferredDelete(disk)
         self._freed_at_size = 0
         self._terms: list[tuple[Index, Term]] = []
         """(first index, term) of each run of one term in the log."""

@@ -7,9 +7,9 @@ import errno
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from raftlock.storage.deferred_delete import leave
 from raftlock.storage.disk import Disk
 from raftlock.storage.errors import Damaged, NoRoom
-from raftlock.storage.leavings import leave
 from raftlock.storage.records import (
     ENTRIES,
     RECORD_HEADER_SIZE,

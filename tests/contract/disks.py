@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from raftlock.storage import OsDisk
-from raftlock.testing.disk import SimDisk
-from raftlock.testing.memory_disk import MemoryDisk
+from raftlock.testing.disks.memory import MemoryDisk
+from raftlock.testing.disks.simulated import SimDisk
 
 
 class Opened:

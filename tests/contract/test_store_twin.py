@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 from raftlock.storage import DiskFailed, NoRoom, Recovered
-from raftlock.testing.disk import CrashPoint, Kept, SimDisk
-from raftlock.testing.storage_run import Run, Twin
+from raftlock.testing.disks.simulated import CrashPoint, Kept, SimDisk
+from raftlock.testing.storage_tables.recording import Run, Twin
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
 from tests.properties import examples

@@ -18,8 +18,8 @@ from typing import Any
 
 import pytest
 
+from raftlock.admin.replay import CannotRestore, Moment, Replay
 from raftlock.client import Client
-from raftlock.server.past import CannotRestore, Moment, Past
 from tests.e2e.conftest import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("blocks")]
@@ -156,7 +156,7 @@ def used_cluster(shared_cluster: Cluster) -> Cluster:
 
 def was_at(moment: Moment, data: Path) -> bool:
     """Return whether a node's directory tells what its table was."""
-    past = Past(data)
+    past = Replay(data)
     try:
         past.begin(moment)
         past.go_to(moment)

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
+from raftlock.admin.bootstrap import bootstrap
 from raftlock.client import Client, NodeStatus, Unavailable
 from raftlock.client.async_client import fetch_status
-from raftlock.server.bootstrap import bootstrap
 from tests.e2e.processes import Process, start
 
 

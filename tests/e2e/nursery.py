@@ -10,8 +10,8 @@ import os
 import socket
 import sys
 
-import raftlock.cli.nodes
-import raftlock.server.run  # noqa: F401  # what `raftlock server` loads when it is called
+import raftlock.cli.commands.server
+import raftlock.server.main  # noqa: F401  # what `raftlock server` loads when it is called
 from raftlock.cli.main import main
 
 REQUEST_SIZE_MAX = 1 << 16

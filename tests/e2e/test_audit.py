@@ -11,8 +11,8 @@ from typing import Any
 import msgpack
 import pytest
 
-from raftlock.audit.reader import Directory
-from raftlock.audit.verify import verify
+from raftlock.audit.segments.reader import Directory
+from raftlock.audit.segments.verify import verify
 from raftlock.client import AsyncClient
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status

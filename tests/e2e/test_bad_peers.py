@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftlock.server import handshake
+from raftlock.replica import handshake
 from raftlock_wire import limits
 from raftlock_wire.ids import NodeId
 from tests.e2e.conftest import Cluster

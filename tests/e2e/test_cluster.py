@@ -8,8 +8,8 @@ import time
 import pytest
 
 from raftlock.client import AsyncClient, Lock, LockLost, NotAcquired
-from raftlock.client.acquiring import AcquireResult
 from raftlock.client.async_client import client_now_us, fetch_status
+from raftlock.client.core.acquire import AcquireResult
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.e2e.conftest import Cluster

@@ -1,4 +1,4 @@
-"""Nothing that can happen again and again leaves a cycle behind: a node never collects what is old (`server/garbage.py`)."""
+"""Nothing that can happen again and again leaves a cycle behind: a node never collects what is old (`server/runtime/gc_policy.py`)."""
 
 import asyncio
 import contextlib

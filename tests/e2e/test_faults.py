@@ -18,9 +18,9 @@ from pathlib import Path
 
 import pytest
 
+from raftlock.admin.bootstrap import BootstrapError, bootstrap
 from raftlock.client import AsyncClient, OutcomeUnknown, Unavailable
 from raftlock.client.async_client import fetch_status
-from raftlock.server.bootstrap import BootstrapError, bootstrap
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.e2e.conftest import Cluster, free_ports

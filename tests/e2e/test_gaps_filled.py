@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from raftlock.audit.verify import verify
-from raftlock.server import handshake
+from raftlock.audit.segments.verify import verify
+from raftlock.replica import handshake
 from raftlock_wire.ids import NodeId
 from tests.e2e.clock import WallClock, clocked
 from tests.e2e.conftest import Cluster

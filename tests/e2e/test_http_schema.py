@@ -13,8 +13,8 @@ from schemathesis.specs.openapi.checks import (
     status_code_conformance,
 )
 
-from raftlock.server.bootstrap import bootstrap
-from raftlock.server.http.openapi import document
+from raftlock.admin.bootstrap import bootstrap
+from raftlock.gateways.http.openapi import document
 from tests.e2e.conftest import Cluster
 from tests.properties import examples
 

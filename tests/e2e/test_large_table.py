@@ -6,9 +6,9 @@ import json
 import pytest
 
 from raftlock.client import AsyncClient, Client, QuotaExceeded
-from raftlock.locks.name_index import LIST_MERGE_MAX
-from raftlock.server.memory import memory_limit
-from raftlock.server.table_limit import default_limit
+from raftlock.locks.store.name_index import LIST_MERGE_MAX
+from raftlock.replica.leader.table_limit import default_limit
+from raftlock.server.runtime.memory import memory_limit
 from raftlock_wire import limits
 from tests.e2e.conftest import Cluster
 from tests.e2e.test_audit import wait_for

@@ -13,7 +13,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from raftlock.server.bootstrap import bootstrap
+from raftlock.admin.bootstrap import bootstrap
 from raftlock_wire import limits
 from tests.e2e.conftest import Cluster
 from tests.e2e.node import events, log_of, wait_until

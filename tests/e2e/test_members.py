@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
+from raftlock.admin.bootstrap import ask_node
 from raftlock.client import AsyncClient, ChangeRefused, Lock, Members
-from raftlock.server.bootstrap import ask_node
 from tests.e2e.conftest import ELECTION_MS, Cluster
 from tests.e2e.node import events, log_of, wait_until
 from tests.e2e.scrape import grows, scrape

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from raftlock.server.bootstrap import bootstrap
+from raftlock.admin.bootstrap import bootstrap
 from raftlock_wire.messages import ListBy, Op
 from raftlock_wire.status import Status
 from tests.e2e.conftest import Cluster

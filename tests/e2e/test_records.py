@@ -14,12 +14,12 @@ from typing import Any
 
 import pytest
 
-from raftlock.audit.manifest import encode_cluster
-from raftlock.audit.shipper import Shipper
-from raftlock.audit.tiers import FileTier
-from raftlock.cli.audit_formats import said
+from raftlock.audit.shipping.manifest import encode_cluster
+from raftlock.audit.shipping.shipper import Shipper
+from raftlock.audit.stores.store import FileTier
+from raftlock.cli.audit.output.formats import said
 from raftlock.client import AsyncClient, AuditQuestion, Client
-from raftlock.client.node_pages import NodePages
+from raftlock.client.net.node_pages import NodePages
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.e2e.clock import WallClock, clocked

@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from raftlock.audit.backoff import BACKOFF_MAX_S
-from raftlock.audit.put_options import BANDWIDTH_MIN
-from raftlock.audit.reader import Directory
-from raftlock.audit.shipper import Shipper
+from raftlock.audit.segments.reader import Directory
+from raftlock.audit.shipping.backoff import BACKOFF_MAX_S
+from raftlock.audit.shipping.shipper import Shipper
+from raftlock.audit.stores.put_options import BANDWIDTH_MIN
 from raftlock.cli.main import main
 from raftlock.client import Client
 from raftlock.testing.s3_store import REGION, S3Store

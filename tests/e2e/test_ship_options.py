@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from raftlock.audit.archive import verify_archive
-from raftlock.audit.pace import Pacer
-from raftlock.audit.put_options import PutOptions
-from raftlock.audit.shipper import Shipper
-from raftlock.audit.tier_s3 import open_tier
-from raftlock.audit.tiers import Tier, TierRefused, sha256_of
-from raftlock.audit.worker import LEAD
+from raftlock.audit.shipping.shipper import Shipper
+from raftlock.audit.shipping.verify import verify_archive
+from raftlock.audit.shipping.worker import LEAD
+from raftlock.audit.stores.put_options import PutOptions
+from raftlock.audit.stores.rate_limit import Pacer
+from raftlock.audit.stores.s3 import open_tier
+from raftlock.audit.stores.store import Tier, TierRefused, sha256_of
 from raftlock.cli.main import main
-from raftlock.server.config import config_from
-from raftlock.server.shipping import shipper_command
+from raftlock.server.audit.shipper_process import shipper_command
+from raftlock.server.config.load import config_from
 from raftlock.testing.s3_store import S3Store
 from tests.e2e.moto_store import moto
 from tests.e2e.s3 import Store, moto_only, new_bucket, s3, store

@@ -7,10 +7,10 @@ import pytest
 from botocore.stub import Stubber
 from click.testing import CliRunner, Result
 
-from raftlock.audit.manifest import Shipped
-from raftlock.audit.shipper import Shipper
-from raftlock.audit.thaw import Thawing, thaw
-from raftlock.audit.tier_s3 import S3Tier
+from raftlock.audit.shipping.manifest import Shipped
+from raftlock.audit.shipping.shipper import Shipper
+from raftlock.audit.stores.restore import Thawing, thaw
+from raftlock.audit.stores.s3 import S3Tier
 from raftlock.cli.main import main
 from raftlock.testing.s3_store import KEYS
 from tests.e2e.moto_store import MotoStore, moto

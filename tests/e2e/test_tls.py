@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
+from raftlock.admin.bootstrap import BootstrapError, ask_node, bootstrap
 from raftlock.client import AsyncClient, Client, Forbidden, Unavailable
-from raftlock.server.bootstrap import BootstrapError, ask_node, bootstrap
 from raftlock.transport.tls import calling
 from tests.e2e.conftest import Cluster, free_ports
 from tests.e2e.node import server_command

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftlock.locks import VERSIONS, LockTable
-from raftlock.testing.model_checks import ModelChecks
+from raftlock.testing.checks.model import ModelChecks
 from raftlock_wire.messages import ListBy, Op
 from tests.model.logs import FIRST_TOKEN, NAMES
 from tests.properties import examples

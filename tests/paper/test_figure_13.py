@@ -111,7 +111,7 @@ def test_a_chunk_that_was_sent_twice_is_followed_by_one() -> None:
 
 
 def test_a_snapshot_whose_file_is_gone_begins_anew() -> None:
-    """When the driver cannot read it any more, the current one is sent from its beginning."""
+    """When the replica cannot read it any more, the current one is sent from its beginning."""
     raft = lagging_leader()
     settle(raft)
     raft.snapshot_unavailable(NodeId(2))

@@ -7,18 +7,18 @@ import pytest
 
 from raftlock.locks import LockTable
 from raftlock.raft import Raft, RaftConfig
-from raftlock.server.driver import Driver
-from raftlock.server.driver_config import DriverConfig
-from raftlock.server.jobs import WriteDone
-from raftlock.storage.small_files import VoteFile
-from raftlock.testing.disk import Kept, SimDisk
+from raftlock.replica.config import ReplicaConfig
+from raftlock.replica.disk.jobs import WriteDone
+from raftlock.replica.replica import Replica
+from raftlock.storage.metadata import VoteFile
+from raftlock.testing.disks.simulated import Kept, SimDisk
 from raftlock_wire.entry import Entry, EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.client.scripted import SECOND, SESSION, SESSION_TTL_US, Scripted, info
 from tests.unit.raft.kit import append, entry, node, settle
-from tests.unit.server.kit import Nodes, keep_alive, members_of, renew
+from tests.unit.replica.kit import Nodes, keep_alive, members_of, renew
 
 NAMES = [f"r{i}" for i in range(8)]
 
@@ -80,17 +80,17 @@ def test_a_new_leader_counts_leases_from_the_highest_stamp_of_its_log() -> None:
         rng=random.Random(0),
         now_us=0,
     )
-    config = DriverConfig(
+    config = ReplicaConfig(
         node_id=NodeId(1), cluster_id="c", logged_renewal_ttl_ms=60_000, election_min_us=150_000
     )
-    driver = Driver(config=config, raft=raft, table=LockTable(), applied=None, membership=of)
-    job = driver.turn(400_000, 0).jobs[0]
-    driver.job_done(job, WriteDone(job.writes[-1].number, is_prepared=True))
-    driver.turn(401_000, 0)
+    replica = Replica(config=config, raft=raft, table=LockTable(), applied=None, membership=of)
+    job = replica.turn(400_000, 0).jobs[0]
+    replica.job_done(job, WriteDone(job.writes[-1].number, is_prepared=True))
+    replica.turn(401_000, 0)
 
-    driver.leading.leases.keep_alive(7, 1_000, 0)
+    replica.leadership.leases.keep_alive(7, 1_000, 0)
 
-    assert dict(driver.leading.leases.sessions.items()) == {7: stamp_us + 1_000_000}
+    assert dict(replica.leadership.leases.sessions.items()) == {7: stamp_us + 1_000_000}
 
 
 def test_a_leader_that_hears_nobody_refuses_nobody() -> None:

@@ -9,20 +9,22 @@ from unittest.mock import patch
 
 import pytest
 
-from raftlock.client import leases as client_leases
-from raftlock.client.acquiring import Acquire
-from raftlock.client.asking import Asking
-from raftlock.client.sessions import Sessions
-from raftlock.locks import Grant, LockTable, commands
-from raftlock.locks.reads import RenewalClass
+from raftlock.client.core import leases as client_leases
+from raftlock.client.core.acquire import Acquire
+from raftlock.client.core.retry import Asking
+from raftlock.client.core.session import Sessions
+from raftlock.locks import Grant, LockTable
+from raftlock.locks.commands import locks as commands
+from raftlock.locks.queries import RenewalClass
 from raftlock.locks.versions import COMMANDS
 from raftlock.raft import core, election, replication
 from raftlock.raft.quorum import quorum_value
 from raftlock.raft.state import RaftState, Role
-from raftlock.server import leases
-from raftlock.server.driver import Driver
-from raftlock.server.reads import Reads
-from raftlock.server.renewing import Renewing
+from raftlock.replica.leader.read_index import Reads
+from raftlock.replica.leases import deadlines
+from raftlock.replica.leases.renewals import Renewals
+from raftlock.replica.replica import Replica
+from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.explore import __main__ as command
 from raftlock.testing.explore import parts
 from raftlock.testing.explore.lease_client import Act
@@ -32,7 +34,6 @@ from raftlock.testing.explore.parts import Parts
 from raftlock.testing.explore.raft_world import RaftBounds, RaftWorld, members
 from raftlock.testing.explore.search import Choice, Searched, State, World, search
 from raftlock.testing.explore.worlds import SESSION_STEP_US, STEP_US, WORLDS, world
-from raftlock.testing.invariants import Violation
 from raftlock_wire.entry import EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.invariant import check
@@ -67,7 +68,7 @@ def _change_at_once(self: core.Raft, new: Any, *, stamp_us: int, wall_us: int) -
 
 
 def _renewed_without_quorum(
-    self: Renewing, table: Any, item: Any, inner: Callable[..., None] = Renewing._renew
+    self: Renewals, table: Any, item: Any, inner: Callable[..., None] = Renewals._renew
 ) -> None:
     grant = table.lookup(item.resource)
     if grant is None or grant.offer or self.leases.in_flight(item.token):
@@ -77,7 +78,7 @@ def _renewed_without_quorum(
     self._answer_item(item, table.renewal_answer(grant, item.token), item.receipt_us)
 
 
-def _elected_long_ago(self: leases.Leases, elected_us: int) -> None:
+def _elected_long_ago(self: deadlines.Deadlines, elected_us: int) -> None:
     self.end()
     self._elected_us = elected_us - 80_000
 
@@ -106,10 +107,10 @@ def _added_to_a_round_under_way(self: Reads, waiting: Any) -> None:
 
 
 def _served_at_once(
-    self: Driver, wall_us: int, inner: Callable[..., None] = Driver._elected
+    self: Replica, wall_us: int, inner: Callable[..., None] = Replica._elected
 ) -> None:
     inner(self, wall_us)
-    self.leading.serving = True
+    self.leadership.serving = True
 
 
 def _offers_are_in_session(
@@ -185,17 +186,17 @@ PLANTED: dict[str, Planted] = {
         "leader completeness",
     ),
     "a renewal answered without a quorum": Planted(
-        lambda: [patch.object(Renewing, "_renew", _renewed_without_quorum)],
+        lambda: [patch.object(Renewals, "_renew", _renewed_without_quorum)],
         _leases([[OWN]], steps=3, elections=1),
         "never early",
     ),
     "leases that count from before the election": Planted(
-        lambda: [patch.object(leases.Leases, "begin", _elected_long_ago)],
+        lambda: [patch.object(deadlines.Deadlines, "begin", _elected_long_ago)],
         _leases([[OWN]], steps=3, elections=1),
         "never early",
     ),
     "a renewal that re-arms nothing": Planted(
-        lambda: [patch.object(leases.Leases, "renew", lambda *_: None)],
+        lambda: [patch.object(deadlines.Deadlines, "renew", lambda *_: None)],
         lambda: world("lease"),
         "never early",
     ),
@@ -220,7 +221,7 @@ PLANTED: dict[str, Planted] = {
         "never early",
     ),
     "a leader that serves before it has applied an entry of its term": Planted(
-        lambda: [patch.object(Driver, "_elected", _served_at_once)],
+        lambda: [patch.object(Replica, "_elected", _served_at_once)],
         _leases([[OWN, Act("acquire", "s", 100)]], steps=3, elections=1),
         "never early",
     ),
@@ -246,7 +247,7 @@ PLANTED: dict[str, Planted] = {
         "never early",
     ),
     "a lock that is cut goes on with its session": Planted(
-        lambda: [patch.object(client_leases.Leases, "freeze", lambda *_: None)],
+        lambda: [patch.object(client_leases.Deadlines, "freeze", lambda *_: None)],
         _leases([[IN_SESSION, END_SOFTLY]], step_us=SESSION_STEP_US, steps=3, session_ttl_ms=1_000),
         "never early",
     ),

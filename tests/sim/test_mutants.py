@@ -167,7 +167,7 @@ def test_a_bug_of_a_compiled_module_is_named_and_left_out(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """There is no source to plant it in; it must not count as caught."""
-    compiled = [is_compiled(name) for name in ("uvloop.loop", "raftlock.locks.table")]
+    compiled = [is_compiled(name) for name in ("uvloop.loop", "raftlock.locks.state_machine")]
     monkeypatch.setattr("raftlock.testing.mutants.__main__.is_compiled", lambda _: True)
 
     code = main(["--only", "a vote that is not persisted"])

@@ -2,8 +2,8 @@
 
 import pytest
 
+from raftlock.testing.checks.pages import PageChecks
 from raftlock.testing.model import Model, State
-from raftlock.testing.page_checks import PageChecks
 from raftlock_wire.messages import ListBy, Op
 
 

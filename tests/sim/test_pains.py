@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 
 from raftlock.client import AsyncClient, LockLost, NotAcquired
-from raftlock.client.session import ClientSession
+from raftlock.client.core.core import ClientSession
 from raftlock.locks import LockTable
-from raftlock.locks.snapshot import encode_state
+from raftlock.locks.snapshot.writer import encode_state
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Event, ListBy, Op
 from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode
 from tests.unit.client.scripted import SECOND, Scripted
 from tests.unit.locks.kit import Log
-from tests.unit.server import kit
-from tests.unit.server.kit import Nodes, renew
+from tests.unit.replica import kit
+from tests.unit.replica.kit import Nodes, renew
 
 HOUR_US = 3_600_000_000
 
@@ -64,7 +64,7 @@ def test_a_deposed_leader_that_was_stalled_ends_no_live_lease() -> None:
         renewed.append(nodes.ask(conn, renew(20 + number, ("r", token)))[3][0][0])
     nodes.run(100)
 
-    held = [driver.table.lookup("r") for driver in nodes.drivers.values()]
+    held = [replica.table.lookup("r") for replica in nodes.drivers.values()]
     assert (expires[:4], set(renewed), [grant and grant.token for grant in held]) == (
         (Op.EXPIRE_LOCK, 0, "r", token),
         {Status.OK},

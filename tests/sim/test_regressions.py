@@ -13,31 +13,31 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from raftlock.client.acquiring import Acquire
-from raftlock.client.session import ClientSession
+from raftlock.client.core.acquire import Acquire
+from raftlock.client.core.core import ClientSession
 from raftlock.locks import LockTable
 from raftlock.raft import Raft, RaftConfig
-from raftlock.server import leases
-from raftlock.server.driver import Driver
-from raftlock.server.driver_config import DriverConfig
-from raftlock.server.jobs import WriteDone, WriteJob
-from raftlock.testing.audit import check_audit
-from raftlock.testing.cluster import SimCluster
-from raftlock.testing.invariants import Violation
-from raftlock.testing.lease_checks import LOOK_EVERY, LeaseChecks
-from raftlock.testing.members import MemberChanges
-from raftlock.testing.network import Network, NetworkFaults
-from raftlock.testing.node import AUDIT_RULE
-from raftlock.testing.profiles import draw
-from raftlock.testing.run import TTL_US_MAX, _expect_end, _settled
-from raftlock.testing.world import World
+from raftlock.replica.config import ReplicaConfig
+from raftlock.replica.disk.jobs import WriteDone, WriteJob
+from raftlock.replica.leases import deadlines as leases
+from raftlock.replica.replica import Replica
+from raftlock.testing.checks.audit import check_audit
+from raftlock.testing.checks.invariants import Violation
+from raftlock.testing.checks.leases import LOOK_EVERY, LeaseChecks
+from raftlock.testing.sim.members import MemberChanges
+from raftlock.testing.sim.profiles import draw
+from raftlock.testing.sim.run import TTL_US_MAX, _expect_end, _settled
+from raftlock.testing.sim.world.cluster import SimCluster
+from raftlock.testing.sim.world.network import Network, NetworkFaults
+from raftlock.testing.sim.world.node import AUDIT_RULE
+from raftlock.testing.sim.world.world import World
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
 from raftlock_wire.limits import PROTOCOL_VERSION
 from raftlock_wire.membership import Member, Membership
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
-from tests.unit.server.kit import LATE_MS, MS, with_lock
+from tests.unit.replica.kit import LATE_MS, MS, with_lock
 
 TOKEN, REV = 77, 5
 STEP_US = 2_000 * MS
@@ -66,7 +66,7 @@ class Server:
         self.client.received(1, [(request[1], *fields)], at_us)
 
 
-def alone() -> Driver:
+def alone() -> Replica:
     """Return a node that is the only member of its cluster."""
     first = Membership((Member(NodeId(1), "0" * 32, "node1:7411", "node1:7401"),))
     raft = Raft(
@@ -78,10 +78,10 @@ def alone() -> Driver:
         rng=random.Random(0),
         now_us=0,
     )
-    config = DriverConfig(
+    config = ReplicaConfig(
         node_id=NodeId(1), cluster_id="c", logged_renewal_ttl_ms=60_000, election_min_us=150_000
     )
-    return Driver(config=config, raft=raft, table=LockTable(), applied=None, membership=first)
+    return Replica(config=config, raft=raft, table=LockTable(), applied=None, membership=first)
 
 
 def test_a_take_up_answered_after_the_lease_makes_no_handle() -> None:
@@ -133,7 +133,7 @@ def test_an_idle_leader_arms_its_leases_without_a_pause(monkeypatch: pytest.Monk
     node = alone()
     now_us = 300_000
     effects = node.turn(now_us, 0)
-    while not node.serving or node.leading.leases.wants_turn:
+    while not node.serving or node.leadership.leases.wants_turn:
         for job in effects.jobs:
             if isinstance(job, WriteJob):
                 node.job_done(job, WriteDone(job.writes[-1].number, is_prepared=True))
@@ -164,7 +164,7 @@ def test_a_learner_that_was_added_by_a_replaced_leader_is_heard() -> None:
 
     def lead() -> None:
         leader: Any = cluster.leader()
-        leader.driver.raft.transfer(replaced.node_id, leader.now_us())
+        leader.replica.raft.transfer(replaced.node_id, leader.now_us())
         leader.wake()
 
     add, promote = partial(changes.add_learner, 0), partial(changes.promote, 0)
@@ -183,7 +183,7 @@ def test_an_outage_may_leave_one_audit_segment_open() -> None:
     cluster, _ = quiet_cluster()
     check_audit(cluster.nodes)
     leader: Any = cluster.leader()
-    log = leader.driver.raft.state.log
+    log = leader.replica.raft.state.log
     first, *_ = log.all_entries()
     later = first._replace(wall_us=first.wall_us + AUDIT_RULE.span_us)
 
@@ -194,13 +194,13 @@ def test_an_outage_may_leave_one_audit_segment_open() -> None:
         check_audit(cluster.nodes)
 
 
-def looker(leader: int, driver: Driver) -> Callable[[], None]:
+def looker(leader: int, replica: Replica) -> Callable[[], None]:
     """Return what lets one LeaseChecks look at a leader's deadlines."""
     checks: Any = LeaseChecks(World(0), {}, lambda: None)
 
     def look() -> None:
         for _ in range(LOOK_EVERY):
-            checks.after_turn(SimpleNamespace(node_id=leader, life=1, driver=driver))
+            checks.after_turn(SimpleNamespace(node_id=leader, life=1, replica=replica))
 
     return look
 
@@ -212,12 +212,12 @@ def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
     nodes.slow_disks.add(leader)
     nodes.send(conn, (int(Op.OPEN_SESSION), 4, bytes(16), 60_000))
     nodes.run(100 + 2 * LATE_MS)
-    driver = nodes.drivers[leader]
-    look = looker(leader, driver)
+    replica = nodes.drivers[leader]
+    look = looker(leader, replica)
 
     look()
     nodes.run(2 * LATE_MS)
-    driver.leading.leases.locks.arm(1, "other", driver.clock.stamp_us - 9 * LATE_MS * MS)
+    replica.leadership.leases.locks.arm(1, "other", replica.clock.stamp_us - 9 * LATE_MS * MS)
     with pytest.raises(Violation, match="has not ended lease 1, "):
         look()
 
@@ -225,16 +225,16 @@ def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
 def test_nor_is_it_late_as_soon_as_that_write_is_over() -> None:
     """The next entry may not fit every Expire, so the check subtracts the duration of the slow write, and no more."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
-    driver = nodes.drivers[leader]
-    check = looker(leader, driver)
+    replica = nodes.drivers[leader]
+    check = looker(leader, replica)
 
     def look(due_us: int) -> None:
-        driver.leading.leases.locks.shorten(token, "r", due_us)
+        replica.leadership.leases.locks.shorten(token, "r", due_us)
         check()
 
     nodes.run(2 * LATE_MS)
     look(60_000 * MS)
-    began_us = driver.clock.stamp_us
+    began_us = replica.clock.stamp_us
     nodes.slow_disks.add(leader)
     nodes.send(conn, (int(Op.OPEN_SESSION), 4, bytes(16), 60_000))
     nodes.run(4 * LATE_MS)
@@ -250,16 +250,16 @@ def test_nor_is_it_late_as_soon_as_that_write_is_over() -> None:
 def test_a_lease_is_not_late_before_its_entry_is_applied() -> None:
     """After a slow commit a lease can be over when the leader first learns of it. Lateness counts from then."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
-    driver = nodes.drivers[leader]
-    look = looker(leader, driver)
+    replica = nodes.drivers[leader]
+    look = looker(leader, replica)
 
     look()
     nodes.run(4 * LATE_MS)
     nodes.send(conn, (int(Op.RENEW), 4, (("r", token),)))
     nodes.run(10)
-    driver.leading.leases.locks.shorten(token, "r", driver.clock.stamp_us - 2 * LATE_MS * MS)
+    replica.leadership.leases.locks.shorten(token, "r", replica.clock.stamp_us - 2 * LATE_MS * MS)
     look()
-    driver.clock.stamp_us += (LATE_MS + 1) * MS
+    replica.clock.stamp_us += (LATE_MS + 1) * MS
     with pytest.raises(Violation, match=f"has not ended lease {token}, 251000 us"):
         look()
 
@@ -267,14 +267,14 @@ def test_a_lease_is_not_late_before_its_entry_is_applied() -> None:
 def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
     """A lease that did not fit into an entry is re-armed at time 0. It is late only if it stays there."""
     nodes, leader, _, token = with_lock(ttl_ms=60_000, count=1)
-    driver = nodes.drivers[leader]
-    look = looker(leader, driver)
+    replica = nodes.drivers[leader]
+    look = looker(leader, replica)
 
     look()
     nodes.run(2 * LATE_MS)
-    driver.leading.leases.locks.put_back([(token + 1, "other")])
+    replica.leadership.leases.locks.put_back([(token + 1, "other")])
     look()
-    driver.clock.stamp_us += (LATE_MS + 1) * MS
+    replica.clock.stamp_us += (LATE_MS + 1) * MS
     with pytest.raises(Violation, match=f"has not ended lease {token + 1}, 251000 us"):
         look()
 
@@ -286,7 +286,7 @@ def test_a_dead_clients_keep_alive_may_still_be_under_way(under_way_us: int) -> 
     network = Network(world, NetworkFaults(delay_min_us=under_way_us, delay_max_us=under_way_us, tail=0))  # fmt: skip
     cluster = Mock(world=world, network=network)
     cluster.monitor.raft.leaders = {1: 1}
-    cluster.leader().driver.table.lookup.return_value = held
+    cluster.leader().replica.table.lookup.return_value = held
     network.stream(2, 1, lambda: None)
 
     _expect_end(cluster, held, 1)
@@ -317,8 +317,8 @@ def test_the_term_of_a_removed_node_unsettles_nobody(
     """A node that never learned of its removal may reach a higher term. Members ignore it, so the cluster counts as settled."""
     nodes = {number: Mock() for number in (1, 2, 3)}
     for number, term in ((1, 9), (2, 9), (3, 10)):
-        nodes[number].driver.raft.term = term
+        nodes[number].replica.raft.term = term
     members = (Member(NodeId(i), str(i) * 32, f"n{i}:7411", f"n{i}:7401") for i in voters)
-    nodes[1].driver.raft.membership = Membership(tuple(members))
+    nodes[1].replica.raft.membership = Membership(tuple(members))
 
     assert _settled(Mock(nodes=nodes, leader=lambda: nodes[1])) is settled

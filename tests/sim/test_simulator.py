@@ -10,24 +10,24 @@ from pathlib import Path
 
 import pytest
 
-from raftlock.testing.invariants import Violation
-from raftlock.testing.ledger import Ledger
-from raftlock.testing.nemesis import Nemesis
-from raftlock.testing.profiles import PROFILES, draw
-from raftlock.testing.run import run_seed
-from raftlock.testing.shrink import shrink
-from raftlock.testing.situations import SITUATIONS, missing, total
-from raftlock.testing.world import World
+from raftlock.testing.checks.invariants import Violation
+from raftlock.testing.sim.ledger import Ledger
+from raftlock.testing.sim.nemesis import Nemesis
+from raftlock.testing.sim.profiles import PROFILES, draw
+from raftlock.testing.sim.run import run_seed
+from raftlock.testing.sim.shrink import shrink
+from raftlock.testing.sim.situations import SITUATIONS, missing, total
+from raftlock.testing.sim.world.world import World
 
 SEEDS = (
-    "import sys; from raftlock.testing.run import run_seed\n"
+    "import sys; from raftlock.testing.sim.run import run_seed\n"
     "for profile in sys.argv[1:]: print(run_seed(26, profile).trace_hash)"
 )
 BY_HASH = (
     "import sys; from raftlock.testing.mutants.planting import Edit, Mutant, planted\n"
-    "edit = Edit('raftlock.testing.cluster:SimCluster.carry_out', 'in effects.peer_frames', 'in {*effects.peer_frames}')\n"
+    "edit = Edit('raftlock.testing.sim.world.cluster:SimCluster.carry_out', 'in effects.peer_frames', 'in {*effects.peer_frames}')\n"
     "with planted(Mutant(name='order by hash', breaks='decision 6', edits=(edit,))):\n"
-    "    from raftlock.testing.run import run_seed\n"
+    "    from raftlock.testing.sim.run import run_seed\n"
     "    for profile in sys.argv[1:]: print(run_seed(26, profile).trace_hash)"
 )
 """The same, with the frames of a turn sent in the order of a set of bytes."""

@@ -5,15 +5,15 @@ from dataclasses import replace
 import pytest
 
 from raftlock.locks import VERSIONS
-from raftlock.testing.bounds import small_bounds
-from raftlock.testing.cluster import SimCluster
-from raftlock.testing.next_version import NEXT, WITH_NEXT
-from raftlock.testing.node import SimNode
-from raftlock.testing.probes import watching
-from raftlock.testing.profiles import VERSIONS as VERSION_FAULTS
-from raftlock.testing.profiles import draw
-from raftlock.testing.run import run_seed
-from raftlock.testing.world import World
+from raftlock.testing.checks.probes import watching
+from raftlock.testing.sim.bounds import small_bounds
+from raftlock.testing.sim.next_version import NEXT, WITH_NEXT
+from raftlock.testing.sim.profiles import VERSIONS as VERSION_FAULTS
+from raftlock.testing.sim.profiles import draw
+from raftlock.testing.sim.run import run_seed
+from raftlock.testing.sim.world.cluster import SimCluster
+from raftlock.testing.sim.world.node import SimNode
+from raftlock.testing.sim.world.world import World
 
 pytestmark = pytest.mark.slow
 
@@ -50,12 +50,12 @@ class Upgrade:
     @property
     def versions(self) -> list[int]:
         """Return the version in force on each node that runs, 0 for one that does not."""
-        return [n.driver.table.version if n.driver else 0 for n in self.nodes.values()]
+        return [n.replica.table.version if n.replica else 0 for n in self.nodes.values()]
 
     def same_state(self) -> bool:
         """Return whether all nodes that applied the same index hold the same, two of them at least."""
         digests: dict[int, set[bytes]] = {}
-        tables = [n.driver.table for n in self.nodes.values() if n.driver is not None]
+        tables = [n.replica.table for n in self.nodes.values() if n.replica is not None]
         for table in tables:
             digests.setdefault(table.applied_index, set()).add(table.digest())
         return len(digests) < len(tables) and all(len(found) == 1 for found in digests.values())
@@ -103,8 +103,8 @@ def test_a_node_that_went_back_after_the_switch_ends_and_says_why(compacted: boo
     upgrade.run(3)
     node = upgrade.nodes[2]
     if compacted:
-        assert node.driver is not None
-        node.driver.snapshots._log_size = 1 << 40
+        assert node.replica is not None
+        node.replica.snapshots._log_size = 1 << 40
         node.wake()
         upgrade.run(1)
     node.kill()

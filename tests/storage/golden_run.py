@@ -20,15 +20,16 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from raftlock.audit import AUDIT_DIRECTORY, CutRule
 from raftlock.audit.verify import verify
-from raftlock.locks import VERSIONS, LockTable, changes
 from raftlock.server.audit_jobs import AuditJob, AuditRunner
-from raftlock.server.config import ServerConfig
 from raftlock.server.driver import Driver
 from raftlock.server.handshake import BootstrapSet
 from raftlock.server.jobs import Job, JobRunner
 from raftlock.server.membership_store import NodeStore, open_store
+
+from raftlock.audit import AUDIT_DIRECTORY, CutRule
+from raftlock.locks import VERSIONS, LockTable, changes
+from raftlock.server.config import ServerConfig
 from raftlock.storage import OsDisk
 from raftlock.storage.disk_os import LOCK_NAME
 from raftlock_wire.codec import pack, unpack

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftlock.storage import leavings, records, small_files, snapshots, wal
+from raftlock.storage import deferred_delete, metadata, records, snapshots, wal
 from raftlock.storage.disk_os import NOT_OURS
 from tests.storage.format_examples import examples
 
@@ -16,7 +16,7 @@ SECTIONS = {
     "### Segment header": records._SEGMENT.format + "I",
     "### Record": records._RECORD.format + "II",
     "### Entry": records._ENTRY.format,
-    "## Votes": small_files._VOTE.format + "I" + small_files._MARK.format[1:] + "I",
+    "## Votes": metadata._VOTE.format + "I" + metadata._MARK.format[1:] + "I",
 }
 
 
@@ -65,8 +65,8 @@ def test_the_magics_are_those_of_the_code() -> None:
     assert found == {
         "### Segment header": f"`{records.SEGMENT_MAGIC.decode()}`",
         "### Record": f"`{records.RECORD_MAGIC.hex(' ')}`, which cannot occur in UTF-8 text",
-        "## Votes": f"`{small_files._VOTE_MAGIC.decode()}`",
-        "## Identity": f"`{small_files._IDENTITY_MAGIC.decode()}`",
+        "## Votes": f"`{metadata._VOTE_MAGIC.decode()}`",
+        "## Identity": f"`{metadata._IDENTITY_MAGIC.decode()}`",
         "## Snapshots": f"`{snapshots.MAGIC.decode()}`",
     }
 
@@ -76,15 +76,15 @@ def test_the_file_names_are_those_of_the_code() -> None:
     named = {name for row in rows(section("## Files")) for name in re.findall(r"`([^`]+)`", row[0])}
 
     assert named == {
-        small_files.IDENTITY,
-        small_files.IDENTITY + ".tmp",
-        *small_files.VOTES,
-        small_files.HALTED,
-        small_files.HALTED + ".tmp",
-        *(f"{name}.tmp" for name in small_files.VOTES),
+        metadata.IDENTITY,
+        metadata.IDENTITY + ".tmp",
+        *metadata.VOTES,
+        metadata.HALTED,
+        metadata.HALTED + ".tmp",
+        *(f"{name}.tmp" for name in metadata.VOTES),
         f"{wal.PREFIX}%016d{wal.SUFFIX}",
         f"{snapshots.PREFIX}%020d-%016d{snapshots.SUFFIX}",
-        f"…{leavings.SUFFIX}",
+        f"…{deferred_delete.SUFFIX}",
         wal.SPARE,
         wal.REWRITE,
         snapshots.SAVING,

@@ -12,7 +12,7 @@ import msgpack
 import pytest
 from crc32c import crc32c
 
-from raftlock.audit.format import (
+from raftlock.audit.segments.format import (
     AuditDamaged,
     Gap,
     decode_block,
@@ -20,22 +20,22 @@ from raftlock.audit.format import (
     encode_block,
     encode_gap,
 )
-from raftlock.audit.manifest import decode_manifest
-from raftlock.audit.results import decode_results
-from raftlock.server import handshake, peer_codec
-from raftlock.server.config import config_from
-from raftlock.server.settings import ConfigError
-from raftlock.server.toml_file import parse
+from raftlock.audit.segments.results import decode_results
+from raftlock.audit.shipping.manifest import decode_manifest
+from raftlock.replica import handshake, peer_messages
+from raftlock.server.config.load import config_from
+from raftlock.server.config.schema import ConfigError
+from raftlock.server.config.toml_file import parse
 from raftlock.storage import Damaged, snapshots
+from raftlock.storage.metadata import VOTES, VoteFile
 from raftlock.storage.records import SegmentHeader
-from raftlock.storage.small_files import VOTES, VoteFile
 from raftlock.storage.snapshots import SnapshotFiles
-from raftlock.testing.fuzz import TARGETS, Batch, Progress, batches, main, run_batch
-from raftlock.testing.fuzz_corpus import FILE_SIZE_MAX, Corpus
-from raftlock.testing.fuzz_judge import CHANGED, CRASH, LARGE, SLOW, Target, judge
-from raftlock.testing.fuzz_mutator import SIZE_MAX, Mutator
-from raftlock.testing.fuzz_wire import MEMBERS
-from raftlock.testing.memory_disk import MemoryDisk
+from raftlock.testing.disks.memory import MemoryDisk
+from raftlock.testing.fuzz.command import TARGETS, Batch, Progress, batches, main, run_batch
+from raftlock.testing.fuzz.corpus import FILE_SIZE_MAX, Corpus
+from raftlock.testing.fuzz.judge import CHANGED, CRASH, LARGE, SLOW, Target, judge
+from raftlock.testing.fuzz.mutator import SIZE_MAX, Mutator
+from raftlock.testing.fuzz.wire import MEMBERS
 from raftlock.transport.frames import FramedProtocol
 from raftlock_wire import codec
 from raftlock_wire.errors import BadField, BadFrame
@@ -150,15 +150,15 @@ def test_a_member_stands_in_a_membership_once() -> None:
 def test_a_members_number_fits_the_log(term: int) -> None:
     """A node id that is negative or too large for the log closes the link, instead of crashing the node that writes it."""
     with pytest.raises(BadFrame, match=r">= 0|<= 9007199254740991"):
-        peer_codec.decode(msgpack.packb([peer_codec.TIMEOUT_NOW, term]))
+        peer_messages.decode(msgpack.packb([peer_messages.TIMEOUT_NOW, term]))
 
 
 def test_the_membership_of_a_snapshot_is_looked_at_when_it_arrives() -> None:
     """A snapshot's membership is validated on arrival: at installation, an error could only crash the node."""
     meta = [9, 2, 7, 8, b"\x91\x01", 100, bytes(32)]
     with pytest.raises(BadFrame, match="not a membership"):
-        peer_codec.decode(
-            msgpack.packb([peer_codec.INSTALL_SNAPSHOT, 1, 1, meta, 0, b"", False, 1])
+        peer_messages.decode(
+            msgpack.packb([peer_messages.INSTALL_SNAPSHOT, 1, 1, meta, 0, b"", False, 1])
         )
 
 
@@ -262,7 +262,7 @@ def _no_except(data: bytes, *, array_count_max: int = 4_096) -> Any:
 
 def _forget_errors() -> None:
     """Plant `_no_except` in a worker, which inherits no patch."""
-    patch("raftlock.server.handshake.unpack", _no_except).start()
+    patch("raftlock.replica.handshake.unpack", _no_except).start()
 
 
 def _quadratic(self: SnapshotFiles, meta: Any) -> Any:
@@ -305,7 +305,7 @@ def _with(name: str, run: Callable[[bytes], Any]) -> Any:
     ("bug", "name", "problem", "seen"),
     [
         (patch("raftlock.storage.wal.decode_segment_header", _unchecked_length), "wal-segment", CRASH, "struct.error"),
-        (patch("raftlock.server.handshake.unpack", _no_except), "peer-first", CRASH, "ExtraData"),
+        (patch("raftlock.replica.handshake.unpack", _no_except), "peer-first", CRASH, "ExtraData"),
         (patch.object(SnapshotFiles, "chunks", _quadratic), "snapshot-file", SLOW, "steps"),
         (patch.object(FramedProtocol, "_parse", _all_at_once), "frames", LARGE, "at the peak"),
         (_with("membership", _converted), "membership", CHANGED, "became"),
@@ -353,8 +353,8 @@ def test_a_failing_input_is_saved_printed_and_judged_again(
 ) -> None:
     """Exit code 1, both times, and the file is the one that is named."""
     with (
-        patch("raftlock.server.handshake.unpack", _no_except),
-        patch("raftlock.testing.fuzz.limit_process", _forget_errors),
+        patch("raftlock.replica.handshake.unpack", _no_except),
+        patch("raftlock.testing.fuzz.command.limit_process", _forget_errors),
     ):
         failed = main(["--target", "peer-first", "--inputs", "400", "--failures", str(tmp_path)])
         printed = capsys.readouterr().out

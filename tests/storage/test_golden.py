@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from raftlock.audit.format import parse_name
-from raftlock.audit.verify import verify
+from raftlock.audit.segments.format import parse_name
+from raftlock.audit.segments.verify import verify
 from raftlock.client import Client
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -98,7 +98,7 @@ def test_it_goes_on(release: str, tmp_path: Path) -> None:
     session = node.ask(Op.OPEN_SESSION, b"new" + bytes(13), 10_000)[3]
     held = node.ask(Op.ACQUIRE, session, 0, 1, "late:0", "me", 1_000, 0, None)
     free = node.ask(Op.ACQUIRE, session, 1, 1, "new", "me", 1_000, 0, None)
-    locks, term = node.driver.table.lock_count, node.driver.raft.term
+    locks, term = node.replica.table.lock_count, node.replica.raft.term
     node.close()
 
     report = verify(Directory(tmp_path / "data" / "audit"))

@@ -5,14 +5,13 @@ from unittest.mock import patch
 
 import pytest
 
-from raftlock.storage import small_files
+from raftlock.storage import metadata as small_files
+from raftlock.storage.metadata import VoteFile
 from raftlock.storage.records import RecordHeader
-from raftlock.storage.small_files import VoteFile
 from raftlock.storage.wal import Segment, Wal
-from raftlock.testing import storage_tables
-from raftlock.testing.disk import SimDisk
-from raftlock.testing.storage_run import record
-from raftlock.testing.storage_tables import (
+from raftlock.testing.disks.simulated import SimDisk
+from raftlock.testing.storage_tables import command as storage_tables
+from raftlock.testing.storage_tables.command import (
     CRASHED,
     FLIPPED,
     INTERRUPTED,
@@ -28,6 +27,7 @@ from raftlock.testing.storage_tables import (
     run_task,
     sector_parts,
 )
+from raftlock.testing.storage_tables.recording import record
 from raftlock_wire.entry import HardState
 
 

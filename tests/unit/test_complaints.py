@@ -4,13 +4,13 @@ import logging
 
 import pytest
 
-from raftlock.server.complaints import Complaints
+from raftlock.server.log_throttle import LogThrottle
 
 
 def test_a_flood_is_ten_lines_a_second_and_a_count(caplog: pytest.LogCaptureFixture) -> None:
     """Of 1,000 of a kind within a second ten are logged, and the next line says how many were left out."""
     now_s = [0.0]
-    complaints = Complaints(clock=lambda: now_s[0])
+    complaints = LogThrottle(clock=lambda: now_s[0])
     with caplog.at_level(logging.WARNING, logger="raftlock.node"):
         for number in range(1_000):
             complaints.say("client_refused", why=number)
@@ -29,7 +29,7 @@ def test_a_flood_is_ten_lines_a_second_and_a_count(caplog: pytest.LogCaptureFixt
 def test_the_same_of_the_same_host_is_a_line_a_minute(caplog: pytest.LogCaptureFixture) -> None:
     """A member that is refused calls again from another port, for days; what others do is told meanwhile."""
     now_s = [0.0]
-    complaints = Complaints(clock=lambda: now_s[0])
+    complaints = LogThrottle(clock=lambda: now_s[0])
     with caplog.at_level(logging.WARNING, logger="raftlock.node"):
         for call in range(5 * 100):
             now_s[0] = call / 5

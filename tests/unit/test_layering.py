@@ -6,6 +6,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
+CORES = {
+    "raftlock_wire",
+    "raftlock.raft",
+    "raftlock.locks",
+    "raftlock.storage",
+    "raftlock.telemetry",
+    "raftlock.audit",
+}
 ALLOWED = {
     "raftlock_wire": set(),
     "raftlock.raft": {"raftlock_wire"},
@@ -15,45 +23,45 @@ ALLOWED = {
     "raftlock.audit": {"raftlock_wire"},
     "raftlock.client": {"raftlock_wire", "raftlock.transport"},
     "raftlock.telemetry": {"raftlock_wire"},
-    "raftlock.server": {
-        "raftlock_wire",
-        "raftlock.raft",
-        "raftlock.locks",
-        "raftlock.storage",
-        "raftlock.transport",
-        "raftlock.telemetry",
-        "raftlock.audit",
-    },
+    "raftlock.loadgen": {"raftlock_wire", "raftlock.transport", "raftlock.client"},
+    "raftlock.replica": CORES,
+    "raftlock.gateways": {*CORES, "raftlock.replica", "raftlock.transport", "raftlock.server"},
+    "raftlock.server": {*CORES, "raftlock.replica", "raftlock.transport", "raftlock.gateways"},
+    "raftlock.admin": {*CORES, "raftlock.replica", "raftlock.transport", "raftlock.server"},
     "raftlock.cli": {
         "raftlock_wire",
+        "raftlock.admin",
+        "raftlock.audit",
         "raftlock.client",
+        "raftlock.loadgen",
+        "raftlock.replica",
         "raftlock.server",
         "raftlock.storage",
         "raftlock.transport",
-        "raftlock.audit",
     },
 }
 IMPURE = {
-    "asyncio", "uvloop", "socket", "os", "pathlib", "time", "datetime", "random", "threading", "logging", "queue",
+    "asyncio", "uvloop", "socket", "os", "pathlib", "time", "random", "threading", "logging", "queue",
     "secrets", "signal", "subprocess",
 }  # fmt: skip
 PURE = [
     "wire/raftlock_wire",
     "raftlock/raft",
     "raftlock/locks",
-    *(f"raftlock/storage/{name}.py" for name in ("disk", "errors", "records", "small_files", "snapshots", "store", "wal")),
-    *(f"raftlock/audit/{name}.py" for name in ("chain", "format", "log", "shelf", "verify")),
-    *(f"raftlock/client/{name}.py" for name in ("acquiring", "asking", "errors", "handles", "leases", "session", "sessions", "slots", "timetable", "values")),
-    *(f"raftlock/telemetry/{name}.py" for name in ("counters", "histogram", "metrics")),
-    *(
-        f"raftlock/server/{name}.py"
-        for name in (
-            "applying", "audit_jobs", "auditing", "batcher", "chores", "clients", "column", "commit_notes", "concealing", "in_flight", "table_limit", "door", "due_window", "driver", "effects", "fair_queue", "far_timers", "first_revs", "front",
-            "handshake", "jobs", "leaderless", "leading", "lease_clock", "leases", "members", "origin", "outbox", "peer_codec", "proposals", "reads",
-            "records", "refusals", "remains", "removal", "sending_on", "singles", "snapshots", "standing", "ticks", "timers", "versions", "writing",
-        )
-    ),
-]  # fmt: skip
+    "raftlock/replica",
+    "raftlock/client/core",
+    "raftlock/storage",
+    "raftlock/audit/segments",
+    "raftlock/telemetry",
+]
+ADAPTERS = {
+    "storage/disk_os.py",
+    "audit/segments/reader.py",
+    "audit/segments/paths.py",
+    "telemetry/logs.py",
+    "telemetry/exposition.py",
+}
+"""The modules in those folders that connect them to the operating system."""
 
 
 def imports_of(source: str) -> set[str]:
@@ -90,8 +98,9 @@ def wrong_imports(package: str, source: str) -> set[str]:
 
 
 def impure_imports(source: str) -> set[str]:
-    """Return the modules that a pure source must not import."""
-    return {module for module in imports_of(source) if module.split(".")[0] in IMPURE}
+    """Return the imports and clock calls that a pure source must not have."""
+    clocks = {call for call in ("datetime.now(", "date.today(") if call in source}
+    return clocks | {module for module in imports_of(source) if module.split(".")[0] in IMPURE}
 
 
 @pytest.mark.parametrize("package", sorted(ALLOWED))
@@ -114,6 +123,7 @@ def test_the_cores_are_pure(path: str) -> None:
     wrong = {
         f"{file.relative_to(ROOT)}: {bad}"
         for file in files_of(path)
+        if str(file.relative_to(ROOT)).removeprefix("raftlock/") not in ADAPTERS
         for bad in impure_imports(file.read_text())
     }
 

@@ -32,8 +32,8 @@ from raftlock.raft import (
     RequestVoteResult,
     TimeoutNow,
 )
-from raftlock.server import handshake, peer_codec
-from raftlock.server.membership_store import NodeStore, open_store
+from raftlock.replica import handshake, peer_messages
+from raftlock.server.data_dir import DataDir, open_store
 from raftlock.storage import OsDisk
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.errors import BadFrame
@@ -49,7 +49,7 @@ BEYOND = (1 << 64) - 1
 class Liar:
     """The lying member."""
 
-    def __init__(self, store: NodeStore, seconds: float, seed: int) -> None:
+    def __init__(self, store: DataDir, seconds: float, seed: int) -> None:
         self._store = store
         self._until = time.monotonic() + seconds
         self._rng = random.Random(seed)
@@ -103,13 +103,13 @@ class Liar:
             ),
             "lead at once": lambda: _pack(TimeoutNow(term=Term(self.term))),
             "requests of forged sessions": self._forged,
-            "forwarded garbage": lambda: peer_codec.encode_forward(
+            "forwarded garbage": lambda: peer_messages.encode_forward(
                 [(self._rng.randrange(1 << 40), "", "x", self._rng.randbytes(50)) for _ in "1234"]
             ),
-            "answers for clients that are not its own": lambda: peer_codec.encode_forward_result(
+            "answers for clients that are not its own": lambda: peer_messages.encode_forward_result(
                 [(self._rng.randrange(1 << 50), self._rng.randbytes(50)) for _ in range(50)]
             ),
-            "ends of clients that are not its own": lambda: peer_codec.encode_forward_closed(
+            "ends of clients that are not its own": lambda: peer_messages.encode_forward_closed(
                 [self._rng.randrange(1 << 50) for _ in range(500)]
             ),
         }  # fmt: skip
@@ -148,7 +148,7 @@ class Liar:
                 ]
             )
             frames.append((self._rng.randrange(1 << 40), "", "liar", msgpack.packb([asked])))
-        return peer_codec.encode_forward(frames)
+        return peer_messages.encode_forward(frames)
 
     # links
 
@@ -169,7 +169,7 @@ class Liar:
             accepted = handshake.HelloAnswer(True, "", self._store.incarnation, max(VERSIONS))
             _write(writer, handshake.encode(accepted))
             while True:
-                message = peer_codec.decode(await _read(reader))
+                message = peer_messages.decode(await _read(reader))
                 self.term = max(self.term, int(getattr(message, "term", 0)))
                 if isinstance(message, AppendEntries):
                     self.leader = message.leader_id
@@ -220,7 +220,7 @@ class Liar:
 
 
 def _pack(message: Any) -> bytes:
-    return peer_codec.encode(message)
+    return peer_messages.encode(message)
 
 
 def _write(writer: asyncio.StreamWriter, payload: bytes) -> None:

@@ -16,7 +16,7 @@ from zlib import crc32
 import msgpack
 
 from chaos.audit.ledger import UNKNOWN, Said
-from raftlock.audit.names import Row
+from raftlock.audit.query.rows import Row
 
 SHARES = 16
 PROBLEMS_MAX = 200

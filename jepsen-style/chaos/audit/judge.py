@@ -17,16 +17,16 @@ from chaos.audit.store import Store
 from chaos.checks import Check
 from chaos.nodes import Nodes
 from raftlock.audit import AUDIT_DIRECTORY
-from raftlock.audit.format import parse_name
-from raftlock.audit.manifest import RECORDS, Shipped, shipped
-from raftlock.audit.names import Row
-from raftlock.audit.query import ShippedRecords
-from raftlock.audit.question import Cost, Question
-from raftlock.audit.reader import Directory
-from raftlock.audit.shipper import Shipper
-from raftlock.audit.tier_s3 import open_tier
-from raftlock.audit.tiers import Tier, TierUnavailable
-from raftlock.audit.union import Disk, rows
+from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.merge import Disk, rows
+from raftlock.audit.query.parquet_scan import ShippedRecords
+from raftlock.audit.query.rows import Row
+from raftlock.audit.segments.format import parse_name
+from raftlock.audit.segments.reader import Directory
+from raftlock.audit.shipping.manifest import RECORDS, Shipped, shipped
+from raftlock.audit.shipping.shipper import Shipper
+from raftlock.audit.stores.s3 import open_tier
+from raftlock.audit.stores.store import Tier, TierUnavailable
 
 AGREE = "ledger and audit agree"
 """The name of the comparison among the checks."""

@@ -286,7 +286,10 @@ def shippers_of(node: int) -> list[int]:
             continue
         try:
             parent = int((entry / "stat").read_text().rpartition(")")[2].split()[1])
-            if parent == node and b"raftlock.audit.worker" in (entry / "cmdline").read_bytes():
+            if (
+                parent == node
+                and b"raftlock.audit.shipping.worker" in (entry / "cmdline").read_bytes()
+            ):
                 found.append(int(entry.name))
         except OSError, ValueError, IndexError:
             # It ended meanwhile.

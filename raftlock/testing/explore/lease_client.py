@@ -2,13 +2,13 @@
 
 from typing import Any, NamedTuple
 
-from raftlock.client.acquiring import Acquire, AcquireResult
-from raftlock.client.asking import Asking
+from raftlock.client.core.acquire import Acquire, AcquireResult
+from raftlock.client.core.core import ClientSession
+from raftlock.client.core.handles import Handle, HandleState
+from raftlock.client.core.leases import Leases
+from raftlock.client.core.retry import Asking
+from raftlock.client.core.slots import Slots
 from raftlock.client.errors import RaftlockError
-from raftlock.client.handles import Handle, HandleState
-from raftlock.client.leases import Leases
-from raftlock.client.session import ClientSession
-from raftlock.client.slots import Slots
 from raftlock.testing.explore.parts import Input
 from raftlock.testing.explore.picture import Way, draw, without
 from raftlock_wire.codec import pack, unpack

@@ -1,6 +1,6 @@
-"""One node of a world of leases: the production driver, with its table, leases and reads, on an abstract log.
+"""One node of a world of leases: the production replica, with its table, leases and reads, on an abstract log.
 
-Consensus is a log that the world commits or takes away. It keeps what the driver rests on: a leader is elected once a
+Consensus is a log that the world commits or takes away. It keeps what the replica rests on: a leader is elected once a
 term with a log that holds all that was committed, its entries and rounds are agreed on by a majority only while no
 newer leader was elected, and it may hear of that late. Raft itself is searched in worlds of its own.
 """
@@ -8,18 +8,18 @@ newer leader was elected, and it may hear of that late. Raft itself is searched 
 from typing import Any, NamedTuple
 
 from raftlock.locks import LockTable
-from raftlock.locks.name_index import NameIndex
-from raftlock.locks.packing import Stored
-from raftlock.locks.snapshot import encode_state
+from raftlock.locks.snapshot.writer import encode_state
+from raftlock.locks.store.name_index import NameIndex
+from raftlock.locks.store.packing import Stored
 from raftlock.raft import PeerView, Ready, Role
-from raftlock.server.driver import Driver
-from raftlock.server.driver_config import DriverConfig
-from raftlock.server.effects import Effects
-from raftlock.server.leading import Leading
-from raftlock.server.lease_clock import STALL_US, LeaseClock
-from raftlock.server.peer_codec import encode_forward
-from raftlock.server.renewing import Renewing
-from raftlock.server.ticks import Ticks
+from raftlock.replica.config import ReplicaConfig
+from raftlock.replica.effects import Effects
+from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.leases.clock import STALL_US, LeaseClock
+from raftlock.replica.leases.renewals import Renewals
+from raftlock.replica.peer_messages import encode_forward
+from raftlock.replica.replica import Replica
+from raftlock.replica.ticks import Ticks
 from raftlock.testing.explore.parts import Input
 from raftlock.testing.explore.picture import Painter, Way, draw, without
 from raftlock_wire.codec import pack
@@ -34,7 +34,7 @@ TURNS_MAX = 20
 
 
 class AbstractLog:
-    """What a driver sees of consensus, moved by the world alone."""
+    """What a replica sees of consensus, moved by the world alone."""
 
     def __init__(self, node_id: NodeId) -> None:
         self._node_id = node_id
@@ -73,13 +73,13 @@ class AbstractLog:
         self.commit_index = Index(max(self.commit_index, index))
         self.answered = max(self.answered, number)
 
-    # by the driver
+    # by the replica
 
     def applied(self, index: Index) -> None:
         """Hold no elections that it could matter to."""
 
     def tick(self, now_us: int) -> bool:
-        """Have no timers; the driver looks all the same, for what the world has changed."""
+        """Have no timers; the replica looks all the same, for what the world has changed."""
         del now_us
         return True
 
@@ -191,8 +191,8 @@ class LeaseNode:
     def __init__(self, built_of: Input) -> None:
         """Start as a node of a cluster without a log, at time 0; `built_of` is (node id,)."""
         self._raft = AbstractLog(built_of[0])
-        self._driver = Driver(
-            config=DriverConfig(
+        self._replica = Replica(
+            config=ReplicaConfig(
                 node_id=built_of[0],
                 cluster_id="small",
                 logged_renewal_ttl_ms=60_000,
@@ -209,19 +209,19 @@ class LeaseNode:
 
     def take(self, given: Input) -> tuple[Any, ...]:
         """Take an input; the first element names it, the last is the time."""
-        driver, raft = self._driver, self._raft
+        replica, raft = self._replica, self._raft
         match given:
             case ("pass", now_us):
                 self._pass(now_us)
                 return self._taken()
             case ("open", conn_id, hello, _):
-                driver.client_opened(conn_id, "client:1")
-                driver.client_frame(conn_id, hello)
+                replica.client_opened(conn_id, "client:1")
+                replica.client_frame(conn_id, hello)
             case ("frame", conn_id, payload, _):
-                driver.client_frame(conn_id, payload)
+                replica.client_frame(conn_id, payload)
             case ("forwarded", node, conn_id, payload, _):
                 frame = encode_forward([(conn_id, "", "client:1", payload)])
-                driver.peer_frame(node, frame)
+                replica.peer_frame(node, frame)
             case ("heard", index, number, _):
                 raft.heard(index, number)
             case ("win", term, log, _):
@@ -243,11 +243,11 @@ class LeaseNode:
 
     def _turns(self) -> None:
         for _ in range(TURNS_MAX):
-            effects = self._driver.turn(self._now_us, WALL_US + self._now_us)
+            effects = self._replica.turn(self._now_us, WALL_US + self._now_us)
             self._gather(effects)
             if effects.wake_us > self._now_us:
                 return
-        raise AssertionError(f"the driver wants more than {TURNS_MAX} turns at once")
+        raise AssertionError(f"the replica wants more than {TURNS_MAX} turns at once")
 
     def _gather(self, effects: Effects) -> None:
         self._out += effects.client_frames
@@ -260,12 +260,12 @@ class LeaseNode:
 
     def facts(self) -> NodeFacts:
         """Return what is known of it."""
-        raft, driver = self._raft, self._driver
-        table = driver.table
+        raft, replica = self._raft, self._replica
+        table = replica.table
         grants = [g for bucket in range(table.bucket_count) for g in table.iter_grants(bucket)]
         return NodeFacts(
             leads=raft.term if raft.role is Role.LEADER else 0,
-            serving=driver.serving,
+            serving=replica.serving,
             log=tuple(raft.log),
             commit_index=raft.commit_index,
             round=raft.round,
@@ -283,9 +283,9 @@ class LeaseNode:
         )
 
     def _forgotten(self) -> str:
-        driver = self._driver
-        leases, table = driver.leading.leases, driver.table
-        if not driver.serving or leases._arming is not None:
+        replica = self._replica
+        leases, table = replica.leadership.leases, replica.table
+        if not replica.serving or leases._arming is not None:
             return ""
         for bucket in range(table.bucket_count):
             for grant in table.iter_grants(bucket):
@@ -300,7 +300,7 @@ class LeaseNode:
 
     def picture(self) -> object:
         """Return everything that its future depends on."""
-        return (self._now_us, draw(self._driver, WAYS))
+        return (self._now_us, draw(self._replica, WAYS))
 
 
 def _draw_table(painter: Painter, table: LockTable) -> Any:
@@ -316,10 +316,10 @@ def _leave_out(painter: Painter, thing: Any) -> Any:
 WAYS: dict[type, Way] = {
     SmallTable: _draw_table,
     LeaseClock: without("longest_gap_us"),
-    Driver: without("_may_be_due"),
-    Leading: without("_answers_left"),
-    Renewing: without("_looks_left", "_answers_left", "_handled_us"),
-    DriverConfig: _leave_out,
+    Replica: without("_may_be_due"),
+    Leadership: without("_answers_left"),
+    Renewals: without("_looks_left", "_answers_left", "_handled_us"),
+    ReplicaConfig: _leave_out,
     NameIndex: _leave_out,
     Ticks: _leave_out,
 }

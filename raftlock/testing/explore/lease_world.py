@@ -8,14 +8,14 @@ Time goes on in steps, for all at once; a client's timers run when the world let
 from collections.abc import Sequence
 from typing import Any
 
-from raftlock.client.session import ClientSession
+from raftlock.client.core.core import ClientSession
+from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.explore.lease_client import Act, ClientFacts, LeaseClient
 from raftlock.testing.explore.lease_node import LeaseNode, NodeFacts, hello_frame
 from raftlock.testing.explore.lease_state import LeaseBounds, LeaseState, Line
 from raftlock.testing.explore.parts import Parts
 from raftlock.testing.explore.search import Choice, State
 from raftlock.testing.explore.words import act_in_words, answers_in, requests_in
-from raftlock.testing.invariants import Violation
 from raftlock_wire.entry import Entry
 from raftlock_wire.ids import NodeId, Term
 

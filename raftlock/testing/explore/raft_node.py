@@ -29,7 +29,7 @@ class RaftFacts(NamedTuple):
     voters: frozenset[NodeId]
     disk: tuple[HardState, tuple[Entry, ...]]
     """What a crash leaves."""
-    writing: bool
+    log_writer: bool
     hears_leader: bool
     may_campaign: bool
     """Whether it is a voter that does not lead."""
@@ -145,7 +145,7 @@ class RaftNode:
             commit_index=raft.commit_index,
             voters=state.voters,
             disk=(self._hard_state, tuple(self._durable)),
-            writing=bool(self._writes),
+            log_writer=bool(self._writes),
             hears_leader=hears,
             may_campaign=state.is_voter and raft.role is not Role.LEADER,
             serves=raft.role is Role.LEADER and state.term_begun,

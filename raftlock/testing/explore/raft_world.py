@@ -10,11 +10,11 @@ from itertools import permutations
 from typing import Any
 
 from raftlock.raft import AppendEntries, AppendEntriesResult, Message, RequestVoteResult, Role
+from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.explore.parts import Input, Parts
 from raftlock.testing.explore.raft_node import RaftFacts, RaftNode, picture_of_message
 from raftlock.testing.explore.search import Choice, State
 from raftlock.testing.explore.words import message_in_words
-from raftlock.testing.invariants import Violation
 from raftlock_wire.entry import Entry, EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.membership import Member, Membership, decode_membership, membership
@@ -27,7 +27,7 @@ class RaftBounds:
     """How much of everything that could go on for ever."""
 
     timeouts: int = 2
-    proposals: int = 0
+    proposer: int = 0
     crashes: int = 0
     duplicates: int = 0
     heartbeats: int = 0
@@ -41,7 +41,7 @@ class RaftBounds:
             f"{count} {what}"
             for what, count in (
                 ("election timeouts", self.timeouts),
-                ("proposals", self.proposals),
+                ("proposals", self.proposer),
                 ("crashes", self.crashes),
                 ("duplicates", self.duplicates),
                 ("heartbeats", self.heartbeats),
@@ -108,7 +108,7 @@ class RaftWorld:
         )
         budgets = (
             bounds.timeouts,
-            bounds.proposals,
+            bounds.proposer,
             bounds.crashes,
             bounds.duplicates,
             bounds.heartbeats,
@@ -134,7 +134,7 @@ class RaftWorld:
     def choices(self, state: State) -> list[Choice]:
         """Return what may happen next: a message comes, or something befalls a member."""
         nodes, network, budgets, _, _ = state
-        timeouts, proposals, crashes, duplicates, heartbeats, changes = budgets
+        timeouts, proposer, crashes, duplicates, heartbeats, changes = budgets
         found: list[Choice] = []
         for message in network:
             found.append(("message", message))
@@ -142,14 +142,14 @@ class RaftWorld:
                 found.append(("again", message))
         for position, part in enumerate(nodes):
             facts = self._parts.facts(part)
-            if facts.writing:
+            if facts.log_writer:
                 found.append(("written", position))
             if facts.hears_leader and timeouts:
                 found.append(("silence", position))
             if timeouts and position in self._campaigners and facts.may_campaign:
                 found.append(("timeout", position))
             if facts.serves:
-                if proposals:
+                if proposer:
                     found.append(("propose", position))
                 if heartbeats:
                     found.append(("heartbeat", position))

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, Protocol
 
-from raftlock.testing.invariants import Violation
+from raftlock.testing.checks.invariants import Violation
 from raftlock_wire.invariant import InvariantViolation
 
 type State = tuple[Any, ...]

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from typing import Any
 from unittest.mock import ANY
 
-from raftlock.locks import size
+from raftlock.locks.store import size
 from raftlock.testing.model.state import Answer, Claim, Request, Session, State, Timer
-from raftlock.testing.next_version import NEXT, PASS_OVER
+from raftlock.testing.sim.next_version import NEXT, PASS_OVER
 from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status

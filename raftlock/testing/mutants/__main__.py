@@ -16,7 +16,7 @@ from functools import partial
 
 from raftlock.testing.mutants.bugs import BUGS, share
 from raftlock.testing.mutants.hunt import Hunted, hunt, plays_sound, sound
-from raftlock.testing.sim import seeds_of
+from raftlock.testing.sim.command import seeds_of
 from raftlock.testing.sources import is_compiled
 
 

@@ -2,9 +2,9 @@
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
-_READS = "raftlock.locks.reads"
-_LEASES = "raftlock.server.leases:Leases"
-_LEADING = "raftlock.server.leading:Leading"
+_READS = "raftlock.locks.queries"
+_LEASES = "raftlock.replica.leases.deadlines:Deadlines"
+_LEADING = "raftlock.replica.leader.leadership:Leadership"
 
 BUGS: tuple[Mutant, ...] = (
     Mutant(
@@ -37,7 +37,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a process that stalls after the write counts its lease from too late (guarantee 10)",
         edits=(
             Edit(
-                "raftlock.client.link:Link.flush",
+                "raftlock.client.net.reconnect:Link.flush",
                 "outbox.clear()",
                 "for ask in filter(None, [self._core.asking._attempts.get(r[1]) for r in outbox]):\n"
                 "            ask.sent_us = client_now_us()\n"
@@ -73,7 +73,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a client can attach to another principal's session (R8)",
         edits=(
             Edit(
-                "raftlock.server.reads:session_answer",
+                "raftlock.replica.leader.read_index:session_answer",
                 "if view.principal != read.origin.principal:",
                 "if False:",
             ),
@@ -93,7 +93,11 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a cohort that ignores the resource",
         breaks="a renewal that names another resource extends the lease",
-        edits=(Edit("raftlock.server.renewing:Renewing._ordinary", "name == resource and ", ""),),
+        edits=(
+            Edit(
+                "raftlock.replica.leases.renewals:Renewals._ordinary", "name == resource and ", ""
+            ),
+        ),
     ),
     Mutant(
         name="a wait that lasts twice as long",

@@ -2,10 +2,10 @@
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
-_SESSION = "raftlock.client.session:ClientSession"
-_SESSIONS = "raftlock.client.sessions:Sessions"
-_LEASES = "raftlock.client.leases:Leases"
-_ACQUIRE = "raftlock.client.acquiring:Acquire"
+_SESSION = "raftlock.client.core.core:ClientSession"
+_SESSIONS = "raftlock.client.core.session:Sessions"
+_LEASES = "raftlock.client.core.leases:Leases"
+_ACQUIRE = "raftlock.client.core.acquire:Acquire"
 
 BUGS: tuple[Mutant, ...] = (
     Mutant(
@@ -30,7 +30,7 @@ BUGS: tuple[Mutant, ...] = (
                 "deadline_us = ask.sent_us + ttl_us",
             ),
         ),
-        directed="unit/client/test_client_deadlines.py::test_a_retried_acquire_counts_from_its_first_attempt",
+        directed="unit/client/core/test_client_deadlines.py::test_a_retried_acquire_counts_from_its_first_attempt",
     ),
     Mutant(
         name="a session counted from a retry",
@@ -42,12 +42,12 @@ BUGS: tuple[Mutant, ...] = (
                 "sent_us + ttl_us - margin_us(ttl_us)",
             ),
         ),
-        directed="unit/client/test_client_deadlines.py::test_a_session_counts_from_the_first_attempt_to_open_it",
+        directed="unit/client/core/test_client_deadlines.py::test_a_session_counts_from_the_first_attempt_to_open_it",
     ),
     Mutant(
         name="a client without a margin",
         breaks="the client does not allow for clock drift of up to 1% (guarantee 10)",
-        edits=(Edit("raftlock.client.handles:margin_us", "ttl_us // 100 + 5_000", "0"),),
+        edits=(Edit("raftlock.client.core.handles:margin_us", "ttl_us // 100 + 5_000", "0"),),
         profiles=("clock",),
     ),
     Mutant(
@@ -80,7 +80,7 @@ BUGS: tuple[Mutant, ...] = (
             ),
             Edit(f"{_ACQUIRE}._take_up", "(count or 0) < self.session.hi", "(count or 0) < 0"),
         ),
-        directed="unit/client/test_client_counts.py::test_a_grant_with_a_count_below_the_largest_met_makes_no_handle",
+        directed="unit/client/core/test_client_counts.py::test_a_grant_with_a_count_below_the_largest_met_makes_no_handle",
     ),
     Mutant(
         name="seen raised by any answer",
@@ -92,7 +92,7 @@ BUGS: tuple[Mutant, ...] = (
                 "session.hi = session.seen = max(session.hi, count)",
             ),
         ),
-        directed="unit/client/test_client_counts.py::test_a_gap_is_listed_before_anything_is_extended",
+        directed="unit/client/core/test_client_counts.py::test_a_gap_is_listed_before_anything_is_extended",
     ),
     Mutant(
         name="a keep-alive that extends before it looks",
@@ -104,7 +104,7 @@ BUGS: tuple[Mutant, ...] = (
                 "        session.alive_us = max(session.alive_us, alive_us)\n        if answer[3] != session.seen:",
             ),
         ),
-        directed="unit/client/test_client_counts.py::test_a_gap_is_listed_before_anything_is_extended",
+        directed="unit/client/core/test_client_counts.py::test_a_gap_is_listed_before_anything_is_extended",
     ),
     Mutant(
         name="ENDING taken for OK",
@@ -162,7 +162,7 @@ BUGS: tuple[Mutant, ...] = (
         name="a refusal at the door to a retry reported as final",
         breaks="a refused retry is reported as final while an earlier attempt can still take effect (R4)",
         edits=(Edit(f"{_ACQUIRE}._refused", "if answer[2] or ask.attempts == 1:", "if True:"),),
-        directed="unit/client/test_client_counts.py::test_a_refusal_of_a_second_attempt_is_cancelled_before_it_is_reported",
+        directed="unit/client/core/test_client_counts.py::test_a_refusal_of_a_second_attempt_is_cancelled_before_it_is_reported",
     ),
     Mutant(
         name="OVERLOADED reported while another attempt is open",
@@ -206,7 +206,7 @@ BUGS: tuple[Mutant, ...] = (
                 "    self._state = _State.LOOKING",
             ),
         ),
-        directed="unit/client/test_client_counts.py::test_an_acquire_whose_session_expired_looks_for_its_grant",
+        directed="unit/client/core/test_client_counts.py::test_an_acquire_whose_session_expired_looks_for_its_grant",
     ),
     Mutant(
         name="another key's grant released by the look",
@@ -219,7 +219,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="the client reuses a slot, so the server forgets an unfinished acquire (R1)",
         edits=(
             Edit(
-                "raftlock.client.slots:Slots.take",
+                "raftlock.client.core.slots:Slots.take",
                 "    if self._free:",
                 "    if self._last_n:\n        slot = 0\n    elif self._free:",
             ),

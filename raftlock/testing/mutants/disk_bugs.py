@@ -3,7 +3,7 @@
 from raftlock.testing.mutants.planting import Edit, Mutant
 
 _WAL = "raftlock.storage.wal:Wal"
-_VOTES = "raftlock.storage.small_files:VoteFile"
+_VOTES = "raftlock.storage.metadata:VoteFile"
 
 BUGS: tuple[Mutant, ...] = (
     Mutant(
@@ -105,16 +105,18 @@ BUGS: tuple[Mutant, ...] = (
         breaks="the changes in a failed incremental snapshot are never saved (decision 14)",
         edits=(
             Edit(
-                "raftlock.server.snapshots:Snapshots.ended", "else meta", "else meta or self._base"
+                "raftlock.replica.disk.snapshot_policy:Snapshots.ended",
+                "else meta",
+                "else meta or self._base",
             ),
         ),
-        directed="unit/server/test_saving_increments.py::test_after_an_increment_without_room_comes_a_whole_snapshot",
+        directed="unit/replica/disk/test_saving_increments.py::test_after_an_increment_without_room_comes_a_whole_snapshot",
     ),
     Mutant(
         name="an increment to a snapshot that was replaced",
         breaks="an increment is appended to a deleted file, and the node exits",
         edits=(Edit("raftlock.storage.snapshots:SnapshotFiles.begin", "got != base", "False"),),
-        directed="unit/server/test_saving_increments.py::test_the_leaders_snapshot_ends_an_increment",
+        directed="unit/replica/disk/test_saving_increments.py::test_the_leaders_snapshot_ends_an_increment",
     ),
     Mutant(
         name="an unfinished increment sent to a peer",
@@ -134,24 +136,26 @@ BUGS: tuple[Mutant, ...] = (
                 "incarnation != ''",
             ),
         ),
-        directed="unit/server/test_handshake.py::test_who_is_let_in",
+        directed="unit/replica/test_handshake.py::test_who_is_let_in",
     ),
     Mutant(
         name="a snapshot that does not wait for a late member",
         breaks="under load, a member receives one snapshot after another and never catches up",
         edits=(
             Edit(
-                "raftlock.server.snapshots:Snapshots._is_due", "self._waits_for_member()", "False"
+                "raftlock.replica.disk.snapshot_policy:Snapshots._is_due",
+                "self._waits_for_member()",
+                "False",
             ),
         ),
-        directed="unit/server/test_driver_bounds.py::test_a_leader_keeps_its_log_until_a_late_member_has_it",
+        directed="unit/replica/test_replica_bounds.py::test_a_leader_keeps_its_log_until_a_late_member_has_it",
     ),
     Mutant(
         name="a snapshot that does not wait for the audit",
         breaks="the log is compacted before its audit records are on disk (decision 15)",
         edits=(
             Edit(
-                "raftlock.server.auditing:Auditing.awaits_checkpoint",
+                "raftlock.replica.audit.recorder:AuditRecorder.awaits_checkpoint",
                 "return self._checkpoint is not None",
                 "return False",
             ),
@@ -162,7 +166,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a crash loses part of the audit log (decision 15)",
         edits=(
             Edit(
-                "raftlock.audit.log:AuditLog._sync", "if not self._offset:", "if self._offset >= 0:"
+                "raftlock.audit.segments.writer:AuditLog._sync",
+                "if not self._offset:",
+                "if self._offset >= 0:",
             ),
         ),
     ),
@@ -171,11 +177,11 @@ BUGS: tuple[Mutant, ...] = (
         breaks="nodes that share a disk lose their leader whenever it is busy (decision 17)",
         edits=(
             Edit(
-                "raftlock.server.disk_guard:DiskGuard._left_behind",
-                "if self._proposals.on_trial",
-                "if not self._proposals.on_trial",
+                "raftlock.replica.leader.slow_disk:DiskGuard._left_behind",
+                "if self._proposer.on_trial",
+                "if not self._proposer.on_trial",
             ),
         ),
-        directed="unit/server/test_disk_guard.py::test_a_stall_of_all_disks_costs_no_leader",
+        directed="unit/replica/leader/test_slow_disk.py::test_a_stall_of_all_disks_costs_no_leader",
     ),
 )

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from raftlock.testing.mutants.bugs import BUGS
 from raftlock.testing.mutants.directed import play
 from raftlock.testing.mutants.planting import DoesNotApply, Mutant, planted
-from raftlock.testing.run import run_seed
+from raftlock.testing.sim.run import run_seed
 
 type Run = tuple[str, int]
 """(profile, seed)"""

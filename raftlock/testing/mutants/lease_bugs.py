@@ -2,13 +2,13 @@
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
-_DRIVER = "raftlock.server.driver:Driver"
-_LEADING = "raftlock.server.leading:Leading"
-_RENEWING = "raftlock.server.renewing:Renewing"
-_LEASES = "raftlock.server.leases:Leases"
-_TOGETHER = "unit/server/test_renewing.py::test_leases_fare_together_as_they_do_alone"
-_FAIRNESS = "unit/server/test_renewal_fairness.py"
-_READS = "raftlock.server.reads:Reads"
+_DRIVER = "raftlock.replica.replica:Replica"
+_LEADING = "raftlock.replica.leader.leadership:Leadership"
+_RENEWING = "raftlock.replica.leases.renewals:Renewals"
+_LEASES = "raftlock.replica.leases.deadlines:Deadlines"
+_TOGETHER = "unit/replica/leases/test_renewals.py::test_leases_fare_together_as_they_do_alone"
+_FAIRNESS = "unit/replica/leases/test_renewal_fairness.py"
+_READS = "raftlock.replica.leader.read_index:Reads"
 
 BUGS: tuple[Mutant, ...] = (
     Mutant(
@@ -18,12 +18,12 @@ BUGS: tuple[Mutant, ...] = (
             Edit(
                 f"{_DRIVER}._elected",
                 "    if not self.table.initialised:",
-                "    self.leading.serving = self.table.initialised\n"
-                "    self.leading.leases.start_arming(self.table)\n"
+                "    self.leadership.serving = self.table.initialised\n"
+                "    self.leadership.leases.start_arming(self.table)\n"
                 "    if not self.table.initialised:",
             ),
         ),
-        directed="unit/server/test_driver_failovers.py::test_a_new_leader_answers_nothing_before_it_has_applied_an_entry_of_its_own",
+        directed="unit/replica/test_replica_failovers.py::test_a_new_leader_answers_nothing_before_it_has_applied_an_entry_of_its_own",
     ),
     Mutant(
         name="a renewal answered by a round already in flight",
@@ -35,7 +35,7 @@ BUGS: tuple[Mutant, ...] = (
                 "(self._asked[-1][1] if self._asked else self._fresh).append(waiting)",
             ),
         ),
-        directed="unit/server/test_small_parts.py::test_what_comes_after_a_round_began_waits_for_the_next",
+        directed="unit/replica/disk/test_small_parts.py::test_what_comes_after_a_round_began_waits_for_the_next",
     ),
     Mutant(
         name="a renewal while an Expire of its lease is in flight",
@@ -47,7 +47,7 @@ BUGS: tuple[Mutant, ...] = (
                 "item.token < 0",
             ),
         ),
-        directed="unit/server/test_driver_leases.py::test_a_renewal_waits_for_the_expire_in_flight",
+        directed="unit/replica/leases/test_replica_leases.py::test_a_renewal_waits_for_the_expire_in_flight",
     ),
     Mutant(
         name="leases renewed together while a command on one is in flight",
@@ -77,13 +77,13 @@ BUGS: tuple[Mutant, ...] = (
         name="an Expire with the rev that a lease had before its change",
         breaks="every Expire names an outdated revision, so the lease never ends (L2, guarantee 4)",
         edits=(Edit(f"{_LEASES}.granted", "self._revs.forget(tokens)", "pass"),),
-        directed="unit/server/test_first_revs.py::test_an_expire_names_the_rev_that_the_table_has",
+        directed="unit/replica/leases/test_first_revs.py::test_an_expire_names_the_rev_that_the_table_has",
     ),
     Mutant(
         name="an Expire with a rev from an earlier leadership",
         breaks="a lease that was changed under another leader never ends (L1, guarantee 4)",
         edits=(Edit(f"{_LEASES}.end", "self._revs = FirstRevs()", "pass"),),
-        directed="unit/server/test_first_revs.py::test_an_expire_names_the_rev_that_the_table_has",
+        directed="unit/replica/leases/test_first_revs.py::test_an_expire_names_the_rev_that_the_table_has",
     ),
     Mutant(
         name="leases renewed together, and none re-armed",
@@ -101,7 +101,7 @@ BUGS: tuple[Mutant, ...] = (
         name="a cohort with the deadline of a renewal that was overtaken",
         breaks="leases that share a timer end before the TTL of their latest renewal has passed (L3)",
         edits=(Edit(f"{_LEASES}.renew_all", "latest_us(own) > deadline_us", "latest_us(own) < 0"),),
-        directed="unit/server/test_renewing.py::test_a_renewal_that_was_overtaken_moves_no_deadline_back",
+        directed="unit/replica/leases/test_renewals.py::test_a_renewal_that_was_overtaken_moves_no_deadline_back",
     ),
     Mutant(
         name="a cohort renewed again, and not re-armed",
@@ -129,7 +129,7 @@ BUGS: tuple[Mutant, ...] = (
                 f"{_LEADING}._keep_alive", "if self.leases.in_flight(-session):", "if not session:"
             ),
         ),
-        directed="unit/server/test_driver_leases.py::test_a_keep_alive_waits_for_the_expire_of_its_session",
+        directed="unit/replica/leases/test_replica_leases.py::test_a_keep_alive_waits_for_the_expire_of_its_session",
     ),
     Mutant(
         name="leases counted from the highest applied stamp",
@@ -137,8 +137,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_DRIVER}._elected",
-                "self.leading.begin(stamp_us)",
-                "self.leading.begin(self.table.stamp_us)",
+                "self.leadership.begin(stamp_us)",
+                "self.leadership.begin(self.table.stamp_us)",
             ),
         ),
         directed="sim/test_directed.py::test_a_new_leader_counts_leases_from_the_highest_stamp_of_its_log",
@@ -149,8 +149,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_DRIVER}._elected",
-                "self.leading.begin(stamp_us)",
-                "self.leading.begin(stamp_us - 100_000)",
+                "self.leadership.begin(stamp_us)",
+                "self.leadership.begin(stamp_us - 100_000)",
             ),
         ),
         profiles=("default", "clock", "everything"),
@@ -160,19 +160,19 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a re-elected leader's clock is ahead of the cluster's, so leases with logged renewals end early (L7)",
         edits=(
             Edit(
-                "raftlock.server.lease_clock:LeaseClock.continue_from",
+                "raftlock.replica.leases.clock:LeaseClock.continue_from",
                 "self.stamp_us = stamp_us",
                 "self.stamp_us = max(self.stamp_us, stamp_us)",
             ),
         ),
-        directed="unit/server/test_lease_clock.py::test_a_new_leader_goes_on_from_the_log",
+        directed="unit/replica/leases/test_lease_clock.py::test_a_new_leader_goes_on_from_the_log",
     ),
     Mutant(
         name="a lease clock that starts again at zero",
         breaks="the lease clock goes backwards, so leases with logged renewals never come due (L7)",
         edits=(
             Edit(
-                "raftlock.server.lease_clock:LeaseClock.continue_from",
+                "raftlock.replica.leases.clock:LeaseClock.continue_from",
                 "self.stamp_us = stamp_us",
                 "self.stamp_us = 0",
             ),
@@ -182,14 +182,14 @@ BUGS: tuple[Mutant, ...] = (
         name="deadlines kept when elected again",
         breaks="a re-elected leader keeps old deadlines, though other leaders have renewed those leases (L1)",
         edits=(Edit(f"{_LEASES}.end", "timers.clear()", "self.waits.clear()"),),
-        directed="unit/server/test_leases.py::test_nothing_of_an_earlier_leadership_is_left",
+        directed="unit/replica/leases/test_deadlines.py::test_nothing_of_an_earlier_leadership_is_left",
     ),
     Mutant(
         name="an offer's Expire proposed again for the lock that was taken up",
         breaks="a lock in a session ends early, at the deadline of its offer (L3, L10)",
         edits=(Edit(f"{_LEASES}._leave_due", "and has_deadline(current)", ""),),
         directed=(
-            "unit/server/test_leases.py::"
+            "unit/replica/leases/test_deadlines.py::"
             "test_an_expire_of_an_offer_that_met_its_first_renewal_leaves_no_deadline_of_the_offer"
         ),
     ),
@@ -219,8 +219,8 @@ BUGS: tuple[Mutant, ...] = (
             ),
             Edit(
                 f"{_DRIVER}.turn",
-                "self.front.turn(applying.table, stamp_us, now_us)",
-                "self.front.turn(applying.table, early_us, now_us)",
+                "self.admission.turn(applier.table, stamp_us, now_us)",
+                "self.admission.turn(applier.table, early_us, now_us)",
             ),
         ),
         profiles=("default", "clock"),
@@ -240,7 +240,7 @@ BUGS: tuple[Mutant, ...] = (
                 "kind is RenewalClass.OFFER",
             ),
         ),
-        directed="unit/server/test_driver_failovers.py::test_a_renewal_of_the_logged_class_goes_through_the_log",
+        directed="unit/replica/test_replica_failovers.py::test_a_renewal_of_the_logged_class_goes_through_the_log",
     ),
     Mutant(
         name="a first renewal of an offer that is not logged",
@@ -265,7 +265,7 @@ BUGS: tuple[Mutant, ...] = (
             Edit(f"{_LEADING}._note", "request[0] in _ON_LEASE", "request[0] < 0"),
             Edit(f"{_RENEWING}._renewed", " and grant.rev != item.rev", " and grant.rev < 0"),
         ),
-        directed="unit/server/test_driver_leases.py::test_a_renewal_waits_for_the_change_of_ttl_in_flight_and_keeps_its_receipt",
+        directed="unit/replica/leases/test_replica_leases.py::test_a_renewal_waits_for_the_change_of_ttl_in_flight_and_keeps_its_receipt",
     ),
     Mutant(
         name="a renewal held back by any command that names its token",
@@ -282,7 +282,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a stream of later commands starves a renewal (L3)",
         edits=(
             Edit(
-                "raftlock.server.in_flight:InFlight.holds_back",
+                "raftlock.replica.leases.in_flight:InFlight.holds_back",
                 " and receipts[0] <= receipt_us",
                 "",
             ),
@@ -331,8 +331,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_DRIVER}._propose",
-                "self.leading.propose_due(table, stamp_us, self.front.handled_until_us(stamp_us))",
-                "self.leading.propose_due(table, stamp_us + 50_000, stamp_us + 50_000)",
+                "self.leadership.propose_due(table, stamp_us, self.admission.handled_until_us(stamp_us))",
+                "self.leadership.propose_due(table, stamp_us + 50_000, stamp_us + 50_000)",
             ),
         ),
         profiles=("clock", "everything"),
@@ -347,7 +347,7 @@ BUGS: tuple[Mutant, ...] = (
                 "now_us",
             ),
         ),
-        directed="unit/server/test_driver_leases.py"
+        directed="unit/replica/leases/test_replica_leases.py"
         "::test_a_renewal_that_waits_for_its_turn_comes_before_what_came_due_after_it",
     ),
     Mutant(
@@ -365,7 +365,7 @@ BUGS: tuple[Mutant, ...] = (
         name="an Expire without effect that is not proposed again",
         breaks="a lease loses its deadline after an ineffective Expire, and never ends (L3)",
         edits=(Edit(f"{_LEASES}.expires_applied", "if key not in over:", "if False:"),),
-        directed="unit/server/test_leases.py::test_an_expire_without_effect_leaves_the_lease_due",
+        directed="unit/replica/leases/test_deadlines.py::test_an_expire_without_effect_leaves_the_lease_due",
     ),
     Mutant(
         name="leases of hours that a new leader forgets",
@@ -377,7 +377,7 @@ BUGS: tuple[Mutant, ...] = (
                 "self._look_us = NEVER_US",
             ),
         ),
-        directed="unit/server/test_found_leases.py::test_a_lease_that_ends_much_later_is_armed_in_time",
+        directed="unit/replica/leases/test_found_leases.py::test_a_lease_that_ends_much_later_is_armed_in_time",
     ),
     Mutant(
         name="a new leader that arms no sessions",
@@ -400,19 +400,19 @@ BUGS: tuple[Mutant, ...] = (
                 "self.locks.arm_together(dict(locks[at:]), self.locks._seen_us)",
             ),
         ),
-        directed="unit/server/test_leases.py::test_leases_end_in_the_order_of_their_deadlines",
+        directed="unit/replica/leases/test_deadlines.py::test_leases_end_in_the_order_of_their_deadlines",
     ),
     Mutant(
         name="timeouts get only the room that expiries leave",
         breaks="in a mass expiry, no wait times out until the last lease has ended (R5)",
         edits=(Edit(f"{_LEADING}.propose_due", "TIMEOUTS_PER_ENTRY_MIN", "0"),),
-        directed="unit/server/test_driver_bounds.py::test_a_wait_times_out_in_a_mass_expiry",
+        directed="unit/replica/test_replica_bounds.py::test_a_wait_times_out_in_a_mass_expiry",
     ),
     Mutant(
         name="Expires of long ago count towards a mass expiry",
         breaks="with distant followers, leases end late even at the guaranteed expiry rate (guarantee 4)",
         edits=(Edit(f"{_LEASES}.due", "self._window.tick(now_us)", "pass"),),
-        directed="unit/server/test_driver_bounds.py::test_slow_commits_hold_nothing_back_at_the_promised_rate",
+        directed="unit/replica/test_replica_bounds.py::test_slow_commits_hold_nothing_back_at_the_promised_rate",
     ),
     Mutant(
         name="timeouts stay in flight for ever",
@@ -420,31 +420,31 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(f"{_LEADING}._own_applied", "timeouts_in_flight -= 1", "timeouts_in_flight -= 0"),
         ),
-        directed="unit/server/test_driver_bounds.py::test_nor_does_it_when_very_many_waits_end",
+        directed="unit/replica/test_replica_bounds.py::test_nor_does_it_when_very_many_waits_end",
     ),
     Mutant(
         name="a renewed lease ends from its old bucket",
         breaks="in a mass expiry it ends before leases that were due earlier (guarantee 4)",
         edits=(
             Edit(
-                "raftlock.server.timers:Timers.due",
+                "raftlock.replica.leases.timers:Timers.due",
                 "self._take_due(entries, end_us)",
                 "self._take_due(entries, now_us + 1)",
             ),
         ),
-        directed="unit/server/test_timers.py::test_what_is_overdue_comes_in_the_order_of_its_deadlines",
+        directed="unit/replica/leases/test_timers.py::test_what_is_overdue_comes_in_the_order_of_its_deadlines",
     ),
     Mutant(
         name="a wait that is over stays in an overflow",
         breaks="a stale timer is mistaken for the slot's next wait, which never times out (R5)",
         edits=(
             Edit(
-                "raftlock.server.timers:Timers._remove",
+                "raftlock.replica.leases.timers:Timers._remove",
                 "(wide, narrow + overflow, wide + overflow)",
                 "(wide,)",
             ),
         ),
-        directed="unit/server/test_timers.py::test_what_was_never_extended_leaves_nothing_dead_in_an_overflow",
+        directed="unit/replica/leases/test_timers.py::test_what_was_never_extended_leaves_nothing_dead_in_an_overflow",
     ),
     Mutant(
         name="TIMEOUT said before it is applied",
@@ -467,14 +467,14 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(f"{_LEADING}._give_up", "unknown(r[1]) if appended else no_quorum", "no_quorum"),
         ),
-        directed="unit/server/test_driver_clients.py::test_what_was_appended_is_unknown_and_the_rest_was_not_taken",
+        directed="unit/replica/test_replica_clients.py::test_what_was_appended_is_unknown_and_the_rest_was_not_taken",
     ),
     Mutant(
         name="a lost leader turned into OVERLOADED",
         breaks="a follower reports a forwarded request as not taken, though it may commit (R7)",
         edits=(
             Edit(
-                "raftlock.server.clients:Clients.leader_lost",
+                "raftlock.replica.admission.connections:Clients.leader_lost",
                 "[unknown(request_id) for request_id in origin.outstanding]",
                 "[(request_id, int(Status.OVERLOADED), False, 50, 'queue') for request_id in origin.outstanding]",
             ),
@@ -487,18 +487,18 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(f"{_DRIVER}.turn", "self._may_be_due |= is_tick", "self._may_be_due = is_tick"),
         ),
-        directed="unit/server/test_ticks.py::test_what_came_due_during_a_write_goes_with_the_next_entry",
+        directed="unit/replica/test_ticks.py::test_what_came_due_during_a_write_goes_with_the_next_entry",
     ),
     Mutant(
         name="no tick after the last turn",
         breaks="a new timer does not fire until unrelated input wakes the node",
         edits=(
             Edit(
-                "raftlock.server.ticks:Ticks.after_tick",
+                "raftlock.replica.ticks:Ticks.after_tick",
                 "min(wake_us, now_us + 2 * self._interval_us)",
                 "wake_us",
             ),
         ),
-        directed="unit/server/test_ticks.py::test_a_tick_follows_a_turn_that_was_none_and_then_the_node_sleeps",
+        directed="unit/replica/test_ticks.py::test_a_tick_follows_a_turn_that_was_none_and_then_the_node_sleeps",
     ),
 )

@@ -2,8 +2,8 @@
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
-_MEMBERS = "raftlock.server.members"
-_DIRECTED = "unit/server/test_driver_members.py::"
+_MEMBERS = "raftlock.replica.leader.membership"
+_DIRECTED = "unit/replica/leader/test_replica_members.py::"
 
 BUGS: tuple[Mutant, ...] = (
     Mutant(
@@ -25,7 +25,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a leader without a quorum begins a membership change, or reports that none is needed (L4)",
         edits=(
             Edit(
-                "raftlock.server.leading:Leading._other",
+                "raftlock.replica.leader.leadership:Leadership._other",
                 "self.reads.add(Read(origin, request, receipt_us))",
                 "(self.of_members.append if code in OF_MEMBERS else self.reads.add)(Read(origin, request, receipt_us))",
             ),
@@ -84,11 +84,11 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a removed node is readmitted, and never learns that it was removed",
         edits=(
             Edit(
-                "raftlock.server.handshake:judge_hello",
+                "raftlock.replica.handshake:judge_hello",
                 "if hello.from_incarnation in callee.committed.removed:",
                 "if False:",
             ),
         ),
-        directed="unit/server/test_handshake.py::test_who_was_removed_is_told_so_once_that_is_committed",
+        directed="unit/replica/test_handshake.py::test_who_was_removed_is_told_so_once_that_is_committed",
     ),
 )

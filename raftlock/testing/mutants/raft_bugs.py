@@ -219,10 +219,18 @@ BUGS: tuple[Mutant, ...] = (
         name="a read for each timeout, while one is under way",
         breaks="a slow leader's disk queue grows with each timeout of a snapshot transfer (decision 16)",
         edits=(
-            Edit("raftlock.server.jobs_done:JobsDone.read", "job.peer not in self._wanted", "True"),
-            Edit("raftlock.server.jobs_done:JobsDone._was_read", "pop(peer)", "pop(peer, job)"),
+            Edit(
+                "raftlock.replica.disk.completions:Completions.read",
+                "job.peer not in self._wanted",
+                "True",
+            ),
+            Edit(
+                "raftlock.replica.disk.completions:Completions._was_read",
+                "pop(peer)",
+                "pop(peer, job)",
+            ),
         ),
-        directed="unit/server/test_job_order.py::test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for",
+        directed="unit/replica/disk/test_job_order.py::test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for",
     ),
     Mutant(
         name="a snapshot whose file is gone is not begun anew",
@@ -296,6 +304,6 @@ BUGS: tuple[Mutant, ...] = (
                 "newest = state.round",
             ),
         ),
-        directed="unit/server/test_driver_leases.py::test_a_renewal_is_answered_by_a_quorum_only",
+        directed="unit/replica/leases/test_replica_leases.py::test_a_renewal_is_answered_by_a_quorum_only",
     ),
 )

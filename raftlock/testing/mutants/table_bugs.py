@@ -2,10 +2,10 @@
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
-_COMMANDS = "raftlock.locks.commands"
+_COMMANDS = "raftlock.locks.commands.locks"
 _HANDOVER = "raftlock.locks.handover"
-_SHORT_WAYS = "raftlock.locks.short_ways"
-_TABLE = "raftlock.locks.table:LockTable"
+_SHORT_WAYS = "raftlock.locks.commands.short_ways"
+_TABLE = "raftlock.locks.state_machine:LockTable"
 
 BUGS: tuple[Mutant, ...] = (
     Mutant(
@@ -18,7 +18,7 @@ BUGS: tuple[Mutant, ...] = (
                 "grant is not None",
             ),
         ),
-        directed="unit/locks/test_table_leases.py::test_an_expire_that_met_a_change_does_nothing",
+        directed="unit/locks/commands/test_table_leases.py::test_an_expire_that_met_a_change_does_nothing",
     ),
     Mutant(
         name="an Expire that ignores the token",
@@ -31,7 +31,7 @@ BUGS: tuple[Mutant, ...] = (
             ),
             Edit(f"{_COMMANDS}:expire_lock", "grant.rev == rev", "grant.rev >= rev"),
         ),
-        directed="unit/locks/test_table_leases.py::test_an_expire_of_anything_else_does_nothing",
+        directed="unit/locks/commands/test_table_leases.py::test_an_expire_of_anything_else_does_nothing",
     ),
     Mutant(
         name="buckets that count as empty to the end of an entry",
@@ -39,7 +39,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(f"{_TABLE}._apply_groups", "session_id, no_buckets = 0, False", "session_id = 0"),
         ),
-        directed="unit/locks/test_packing.py::test_a_grant_that_leaves_the_nursery_within_an_entry_is_still_held",
+        directed="unit/locks/store/test_packing.py::test_a_grant_that_leaves_the_nursery_within_an_entry_is_still_held",
     ),
     Mutant(
         name="a release that ignores the token",
@@ -62,7 +62,7 @@ BUGS: tuple[Mutant, ...] = (
                 "table.lookup(resource)",
             ),
         ),
-        directed="unit/locks/test_table_force.py::test_a_token_that_is_over_is_not_held",
+        directed="unit/locks/commands/test_table_force.py::test_a_token_that_is_over_is_not_held",
     ),
     Mutant(
         name="a change of ttl without rev",
@@ -99,7 +99,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a client keeps extending a lock that was detached from its session (L9)",
         edits=(
             Edit(
-                "raftlock.locks.reads:info",
+                "raftlock.locks.queries:info",
                 "int(grant.state),",
                 "int(GrantState.HELD if grant.cut else grant.state),",
             ),
@@ -111,7 +111,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="listing a session omits a detached lock that is still held (L9)",
         edits=(
             Edit(
-                "raftlock.locks.reads:_session_page",
+                "raftlock.locks.queries:_session_page",
                 " or session.cut.get(token)",
                 "",
             ),
@@ -123,7 +123,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a lock that was force-released at expiry never expires (guarantee 7)",
         edits=(
             Edit(
-                "raftlock.server.leases:Leases._ending",
+                "raftlock.replica.leases.deadlines:Deadlines._ending",
                 "if grant.cut:",
                 "if grant.cut:\n        pass\n    elif grant.cut:",
             ),
@@ -133,7 +133,7 @@ BUGS: tuple[Mutant, ...] = (
         name="a smaller n executed",
         breaks="a delayed duplicate of an old acquire takes a lock that nobody wants (R2)",
         edits=(Edit(f"{_COMMANDS}:acquire", "if n < outcome.n:", "if n < 0:"),),
-        directed="unit/locks/test_table_acquire.py::test_a_smaller_n_has_no_effect",
+        directed="unit/locks/commands/test_table_acquire.py::test_a_smaller_n_has_no_effect",
     ),
     Mutant(
         name="the same n executed again",
@@ -151,7 +151,7 @@ BUGS: tuple[Mutant, ...] = (
                 "    pass",
             ),
         ),
-        directed="unit/locks/test_table_cancel.py::test_a_cancel_that_overtakes_its_acquire_is_what_the_acquire_gets",
+        directed="unit/locks/commands/test_table_cancel.py::test_a_cancel_that_overtakes_its_acquire_is_what_the_acquire_gets",
     ),
     Mutant(
         name="a cancel beyond slots_max that leaves the slot open",
@@ -163,19 +163,19 @@ BUGS: tuple[Mutant, ...] = (
                 "pass",
             ),
         ),
-        directed="unit/locks/test_table_cancel.py::test_an_acquire_cancelled_beyond_the_limit_is_never_granted",
+        directed="unit/locks/commands/test_table_cancel.py::test_an_acquire_cancelled_beyond_the_limit_is_never_granted",
     ),
     Mutant(
         name="a loaded grant released without its extra size",
         breaks="a restarted node computes a different table size from its peers, and refuses different acquires",
         edits=(
             Edit(
-                "raftlock.locks.loader:SnapshotLoader.finish",
+                "raftlock.locks.snapshot.reader:SnapshotLoader.finish",
                 "self._table.extra_token = self._table.token",
                 "pass",
             ),
         ),
-        directed="unit/locks/test_size.py::test_the_size_is_the_same_however_a_table_came_about",
+        directed="unit/locks/store/test_size.py::test_the_size_is_the_same_however_a_table_came_about",
     ),
     Mutant(
         name="a cancel that leaves the grant",
@@ -192,7 +192,7 @@ BUGS: tuple[Mutant, ...] = (
                 "outcome.n == n and (drop_waiter(table, session, slot, n, applied) or True)",
             ),
         ),
-        directed="unit/locks/test_table_cancel.py::test_a_wait_timeout_that_comes_late_has_no_effect",
+        directed="unit/locks/commands/test_table_cancel.py::test_a_wait_timeout_that_comes_late_has_no_effect",
     ),
     Mutant(
         name="an acquire blind to an ended session",
@@ -204,7 +204,7 @@ BUGS: tuple[Mutant, ...] = (
                 "if grant is not None and n < 0:",
             ),
         ),
-        directed="unit/locks/test_table_acquire.py::test_an_acquire_takes_over_what_an_ended_session_held",
+        directed="unit/locks/commands/test_table_acquire.py::test_an_acquire_takes_over_what_an_ended_session_held",
     ),
     Mutant(
         name="the newest waiter served first",
@@ -268,7 +268,7 @@ BUGS: tuple[Mutant, ...] = (
                 "if grant is None:",
             ),
         ),
-        directed="unit/locks/test_table_sweeps.py::test_a_resource_that_is_handing_on_is_held_to_who_does_not_wait",
+        directed="unit/locks/commands/test_table_sweeps.py::test_a_resource_that_is_handing_on_is_held_to_who_does_not_wait",
     ),
     Mutant(
         name="a Sweep that skips a lock",
@@ -291,19 +291,19 @@ BUGS: tuple[Mutant, ...] = (
                 "if self.stream is None:\n        pass\n    elif number < 0:",
             ),
         ),
-        directed="unit/locks/test_snapshot.py::test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_interleave",
+        directed="unit/locks/snapshot/test_snapshot.py::test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_interleave",
     ),
     Mutant(
         name="a snapshot without the latest locks",
         breaks="a snapshot omits grants that are still in the cache of new grants (decision 14)",
         edits=(
             Edit(
-                "raftlock.locks.snapshot:SnapshotStream._stream",
+                "raftlock.locks.snapshot.writer:SnapshotStream._stream",
                 "yield from self._note_nursery()",
                 "pass",
             ),
         ),
-        directed="unit/locks/test_packing.py::test_a_snapshot_has_the_nursery_of_its_index",
+        directed="unit/locks/store/test_packing.py::test_a_snapshot_has_the_nursery_of_its_index",
     ),
     Mutant(
         name="a session of a later index in the snapshot",
@@ -315,14 +315,16 @@ BUGS: tuple[Mutant, ...] = (
                 "session is None and self.stream is not None",
             ),
         ),
-        directed="unit/locks/test_snapshot.py::test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_interleave",
+        directed="unit/locks/snapshot/test_snapshot.py::test_a_snapshot_is_the_state_that_it_claims_however_commands_and_slices_interleave",
     ),
     Mutant(
         name="a session's new outcomes lost at a snapshot's end",
         breaks="one node forgets acquire outcomes that were recorded while it saved a snapshot (R2)",
         edits=(
             Edit(
-                "raftlock.locks.overlay:Overlay.merged", "self._base.update(self._replaced)", "pass"
+                "raftlock.locks.snapshot.overlay:Overlay.merged",
+                "self._base.update(self._replaced)",
+                "pass",
             ),
         ),
         profiles=("everything",),
@@ -332,100 +334,106 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a retry after a snapshot was loaded is executed again (R2)",
         edits=(
             Edit(
-                "raftlock.locks.loader:SnapshotLoader._take_session",
+                "raftlock.locks.snapshot.reader:SnapshotLoader._take_session",
                 "session.slots[slot] = self._outcome(outcome)",
                 "outcome[1] in (0, 12) or session.slots.__setitem__(slot, self._outcome(outcome))",
             ),
         ),
-        directed="unit/locks/test_snapshot.py::test_a_loaded_outcome_shares_its_grant_with_the_table",
+        directed="unit/locks/snapshot/test_snapshot.py::test_a_loaded_outcome_shares_its_grant_with_the_table",
     ),
     Mutant(
         name="an increment without a changed lock",
         breaks="after a restart, a changed lock reverts to the previous snapshot (decision 14)",
         edits=(
             Edit(
-                "raftlock.locks.table:LockTable.bucket_to_change",
+                "raftlock.locks.state_machine:LockTable.bucket_to_change",
                 "self.changes is not None",
                 "False",
             ),
         ),
-        directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+        directed="unit/locks/snapshot/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
     ),
     Mutant(
         name="an increment without a changed session",
         breaks="a retry after a restart is executed again (R2)",
         edits=(
             Edit(
-                "raftlock.locks.table:LockTable.session_to_change",
+                "raftlock.locks.state_machine:LockTable.session_to_change",
                 "self.changes is not None",
                 "False",
             ),
         ),
-        directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+        directed="unit/locks/snapshot/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
     ),
     Mutant(
         name="an increment without a new session",
         breaks="a new session is lost in a restart (decision 14)",
-        edits=(Edit("raftlock.locks.commands:open_session", "table.changes is not None", "False"),),
-        directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+        edits=(
+            Edit(
+                "raftlock.locks.commands.locks:open_session", "table.changes is not None", "False"
+            ),
+        ),
+        directed="unit/locks/snapshot/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
     ),
     Mutant(
         name="an increment without what left the nursery",
         breaks="a released lock is held again after a restart (decision 14)",
         edits=(
             Edit(
-                "raftlock.locks.snapshot:SnapshotStream._note_nursery",
+                "raftlock.locks.snapshot.writer:SnapshotStream._note_nursery",
                 "self._changes is not None",
                 "False",
             ),
         ),
-        directed="unit/locks/test_increments.py::test_a_lock_that_was_saved_in_the_nursery_and_released_there_is_gone",
+        directed="unit/locks/snapshot/test_increments.py::test_a_lock_that_was_saved_in_the_nursery_and_released_there_is_gone",
     ),
     Mutant(
         name="an increment with a queue of a later index",
         breaks="its waiters are queued twice after a restart (decision 14)",
         edits=(
             Edit(
-                "raftlock.locks.snapshot:IncrementStream._queue_then",
+                "raftlock.locks.snapshot.writer:IncrementStream._queue_then",
                 " and resource not in self._before[number]",
                 "",
             ),
         ),
-        directed="unit/locks/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+        directed="unit/locks/snapshot/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
     ),
     Mutant(
         name="a changed grant that the filter lacks",
         breaks="the Bloom filter misses a changed grant, so the lock is granted twice (guarantee 2)",
         edits=(Edit(f"{_TABLE}.bucket_to_change", "self.filter.add((resource,))", "pass"),),
-        directed="unit/locks/test_name_filter.py::test_the_filter_changes_no_answer",
+        directed="unit/locks/store/test_name_filter.py::test_the_filter_changes_no_answer",
     ),
     Mutant(
         name="an increment without a mass expiry",
         breaks="expired leases are held again after a restart (decision 14)",
         edits=(Edit(f"{_TABLE}.buckets_to_change", "self.changes is not None", "False"),),
-        directed="unit/locks/test_increments.py::test_many_leases_that_end_together_end_in_the_increment",
+        directed="unit/locks/snapshot/test_increments.py::test_many_leases_that_end_together_end_in_the_increment",
     ),
     Mutant(
         name="a packed grant that the filter lacks",
         breaks="the Bloom filter misses a packed grant, so the lock is granted twice (guarantee 2)",
         edits=(Edit(f"{_TABLE}.settle", "self.filter.add(resources)", "pass"),),
-        directed="unit/locks/test_name_filter.py::test_the_filter_changes_no_answer",
+        directed="unit/locks/store/test_name_filter.py::test_the_filter_changes_no_answer",
     ),
     Mutant(
         name="a grant of the long way that the filter lacks",
         breaks="the Bloom filter misses a grant made on the general path, so the lock is granted twice (guarantee 2)",
         edits=(Edit(f"{_TABLE}.put", "self.filter.add((grant.resource,))", "pass"),),
-        directed="unit/locks/test_name_filter.py::test_a_grant_of_the_long_way_is_held",
+        directed="unit/locks/store/test_name_filter.py::test_a_grant_of_the_long_way_is_held",
     ),
     Mutant(
         name="a new filter without what came while it was made",
         breaks="a rebuilt Bloom filter misses a grant made during the rebuild, so the lock is granted twice (guarantee 2)",
         edits=(
             Edit(
-                "raftlock.locks.name_filter:NameFilter.add", "self._next.update(resources)", "pass"
+                "raftlock.locks.store.name_filter:NameFilter.add",
+                "self._next.update(resources)",
+                "pass",
             ),
         ),
-        directed="unit/locks/test_name_filter.py::test_it_has_all_names_whenever_they_come",
+        directed="unit/locks/store/test_name_filter.py::test_it_has_all_names_whenever_they_come",
     ),
     Mutant(
         name="a short release that does not tell the session",
@@ -464,6 +472,6 @@ BUGS: tuple[Mutant, ...] = (
                 "    if handler is None:\n        return (request[1], int(Status.OK), True)\n    if handler is None:",
             ),
         ),
-        directed="unit/locks/test_table_life.py::test_an_unknown_command_stops_the_node",
+        directed="unit/locks/commands/test_table_life.py::test_an_unknown_command_stops_the_node",
     ),
 )

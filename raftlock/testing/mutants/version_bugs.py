@@ -2,8 +2,8 @@
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
-_SAID = "raftlock.server.versions:MemberVersions"
-_TABLE = "raftlock.locks.table:LockTable"
+_SAID = "raftlock.replica.leader.upgrade:MemberVersions"
+_TABLE = "raftlock.locks.state_machine:LockTable"
 _VERSIONS = "raftlock.locks.versions"
 
 BUGS = (
@@ -23,7 +23,7 @@ BUGS = (
         name="what a member said outlives its link",
         breaks="a downgraded node is still assumed to support the new version",
         edits=(Edit(f"{_SAID}.lost", "self._said.pop(peer, None)", "self._said.get(peer, None)"),),
-        directed="unit/server/test_member_versions.py::test_what_a_member_said_is_over_with_its_link",
+        directed="unit/replica/leader/test_member_versions.py::test_what_a_member_said_is_over_with_its_link",
     ),
     Mutant(
         name="an unknown version skipped",
@@ -63,7 +63,7 @@ BUGS = (
         breaks="a restarted node applies the rules of the first version",
         edits=(
             Edit(
-                "raftlock.locks.loader:SnapshotLoader._take_head",
+                "raftlock.locks.snapshot.reader:SnapshotLoader._take_head",
                 "    table.set_version(version)",
                 "    table.version = table.next_version = version",
             ),
@@ -86,6 +86,6 @@ BUGS = (
         name="a version raised again and again",
         breaks="the leader logs the same version switch repeatedly until it is applied",
         edits=(Edit(f"{_SAID}.to_raise", "    self.proposed = supported\n", ""),),
-        directed="unit/server/test_member_versions.py::test_the_highest_version_that_all_know_is_raised_once",
+        directed="unit/replica/leader/test_member_versions.py::test_the_highest_version_that_all_know_is_raised_once",
     ),
 )  # fmt: skip

@@ -6,13 +6,13 @@ from functools import cache
 from pathlib import Path
 
 from raftlock.audit import AuditLog, CutRule, Keep, Recorded, encode_results
-from raftlock.audit.format import HEADER_SIZE, parse_name
-from raftlock.audit.reader import Directory
-from raftlock.audit.verify import Report, verify
+from raftlock.audit.segments.format import HEADER_SIZE, parse_name
+from raftlock.audit.segments.reader import Directory
+from raftlock.audit.segments.verify import Report, verify
 from raftlock.locks import LockTable
 from raftlock.locks.versions import VERSIONS
-from raftlock.testing.audit import SimSource
-from raftlock.testing.disk import SimDisk
+from raftlock.testing.checks.audit import SimSource
+from raftlock.testing.disks.simulated import SimDisk
 from raftlock_wire.codec import pack
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term

@@ -5,9 +5,16 @@ from functools import cache
 from pathlib import Path
 
 from raftlock.audit import AuditLog, CutRule
-from raftlock.audit.chain import HOUR_US
-from raftlock.audit.reader import Directory
-from raftlock.audit.tiers import NO_CHANGES, Changes, Listed, Tier, TierUnavailable, sha256_of
+from raftlock.audit.segments.chain import HOUR_US
+from raftlock.audit.segments.reader import Directory
+from raftlock.audit.stores.store import (
+    NO_CHANGES,
+    Changes,
+    Listed,
+    Tier,
+    TierUnavailable,
+    sha256_of,
+)
 from tests.unit.audit.kit import CLUSTER, finished_files, records, sim_disk
 
 RULE = CutRule(block_size=700, segment_size=3_000)

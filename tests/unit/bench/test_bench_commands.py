@@ -18,8 +18,8 @@ import uvloop
 from bench.__main__ import COMMANDS, leave, main, parse
 from bench.commands import against, audit_bytes, expiry, scale, soak
 from bench.report.table import table
-from raftlock.audit.estimate import read_measured
-from tests.unit.server.simulated import run
+from raftlock.audit.shipping.estimate import read_measured
+from tests.unit.replica.simulated import run
 
 ROOT = Path(__file__).parents[3]
 

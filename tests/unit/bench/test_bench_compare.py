@@ -21,7 +21,7 @@ from bench.peers.etcd_api import acquire_request, outcome, release_request
 from bench.peers.protobuf import chunk, number
 from bench.peers.zookeeper_session import Request, Session
 from bench.stats.ratios import entry
-from raftlock.client.load import Tally
+from raftlock.loadgen.load import Tally
 
 CREATE = 1
 

@@ -23,7 +23,7 @@ from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 from tests.unit.client.granting_node import GrantingNode, Hesitant, Message
-from tests.unit.server.simulated import run
+from tests.unit.replica.simulated import run
 
 ALL = GROUPS * GROUP_SIZE
 

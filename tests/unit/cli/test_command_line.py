@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 from raftlock.cli.access_key import access_key
 from raftlock.cli.common import Duration, printable
 from raftlock.cli.main import SECTIONS, main
-from raftlock.server.settings import SETTINGS
+from raftlock.server.config.schema import SETTINGS
 
 
 def commands(group: click.Group = main, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
@@ -197,7 +197,7 @@ def test_ctrl_c_is_exit_code_130_for_any_command(monkeypatch: pytest.MonkeyPatch
     def interrupted(*_: object, **__: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("raftlock.server.bootstrap.bootstrap", interrupted)
+    monkeypatch.setattr("raftlock.admin.bootstrap.bootstrap", interrupted)
     result = raftlock("bootstrap", "--nodes", "1=127.0.0.1:1")
 
     assert (result.exit_code, result.output) == (130, "")
@@ -216,7 +216,7 @@ def test_bootstrap_says_which_renewals_are_logged(
         told.update(how)
         return "c" * 64
 
-    monkeypatch.setattr("raftlock.server.bootstrap.bootstrap", make_cluster)
+    monkeypatch.setattr("raftlock.admin.bootstrap.bootstrap", make_cluster)
     result = raftlock("bootstrap", "--nodes", "1=127.0.0.1:1", *flags)
 
     assert (result.exit_code, told["logged_renewal_ttl_ms"]) == (0, ttl_ms)
@@ -240,7 +240,7 @@ def test_bootstrap_says_what_happens_to_a_full_audit(
         told.update(how)
         return "c" * 64
 
-    monkeypatch.setattr("raftlock.server.bootstrap.bootstrap", make_cluster)
+    monkeypatch.setattr("raftlock.admin.bootstrap.bootstrap", make_cluster)
     result = raftlock("bootstrap", "--nodes", "1=127.0.0.1:1", *flags)
 
     assert (result.exit_code, told.get("audit_full")) == (code, choice)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftlock.audit.reader import Directory
+from raftlock.audit.segments.reader import Directory
 from raftlock.cli import progress as module
 from raftlock.cli.main import main
 from raftlock.cli.progress import Progress

@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from raftlock.client import async_client, link, lock
+from raftlock.client import async_client, lock
+from raftlock.client.net import reconnect as link
 
 
 @pytest.fixture

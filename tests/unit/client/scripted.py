@@ -3,11 +3,11 @@
 from collections.abc import Callable
 from typing import Any
 
-from raftlock.client.acquiring import Acquire, AcquireResult
-from raftlock.client.asking import ATTEMPT_TIMEOUT_US
+from raftlock.client.core.acquire import Acquire, AcquireResult
+from raftlock.client.core.core import ClientSession
+from raftlock.client.core.handles import Handle
+from raftlock.client.core.retry import ATTEMPT_TIMEOUT_US
 from raftlock.client.errors import RaftlockError
-from raftlock.client.handles import Handle
-from raftlock.client.session import ClientSession
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
 

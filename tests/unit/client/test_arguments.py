@@ -18,7 +18,7 @@ import numpy as np
 import pytest
 
 from raftlock.client import AsyncClient, AuditQuestion, Client, Unavailable, arguments
-from raftlock.client.connection import fetch_status, framed
+from raftlock.client.net.connection import fetch_status, framed
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode

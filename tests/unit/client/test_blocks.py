@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftlock.client import AsyncClient, Client, ClientClosed, Lock, LockLost, OutcomeUnknown
-from raftlock.client.handles import Handle, HandleState
+from raftlock.client.core.handles import Handle, HandleState
 from raftlock_wire.messages import Op
 from tests.unit.client.fake_node import FakeNode
 

@@ -10,15 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from raftlock.client import (
-    AsyncClient,
-    Client,
-    ClientClosed,
-    LockLost,
-    Unavailable,
-    asking,
-    session,
-)
+from raftlock.client import AsyncClient, Client, ClientClosed, LockLost, Unavailable
+from raftlock.client.core import core as session
+from raftlock.client.core import retry as asking
 from raftlock.client.errors import TooManyRequests
 from raftlock.transport.tls import called
 from raftlock_wire.messages import Op

@@ -5,7 +5,7 @@ import tomllib
 from pathlib import Path
 
 from deploy.compiled_hook import MODULES
-from raftlock.server.build import build_name
+from raftlock.server.runtime.build import build_name
 from raftlock.testing.sources import is_compiled, sources_of
 from tests.unit.test_layering import impure_imports
 
@@ -15,7 +15,7 @@ IS_COMPILED_VENV = Path(sys.prefix).name == ".venv-compiled"
 
 def test_what_is_compiled_is_pure_and_run_by_the_simulator() -> None:
     """Else equal traces of the two builds would say nothing of it."""
-    simulated = sources_of("raftlock.testing.run")
+    simulated = sources_of("raftlock.testing.sim.run")
 
     others = [n for n in MODULES if n not in simulated or impure_imports(simulated[n].read_text())]
 

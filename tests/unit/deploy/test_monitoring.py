@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from deploy import dashboard
-from raftlock.audit.worker import FAILURES
+from raftlock.audit.shipping.worker import FAILURES
 from raftlock.telemetry.counters import EVENTS, OPERATIONS, REFUSALS, STATUSES
 from raftlock.telemetry.metrics import (
     BY_NAME,

@@ -6,7 +6,10 @@ from typing import Any
 
 import pytest
 
-from raftlock.locks import LockTable, index, name_index, reads, snapshot
+from raftlock.locks import LockTable
+from raftlock.locks import queries as reads
+from raftlock.locks.snapshot import writer as snapshot
+from raftlock.locks.store import index, name_index
 from raftlock_wire.messages import ListBy, Op
 from tests.unit.locks.kit import ID, Log, reloaded
 

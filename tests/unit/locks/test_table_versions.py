@@ -3,7 +3,7 @@
 import pytest
 
 from raftlock.locks import VERSIONS, LockTable, SnapshotLoader, UnknownCommand, UnknownVersion
-from raftlock.testing.next_version import NEXT, PASS_OVER, WITH_NEXT
+from raftlock.testing.sim.next_version import NEXT, PASS_OVER, WITH_NEXT
 from raftlock_wire.messages import Event, Op
 from tests.unit.locks.kit import ADDRESS, Log
 

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.locks import wait_queue
-from raftlock.locks.records import Waiter
+from raftlock.locks.model import Waiter
 from raftlock.locks.wait_queue import WaitQueue
 from tests.unit.instructions import counted
 

@@ -10,14 +10,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from raftlock.admin.bootstrap import BootstrapError, ask_node
 from raftlock.audit import AuditDamaged
-from raftlock.server import run
-from raftlock.server.bootstrap import BootstrapError, ask_node
-from raftlock.server.config import config_from
-from raftlock.server.effects import Effects
-from raftlock.server.handshake import BootstrapSet
-from raftlock.server.http.server import HttpServer
-from raftlock.server.membership_store import open_store
+from raftlock.gateways.http.server import HttpServer
+from raftlock.replica.effects import Effects
+from raftlock.replica.handshake import BootstrapSet
+from raftlock.server import main as run
+from raftlock.server.config.load import config_from
+from raftlock.server.data_dir import open_store
 from raftlock.server.node import Node
 from raftlock.storage import DiskFailed, StorageError
 from raftlock.storage.disk_os import OsDisk
@@ -25,7 +25,7 @@ from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.membership import Member, cluster_id_of, membership
 from tests.e2e.conftest import free_ports
-from tests.unit.server.kit import replaces_a_method
+from tests.unit.replica.kit import replaces_a_method
 
 
 @pytest.fixture
@@ -63,13 +63,13 @@ async def test_a_bootstrap_before_the_node_listens_everywhere_starts_one_core(
 
     async def bootstrapped(_: HttpServer) -> None:
         assert node.bootstrap(command) == ""
-        cores.append(node.driver)
+        cores.append(node.replica)
         await node.stop()
 
     monkeypatch.setattr(HttpServer, "start", bootstrapped)
     await node.run()
 
-    assert [node.driver] == cores
+    assert [node.replica] == cores
     assert "raftlock-disk" not in [thread.name for thread in threading.enumerate()]
 
 
@@ -83,7 +83,7 @@ async def test_a_node_that_fails_while_it_stops_ends_all_the_same(
 
     async def bootstrapped(_: HttpServer) -> None:
         assert node.bootstrap(command) == ""
-        monkeypatch.setattr(node.driver, "stop", Mock(side_effect=RuntimeError("a bug")))
+        monkeypatch.setattr(node.replica, "stop", Mock(side_effect=RuntimeError("a bug")))
         with pytest.raises(RuntimeError, match="a bug"):
             await node.stop()
 
@@ -165,7 +165,7 @@ async def test_a_member_that_is_not_understood_fills_no_log(
 ) -> None:
     """It calls again at once, for as long as its build is another: the same line is written once a minute."""
     node, _ = a_node(tmp_path)
-    node._driver = Mock(peer_frame=Mock(side_effect=BadFrame("no message of a member")))
+    node._replica = Mock(peer_frame=Mock(side_effect=BadFrame("no message of a member")))
     link = Mock()
 
     for _ in range(100):
@@ -189,7 +189,7 @@ async def test_the_disk_thread_has_its_chance_between_turns_that_follow_at_once(
         steps.append("turn")
         return Effects().take(wakes_us.pop(0))
 
-    node._driver = Mock(turn=turn, raft=Mock(contradicted_by=NO_NODE), counters=None)
+    node._replica = Mock(turn=turn, raft=Mock(contradicted_by=NO_NODE), counters=None)
     node._disk = Mock(give_way=lambda: steps.append("give way"))
     for part in ("audit_threads", "_peers", "_alarm"):
         monkeypatch.setattr(node, part, Mock())

@@ -3,11 +3,11 @@
 import random
 from typing import Any
 
-from raftlock.storage.leavings import SUFFIX as LEFT
+from raftlock.storage.deferred_delete import SUFFIX as LEFT
 from raftlock.storage.wal import Wal
-from raftlock.testing.disk import SimDisk
-from raftlock.testing.memory_disk import MemoryDisk
-from raftlock.testing.storage_run import Run
+from raftlock.testing.disks.memory import MemoryDisk
+from raftlock.testing.disks.simulated import SimDisk
+from raftlock.testing.storage_tables.recording import Run
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term
 

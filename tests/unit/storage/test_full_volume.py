@@ -5,8 +5,8 @@ import pytest
 from raftlock.storage import DiskFailed, Prepared
 from raftlock.storage.store import TEMPORARY
 from raftlock.storage.wal import REWRITE
-from raftlock.testing.disk import Kept, SimDisk
-from raftlock.testing.memory_disk import MemoryDisk
+from raftlock.testing.disks.memory import MemoryDisk
+from raftlock.testing.disks.simulated import Kept, SimDisk
 from tests.unit.storage.kit import run_on, sim_disk
 
 

@@ -4,11 +4,12 @@ from typing import Any
 
 import pytest
 
-from raftlock.storage import Prepared, Store, leavings, snapshots, store
-from raftlock.storage.leavings import Leavings, leave
-from raftlock.testing.disk import SimDisk
-from raftlock.testing.memory_disk import MemoryDisk
-from raftlock.testing.storage_run import CONFIG, NODE, Run
+from raftlock.storage import Prepared, Store, snapshots, store
+from raftlock.storage import deferred_delete as leavings
+from raftlock.storage.deferred_delete import DeferredDelete, leave
+from raftlock.testing.disks.memory import MemoryDisk
+from raftlock.testing.disks.simulated import SimDisk
+from raftlock.testing.storage_tables.recording import CONFIG, NODE, Run
 from tests.unit.storage.kit import Diary, in_use, run_on, sim_disk
 
 
@@ -35,7 +36,7 @@ def test_a_large_file_goes_in_slices() -> None:
     disk.create("f")
     disk.pwrite("f", 0, bytes(2_500))
     leave(disk, "f")
-    left = Leavings(disk)
+    left = DeferredDelete(disk)
     left.look()
     disk.calls.clear()
 

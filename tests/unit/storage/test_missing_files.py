@@ -5,9 +5,9 @@ from itertools import combinations
 import pytest
 
 from raftlock.storage import Damaged, Halted, Store
-from raftlock.storage.small_files import VOTES
-from raftlock.testing.memory_disk import MemoryDisk
-from raftlock.testing.storage_run import CONFIG, NODE, Run
+from raftlock.storage.metadata import VOTES
+from raftlock.testing.disks.memory import MemoryDisk
+from raftlock.testing.storage_tables.recording import CONFIG, NODE, Run
 from tests.unit.storage.kit import run_on
 
 

@@ -4,7 +4,7 @@ import errno
 
 import pytest
 
-from raftlock.testing.disk import CrashPoint, Kept, SimDisk
+from raftlock.testing.disks.simulated import CrashPoint, Kept, SimDisk
 from tests.unit.storage.kit import sim_disk
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.storage import Damaged, StorageError
-from raftlock.storage.small_files import (
+from raftlock.storage.metadata import (
     IDENTITY,
     VOTES,
     Identity,
@@ -16,9 +16,9 @@ from raftlock.storage.small_files import (
     read_identity,
     write_identity,
 )
-from raftlock.testing.disk import CrashPoint, Kept
-from raftlock.testing.memory_disk import MemoryDisk, overwritten
-from raftlock.testing.storage_run import MEMBERS
+from raftlock.testing.disks.memory import MemoryDisk, overwritten
+from raftlock.testing.disks.simulated import CrashPoint, Kept
+from raftlock.testing.storage_tables.recording import MEMBERS
 from raftlock_wire.codec import pack
 from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term

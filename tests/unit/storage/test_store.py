@@ -15,10 +15,10 @@ from raftlock.storage import (
     Store,
     StoreConfig,
 )
-from raftlock.storage.small_files import VOTES
-from raftlock.testing.disk import Kept, SimDisk
-from raftlock.testing.memory_disk import MemoryDisk
-from raftlock.testing.storage_run import CONFIG, MEMBERS, NODE, Run
+from raftlock.storage.metadata import VOTES
+from raftlock.testing.disks.memory import MemoryDisk
+from raftlock.testing.disks.simulated import Kept, SimDisk
+from raftlock.testing.storage_tables.recording import CONFIG, MEMBERS, NODE, Run
 from raftlock_wire.entry import HardState, Write
 from raftlock_wire.ids import Index, NodeId, Term
 from tests.unit.storage.kit import Diary, entries, in_use, run_on, sim_disk

@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 from raftlock.storage import Damaged
-from raftlock.storage.leavings import remove_all
+from raftlock.storage.deferred_delete import remove_all
 from raftlock.storage.records import (
     ENTRIES,
     RECORD_HEADER_SIZE,
@@ -17,8 +17,8 @@ from raftlock.storage.records import (
     encode_segment_header,
 )
 from raftlock.storage.wal import REWRITE, SPARE
-from raftlock.testing.disk import CrashPoint, Kept
-from raftlock.testing.memory_disk import MemoryDisk, overwritten
+from raftlock.testing.disks.memory import MemoryDisk, overwritten
+from raftlock.testing.disks.simulated import CrashPoint, Kept
 from raftlock_wire.ids import Index
 from tests.unit.storage.kit import (
     FIRST,

@@ -11,8 +11,8 @@ from raftlock.storage.records import (
     SEGMENT_HEADER_SIZE,
 )
 from raftlock.storage.wal import REWRITE, SLICE_SIZE, SPARE, Wal
-from raftlock.testing.disk import CrashPoint, Kept
-from raftlock.testing.memory_disk import MemoryDisk
+from raftlock.testing.disks.memory import MemoryDisk
+from raftlock.testing.disks.simulated import CrashPoint, Kept
 from raftlock_wire.ids import Index
 from tests.unit.storage.kit import (
     FIRST,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftlock.audit.shelf import DROPPED
+from raftlock.audit.segments.retention import DROPPED
 from raftlock.telemetry import logs
 
 

@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from raftlock.testing import sim
-from raftlock.testing.sim import evidence
-from raftlock.testing.situations import SITUATIONS
+from raftlock.testing.sim import command as sim
+from raftlock.testing.sim.command import evidence
+from raftlock.testing.sim.situations import SITUATIONS
 
 
 def line(seed: int, *, failure: str = "", trace_hash: str = "ab") -> dict[str, Any]:

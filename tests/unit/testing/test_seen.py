@@ -2,8 +2,8 @@
 
 import pytest
 
-from raftlock.testing.history import History, Op
-from raftlock.testing.invariants import Violation
+from raftlock.testing.checks.history import History, Op
+from raftlock.testing.checks.invariants import Violation
 
 
 def history(*ops: tuple[str, int, int, int, str]) -> History:

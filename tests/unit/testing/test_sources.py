@@ -8,14 +8,14 @@ import pytest
 
 from raftlock.testing.sources import source_id, sources_of
 
-SIMULATOR = "raftlock.testing.sim"
+SIMULATOR = "raftlock.testing.sim.command"
 
 
 @pytest.mark.slow
 def test_all_that_a_program_loads_is_its_source() -> None:
     """Every module of ours that the simulator has loaded when it runs a seed is among those that are hashed."""
     program = (
-        "import sys; from raftlock.testing.run import run_seed; import raftlock.testing.sim; run_seed(0, 'everything');"
+        "import sys; from raftlock.testing.sim.run import run_seed; import raftlock.testing.sim; run_seed(0, 'everything');"
         "print(*(n for n in sys.modules if n.partition('.')[0] in ('raftlock', 'raftlock_wire')))"
     )
     done = run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
@@ -27,8 +27,12 @@ def test_a_program_is_not_made_of_what_it_never_imports() -> None:
     """The cores, the client's session and the audit are the simulator's; the command line and HTTP are not."""
     found = set(sources_of(SIMULATOR))
 
-    assert {"raftlock.raft.core", "raftlock.locks.table", "raftlock_wire.codec"} <= found
-    assert {"raftlock.server.driver", "raftlock.client.session", "raftlock.audit.log"} <= found
+    assert {"raftlock.raft.core", "raftlock.locks.state_machine", "raftlock_wire.codec"} <= found
+    assert {
+        "raftlock.replica.replica",
+        "raftlock.client.core.core",
+        "raftlock.audit.segments.writer",
+    } <= found
     assert not {
         name for name in found if name.startswith(("raftlock.cli.", "raftlock.server.http"))
     }

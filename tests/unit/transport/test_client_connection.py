@@ -8,14 +8,14 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from raftlock.server.client_listener import ClientListener
+from raftlock.server.net.client_listener import ClientListener
 from raftlock.transport.client_connection import ClientConnection
 from raftlock.transport.connections import Closer, Connection
 from raftlock.transport.frames import frame
 from raftlock_wire import limits
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Event
-from tests.unit.server.simulated import run
+from tests.unit.replica.simulated import run
 
 MEGABYTE = struct.pack(">I", limits.FRAME_SIZE_MAX) + bytes(limits.FRAME_SIZE_MAX)
 SMALL = struct.pack(">I", 5) + b"count"

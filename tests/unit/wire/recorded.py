@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any, NamedTuple
 
-from raftlock.server.clients import goodbye
+from raftlock.replica.admission.connections import goodbye
 from raftlock_wire import limits
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import FrameTooLarge

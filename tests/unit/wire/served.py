@@ -10,15 +10,15 @@ from pathlib import Path
 from typing import Any
 
 from raftlock.locks import VERSIONS
-from raftlock.server.audit_jobs import AuditRunner
-from raftlock.server.config import ServerConfig
-from raftlock.server.driver import Driver
-from raftlock.server.effects import Effects
-from raftlock.server.handshake import BootstrapSet
-from raftlock.server.jobs import JobRunner
-from raftlock.server.membership_store import open_store
-from raftlock.server.record_jobs import RecordsRunner
-from raftlock.testing.disk import SimDisk
+from raftlock.replica.audit.jobs import AuditRunner
+from raftlock.replica.audit.query_jobs import RecordsRunner
+from raftlock.replica.disk.jobs import JobRunner
+from raftlock.replica.effects import Effects
+from raftlock.replica.handshake import BootstrapSet
+from raftlock.replica.replica import Replica
+from raftlock.server.config.load import ServerConfig
+from raftlock.server.data_dir import open_store
+from raftlock.testing.disks.simulated import SimDisk
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.ids import NodeId
 from raftlock_wire.membership import Member, cluster_id_of, membership
@@ -40,7 +40,7 @@ class Served:
 
     def __init__(self, nodes: int = 1, *, audit: bool = False) -> None:
         self.now_us = START_US
-        self.drivers: dict[int, Driver] = {}
+        self.drivers: dict[int, Replica] = {}
         self.frames: dict[int, list[bytes]] = {}
         """Payloads for each connection, in order."""
         self.closed: set[int] = set()

@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.locks.records import Waiter
+from raftlock.locks.model import Waiter
 from raftlock_wire.codec import (
     array_body_offset,
     array_count,

@@ -63,7 +63,7 @@ INTERNAL = {
 }
 """Limits that no client of the protocol meets. A new limit is either in the document or here."""
 RESERVED = {"UNAUTHENTICATED"}
-"""Statuses that no recording has: only a node with an access file sends it (tests/unit/server/test_access.py)."""
+"""Statuses that no recording has: only a node with an access file sends it (tests/unit/replica/admission/test_access.py)."""
 
 
 def _names(codes: dict[int, Any]) -> dict[int, str]:

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftlock.server import door
+from raftlock.replica.admission import classify
 from raftlock_wire import limits
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadField, BadFrame
@@ -69,7 +69,7 @@ def damaged(draw: st.DrawFn) -> bytes:
 def test_a_frame_is_decoded_or_bad(data: bytes) -> None:
     """Damaged and random bytes give requests or BadFrame."""
     try:
-        requests = door.decode_frame(data)
+        requests = classify.decode_frame(data)
     except BadFrame as error:
         assert str(error)
     else:
@@ -97,10 +97,10 @@ def test_each_request_of_a_frame_is_let_in_or_refused_once(
     """The door keeps the client's bytes of what it lets in, refuses the rest, and loses none."""
     payload = pack(requests)
     try:
-        decoded = door.decode_frame(payload)
+        decoded = classify.decode_frame(payload)
     except BadFrame:
         return
-    sorted_ = door.sort_out(payload, decoded, {5} if attached else set(), room, "queue")
+    sorted_ = classify.sort_out(payload, decoded, {5} if attached else set(), room, "queue")
     passed = [*sorted_.logged, *sorted_.others]
 
     assert len(passed) + len(sorted_.refused) == len(decoded)
@@ -108,7 +108,7 @@ def test_each_request_of_a_frame_is_let_in_or_refused_once(
     assert {a[1] for a in sorted_.refused} <= {Status.BAD_REQUEST, Status.OVERLOADED}
     for request in passed:
         check_request(request)
-        if request[0] in door.NAMES_SESSION:
+        if request[0] in classify.NAMES_SESSION:
             assert (attached, request[2]) == (True, 5)
 
 
@@ -138,7 +138,7 @@ def test_a_server_answers_everything_and_lives_on(served: Served, payload: bytes
     opened = served.ask(connection, Op.OPEN_SESSION, 2, connection.to_bytes(16, "big"), 10_000)
     served.drivers[1].clients.local[connection].attached.add(5)
     try:
-        expected = len(door.decode_frame(payload))
+        expected = len(classify.decode_frame(payload))
     except BadFrame:
         expected = -1
 

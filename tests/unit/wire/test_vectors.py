@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from raftlock.server import door
+from raftlock.replica.admission import classify
 from raftlock.transport.frames import FramedProtocol
 from raftlock_wire.codec import array_body_offset, pack, split_array, unpack
 from raftlock_wire.errors import BadFrame, FrameTooLarge
@@ -94,7 +94,7 @@ def test_a_good_request_is_encoded_and_taken(vector: Vector) -> None:
     payload = _payload(vector)
 
     assert (pack(said), unpack(payload)) == (payload, said)
-    assert door.decode_frame(payload) == said
+    assert classify.decode_frame(payload) == said
     for request in said:
         check_request(request)
 
@@ -105,7 +105,7 @@ def test_longer_formats_mean_the_same(vector: Vector) -> None:
     said = from_json(vector["payload"])
     payload = _payload(vector)
 
-    assert (door.decode_frame(payload), payload != pack(said)) == (said, True)
+    assert (classify.decode_frame(payload), payload != pack(said)) == (said, True)
     assert [unpack(part) for part in split_array(payload)] == list(said)
     assert payload[array_body_offset(payload) :] == b"".join(split_array(payload))
     for request in said:
@@ -162,7 +162,7 @@ def test_a_frame_cut_short_or_with_a_byte_more_is_refused(vector: Vector) -> Non
 
     for data in wrong:
         with pytest.raises(BadFrame):
-            door.decode_frame(data)
+            classify.decode_frame(data)
 
 
 def _greeted(served: Served) -> int:
@@ -209,7 +209,7 @@ def test_a_server_refuses_what_is_invalid_as_the_vector_says(
 def test_a_bad_frame_is_refused_for_its_own_reason(bad: Bad) -> None:
     """The error says what the sample is there for, or is of the kind that msgpack has for it."""
     with pytest.raises(BadFrame) as caught:
-        door.decode_frame(bad.payload)
+        classify.decode_frame(bad.payload)
 
     assert bad.cause in f"{caught.value} {type(caught.value.__cause__).__name__}"
 

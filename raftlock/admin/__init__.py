@@ -1,0 +1,1 @@
+"""Operations on whole clusters and data directories: bootstrap, recover and replay."""

@@ -1,0 +1,194 @@
+"""A new life for a cluster that has lost its majority: one node's directory becomes the first of another cluster (rule T2).
+
+The new directory begins with the old one's state. The first entry of its log ends all locks and sessions of that state,
+keeps its tokens below the new ones, and refuses acquires for as long as an old holder may believe in its lock. It must
+not know the command line.
+"""
+
+import secrets
+from itertools import chain
+from typing import NamedTuple
+
+from raftlock.audit.query.rows import iso
+from raftlock.audit.segments.format import decode_groups
+from raftlock.locks import LockTable, UnknownVersion
+from raftlock.replica.disk.jobs import load_snapshot
+from raftlock.replica.leader.batcher import alone
+from raftlock.storage import Disk, Recovered, Store, StoreConfig
+from raftlock.storage.errors import disk_errors
+from raftlock.storage.metadata import read_identity
+from raftlock.storage.wal import SEGMENT_SIZE_MIN
+from raftlock_wire.entry import Entry, EntryKind, HardState, Write
+from raftlock_wire.ids import NO_NODE, Index, Term
+from raftlock_wire.limits import LOGGED_RENEWAL_TTL_MS_DEFAULT
+from raftlock_wire.membership import Member, cluster_id_of, decode_membership, membership
+from raftlock_wire.messages import Op
+
+_SMALL = StoreConfig(segment_size=SEGMENT_SIZE_MIN)
+"""A log of one entry needs no more, and the old one may be of any size."""
+
+MONTH_US = 30 * 86_400_000_000
+"""Fewer tokens than microseconds are given in any time (T1)."""
+
+
+class CannotRecover(Exception):
+    """The old directory does not lead to a new life, or not now: the words say why."""
+
+
+class Old(NamedTuple):
+    """What a node's directory had, applied to the last entry of its log."""
+
+    recovered: Recovered
+    table: LockTable
+    term: Term
+    """No entry and no vote is of a later one."""
+    member: Member | None
+    """The node as the last members list it."""
+
+
+class Life(NamedTuple):
+    """A new cluster of one node."""
+
+    cluster_id: str
+    index: int  # type: ignore[assignment]  # the field's word; nobody calls tuple.index on it
+    """Of the entry that began it."""
+    token_floor: int
+    """All tokens are above it."""
+
+
+def read_old(disk: Disk) -> Old:
+    """Read the directory of a node that does not run. Raise StorageError or CannotRecover.
+
+    Also what was never committed is applied: all locks end, and a token that was perhaps given counts.
+    """
+    if not Store.is_formatted(disk):
+        raise CannotRecover("it is empty")
+    with disk_errors("reading the data directory"):
+        identity = read_identity(disk)
+    store, recovered = Store.open(disk, node_id=identity.node_id, config=_SMALL, salvage=True)
+    try:
+        table, members = _state(store, recovered)
+    except UnknownVersion as error:
+        raise CannotRecover(str(error)) from error
+    if not table.initialised:
+        raise CannotRecover(
+            "it was never part of a running cluster: use `raftlock bootstrap` to create a new one"
+        )
+    last_term = recovered.entries[-1].term if recovered.entries else Term(0)
+    listed = decode_membership(members) if members else recovered.first_membership
+    return Old(
+        recovered,
+        table,
+        max(recovered.hard_state.term, last_term),
+        listed.get(identity.node_id) if listed is not None else None,
+    )
+
+
+def _state(store: Store, recovered: Recovered) -> tuple[LockTable, bytes]:
+    """Return the table after the last entry, and the last members, empty where only the identity says them."""
+    snapshot = recovered.snapshot
+    table = LockTable() if snapshot is None else load_snapshot(store, snapshot).table
+    members = snapshot.membership if snapshot is not None else b""
+    for entry in recovered.entries:
+        groups = decode_groups(entry.data) if entry.kind is EntryKind.BATCH else ()
+        table.apply(entry.index, entry.stamp_us, entry.wall_us, groups)
+        if entry.kind is EntryKind.MEMBERSHIP:
+            members = entry.data
+    return table, members
+
+
+def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: int) -> int:
+    """Return for how long an old holder may still believe in its lock, by what is said of the old cluster.
+
+    No ttl was longer than `longest_us`, and no node ran after `stopped_us`, None: they ran until now. Raise CannotRecover
+    where the old state knows better: two would hold one lock.
+    """
+    table = old.table
+    sessions = (ttl_ms for _, ttl_ms in table.iter_sessions())
+    buckets = map(table.iter_grants, range(table.bucket_count))
+    locks = (grant.ttl_ms for bucket in buckets for grant in bucket)
+    longest_ms = max(chain(sessions, locks), default=0)
+    if longest_ms * 1_000 > longest_us:
+        raise CannotRecover(
+            f"it has a lock or session with a TTL of {longest_ms / 1e3:g} s, which is longer than --longest-ttl"
+        )
+    # Begun by another recovery, it may itself wait for leases that are not in its state any more.
+    wait_us = max(longest_us, table.refuse_until_us - table.stamp_us)
+    if stopped_us is None:
+        return wait_us
+    if stopped_us < table.wall_us:
+        raise CannotRecover(
+            f"its node was still running at {iso(table.wall_us)}, which is after the time given by --old-stopped-at"
+        )
+    return max(0, wait_us - (now_us - stopped_us))
+
+
+def begin(
+    old: Old,
+    disk: Disk,
+    *,
+    peer_address: str,
+    client_address: str,
+    token_floor: int,
+    refuse_us: int | None,
+    wall_us: int,
+) -> Life:
+    """Write the directory of a node that is a cluster by itself, as of now. Raise StorageError or CannotRecover.
+
+    Acquires are refused for `refuse_us` from the node's start on; None: an overlap with old holders is accepted.
+    """
+    table = old.table
+    if wall_us < table.wall_us:
+        # Nothing says how long ago that entry was, and so how many tokens the others have given since: somebody must.
+        if token_floor <= table.token:
+            behind_s = (table.wall_us - wall_us) / 1e6
+            raise CannotRecover(
+                f"this machine's clock is {behind_s:.0f} s behind the last log entry. Correct the clock, because new tokens "
+                "start from it. If it is correct, an old leader's clock was ahead: give a token above all that the old cluster issued. "
+                f"--token-floor {table.token + MONTH_US} is safe if that cluster ran for less than 30 days after this directory's last entry"
+            )
+        wall_us = table.wall_us
+        table.session_counter = max(table.session_counter, token_floor)
+    node_id, incarnation = old.recovered.node_id, secrets.token_hex(16)
+    Store.format(disk, node_id=node_id, incarnation=incarnation)
+    store, _ = Store.open(disk, node_id=node_id, config=_SMALL)
+    first = membership([Member(node_id, incarnation, peer_address, client_address)])
+    term, index = Term(old.term + 1), Index(table.applied_index + 1)
+    # As for tokens (T1): a client that asks for a lock in a session which this node never heard of would take that of a new
+    # session with the same id for its own, and release it (R9).
+    table.session_counter = max(table.session_counter, wall_us)
+    _save(store, table, old.term, first.encode())
+    # The others may have given more since this node's last entry: fewer than a million a second.
+    floor = max(token_floor, table.token + 1 + wall_us - table.wall_us, wall_us)
+    # 0 says in the audit that an overlap was accepted.
+    refuse_until_us = 0 if refuse_us is None else table.stamp_us + refuse_us
+    command = (int(Op.NEW_LIFE), 0, floor, refuse_until_us)
+    entry = Entry(index, term, EntryKind.BATCH, table.stamp_us, wall_us, alone(command))
+    store.write([Write(1, HardState(term, NO_NODE), (entry,))])
+    store.seal()
+    known_ms = old.recovered.logged_renewal_ttl_ms
+    cluster_id = cluster_id_of(first)
+    # Last: until it is there, no node starts on the directory.
+    store.set_cluster(
+        cluster_id=cluster_id,
+        membership=first,
+        logged_renewal_ttl_ms=LOGGED_RENEWAL_TTL_MS_DEFAULT if known_ms is None else known_ms,
+        audit_full=old.recovered.audit_full,
+    )
+    store.close()
+    return Life(cluster_id, index, floor)
+
+
+def _save(store: Store, table: LockTable, term: Term, members: bytes) -> None:
+    """Save the old state as the new node's snapshot."""
+    writer = store.begin_snapshot(
+        index=Index(table.applied_index),
+        term=term,
+        stamp_us=table.stamp_us,
+        wall_us=table.wall_us,
+        membership=members,
+    )
+    stream = table.begin_snapshot()
+    while (chunk := stream.next_chunk()) is not None:
+        writer.append(chunk)
+    writer.finish()

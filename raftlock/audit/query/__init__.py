@@ -1,0 +1,1 @@
+"""Reading audit records from nodes, disks and object stores."""

@@ -1,0 +1,1 @@
+"""Hash-chained audit segments on a node's disk."""

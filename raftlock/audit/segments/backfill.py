@@ -1,0 +1,152 @@
+"""Segments from other nodes, for the gaps of this one: what to ask for, and whether what came is what the cluster wrote.
+
+A gap's note has the digest of the segment that ends it, from the chain that this node went on with. So a gap is filled
+from its end: the last segment must have that digest, and names the digest of the one before. Nothing is believed that no
+hash on this node vouches for. It reads a directory through a port, and writes nothing.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from raftlock.audit.query.pages import Files
+from raftlock.audit.segments.format import (
+    BLOCK_HEADER_SIZE,
+    HEADER_SIZE,
+    ZERO_DIGEST,
+    AuditDamaged,
+    Gap,
+    Header,
+    block_size,
+    decode_block,
+    decode_gap,
+    decode_header,
+    next_content,
+    parse_name,
+    segment_name,
+)
+from raftlock.audit.segments.retention import FETCHED, GAP_SIZE_MAX, Keep, age_us_of
+from raftlock_wire.limits import AUDIT_PART_SIZE_MAX
+
+
+class Part(NamedTuple):
+    """A part of a finished segment's file."""
+
+    first: int = 0
+    size: int = 0
+    """Of the whole file; 0: it is not there."""
+    data: bytes = b""
+
+
+class Wanted(NamedTuple):
+    """A gap that can be filled, and what its first segment must follow."""
+
+    gap: Gap
+    previous: bytes | None
+    """None: nothing that is kept here says it."""
+
+
+def read_part(files: Files, first: int, last: int, offset: int) -> Part:
+    """Return the part at `offset` of the segment that ends at `last`. `first` 0: it is looked for."""
+    try:
+        if not first:
+            for name in files.list():
+                parsed = parse_name(name)
+                if parsed is not None and parsed[1:] == (last, "seg"):
+                    first = parsed[0]
+        name = segment_name(first, last)
+        # A reader of the directory says 0 for a file that is gone.
+        return Part(first, files.size(name), files.pread(name, offset, AUDIT_PART_SIZE_MAX))
+    except FileNotFoundError:
+        return Part()
+
+
+def gaps_to_fill(files: Files) -> Iterator[Wanted]:
+    """Return the gaps that can be filled, the newest first. Raise AuditDamaged for a file that is not what was written."""
+    names = [name for name in files.list() if parse_name(name) is not None]
+    for at in range(len(names) - 1, -1, -1):
+        if names[at].endswith(".gap"):
+            gap = decode_gap(files.pread(names[at], 0, GAP_SIZE_MAX), file=names[at])
+            # Zeros: the chain of this node begins behind it, and nothing says how it ends.
+            if gap.digest != ZERO_DIGEST:
+                yield Wanted(gap, _digest_before(files, names[at - 1] if at else None, gap))
+
+
+def _digest_before(files: Files, name: str | None, gap: Gap) -> bytes | None:
+    if gap.first == 1:
+        return ZERO_DIGEST
+    parsed = parse_name(name) if name is not None else None
+    if name is None or parsed is None or parsed[1] + 1 != gap.first:
+        return None
+    if parsed[2] == "gap":
+        return decode_gap(files.pread(name, 0, GAP_SIZE_MAX), file=name).digest
+    return decode_header(files.pread(name, 0, HEADER_SIZE), file=name).digest
+
+
+def check_head(part: Part, wanted: Wanted, *, cluster_id: str) -> Header:
+    """Return the header of a segment whose first part came. Raise AuditDamaged unless it is the one that ends the gap."""
+    header = decode_header(part.data, file=FETCHED)
+    gap = wanted.gap
+    if header.digest != gap.digest:
+        raise _wrong("its digest does not match the one in the gap marker")
+    if (header.cluster_id, header.last) != (cluster_id, gap.last):
+        raise _wrong(
+            f"wrong cluster or range: it belongs to cluster {header.cluster_id} and ends at index {header.last}"
+        )
+    if not gap.first <= header.first <= header.last:
+        raise _wrong(f"it starts at index {header.first}, outside the gap")
+    if header.first == gap.first and wanted.previous not in (None, header.previous):
+        raise _wrong("it does not follow the segment before the gap")
+    if part.size > file_size_max(header):
+        raise _wrong(f"the file is too large: {part.size} bytes for {header.size} bytes of content")
+    return header
+
+
+def file_size_max(header: Header) -> int:
+    """Return how large a segment's file can be: lz4 makes a block larger by 1 in 255 and 16 bytes at most."""
+    return HEADER_SIZE + header.size + header.size // 255 + header.blocks * (BLOCK_HEADER_SIZE + 16)
+
+
+def fits(files: Files, header: Header, size: int, *, held: int, keep: Keep) -> bool:
+    """Return whether the limits of this node would keep a segment: what would be deleted next is not fetched.
+
+    `held`: see Kept.
+    """
+    # What is older goes before it does.
+    behind = segment_name(header.last, header.last)
+    newer = [name for name in files.list() if name.endswith(".seg") and name > behind]
+    if max(held, sum(map(files.size, newer))) + size > keep.size:
+        return False
+    ends_us = [
+        decode_header(files.pread(name, 0, HEADER_SIZE), file=name).last_wall_us for name in newer
+    ]
+    return age_us_of((header.last_wall_us, *ends_us)) <= keep.age_us
+
+
+def check_blocks(
+    pread: Callable[[int, int], bytes], header: Header, size: int, *, rest: Callable[[int], None]
+) -> None:
+    """Check a whole file against its header, a block at a time. Raise AuditDamaged; `rest` is told of each block's bytes.
+
+    The header is the one that the gap's digest stands for. So the records are the cluster's if the content's hash is, and
+    need not be looked at.
+    """
+    content, content_size, offset = ZERO_DIGEST, 0, HEADER_SIZE
+    for _ in range(header.blocks):
+        there = block_size(pread(offset, BLOCK_HEADER_SIZE))
+        if offset + there > size:
+            raise _wrong("truncated block", offset=offset)
+        try:
+            raw, _ = decode_block(pread(offset, there), 0, file=FETCHED)
+        except AuditDamaged as error:
+            raise _wrong(error.problem, offset=offset) from error
+        content, content_size = next_content(content, raw), content_size + len(raw)
+        if content_size > header.size:
+            break
+        offset += there
+        rest(there)
+    if (content, content_size, offset) != (header.content, header.size, size):
+        raise _wrong("the content does not match the header", offset=HEADER_SIZE)
+
+
+def _wrong(problem: str, *, offset: int = 0) -> AuditDamaged:
+    return AuditDamaged(file=FETCHED, offset=offset, problem=problem)

@@ -1,0 +1,454 @@
+"""The finished segments of a node, and the notes of those that it lacks: kept, completed, and deleted when they are old.
+
+It owns these files, through a disk port. Between any two calls of the disk every index up to the newest file is in a
+segment or in a note, but for the oldest, which go together with all before them.
+"""
+
+import errno
+from collections.abc import Container, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import pairwise
+from typing import NamedTuple, Protocol
+
+from raftlock.audit.segments.format import (
+    HEADER_SIZE,
+    AuditDamaged,
+    Gap,
+    decode_gap,
+    decode_header,
+    encode_gap,
+    gap_name,
+    parse_name,
+    segment_name,
+)
+
+TEMPORARY = "audit.tmp"
+FETCHED = "audit.fetched"
+"""A segment on its way from another node."""
+GAP_SIZE_MAX = 1 << 16
+DROPPED = "deleted before it was shipped"
+DISK_FULL = "the disk was full"
+NOTES_MAX = 1_000
+"""So many notes of segments that were dropped stand before the first segment; then the oldest note goes."""
+UNSEEN_PART = 8
+"""This part of the size more may stay until it is known what the store has: several segments, for the shipper's first look."""
+STEP_US_MAX = 86_400_000_000
+"""A longer step of the log's time from one segment to the next counts as this much. A leader's clock that jumps ahead by
+years would else have all nodes delete what they recorded before."""
+
+
+class AuditDisk(Protocol):
+    """What the audit needs of a directory; storage's Disk is one. Raises OSError for what fails."""
+
+    def list(self) -> list[str]:
+        """Return the names of all files, sorted."""
+
+    def create(self, name: str) -> None:
+        """Make an empty file, or empty the one that is there."""
+
+    def shrink(self, name: str, size: int) -> None:
+        """Make a file shorter: `size` bytes are left."""
+
+    def pwrite(self, name: str, offset: int, data: bytes) -> None:
+        """Write all of `data` at `offset`."""
+
+    def pread(self, name: str, offset: int, size: int) -> bytes:
+        """Return up to `size` bytes from `offset`; fewer at the end of the file."""
+
+    def size(self, name: str) -> int:
+        """Return a file's size in bytes."""
+
+    def fdatasync(self, name: str) -> None:
+        """Make a file's contents durable."""
+
+    def fsync_dir(self) -> None:
+        """Make creations, renames and removals durable."""
+
+    def rename(self, source: str, target: str) -> None:
+        """Give a file another name, over any file of that name."""
+
+    def unlink(self, name: str) -> None:
+        """Remove a file."""
+
+    def close(self) -> None:
+        """Let go of everything."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Keep:
+    """How much of finished segments stays on this node: both limits hold, the oldest go first."""
+
+    size: int = 10 << 30
+    age_us: int = 7 * 86_400_000_000
+    ships: bool = False
+    """Whether segments go to a store. Those that it lacks are never deleted for their age."""
+    refuse: bool = False
+    """Whether they are never deleted at all, and may fill the disk (audit_full = refuse_acquires)."""
+
+    @property
+    def protects(self) -> bool:
+        """Return whether unshipped records matter more than new locks. Without a store they never do."""
+        return self.ships and self.refuse
+
+
+class Finished(NamedTuple):
+    """A segment that is complete and durable; of a gap (`reason`), one that is not on this node."""
+
+    first: int
+    last: int
+    digest: bytes
+    reason: str = ""
+
+
+class Held(NamedTuple):
+    """What a look at the limits came to."""
+
+    dropped: list[Finished]
+    """Segments that were deleted with a note in their place."""
+    full: bool
+    """Whether acquires must wait until the store has more segments, or the disk more room."""
+
+
+class Oldest(NamedTuple):
+    """The oldest record that is kept."""
+
+    entry_index: int
+    wall_us: int
+
+
+class Kept(NamedTuple):
+    """What a node's audit directory holds. Made whole, so that another thread may look at it."""
+
+    segments: int = 0
+    gaps: int = 0
+    size: int = 0
+    held: int = 0
+    """Those of the size that would not go for a segment from another node, as of the last look at the limits."""
+
+
+class FinishedSegments:
+    """The finished files of an audit directory. One thread at a time may call it."""
+
+    def __init__(self, disk: AuditDisk, keep: Keep) -> None:
+        self._disk = disk
+        self.keep = keep
+        self._files: list[str] = []
+        """Finished segments and gaps, the oldest first."""
+        self._sizes: dict[str, int] = {}
+        self._walls_us: dict[str, int] = {}
+        """When finished segments end, in the log's time; of those that were looked at."""
+        self._shipped: Sequence[tuple[int, int]] | None = None
+        """First and last indexes of what the store has, or never takes; None: nobody has looked since the start."""
+        self._dropped: list[Finished] = []
+        self.kept = Kept()
+        """Finished segments, gaps, and their bytes."""
+        self.is_short = False
+        """Whether the disk had less room than the audit wants to leave, when it was last measured."""
+        self._oldest: tuple[str, Oldest] | None = None
+
+    def recover(self) -> None:
+        """Find what is there, and end what a crash cut off. The directory is not synced."""
+        names = {name: parsed for name in self._disk.list() if (parsed := parse_name(name))}
+        # By their ends: a node that keeps a year has thousands of files.
+        segments = {last: name for name, (_, last, suffix) in names.items() if suffix == "seg"}
+        for name, (_, last, suffix) in names.items():
+            if suffix == "gap" and last in segments:
+                self._end_filling(name, segments[last], names)
+        self._files = sorted(name for name in self._disk.list() if parse_name(name) is not None)
+        self._sizes = {name: self._disk.size(name) for name in self._files}
+        self._count()
+
+    def _end_filling(self, name: str, segment: str, names: Container[str]) -> None:
+        """Take a note away that a segment from another node has made wrong: see `fill`."""
+        rest = rest_of(name, segment)
+        if rest is None:
+            return
+        first, last = rest
+        if first <= last and gap_name(first, last) not in names:
+            gap = decode_gap(self._disk.pread(name, 0, GAP_SIZE_MAX), file=name)
+            header = decode_header(self._disk.pread(segment, 0, HEADER_SIZE), file=segment)
+            self._write_gap(Gap(first, last, header.previous, gap.reason))
+        # Its note must be there before the wrong one is not.
+        self._disk.fsync_dir()
+        self._disk.unlink(name)
+
+    @property
+    def newest(self) -> str | None:
+        """Return the name of the newest file."""
+        return self._files[-1] if self._files else None
+
+    def oldest(self) -> Oldest | None:
+        """Return where the oldest readable segment begins; None if there is none."""
+        for name in self._files:
+            if self._oldest is not None and self._oldest[0] == name:
+                return self._oldest[1]
+            if name.endswith(".seg"):
+                # `verify` and queries report the damage. It is no reason to stop serving locks.
+                with suppress(AuditDamaged, FileNotFoundError):
+                    header = decode_header(self._disk.pread(name, 0, HEADER_SIZE), file=name)
+                    self._oldest = (name, Oldest(header.first, header.first_wall_us))
+                    return self._oldest[1]
+        return None
+
+    def add(self, name: str, size: int) -> None:
+        """Take a file that is complete and durable."""
+        self._files.append(name)
+        self._files.sort()
+        self._sizes[name] = size
+        self._count()
+
+    def note_gap(self, gap: Gap) -> Finished:
+        """Note what is not on this node."""
+        size = self._write_gap(gap)
+        self._disk.fsync_dir()
+        self.add(gap_name(gap.first, gap.last), size)
+        return Finished(gap.first, gap.last, gap.digest, gap.reason)
+
+    def _write_gap(self, gap: Gap) -> int:
+        data = encode_gap(gap)
+        self._write_temporary(data)
+        self._disk.rename(TEMPORARY, gap_name(gap.first, gap.last))
+        return len(data)
+
+    def _write_temporary(self, data: bytes) -> None:
+        self._disk.create(TEMPORARY)
+        self._disk.pwrite(TEMPORARY, 0, data)
+        self._disk.fdatasync(TEMPORARY)
+
+    def fill(self, gap_first: int) -> Finished | None:
+        """Take the segment that was fetched, which is whole and durable, in the place of the end of a gap.
+
+        Return it; None when there is no place for it any more: it is removed. The gap's note goes last: until then both
+        are there, and a start after a crash goes on from there.
+        """
+        disk = self._disk
+        header = decode_header(disk.pread(FETCHED, 0, HEADER_SIZE), file=FETCHED)
+        note, size = gap_name(gap_first, header.last), disk.size(FETCHED)
+        gap: Gap | None = None
+        if note in self._sizes and not self.is_short and self._held(note) + size <= self.keep.size:
+            gap = decode_gap(disk.pread(note, 0, GAP_SIZE_MAX), file=note)
+        if gap is None or gap.digest != header.digest or header.first < gap.first:
+            disk.unlink(FETCHED)
+            return None
+        name = segment_name(header.first, header.last)
+        rest = Gap(gap.first, header.first - 1, header.previous, gap.reason)
+        data = encode_gap(rest) if rest.first <= rest.last else b""
+        try:
+            # Before anything has its new name: what needs room must be able to fail.
+            self._write_temporary(data)
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            disk.unlink(FETCHED)
+            return None
+        disk.rename(FETCHED, name)
+        if data:
+            disk.rename(TEMPORARY, gap_name(rest.first, rest.last))
+        disk.fsync_dir()
+        disk.unlink(note)
+        disk.fsync_dir()
+        self._files.remove(note)
+        del self._sizes[note]
+        if data:
+            self.add(gap_name(rest.first, rest.last), len(data))
+        self.add(name, size)
+        self._look_at_limits()
+        return Finished(header.first, header.last, header.digest)
+
+    def _held(self, note: str = "") -> int:
+        """Return the bytes that do not go for what fills a gap: from its note on, or from the first that the store lacks."""
+        held = self.kept.size
+        for name in self._files:
+            if name == note or (self.keep.ships and not self._goes(name)):
+                break
+            held -= self._sizes[name] if name.endswith(".seg") else 0
+        return held
+
+    # room
+
+    def _count(self) -> None:
+        gaps = sum(name.endswith(".gap") for name in self._files)
+        size = sum(self._sizes.values())
+        self.kept = Kept(len(self._files) - gaps, gaps, size, self.kept.held)
+
+    def ship(self, spans: Sequence[tuple[int, int]] | None) -> None:
+        """Learn what the store has (None: it is not known yet), and delete what had to wait for that."""
+        self._shipped = spans
+        self._look_at_limits()
+
+    def at_limit(self, *, refuse: bool) -> None:
+        """Learn anew whether what the store lacks may go for its size."""
+        self.keep = replace(self.keep, refuse=refuse)
+        self._look_at_limits()
+
+    def _look_at_limits(self) -> None:
+        self.delete_old()
+        self.kept = self.kept._replace(held=self._held())
+
+    def take_dropped(self) -> list[Finished]:
+        """Return what was deleted before it was shipped since the last call."""
+        dropped, self._dropped = self._dropped, []
+        return dropped
+
+    @property
+    def has_unshipped(self) -> bool:
+        """Return whether there is a segment that the store is not known to have."""
+        return not all(map(self._goes, self._files))
+
+    @property
+    def _size_max(self) -> int:
+        """Return how much stays where segments are shipped.
+
+        A node that starts at its limit would else count as lost what the store has. It is bounded, since a
+        shipper may never see its store: beyond it, what is not known to be shipped counts as not shipped.
+        """
+        size = self.keep.size
+        return size + size // UNSEEN_PART if self._shipped is None else size
+
+    def _goes(self, name: str) -> bool:
+        """Return whether the store has a segment, so that it may go; a gap may always."""
+        parsed = parse_name(name)
+        assert parsed is not None
+        first, last, suffix = parsed
+        return suffix == "gap" or any(a <= first and last <= b for a, b in self._shipped or ())
+
+    def delete_old(self) -> None:
+        """Delete the oldest beyond the limits, never the newest. Age is in the log's time, as of the newest: see `age_us_of`."""
+        old = self._old()
+        if self.keep.ships:
+            self._delete_shipped(old)
+            return
+        total = sum(self._sizes.values())
+        while len(self._files) > 1 and (total > self.keep.size or self._files[0] in old):
+            total -= self._delete_oldest()
+
+    def _old(self) -> Container[str]:
+        """Return the files that are older than the limit. A gap says nothing of its own time: it goes with what follows it."""
+        age_us, later_us = 0, None
+        for place in reversed(range(len(self._files))):
+            name = self._files[place]
+            if name.endswith(".gap"):
+                continue
+            wall_us = self._wall_us_of(name)
+            if later_us is not None:
+                age_us += age_us_of((wall_us, later_us))
+            if age_us > self.keep.age_us:
+                return set(self._files[: place + 1])
+            later_us = wall_us
+        return ()
+
+    def _delete_shipped(self, old: Container[str]) -> None:
+        """Delete beyond the limits what the store has; what it lacks only for its size, and leave a note."""
+        while (name := self._oldest_segment()) is not None:
+            large = self.kept.size > self._size_max
+            if (large or name in old) and self._goes(name):
+                self._delete_to(name)
+            elif large and not self.keep.refuse:
+                self._drop(name)
+            else:
+                break
+
+    def _delete_to(self, name: str) -> None:
+        """Delete a segment with the notes before it: what is kept begins behind it."""
+        while self._files[0] != name:
+            self._delete_oldest()
+        self._delete_oldest()
+
+    def _oldest_segment(self) -> str | None:
+        """Return the oldest segment that is not the newest file."""
+        return next((name for name in self._files[:-1] if name.endswith(".seg")), None)
+
+    def _drop(self, name: str, reason: str = DROPPED) -> None:
+        """Delete a segment, and leave a note with its digest in its place."""
+        header = decode_header(self._disk.pread(name, 0, HEADER_SIZE), file=name)
+        note = Gap(header.first, header.last, header.digest, reason)
+        self._dropped.append(Finished(note.first, note.last, note.digest, reason))
+        try:
+            # Before the segment goes. A start that finds both takes the segment.
+            size = self._write_gap(note)
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            self._delete_to(name)
+            return
+        self._disk.fsync_dir()
+        self._disk.unlink(name)
+        self._disk.fsync_dir()
+        self._files.remove(name)
+        del self._sizes[name]
+        self._walls_us.pop(name, None)
+        self.add(gap_name(note.first, note.last), size)
+        first = self._files[: NOTES_MAX + 1]
+        if len(first) > NOTES_MAX and all(file.endswith(".gap") for file in first):
+            self._delete_oldest()
+
+    def shrink_to(self, size: int, *, urgent: bool) -> None:
+        """Delete the oldest segments that may go, until at most `size` bytes are left.
+
+        Only if it is `urgent` does the newest go too, or one of which nobody knows yet whether it was shipped.
+        """
+        may_drop = not self.keep.refuse and (urgent or self._shipped is not None)
+        while self.kept.size > size:
+            name = next((name for name in self._files if name.endswith(".seg")), None)
+            if name is None or (name == self.newest and not urgent):
+                return
+            if self.keep.ships and not self._goes(name):
+                if not may_drop:
+                    return
+                self._drop(name)
+            elif name == self.newest:
+                # The chain continues from the newest file's digest, so a note must keep it.
+                self._drop(name, DISK_FULL)
+            else:
+                self._delete_to(name)
+
+    def make_room(self) -> bool:
+        """Delete the oldest for a disk that is full. Return whether there was one."""
+        if len(self._files) < 2:
+            return False
+        oldest = self._files[0]
+        if not self.keep.ships or self._goes(oldest):
+            self._delete_oldest()
+            return True
+        if self.keep.refuse:
+            return False
+        header = decode_header(self._disk.pread(oldest, 0, HEADER_SIZE), file=oldest)
+        # There is no room for a note of it either.
+        self._delete_oldest()
+        self._dropped.append(Finished(header.first, header.last, header.digest, DROPPED))
+        return True
+
+    def _wall_us_of(self, name: str) -> int:
+        known = self._walls_us.get(name)
+        if known is None:
+            header = decode_header(self._disk.pread(name, 0, HEADER_SIZE), file=name)
+            known = self._walls_us[name] = header.last_wall_us
+        return known
+
+    def _delete_oldest(self) -> int:
+        name = self._files.pop(0)
+        self._disk.unlink(name)
+        self._disk.fsync_dir()
+        size = self._sizes.pop(name)
+        self._walls_us.pop(name, None)
+        self._count()
+        return size
+
+
+def age_us_of(walls_us: Sequence[int]) -> int:
+    """Return how much older than the last of these segments the first is; `walls_us` are their ends, the oldest first."""
+    return sum(min(later - earlier, STEP_US_MAX) for earlier, later in pairwise(walls_us))
+
+
+def rest_of(note: str, segment: str) -> tuple[int, int] | None:
+    """Return what a gap is left with, first and last index, where a segment has come in the place of its end.
+
+    None: these are not the names of such a pair. The first beyond the last: nothing is left.
+    """
+    of_gap, of_segment = parse_name(note), parse_name(segment)
+    if of_gap is None or of_segment is None or (of_gap[2], of_segment[2]) != ("gap", "seg"):
+        return None
+    if of_gap[1] != of_segment[1] or of_segment[0] < of_gap[0]:
+        return None
+    return of_gap[0], of_segment[0] - 1

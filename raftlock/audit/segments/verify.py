@@ -1,0 +1,278 @@
+"""Whether a directory of audit segments is whole: every hash, the chain, no gap that is not noted, nothing twice.
+
+It reads through a port of two calls, so that the simulator checks its nodes with the same code.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple, Protocol
+
+from raftlock.audit.segments.format import (
+    BLOCK_MAGIC,
+    HEADER_SIZE,
+    ZERO_DIGEST,
+    AuditDamaged,
+    Header,
+    decode_block,
+    decode_gap,
+    decode_header,
+    decode_pending,
+    decode_records,
+    gap_name,
+    next_content,
+    open_name,
+    parse_name,
+)
+from raftlock.audit.segments.reader import missing_text
+from raftlock.audit.segments.retention import rest_of
+from raftlock.audit.segments.writer import PENDING
+
+
+class Source(Protocol):
+    """A directory to read."""
+
+    def list(self) -> list[str]:
+        """Return the names of all files, sorted."""
+
+    def read(self, name: str) -> bytes:
+        """Return a file's bytes. Raise FileNotFoundError if it is gone."""
+
+
+@dataclass(slots=True)
+class Report:
+    """What was found."""
+
+    segments: int = 0
+    entries: int = 0
+    commands: int = 0
+    first: int = 0
+    """Of the first segment; 0: there is none."""
+    last: int = 0
+    digest: bytes = ZERO_DIGEST
+    """Of the last finished segment: the same on every node at the same `last`."""
+    open_last: int = 0
+    """The last index that the segment under way shows; 0: nothing."""
+    open_missing: tuple[int, int] | None = None
+    """First and last index of what it should show, and does not; last 0: everything from there on."""
+    gaps: list[tuple[int, int, str]] = field(default_factory=list)
+    damages: list[AuditDamaged] = field(default_factory=list)
+
+
+def verify(
+    source: Source, *, after: int = 0, look: Callable[[int, int], None] = lambda *_: None
+) -> Report:
+    """Verify everything, the oldest first; go on behind damage, so that all of it is named.
+
+    `after`: finished files up to this index are passed over; it must be before the newest one's end. `look` is
+    told how many finished files are done, and of how many, before each one and at their end.
+    """
+    report = Report()
+    names = source.list()
+    parsed_names = ((name, parse_name(name)) for name in names)
+    finished = [(name, p) for name, p in parsed_names if p is not None and p[1] > after]
+    beginning = True
+    for done, (name, (first, last, suffix)) in enumerate(finished):
+        look(done, len(finished))
+        try:
+            if suffix == "seg":
+                _segment(source.read(name), name, (first, last), report, beginning=beginning)
+            elif (rest := _left_of(name, names)) is None:
+                _gap(source.read(name), name, (first, last), report, beginning=beginning)
+            elif rest[0] <= rest[1] and gap_name(*rest) not in names:
+                gap = decode_gap(source.read(name), file=name)
+                _follows(report, name=name, first=first, previous=None, beginning=beginning)
+                report.gaps.append((*rest, gap.reason))
+                report.last, report.digest = rest[1], b""
+            else:
+                continue
+        except FileNotFoundError:
+            # The node deleted it, and all before it, as too old while this was read.
+            beginning = True
+            continue
+        except AuditDamaged as damage:
+            report.damages.append(damage)
+            report.digest, report.last = b"", last
+        beginning = False
+    look(len(finished), len(finished))
+    _under_way(source, report)
+    return report
+
+
+def _left_of(note: str, names: Sequence[str]) -> tuple[int, int] | None:
+    """Return what is left of a gap whose end was filled a moment ago, or before a crash; None of any other gap."""
+    return next((rest for name in names if (rest := rest_of(note, name)) is not None), None)
+
+
+def _follows(
+    report: Report, *, name: str, first: int, previous: bytes | None, beginning: bool
+) -> None:
+    """Check that a file follows the one before. After damage its digest is not known, and nothing follows wrongly."""
+    if beginning:
+        report.first = first
+        return
+    if first != report.last + 1:
+        what = f"{report.last + 1} to {first - 1} are missing"
+        if first <= report.last:
+            what = f"{first} to {report.last} are duplicated"
+        raise AuditDamaged(
+            file=name, offset=0, problem=f"does not continue from the previous file: records {what}"
+        )
+    if previous is not None and report.digest and previous != report.digest:
+        problem = f"broken hash chain: expects the previous segment to be {previous.hex()[:16]}..., but it is {report.digest.hex()[:16]}..."
+        raise AuditDamaged(file=name, offset=0, problem=problem)
+
+
+def _segment(
+    data: bytes, name: str, named: tuple[int, int], report: Report, *, beginning: bool
+) -> None:
+    header = decode_header(data, file=name)
+    if (header.first, header.last) != named:
+        problem = f"contains records {header.first} to {header.last}, which does not match its name"
+        raise AuditDamaged(file=name, offset=0, problem=problem)
+    if header.first == 1 and header.previous != ZERO_DIGEST:
+        raise AuditDamaged(
+            file=name, offset=0, problem="starts at index 1 but refers to a previous segment"
+        )
+    _follows(report, name=name, first=header.first, previous=header.previous, beginning=beginning)
+    check_content(data, header, name)
+    report.segments += 1
+    report.entries += header.last - header.first + 1
+    report.commands += header.commands
+    report.last, report.digest = header.last, header.digest
+
+
+def check_content(data: bytes, header: Header, name: str) -> None:
+    content, offset, index, size = ZERO_DIGEST, HEADER_SIZE, header.first, 0
+    wall_us = header.first_wall_us
+    view = memoryview(data)
+    for _ in range(header.blocks):
+        raw, after = decode_block(view, offset, file=name)
+        content = next_content(content, raw)
+        size += len(raw)
+        for record in decode_records(raw, file=name, offset=offset):
+            if record.entry.index != index:
+                problem = f"expected entry {index}, found {record.entry.index}"
+                raise AuditDamaged(file=name, offset=offset, problem=problem)
+            index, wall_us = index + 1, record.entry.wall_us
+        offset = after
+    found = (content, size, index - 1, wall_us)
+    if found != (header.content, header.size, header.last, header.last_wall_us):
+        problem = "the content does not match the header"
+        raise AuditDamaged(file=name, offset=HEADER_SIZE, problem=problem)
+    if offset != len(data):
+        problem = f"{len(data) - offset} unexpected bytes after the last block"
+        raise AuditDamaged(file=name, offset=offset, problem=problem)
+
+
+def _gap(
+    data: bytes, name: str, named: tuple[int, int], report: Report, *, beginning: bool
+) -> None:
+    gap = decode_gap(data, file=name)
+    if (gap.first, gap.last) != named:
+        problem = f"covers records {gap.first} to {gap.last}, which does not match its name"
+        raise AuditDamaged(file=name, offset=0, problem=problem)
+    _follows(report, name=name, first=gap.first, previous=None, beginning=beginning)
+    report.gaps.append((gap.first, gap.last, gap.reason))
+    report.last, report.digest = gap.last, gap.digest
+
+
+class _Shown(NamedTuple):
+    """What the block that is not full yet holds, as the node last showed it to readers. Zeros: there is nothing."""
+
+    segment: int = 0
+    """The first index of its segment."""
+    blocks: int = 0
+    """How many full blocks stand before it."""
+    first: int = 0
+    last: int = 0
+    is_cut: bool = False
+    """Whether the file is not what was written."""
+
+    def missing_from(self, index: int, *, segment: int, blocks: int) -> tuple[int, int] | None:
+        """Return what lies between it and so many full blocks, behind which `index` comes. See Report.open_missing."""
+        if self.first:
+            return (index, self.first - 1) if self.first > index else None
+        # It may be older than the segment: only then it counts blocks of another one.
+        lacks = self.is_cut or (self.segment >= segment and self.blocks > blocks)
+        return (index, 0) if lacks else None
+
+
+def _shown(source: Source) -> _Shown:
+    try:
+        found = decode_pending(source.read(PENDING))
+    except FileNotFoundError:
+        return _Shown()
+    if found is None:
+        return _Shown(is_cut=True)
+    segment, blocks, raw = found
+    indexes = [record.entry.index for record in decode_records(raw, file=PENDING, offset=0)]
+    return _Shown(segment, blocks, min(indexes, default=0), max(indexes, default=0))
+
+
+def _under_way(source: Source, report: Report) -> None:
+    """Look at the segment under way: its full blocks, and the next one, which they must reach to."""
+    # Before the blocks: whatever the node writes meanwhile, nothing lies between them and what it showed.
+    shown = _shown(source)
+    report.open_last = shown.last
+    names = source.list()
+    if any(parsed[1] > report.last for parsed in map(parse_name, names) if parsed is not None):
+        # One was finished since the others were read: what is under way now comes after it.
+        return
+    segment = report.last + 1
+    files = [name for name in names if name.endswith(".open")]
+    for name in files:
+        if name == open_name(segment):
+            _open(source, name, shown, report)
+        else:
+            problem = f"the open segment should start at index {segment}"
+            report.damages.append(AuditDamaged(file=name, offset=0, problem=problem))
+    if not files:
+        # No damage: a node that got a snapshot, or had no room, keeps none of the blocks, and notes the gap at their end.
+        report.open_missing = shown.missing_from(segment, segment=segment, blocks=0)
+
+
+def _open(source: Source, name: str, shown: _Shown, report: Report) -> None:
+    """Look at the full blocks: each must be whole and follow, and they must reach to what the node showed behind them.
+
+    Beyond that the last one may be on its way, or torn by a crash until the node has started again: that is no damage.
+    """
+    try:
+        data = source.read(name)
+    except FileNotFoundError:
+        # It was finished while this was read.
+        return
+    segment = index = report.last + 1
+    offset, blocks = HEADER_SIZE, 0
+    damage: AuditDamaged | None = None
+    try:
+        while offset < len(data):
+            raw, after = decode_block(data, offset, file=name)
+            for record in decode_records(raw, file=name, offset=offset):
+                if record.entry.index != index:
+                    problem = f"expected entry {index}, found {record.entry.index}"
+                    raise AuditDamaged(file=name, offset=offset, problem=problem)
+                index += 1
+            offset, blocks = after, blocks + 1
+    except AuditDamaged as found:
+        damage = found
+    report.open_last = max(report.open_last, index - 1)
+    report.open_missing = shown.missing_from(index, segment=segment, blocks=blocks)
+    if report.open_missing is not None and not shown.is_cut:
+        problem = "unexpected end of file" if damage is None else damage.problem
+        problem = f"{problem}: {missing_text(*report.open_missing)}"
+        report.damages.append(AuditDamaged(file=name, offset=offset, problem=problem))
+    elif damage is not None and _block_follows(data, offset + 1, name):
+        report.damages.append(damage)
+
+
+def _block_follows(data: bytes, start: int, name: str) -> bool:
+    """Return whether a whole block stands somewhere behind."""
+    at = data.find(BLOCK_MAGIC, start)
+    while at >= 0:
+        try:
+            decode_block(data, at, file=name)
+        except AuditDamaged:
+            at = data.find(BLOCK_MAGIC, at + 1)
+        else:
+            return True
+    return False

@@ -1,0 +1,108 @@
+"""Columns of the entries that hold nothing but acquires that were granted at once, and releases: nearly all entries.
+
+Row by row, as `names.rows_of` makes them, a full segment takes more than twice as long on its way into Parquet. It owns no
+names of its own: what it says is what `rows_of` says, and a test holds the two together.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import repeat
+from typing import Any
+
+import pyarrow as pa
+
+from raftlock.audit.segments.format import Record, decode_groups
+from raftlock.audit.segments.results import in_brief
+from raftlock_wire.entry import EntryKind
+from raftlock_wire.errors import BadFrame
+from raftlock_wire.messages import Op
+
+_ACQUIRE = int(Op.ACQUIRE)
+_ACQUIRED = (
+    "index", "position", "time", "principal", "address", "resource", "owner", "session", "slot", "n",
+    "ttl_ms", "wait_ms", "metadata", "token",
+)  # fmt: skip
+_RELEASED = ("index", "position", "time", "principal", "address", "resource", "token", "owner")
+
+
+class PlainRows:
+    """Rows of such entries that are no columns yet."""
+
+    def __init__(self, schema: pa.Schema) -> None:
+        self._schema = schema
+        self._acquired: list[tuple[Any, ...]] = []
+        self._released: list[tuple[Any, ...]] = []
+
+    def __len__(self) -> int:
+        return len(self._acquired) + len(self._released)
+
+    def add(self, record: Record) -> bool:
+        """Take an entry's rows. Return False, and take nothing, if it holds anything else."""
+        entry = record.entry
+        if entry.kind is not EntryKind.BATCH:
+            return False
+        try:
+            told = in_brief(record.results)
+            if told is None:
+                return False
+            acquired, released = _rows(entry.index, entry.wall_us, decode_groups(entry.data), *told)
+        except BadFrame, LookupError, StopIteration, TypeError, ValueError:
+            # What is no entry is for `rows_of` to say.
+            return False
+        self._acquired += acquired
+        self._released += released
+        return True
+
+    def take(self) -> Iterator[pa.RecordBatch]:
+        """Remove the rows and return them as columns."""
+        for operation, names, rows in (
+            ("acquire", _ACQUIRED, self._acquired),
+            ("release", _RELEASED, self._released),
+        ):
+            if rows:
+                columns = dict(zip(names, zip(*rows, strict=True), strict=True))
+                columns |= {"operation": (operation,) * len(rows), "status": ("OK",) * len(rows)}
+                yield pa.RecordBatch.from_arrays(
+                    [
+                        pa.array(columns[field.name], field.type)
+                        if field.name in columns
+                        else pa.nulls(len(rows), field.type)
+                        for field in self._schema
+                    ],
+                    schema=self._schema,
+                )
+        self._acquired, self._released = [], []
+
+
+def _rows(
+    index: int, wall_us: int, groups: Any, told: Any, owners: Sequence[str]
+) -> tuple[list[tuple[Any, ...]], list[tuple[Any, ...]]]:
+    acquired, released = [], []
+    position = 0
+    # A record of version 1 has none.
+    whose = iter(owners) if owners else repeat(None)
+    for (principal, address, *requests), (token, _) in zip(groups, told, strict=True):
+        for request in requests:
+            place = (index, position, wall_us, principal, address)
+            position += 1
+            if request[0] == _ACQUIRE:
+                _, _, session, slot, n, resource, owner, ttl_ms, wait_ms, metadata = request
+                token += 1
+                what = list(metadata.items()) if metadata else None
+                acquired.append(
+                    (
+                        *place,
+                        resource,
+                        owner,
+                        session,
+                        slot,
+                        n,
+                        ttl_ms or None,
+                        wait_ms,
+                        what,
+                        token,
+                    )
+                )
+            else:
+                _, _, resource, held = request
+                released.append((*place, resource, held, next(whose)))
+    return acquired, released

@@ -1,0 +1,449 @@
+"""Ships a node's finished segments to a tier, each once, and closes days with manifests.
+
+It keeps nothing: what is there is seen by listing, so it may be killed at any moment, and several may run at once. It
+reads the node's files and never writes or deletes one.
+"""
+
+import time
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import NamedTuple
+
+from raftlock.audit.segments.format import AuditDamaged, Header, decode_header
+from raftlock.audit.segments.reader import Directory
+from raftlock.audit.shipping.backoff import Backoff
+from raftlock.audit.shipping.compare import difference
+from raftlock.audit.shipping.lost_ranges import noted_gaps
+from raftlock.audit.shipping.manifest import (
+    CLUSTER_KEY,
+    MANIFESTS,
+    NO_MANIFEST,
+    RECORDS,
+    Item,
+    Manifest,
+    Missing,
+    Noted,
+    Shipped,
+    day_of,
+    day_prefix,
+    decode_manifest,
+    encode_cluster,
+    encode_manifest,
+    key_of,
+    manifest_day,
+    manifest_key,
+    parse_key,
+    shipped,
+    whole_days,
+)
+from raftlock.audit.shipping.parquet import encode_segment
+from raftlock.audit.stores.store import Listed, Tier, TierUnavailable, sha256_of
+
+SPANS_MAX = 256
+"""They are one, but for holes."""
+
+
+class AuditConflict(Exception):
+    """The store holds something else under a name of ours, or records of these indexes with another digest.
+
+    Nothing was overwritten. Somebody has to look: one of the two is not what the cluster recorded.
+    """
+
+
+class Lag(NamedTuple):
+    """Finished segments of this node that the store lacks."""
+
+    segments: int = 0
+    size: int = 0
+    since_us: int = 0
+    """The last record's time in the oldest of them; 0: there is none."""
+
+
+@dataclass(slots=True)
+class Found:
+    """What a pass found and did."""
+
+    shipped: list[str] = field(default_factory=list)
+    """Keys of objects that this pass wrote."""
+    there: int = 0
+    """Segments of this node that the store has."""
+    closed: list[str] = field(default_factory=list)
+    """Days whose manifests this pass wrote."""
+    damages: list[AuditDamaged] = field(default_factory=list)
+    """Segments that are not whole on this node: not shipped."""
+    older: int = 0
+    """Segments from before the store's first object, whose day is closed: not shipped."""
+    given_up: int = 0
+    """Segments that were given up as lost, and whose days are closed: not shipped."""
+    missing: list[Missing] = field(default_factory=list)
+    """Indexes that keep a day open."""
+
+
+class Shipper:
+    """One node's shipper. One thread at a time may call it."""
+
+    def __init__(self, directory: Directory, tier: Tier) -> None:
+        self._directory = directory
+        self._tier = tier
+        self._headers: dict[str, Header] = {}
+        self._keys: dict[str, str] = {}
+        """Of local segments, by file name."""
+        self._there: set[str] = set()
+        """Those of `_keys` that were seen in the store. What is removed there later, `verify` notices."""
+        self._days: set[str] = set()
+        """Days of which the store was seen to have something, but for closed ones."""
+        self._newest = 0
+        """The last index that was seen in the store."""
+        self._has_seen = False
+        """Whether the store has said what it has."""
+        self._manifests: dict[str, tuple[Manifest, str]] = {}
+        """Those that were read in this pass, and the first and the last one, by key, with the hash of their bytes."""
+        self._closed: list[str] = []
+        """Keys of all manifests, the oldest first."""
+        self._looked_behind: str | None = None
+        """The closed day behind which the store was asked for its first object."""
+        self._left_out: set[str] = set()
+        """Those of `_keys` that no manifest will ever name: never shipped."""
+        self._cluster = ""
+
+    def run_once(
+        self,
+        *,
+        holes_only: bool = False,
+        goes_on: Callable[[], bool] = lambda: True,
+        told: Callable[[str], None] = lambda _: None,
+    ) -> Found:
+        """Ship what is missing and close what is over. Raise AuditConflict, TierUnavailable or TierRefused.
+
+        `holes_only`: ship only what the store has gone past, which whoever ships lacks, and close nothing. `goes_on` is
+        asked before each segment, `told` gets the key of each that this wrote.
+        """
+        found = Found()
+        names = self._look(found)
+        if not names:
+            return found
+        self._claim(self._headers[names[0]].cluster_id)
+        self._list_manifests()
+        ends = {*self._closed[:1], *self._closed[-1:]}
+        self._manifests = {key: one for key, one in self._manifests.items() if key in ends}
+        self._list_days(names)
+        newest = self._newest if holes_only else None
+        for name in names:
+            if name not in self._keys:
+                # The node deleted it since: `told` may have looked again at what there is.
+                continue
+            if self._keys[name] in self._there:
+                found.there += 1
+            elif self._is_left_out(name, found):
+                continue
+            elif newest is not None and self._headers[name].first > newest:
+                # Whoever leads is about to ship it.
+                break
+            elif not goes_on():
+                return found
+            else:
+                self._ship(name, found, told)
+        if not holes_only:
+            self._close(found)
+        return found
+
+    def lag(self) -> Lag:
+        """Return what the store lacks now, by listing. Raise TierUnavailable or TierRefused."""
+        names = self._look(Found())
+        self._list_manifests()
+        self._list_days(names)
+        for name in names:
+            if self._keys[name] not in self._there and not self._is_older(name):
+                self._is_given_up(name)
+        return self.waiting()[0]
+
+    def waiting(self) -> tuple[Lag, int]:
+        """Return what the store lacks and how many segments it has, as far as passes have seen: it is not asked."""
+        names = self._look(Found())
+        there = sum(self._keys[name] in self._there for name in names)
+        waiting = [
+            name
+            for name in names
+            if self._keys[name] not in self._there and self._keys[name] not in self._left_out
+        ]
+        if not waiting:
+            return Lag(), there
+        size = sum(self._directory.size(name) for name in waiting)
+        return Lag(len(waiting), size, self._headers[waiting[0]].last_wall_us), there
+
+    def spans(self) -> list[tuple[int, int]] | None:
+        """Return first and last indexes of what this node need not keep for the store, as far as passes have seen.
+
+        The store has it, or it never comes there. The oldest spans, bounded. None: no pass has seen the store.
+        """
+        if not self._has_seen:
+            return None
+        spans: list[tuple[int, int]] = []
+        for name in self._look(Found()):
+            header = self._headers[name]
+            if self._keys[name] in self._there or self._keys[name] in self._left_out:
+                begin = header.first
+                if spans and spans[-1][1] + 1 == begin:
+                    begin = spans.pop()[0]
+                spans.append((begin, header.last))
+        return spans[:SPANS_MAX]
+
+    def _look(self, found: Found) -> list[str]:
+        """Return the names of the finished segments, the oldest first, with their headers known."""
+        names = [name for _, _, name in self._directory.segments()]
+        for name in set(self._headers) - set(names):
+            del self._headers[name]
+            key = self._keys.pop(name)
+            self._there.discard(key)
+            self._left_out.discard(key)
+        for name in names:
+            if name not in self._headers:
+                try:
+                    header = decode_header(self._directory.head(name), file=name)
+                except FileNotFoundError:
+                    # The node deleted it at its limits, between the list and this.
+                    continue
+                except AuditDamaged as damage:
+                    found.damages.append(damage)
+                    continue
+                self._headers[name], self._keys[name] = header, key_of(header)
+        return [name for name in names if name in self._headers]
+
+    def _claim(self, cluster: str) -> None:
+        """Note whose records the place holds. Raise AuditConflict if it is another cluster's.
+
+        Raise TierUnavailable if the note is gone: what is written to a mount point with nothing mounted is not shipped.
+        """
+        data = encode_cluster(cluster)
+        where = f"{self._tier.url}{CLUSTER_KEY}"
+        try:
+            # Before any put: a bucket with versions would take another cluster's note over the one that is there.
+            there = self._tier.read(CLUSTER_KEY)
+        except FileNotFoundError as error:
+            if self._cluster == cluster:
+                problem = "has disappeared: the store was unmounted or emptied"
+                raise TierUnavailable(f"{where} {problem}") from error
+            put(self._tier, CLUSTER_KEY, data)
+        else:
+            if there != data:
+                problem = f"belongs to another cluster, not to {cluster[:16]}...: use a separate prefix for each cluster"
+                raise AuditConflict(f"{where} {problem}")
+        self._cluster = cluster
+
+    def _list_manifests(self) -> None:
+        keys = (listed.key for listed in self._tier.list(MANIFESTS))
+        self._closed = [key for key in keys if manifest_day(key) is not None]
+
+    def _manifest(self, key: str) -> tuple[Manifest, str]:
+        """Return a manifest and the hash of its bytes. Raise AuditConflict if it is none."""
+        if key not in self._manifests:
+            data = self._tier.read(key)
+            try:
+                self._manifests[key] = decode_manifest(data, file=key), sha256_of(data)
+            except AuditDamaged as damage:
+                raise AuditConflict(f"{self._tier.url}{damage}") from damage
+        return self._manifests[key]
+
+    def _list_days(self, names: list[str]) -> None:
+        ours = set(self._keys.values())
+        unknown = [name for name in names if self._keys[name] not in self._there]
+        for day in sorted({day_of(self._headers[name].first_wall_us) for name in unknown}):
+            there = shipped(self._tier.list(day_prefix(day)))
+            self._there |= ours & {one.key for one in there}
+            self._saw(there)
+        self._has_seen = True
+
+    def _saw(self, objects: Iterable[Shipped]) -> None:
+        # Not their keys: a store has a hundred thousand after some months.
+        for one in objects:
+            self._days.add(one.day)
+            self._newest = max(self._newest, one.last)
+
+    def _is_left_out(self, name: str, found: Found) -> bool:
+        """Return whether no manifest will ever name this segment, and count it."""
+        if self._is_older(name):
+            found.older += 1
+        elif self._is_given_up(name):
+            found.given_up += 1
+        else:
+            return False
+        return True
+
+    def _is_older(self, name: str) -> bool:
+        """Return whether the store begins behind this segment, in a day that is closed."""
+        older = (
+            bool(self._closed)
+            and self._headers[name].last < self._manifest(self._closed[0])[0].first
+        )
+        if older:
+            self._left_out.add(self._keys[name])
+        return older
+
+    def _is_given_up(self, name: str) -> bool:
+        """Return whether these records were given up as lost: a node that has them after all comes too late."""
+        header, key = self._headers[name], self._keys[name]
+        if key in self._left_out:
+            return True
+        own = manifest_key(day_of(header.first_wall_us))
+        since = self._closed[bisect_left(self._closed, own) :]
+        gaps: Sequence[Item | Noted] = ()
+        for manifest, _ in map(self._manifest, since):
+            # The gap stands in the manifest of the day behind it, which may be a later one than the segment's.
+            if header.first <= manifest.last:
+                gaps = manifest.gaps
+                break
+        else:
+            if own in since:
+                # The day ended before the hole, and the one behind it is still open: only the note says it.
+                gaps = noted_gaps(self._tier)
+        lost = any(gap.first <= header.first and header.last <= gap.last for gap in gaps)
+        if lost:
+            self._left_out.add(key)
+        return lost
+
+    def _ship(self, name: str, found: Found, told: Callable[[str], None]) -> None:
+        header, key = self._headers[name], self._keys[name]
+        self._check_closed_day(header, key)
+        self._check_alone(key)
+        try:
+            _, data = encode_segment(self._directory.read(name), file=name)
+        except FileNotFoundError:
+            return
+        except AuditDamaged as damage:
+            found.damages.append(damage)
+            return
+        # That took seconds. Whoever leads may have closed the day without this segment meanwhile.
+        self._list_manifests()
+        if self._is_left_out(name, found):
+            return
+        self._check_closed_day(header, key)
+        created = put(self._tier, key, data)
+        # Only now is it sure that this went where the rest is, and not beside it.
+        self._claim(self._cluster)
+        self._there.add(key)
+        self._saw(shipped([Listed(key, len(data))]))
+        if created:
+            found.shipped.append(key)
+            told(key)
+        else:
+            found.there += 1
+        # Once more: another node may have shipped something else of these indexes meanwhile.
+        self._check_alone(key)
+
+    def _check_closed_day(self, header: Header, key: str) -> None:
+        """Raise AuditConflict if the day's manifest has other objects for these indexes."""
+        closed = manifest_key(day_of(header.first_wall_us))
+        if closed not in self._closed:
+            return
+        if key not in {item.key for item in self._manifest(closed)[0].objects}:
+            raise AuditConflict(f"{self._tier.url}{closed} already exists and does not list {key}")
+
+    def _check_alone(self, key: str) -> None:
+        """Raise AuditConflict if the store has another object of some of the same indexes, in the same hour."""
+        ours = parse_key(Listed(key, 0))
+        assert ours is not None
+        for one in shipped(self._tier.list(key.rpartition("/")[0] + "/")):
+            if one.key != key and one.first <= ours.last and ours.first <= one.last:
+                raise AuditConflict(f"{self._tier.url}{one.key} overlaps this node's segment {key}")
+
+    def _close(self, found: Found) -> None:
+        previous, after, closed_until = NO_MANIFEST, None, ""
+        if self._closed:
+            manifest, previous = self._manifest(self._closed[-1])
+            after, closed_until = manifest.last, manifest.day
+        behind = f"{RECORDS}day={closed_until}~" if closed_until else ""
+        if self._looked_behind != closed_until:
+            # Its day may be one of which this node has nothing any more: a shipper that was just started has not seen it.
+            self._saw(islice(self._objects(behind), 1))
+            self._looked_behind = closed_until
+        self._days = {day for day in self._days if day > closed_until}
+        if len(self._days) < 2:
+            # The newest day is never over.
+            return
+        # As far as the first hole and no further: one that nobody can fill is met by every pass.
+        objects = self._each_once(self._objects(behind), after=after)
+        for day in whole_days(objects, after=after, noted=noted_gaps(self._tier)):
+            if isinstance(day, Missing):
+                found.missing.append(day)
+                return
+            items, gaps = tuple(map(self._item, day.objects)), tuple(map(self._note, day.gaps))
+            data = encode_manifest(Manifest(self._cluster, day.name, previous, items, gaps))
+            key = manifest_key(day.name)
+            if put(self._tier, key, data):
+                found.closed.append(day.name)
+            previous = sha256_of(data)
+            self._closed.append(key)
+
+    def _objects(self, behind: str) -> Iterator[Shipped]:
+        return filter(None, map(parse_key, self._tier.list(RECORDS, after=behind)))
+
+    def _each_once(self, objects: Iterable[Shipped], *, after: int | None) -> Iterator[Shipped]:
+        """Pass objects on. Raise AuditConflict for one with indexes that the one before it, or a manifest, has too."""
+        for one in objects:
+            if after is not None and one.first <= after:
+                # `_check_alone` looks at one hour only.
+                problem = f"records {one.first} to {min(one.last, after)} are duplicated"
+                raise AuditConflict(f"{self._tier.url}{one.key}: {problem}")
+            after = one.last
+            yield one
+
+    def _note(self, one: Noted) -> Item:
+        # The newest version, which `verify` reads too: two people may have given up the same hole at the same moment.
+        data = self._tier.read(one.key)
+        return Item(one.key, one.first, one.last, len(data), sha256_of(data))
+
+    def _item(self, one: Shipped) -> Item:
+        hashes = self._tier.hashes(one.key) - {""}
+        if len(hashes) > 1:
+            raise AuditConflict(f"{self._tier.url}{one.key} has {len(hashes)} versions that differ")
+        sha256 = next(iter(hashes), None) or sha256_of(self._tier.read(one.key))
+        return Item(one.key, one.first, one.last, one.size, sha256)
+
+
+def put(tier: Tier, key: str, data: bytes) -> bool:
+    """Write an object unless it is there. Return whether this wrote it. Raise AuditConflict if what is there differs."""
+    sha256 = sha256_of(data)
+    created = tier.put_new(key, data)
+    # After a put that worked, too: a bucket with versions takes a second object of a name.
+    hashes = tier.hashes(key)
+    if not hashes:
+        raise TierUnavailable(f"{tier.url}{key} is missing right after its upload")
+    if hashes == {sha256}:
+        return created
+    if len(hashes) > 1:
+        problem: str | None = "its versions differ"
+    elif key.startswith(RECORDS):
+        # It may be ours without its hash in the metadata, or the same records from another writer.
+        problem = difference(tier.read(key), data, key=key)
+    else:
+        problem = None if tier.read(key) == data else "its bytes differ"
+    if problem is not None:
+        raise AuditConflict(
+            f"{tier.url}{key} already exists with different content ({problem}); it was not changed"
+        )
+    return created
+
+
+def run_with_patience(
+    shipper: Shipper,
+    *,
+    backoff: Backoff,
+    attempts_max: int | None,
+    complain: Callable[[TierUnavailable, float], None],
+    sleep: Callable[[float], None] = time.sleep,
+) -> Found:
+    """Do one whole pass, over outages of the store. Raise TierUnavailable after so many attempts."""
+    while True:
+        try:
+            found = shipper.run_once()
+        except TierUnavailable as error:
+            wait_s = backoff.next_s()
+            if attempts_max is not None and backoff.failures >= attempts_max:
+                raise
+            complain(error, wait_s)
+            sleep(wait_s)
+        else:
+            backoff.reset()
+            return found

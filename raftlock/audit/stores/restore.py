@@ -1,0 +1,76 @@
+"""Objects that their class keeps from being read: a store brings them back for some days, when it is asked.
+
+It must not know what is in them.
+"""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any
+
+from botocore.exceptions import BotoCoreError, ClientError
+
+from raftlock.audit.shipping.manifest import Shipped
+from raftlock.audit.stores.s3 import failure_of
+from raftlock.audit.stores.s3_writer import code_of
+
+FROZEN = frozenset({"GLACIER", "DEEP_ARCHIVE"})
+
+
+@dataclass(slots=True)
+class Thawing:
+    """How many objects there are of each kind."""
+
+    readable: int = 0
+    under_way: int = 0
+    """Asked for earlier, and not there yet."""
+    frozen: int = 0
+    """Nobody has asked for them; or this did."""
+    frozen_size: int = 0
+
+
+def thaw(
+    client: Any,
+    bucket: str,
+    prefix: str,
+    objects: Iterable[Shipped],
+    *,
+    days: int,
+    speed: str,
+    ask: bool,
+    look: Callable[[str], None] = lambda _: None,
+) -> Thawing:
+    """Look at each object, and ask for those that are frozen if `ask`. Raise TierUnavailable or TierRefused."""
+    found = Thawing()
+    for one in objects:
+        look(one.key)
+        where = {"Bucket": bucket, "Key": prefix + one.key}
+        try:
+            head = client.head_object(**where)
+            restore = head.get("Restore", "")
+            # INTELLIGENT_TIERING keeps its class when it archives an object, and says so in ArchiveStatus.
+            tiered = bool(head.get("ArchiveStatus"))
+            if (
+                not (tiered or head.get("StorageClass") in FROZEN)
+                or 'ongoing-request="false"' in restore
+            ):
+                found.readable += 1
+            elif restore:
+                found.under_way += 1
+            else:
+                if ask:
+                    how: dict[str, Any] = {"GlacierJobParameters": {"Tier": speed.capitalize()}}
+                    if not tiered:
+                        # A tiered object moves back instead of getting a temporary copy, and S3 refuses Days for it.
+                        how["Days"] = days
+                    client.restore_object(**where, RestoreRequest=how)
+                found.frozen += 1
+                found.frozen_size += one.size
+        except ClientError as error:
+            if code_of(error) == "RestoreAlreadyInProgress":
+                # Somebody else asked, between the look and this.
+                found.under_way += 1
+            elif code_of(error) not in ("404", "NoSuchKey"):
+                raise failure_of(error, f"s3://{bucket}/{prefix}{one.key}") from error
+        except BotoCoreError as error:
+            raise failure_of(error, f"s3://{bucket}/{prefix}{one.key}") from error
+    return found

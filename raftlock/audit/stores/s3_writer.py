@@ -1,0 +1,143 @@
+"""Writes objects to a bucket, each only where there is none of its name: in one piece or in parts."""
+
+import base64
+import hashlib
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+from botocore.exceptions import ClientError
+
+from raftlock.audit.stores.put_options import DEFAULT, STANDARD, PutOptions
+from raftlock.audit.stores.rate_limit import PacedBody, Pacer
+from raftlock.audit.stores.store import TierRefused, TierUnavailable
+
+THERE = frozenset({"412", "PreconditionFailed"})
+PROBE = b"raftlock looks whether a store puts a multipart upload over what is there\n"
+ENCRYPTION_PROBE = b"raftlock looks whether a store encrypts what is to be encrypted\n"
+
+type Call = Callable[..., Any]
+
+
+class Writer:
+    """Writes to one bucket. `call` asks it: it raises ClientError, TierUnavailable or TierRefused."""
+
+    def __init__(self, call: Call, options: PutOptions, *, prefix: str) -> None:
+        """`prefix`: of its own objects, which it puts to see what the store does."""
+        self._call = call
+        self._options = options
+        self._pacer = Pacer(options.bandwidth) if options.bandwidth else None
+        self._prefix = prefix
+        self._probed = False
+        self._encrypts = options.encryption == DEFAULT
+
+    def write(self, key: str, data: bytes, metadata: Mapping[str, str], *, record: bool) -> bool:
+        """Write an object. Return False, and change nothing, if there is one of that name.
+
+        Raise TierUnavailable, or TierRefused that names the options that the store may have refused.
+        """
+        options = self._options if record else self._options._replace(storage_class=STANDARD)
+        arguments: dict[str, Any] = {"Key": key, "Metadata": dict(metadata), **_asks(options)}
+        try:
+            self._probe_encryption()
+            if self._options.part_size and len(data) > self._options.part_size:
+                self._probe()
+                self._write_parts(arguments, data)
+            else:
+                self._write_whole(arguments, data)
+        except ClientError as error:
+            if code_of(error) in THERE:
+                return False
+            refused = f"; the upload requested {options.asked}" if options.asked else ""
+            raise TierRefused(f"{key}: {error}{refused}") from error
+        return True
+
+    def _write_whole(self, arguments: Mapping[str, Any], data: bytes) -> None:
+        self._see(self._call("put_object", IfNoneMatch="*", **arguments, **self._body(data)))
+
+    def _write_parts(self, arguments: Mapping[str, Any], data: bytes) -> None:
+        created = self._call("create_multipart_upload", **arguments)
+        upload = {"Key": arguments["Key"], "UploadId": created["UploadId"]}
+        try:
+            self._see(created)
+            size = self._options.part_size
+            parts = []
+            for number, start in enumerate(range(0, len(data), size), 1):
+                body = self._body(data[start : start + size])
+                part = self._call("upload_part", PartNumber=number, **upload, **body)
+                parts.append({"PartNumber": number, "ETag": part["ETag"]})
+            self._call(
+                "complete_multipart_upload",
+                MultipartUpload={"Parts": parts},
+                IfNoneMatch="*",
+                **upload,
+            )
+        except ClientError, TierUnavailable, TierRefused:
+            # Its parts cost something until then. What stays after all, the bucket's rule removes.
+            with suppress(ClientError, TierUnavailable, TierRefused):
+                self._call("abort_multipart_upload", **upload)
+            raise
+
+    def _probe_encryption(self) -> None:
+        """Raise TierRefused if the store passes over the encryption: a record would be there in plain before it says so."""
+        if self._encrypts:
+            return
+        options = self._options._replace(storage_class=STANDARD)
+        # Over the one of an earlier process: what the store did with that says nothing of today.
+        arguments = {"Key": self._prefix + "encryption.probe", **_asks(options)}
+        self._see(self._call("put_object", **arguments, **self._body(ENCRYPTION_PROBE)))
+        self._encrypts = True
+
+    def _probe(self) -> None:
+        """Raise TierRefused if the store ends a multipart upload over an object that is there: some do."""
+        if self._probed:
+            return
+        key = self._prefix + "multipart.probe"
+        arguments = {"Key": key, "Metadata": {}, **_asks(self._options)}
+        with suppress(ClientError):
+            # That it is there already is what is wanted, and any other refusal comes again below.
+            self._call("put_object", IfNoneMatch="*", **arguments, **self._body(PROBE))
+        try:
+            self._write_parts(arguments, PROBE)
+        except ClientError as error:
+            if code_of(error) not in THERE:
+                raise
+            self._probed = True
+        else:
+            problem = (
+                "must be 0, because this store lets a multipart upload overwrite an existing object"
+            )
+            raise TierRefused(f"part_size: {problem}")
+
+    def _see(self, answer: Mapping[str, Any]) -> None:
+        """Raise TierRefused if the store passed over the encryption."""
+        asked = self._options.encryption
+        if asked != DEFAULT and answer.get("ServerSideEncryption") != asked:
+            raise TierRefused(
+                f"encryption: the store accepted an object without confirming {asked} encryption"
+            )
+
+    def _body(self, data: bytes) -> dict[str, Any]:
+        body = data if self._pacer is None else PacedBody(data, self._pacer)
+        return {"Body": body, "ContentMD5": content_md5(data)}
+
+
+def content_md5(data: bytes) -> str:
+    """Return the value of the Content-MD5 header for a body."""
+    return base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
+
+
+def _asks(options: PutOptions) -> dict[str, str]:
+    asks = {}
+    if options.encryption != DEFAULT:
+        asks["ServerSideEncryption"] = options.encryption
+    if options.kms_key:
+        asks["SSEKMSKeyId"] = options.kms_key
+    if options.storage_class != STANDARD:
+        asks["StorageClass"] = options.storage_class
+    return asks
+
+
+def code_of(error: ClientError) -> str:
+    """Return the store's word for a refusal."""
+    return str(error.response.get("Error", {}).get("Code", ""))

@@ -1,0 +1,1 @@
+"""`raftlock history` and the commands of `raftlock audit`."""

@@ -1,0 +1,89 @@
+"""`raftlock audit give-up`: say that records are lost, so that the days behind them can be closed."""
+
+import re
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+
+from raftlock.audit.stores.put_options import PutOptions
+from raftlock.audit.stores.store import TierRefused, TierUnavailable
+from raftlock.cli.audit.sources.store import cluster_of, open_archive, put_options, tier_options
+from raftlock.cli.common import EXIT_UNAVAILABLE, Text, emit, fail, json_option
+from raftlock.client.owners import default_owner
+
+
+class Indexes(click.ParamType[tuple[int, int]]):
+    """FIRST-LAST or "FIRST to LAST", as `ship` and `verify` print a hole."""
+
+    name = "indexes"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> tuple[int, int]:
+        """Parse it, or fail with what is allowed."""
+        match = re.fullmatch(r"([0-9]{1,19})\s*(?:-|to)\s*([0-9]{1,19})", str(value).strip())
+        if match is None or not 1 <= int(match[1]) <= int(match[2]):
+            self.fail(f"{value!r} is not a range: use FIRST-LAST, as printed by `ship`", param, ctx)
+        return int(match[1]), int(match[2])
+
+
+@click.command(name="give-up")
+@click.argument("indexes", type=Indexes(), metavar="FIRST-LAST")
+@tier_options("--to")
+@put_options
+@click.option(
+    "--reason", type=Text(), required=True, help="Why the records are lost. Stored permanently."
+)
+@json_option
+def give_up_command(
+    indexes: tuple[int, int],
+    url: str,
+    endpoint: str | None,
+    region: str | None,
+    reason: str,
+    put: PutOptions,
+    as_json: bool,
+) -> None:
+    """Declare a range of records permanently lost.
+
+    A gap in the object store blocks the manifest of its day and of all later
+    days. This command records the gap so that they can be written. First ship
+    from every node that may still have the records: once the day has its
+    manifest, they are no longer accepted. `verify` lists the gap with who
+    declared it, when and why.
+
+    \b
+    Example:
+      raftlock audit give-up 7898-15735 --to s3://locks-audit/prod \\
+          --reason 'the store was down for a week'
+
+    \b
+    Exit codes:
+      0   success
+      1   the range is not a gap, or the object store rejected a request
+      2   invalid usage
+      69  the object store is unreachable
+    """
+    if not reason.strip():
+        raise click.BadParameter("must not be empty", param_hint="'--reason'")
+    tier = open_archive(url, endpoint, region, put)
+    from raftlock.audit.segments.format import AuditDamaged
+    from raftlock.audit.shipping.lost_ranges import Gap, NotMissing, give_up
+
+    first, last = indexes
+    at = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    try:
+        gap = Gap(
+            cluster_of(tier), first, last, reason.strip(), default_owner().rpartition(":")[0], at
+        )
+        give_up(tier, gap)
+    except TierUnavailable as error:
+        fail(str(error), EXIT_UNAVAILABLE)
+    except (TierRefused, NotMissing, AuditDamaged) as error:
+        fail(str(error))
+    emit(
+        as_json,
+        gap._asdict(),
+        f"declared records {first} to {last} lost; the next `ship` writes the manifests that they blocked",
+    )

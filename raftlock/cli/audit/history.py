@@ -1,0 +1,206 @@
+"""`raftlock history`: the life of one lock in words."""
+
+from dataclasses import asdict
+from datetime import datetime
+from typing import Any
+
+import click
+
+from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.lock_history import (
+    CANCELLED,
+    EXPIRED,
+    FORCED,
+    GIVEN_UP,
+    NOT_TAKEN_UP,
+    OPEN,
+    RELEASED,
+    SESSION_ENDED,
+    TIMED_OUT,
+    UNKNOWN,
+    Chapter,
+    Force,
+    Holding,
+    LockHistory,
+    Waiting,
+    milliseconds,
+)
+from raftlock.cli.audit.output.escaping import json_text
+from raftlock.cli.audit.sources.options import open_sources, reading, source_options
+from raftlock.cli.audit.sources.times import shown, span, span_in_words, times_options
+from raftlock.cli.common import EXIT_NOT_HELD, Text, counted, printable, warn
+
+_HELD = {
+    RELEASED: "released",
+    EXPIRED: "expired: the lease was not renewed in time",
+    CANCELLED: "cancelled by the client",
+    SESSION_ENDED: "the session ended",
+    NOT_TAKEN_UP: "the offer was not accepted in time",
+    UNKNOWN: "end unknown: records are missing, or the cluster was recovered",
+}
+_WAITED = {
+    TIMED_OUT: "timed out",
+    CANCELLED: "cancelled by the client",
+    SESSION_ENDED: "the session ended",
+    GIVEN_UP: "replaced by a later acquire from the same client",
+    UNKNOWN: "the reason is not recorded",
+}
+
+
+@click.command()
+@click.argument("resource", metavar="NAME", type=Text())
+@source_options
+@times_options
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(("text", "json")),
+    default="text",
+    show_default=True,
+    help="Output format.",
+)
+@click.option("--json", "form", flag_value="json", help="The same as --format json.")
+def history(
+    resource: str,
+    since: str | None,
+    until: str | None,
+    form: str,
+    **flags: Any,
+) -> None:
+    """Show who held or waited for a lock, and why each hold ended.
+
+    Prints one line for each hold, and for each wait that did not lead to a
+    grant, in the order in which they ended. Reads the audit log from the
+    nodes (--endpoints), a data directory (--data) or an object store
+    (--from). "Still holds" and "still waiting" are as of the last record
+    read; `raftlock get` shows the current holder.
+
+    \b
+    Examples:
+      raftlock history order:7
+      raftlock history order:7 --from s3://locks-audit/prod --since 7d --json
+
+    \b
+    Exit codes:
+      0   success
+      1   records are damaged, or access was denied
+      2   invalid usage
+      3   there are no records of this lock
+      69  the object store or all nodes are unreachable
+    """
+    began, ended = span(since, until)
+    question = Question(resource=resource, since=began, until=ended)
+    sources = open_sources(flags)
+    cost, count = Cost(), 0
+    with reading(f"reading the history of {resource!r}", cost) as look:
+        for chapter in LockHistory().tell(sources.rows(question, cost)):
+            look()
+            if form == "json":
+                head = "[\n" if not count else ",\n"
+                click.echo(head + json_text(as_values(chapter)), nl=False)
+            else:
+                click.echo(in_words(chapter))
+            count += 1
+        beginning = sources.beginning(question, cost)
+    if form == "json":
+        click.echo("\n]" if count else "[]")
+    sources.say_missing(cost, beginning)
+    if not count:
+        if beginning is None:
+            said = f"no records of {resource!r}{span_in_words(began, ended)}"
+        else:
+            said = f"no retained records of {resource!r}{span_in_words(began, ended)}"
+        if beginning is not None and sources.tier is None:
+            said += "; if older ones were shipped, add --from"
+        elif began is not None:
+            # Who holds a lock for hours does nothing that is recorded.
+            said += "; it may have been acquired earlier and held throughout: try without --since"
+        if not sources.nodes:
+            said += "; to include records that are not shipped yet, add --endpoints"
+        warn(said)
+        click.get_current_context().exit(EXIT_NOT_HELD)
+
+
+def as_values(chapter: Chapter) -> dict[str, object]:
+    """Return a chapter in plain values, without what says nothing."""
+    kind = "held" if isinstance(chapter, Holding) else "waited"
+    values = asdict(chapter)
+    if isinstance(chapter, Holding):
+        del values["taken_up"]
+        kind = "held" if chapter.taken_up else "offered"
+    values["end"] = chapter.end or "open"
+    return {"what": kind, **{name: v for name, v in values.items() if v is not None and v != ""}}
+
+
+def in_words(chapter: Chapter) -> str:
+    """Return a chapter as a line for people."""
+    return printable(_holding(chapter) if isinstance(chapter, Holding) else _waiting(chapter))
+
+
+def _holding(holding: Holding) -> str:
+    began = holding.since if holding.taken_up else holding.offered
+    who = holding.owner or "an unknown owner"
+    verb = "held the lock" if holding.taken_up else "was offered the lock"
+    if holding.end == OPEN:
+        verb = "still holds the lock" if holding.taken_up else f"{verb} and has not accepted yet"
+    parts = [f"{_clock(began)}  {who} {verb}{_how_long(began, holding.until)}"]
+    if holding.end == FORCED:
+        parts.append(f"force-released {_by(holding.forced)}")
+    elif holding.end != OPEN:
+        parts.append(_HELD[holding.end] + _from_elsewhere(holding))
+    if holding.forced is not None and holding.end != FORCED:
+        parts.append(f"renewals blocked {_by(holding.forced)}")
+    if holding.waited_ms is not None:
+        parts.append(f"waited {duration(holding.waited_ms)} in the queue")
+    if holding.refused:
+        parts.append(f"{counted(holding.refused, 'acquire')} refused meanwhile")
+    parts.append(f"token {holding.token}")
+    return "; ".join(parts)
+
+
+def _from_elsewhere(holding: Holding) -> str:
+    """Return from where a lock was released, if not from where it was acquired: whoever knows a token may."""
+    if holding.end != RELEASED or holding.ended_by is None or holding.address is None:
+        return ""
+    hosts = {address.rpartition(":")[0] for address in (holding.ended_by, holding.address)}
+    return f" from another address, {holding.ended_by}" if len(hosts) > 1 else ""
+
+
+def _waiting(waiting: Waiting) -> str:
+    who = f"{_clock(waiting.since)}  {waiting.owner or 'an unknown owner'}"
+    if waiting.end == OPEN:
+        return f"{who} is still waiting"
+    return f"{who} waited{_how_long(waiting.since, waiting.until)}; {_WAITED[waiting.end]}"
+
+
+def _by(forced: Force | None) -> str:
+    if forced is None:
+        return "by an administrator"
+    who = forced.by or "an administrator"
+    who += f" at {forced.address}" if forced.address else ""
+    return f"by {who}: {forced.reason!r}"
+
+
+def _how_long(since: str | None, until: str | None) -> str:
+    if until is None:
+        return ""
+    if since is None:
+        return f" until {_clock(until)}"
+    return f" for {duration(milliseconds(since, until))}, until {_clock(until)}"
+
+
+def _clock(time: str | None) -> str:
+    if time is None:
+        return "earlier".ljust(len("2026-11-25T10:00:00.000Z"))
+    return shown(datetime.fromisoformat(time))
+
+
+def duration(ms: float) -> str:
+    """Return a time for people."""
+    steps: tuple[tuple[float, float, str], ...] = (
+        (1_000, 1, "ms"), (120_000, 1_000, "s"), (7_200_000, 60_000, "min"), (172_800_000, 3_600_000, "h"),
+    )  # fmt: skip
+    for below, unit, name in steps:
+        if ms < below:
+            return f"{ms / unit:.3g} {name}"
+    return f"{ms / 86_400_000:.3g} days"

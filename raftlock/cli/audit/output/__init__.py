@@ -1,0 +1,1 @@
+"""Audit records and reports as tables, JSON, CSV, Parquet and HTML."""

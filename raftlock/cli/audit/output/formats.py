@@ -1,0 +1,247 @@
+"""Records on their way out, one by one: a table, JSON, lines of JSON, CSV or Parquet. None keeps more than a batch."""
+
+import csv
+import io
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, BinaryIO, Protocol
+
+import click
+
+from raftlock.audit.query.rows import Row
+from raftlock.audit.stores.whole_file import whole_file
+from raftlock.cli.audit.output.escaping import csv_cell, json_text
+from raftlock.cli.audit.sources.store import need_extra
+from raftlock.cli.common import EXIT_USAGE, fail, printable
+
+FORMATS = ("table", "json", "jsonl", "csv", "parquet")
+COLUMNS = (
+    "index", "position", "time", "operation", "status", "resource", "owner", "principal", "address", "token",
+    "session", "slot", "n", "ttl_ms", "wait_ms", "reason", "when", "held_by", "held_by_token", "problem", "place",
+    "repeated", "metadata", "detail",
+)  # fmt: skip
+AT_ONCE = 100
+"""So many of the first records are shown as they are found, whatever stdout is."""
+_KNOWN = frozenset(COLUMNS)
+
+
+class Output(Protocol):
+    """Where records go."""
+
+    def write(self, row: Row) -> None:
+        """Write the next record."""
+
+    def end(self) -> None:
+        """Write what stands at the end."""
+
+
+class Lines:
+    """One JSON object a line."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+
+    def write(self, row: Row) -> None:
+        """See Output."""
+        self._file.write(json_text(said(row)).encode() + b"\n")
+
+    def end(self) -> None:
+        """See Output."""
+
+
+class Array:
+    """One JSON array, an object a line."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self._between = b"[\n"
+
+    def write(self, row: Row) -> None:
+        """See Output."""
+        self._file.write(self._between + json_text(said(row)).encode())
+        self._between = b",\n"
+
+    def end(self) -> None:
+        """See Output."""
+        self._file.write(b"[]\n" if self._between == b"[\n" else b"\n]\n")
+
+
+class Table:
+    """Aligned lines for people: widths are fixed, so that the first line need not wait for the last."""
+
+    WIDTHS = (
+        ("time", 27),
+        ("operation", 14),
+        ("status", 9),
+        ("resource", 20),
+        ("owner", 20),
+        ("token", 16),
+    )
+    NOTES = (
+        "node", "members", "version", "settings", "reason", "count", "renewals", "when", "held_by", "place", "problem",
+        "repeated", "principal", "address",
+    )  # fmt: skip
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self._print([name for name, _ in self.WIDTHS], "notes")
+
+    def write(self, row: Row) -> None:
+        """See Output."""
+        shown = dict(self.WIDTHS)
+        notes = [
+            _note(name, value)
+            for name in (
+                *(("ttl_ms",) if row.get("operation") == "change_ttl" else ()),
+                *self.NOTES,
+            )
+            if (value := row.get(name)) not in (None, "", False)
+        ]
+        self._print(
+            ["" if row.get(name) is None else str(row[name]) for name in shown], "; ".join(notes)
+        )
+
+    def _print(self, cells: list[str], notes: str) -> None:
+        # Names may hold any character, also those that move a terminal's cursor.
+        shown = map(printable, cells)
+        parts = (cell.ljust(width) for cell, (_, width) in zip(shown, self.WIDTHS, strict=True))
+        self._file.write("  ".join((*parts, printable(notes))).rstrip().encode() + b"\n")
+
+    def end(self) -> None:
+        """See Output."""
+
+
+def _note(name: str, value: Any) -> str:
+    if name == "settings":
+        return ", ".join(f"{setting} = {chosen}" for setting, chosen in value.items())
+    if name == "members":
+        ids = (f"{one['id']}{' (learner)' if one['learner'] else ''}" for one in value)
+        return f"members {', '.join(ids)}"
+    return str(value) if name == "reason" else f"{name} {value}"
+
+
+class Csv:
+    """CSV with a line of names (RFC 4180)."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._text = io.TextIOWrapper(file, encoding="utf-8", newline="", write_through=True)
+        self._csv = csv.DictWriter(self._text, COLUMNS)
+        self._csv.writeheader()
+
+    def write(self, row: Row) -> None:
+        """See Output."""
+        self._csv.writerow(flat(row))
+
+    def end(self) -> None:
+        """See Output."""
+        self._text.detach()
+
+
+class Parquet:
+    """Parquet of the same columns as what is shipped, in the order of the log."""
+
+    BATCH_ROWS = 8_192
+
+    def __init__(self, file: BinaryIO) -> None:
+        need_extra()
+        import pyarrow as pa
+        import pyarrow.parquet as pq
+
+        from raftlock.audit.shipping.parquet import SCHEMA, columns_of
+
+        self._make: Callable[[list[Row]], Any] = lambda rows: pa.Table.from_pylist(rows, SCHEMA)
+        self._columns: Callable[[Row], Row] = columns_of
+        # Not closed by what writes into it.
+        self._writer = pq.ParquetWriter(pa.PythonFile(file, mode="w"), SCHEMA, compression="zstd")
+        self._rows: list[Row] = []
+
+    def write(self, row: Row) -> None:
+        """See Output."""
+        self._rows.append(self._columns(row))
+        if len(self._rows) == self.BATCH_ROWS:
+            self._flush()
+
+    def _flush(self) -> None:
+        self._writer.write_table(self._make(self._rows))
+        self._rows = []
+
+    def end(self) -> None:
+        """See Output."""
+        if self._rows:
+            self._flush()
+        self._writer.close()
+
+    def leave(self) -> None:
+        """Write no end: something went wrong, and the file is closed before pyarrow would do that by itself."""
+        self._writer.is_open = False
+
+
+_MAKE: dict[str, Callable[[BinaryIO], Output]] = {
+    "table": Table, "json": Array, "jsonl": Lines, "csv": Csv, "parquet": Parquet,
+}  # fmt: skip
+
+
+def format_options(*forms: str, default: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add --format."""
+    return click.option(
+        "--format",
+        "form",
+        type=click.Choice(forms),
+        default=default,
+        show_default=True,
+        help="Output format.",
+    )
+
+
+@contextmanager
+def writing(form: str, out: Path | None) -> Iterator[Output]:
+    """Write records in a form, to a file or stdout. A file that is not whole is not left behind."""
+    if out is None:
+        if form == "parquet" and sys.stdout.isatty():
+            fail("cannot write Parquet to a terminal: use --out FILE", EXIT_USAGE)
+        output = _MAKE[form](sys.stdout.buffer)
+        yield output
+        output.end()
+        sys.stdout.buffer.flush()
+        return
+    try:
+        with whole_file(out) as file:
+            output = _MAKE[form](file)
+            try:
+                yield output
+                output.end()
+            except BaseException:
+                if isinstance(output, Parquet):
+                    output.leave()
+                raise
+    except OSError as error:
+        fail(f"{out}: {error.strerror or error}")
+
+
+def said(row: Row) -> Row:
+    """Return a row without the fields that say nothing."""
+    return {name: value for name, value in row.items() if value is not None and value != ""}
+
+
+def flat(row: Row) -> Row:
+    """Return a row in the columns of a CSV: what has no column of its own is JSON in `detail`."""
+    found = {name: value for name, value in row.items() if name in _KNOWN}
+    rest = {name: value for name, value in row.items() if name not in _KNOWN and value is not None}
+    if rest:
+        found["detail"] = json_text(rest, sort_keys=True)
+    return {name: csv_cell(value) for name, value in found.items()}
+
+
+def write_all(
+    rows: Iterable[Row], output: Output, *, limit: int | None, look: Callable[[], None]
+) -> None:
+    """Write the rows, at most `limit` of them."""
+    for count, row in enumerate(rows, 1):
+        output.write(row)
+        look()
+        if count <= AT_ONCE:
+            sys.stdout.buffer.flush()
+        if count == limit:
+            return

@@ -1,0 +1,86 @@
+"""`raftlock audit query`: the records that fit, wherever they are."""
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.rows import OPERATIONS
+from raftlock.cli.audit.output.formats import FORMATS, format_options, write_all, writing
+from raftlock.cli.audit.sources.nodes import operation_option
+from raftlock.cli.audit.sources.options import open_sources, reading, source_options
+from raftlock.cli.audit.sources.times import span, times_options
+from raftlock.cli.common import Text, UserPath, Whole
+
+
+@click.command()
+@source_options
+@click.option("--resource", type=Text(), help="Only records of this resource.")
+@click.option("--prefix", type=Text(), help="Only resources with this prefix.")
+@click.option("--owner", type=Text(), help="Only records with this owner.")
+@click.option("--token", type=Whole(1), help="Only records with this fencing token.")
+@operation_option(OPERATIONS)
+@times_options
+@format_options(*FORMATS, default="table")
+@click.option("--json", "form", flag_value="json", help="The same as --format json.")
+@click.option(
+    "--out",
+    type=UserPath(dir_okay=False, path_type=Path),
+    help="Write to this file (atomically) instead of stdout.",
+)
+@click.option("--limit", type=Whole(1), help="Print at most this many records.")
+@click.option("--cost", is_flag=True, help="Report on stderr how much data was read.")
+def query(
+    since: str | None,
+    until: str | None,
+    form: str,
+    out: Path | None,
+    limit: int | None,
+    cost: bool,
+    **flags: Any,
+) -> None:
+    """Print or export matching records, oldest first.
+
+    Reads from the nodes (--endpoints), a data directory (--data) or an object
+    store (--from). Combine --from with one of the others to include records
+    that are not shipped yet; each record is printed once. Warns on stderr if
+    records are missing, or if the query reaches back past the oldest record.
+
+    The json format is one array, and jsonl is one object per line. Both omit
+    empty fields.
+
+    \b
+    Examples:
+      raftlock audit query --resource order:7 --since 2h
+      raftlock audit query --from s3://locks-audit/prod \\
+          --endpoints n1:7401,n2:7401 --format csv --out all.csv
+
+    \b
+    Exit codes:
+      0   success, even if nothing matches
+      1   records are damaged, or access was denied
+      2   invalid usage
+      69  the object store or all nodes are unreachable
+    """
+    began, ended = span(since, until)
+    sources = open_sources(flags)
+    question = Question(**flags, since=began, until=ended)
+    spent = Cost()
+    with reading("querying", spent) as look:
+        # Before anything is printed: a question that is refused has no answer that begins.
+        found = sources.rows(question, spent)
+        with writing(form, out) as output:
+            write_all(found, output, limit=limit, look=look)
+        beginning = sources.beginning(question, spent)
+    sources.say_missing(spent, beginning)
+    if cost:
+        click.echo(cost_text(spent), err=True)
+
+
+def cost_text(spent: Cost) -> str:
+    """Return what an answer took, for people."""
+    opened = f"{spent.objects_opened} of {spent.objects} objects opened"
+    groups = f"{spent.groups_read} of {spent.groups} row groups read"
+    asked = f"{spent.read_size} of {spent.size} bytes in {spent.requests} requests"
+    return f"{opened}; {groups}; {asked}; {spent.records} entries read from nodes"

@@ -1,0 +1,187 @@
+"""`raftlock audit report`: what the records add up to, as tables and as one page."""
+
+from collections.abc import Sequence
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.report import Tally
+from raftlock.audit.stores.whole_file import whole_file
+from raftlock.cli.audit.output.report_page import Cell, in_words, outcome, page
+from raftlock.cli.audit.sources.options import beginning_text, open_sources, reading, source_options
+from raftlock.cli.audit.sources.times import shown, span, span_in_words, times_options
+from raftlock.cli.common import Text, UserPath, Whole, emit, fail, json_option, printable
+
+
+@click.command()
+@source_options
+@times_options
+@click.option("--prefix", type=Text(), help="Only resources with this prefix.")
+@click.option(
+    "--top",
+    type=Whole(1, 1_000),
+    default=10,
+    show_default=True,
+    help="Rows per table (at most 20 for the longest holds and waits).",
+)
+@click.option(
+    "--html",
+    type=UserPath(dir_okay=False, path_type=Path),
+    help="Also write a self-contained HTML page with charts.",
+)
+@json_option
+def report(
+    since: str | None,
+    until: str | None,
+    prefix: str | None,
+    top: int,
+    html: Path | None,
+    as_json: bool,
+    **flags: Any,
+) -> None:
+    """Summarize lock usage as tables or an HTML page.
+
+    Shows the busiest locks, contention, the longest holds and waits, expiries
+    by owner, forced releases and denied requests. To bound memory, the least
+    used locks are dropped beyond 40,000 names, and the report says so.
+
+    \b
+    Examples:
+      raftlock audit report --since 24h --html report.html
+      raftlock audit report --from s3://locks-audit/prod --since 7d \\
+          --prefix order: --json
+
+    \b
+    Exit codes:
+      0   success
+      1   records are damaged, or access was denied
+      2   invalid usage
+      69  the object store or all nodes are unreachable
+    """
+    began, ended = span(since, until)
+    question = Question(prefix=prefix, since=began, until=ended)
+    sources, cost, tally = open_sources(flags), Cost(), Tally()
+    with reading("summarizing", cost) as look:
+        for row in sources.rows(question, cost):
+            tally.add((row,))
+            look()
+        beginning = sources.beginning(question, cost)
+    tally.finish()
+    told = bool(tally.rows) or not sources.silent
+    if html is not None and told:
+        # An empty page must not take the place of yesterday's.
+        text = page(
+            tally,
+            source=sources.words,
+            top=top,
+            prefix=prefix or "",
+            missing=cost.missing,
+            begins=beginning_text(beginning) if beginning else "",
+        )
+        try:
+            with whole_file(html) as file:
+                file.write(text.encode())
+        except OSError as error:
+            fail(f"--html: {html}: {error.strerror or error}")
+    missing = [{"first": first, "last": last or None} for first, last in cost.missing]
+    begins = beginning and {"index": beginning.entry_index, "time": shown(beginning.time)}
+    if as_json or told:
+        text = as_text(tally, top, asked=span_in_words(began, ended))
+        emit(as_json, {**as_values(tally, top), "missing": missing, "begins": begins}, text)
+    sources.say_missing(cost, beginning)
+
+
+def as_values(tally: Tally, top: int) -> dict[str, Any]:
+    """Return the report in plain values."""
+    return {
+        "records": tally.rows,
+        "first": tally.first or None,
+        "last": tally.last or None,
+        "names_forgotten": tally.uses.cut,
+        "operations": [
+            {"operation": operation, "status": status, "count": count}
+            for (operation, status), count in tally.operations.most_common()
+        ],
+        "hot": [{"resource": name, **asdict(use)} for name, use in tally.uses.top(top)],
+        "contended": [
+            {"resource": name, **asdict(use)}
+            for name, use in tally.uses.top(top, by=lambda use: use.waited_ms)
+        ],
+        "longest_holds": [asdict(one) for one in sorted(tally.holds, reverse=True)[:top]],
+        "longest_waits": [asdict(one) for one in sorted(tally.waits, reverse=True)[:top]],
+        "expired_by_owner": [
+            {"owner": owner, "count": count[0]} for owner, count in tally.expired_owners.top(top)
+        ],
+        "forced_count": tally.forced_count,
+        "forced": tally.forced[-top:],
+        "denied": [
+            {"operation": operation, "status": status, "who": who, "host": host, "count": count[0]}
+            for (operation, status, who, host), count in tally.denied.top(top)
+        ],
+        "still_held": tally.still_held,
+    }
+
+
+def as_text(tally: Tally, top: int, asked: str = "") -> str:
+    """Return the report for people. `asked`: the time that it is about, in words."""
+    if not tally.rows:
+        return f"no records{asked}"
+    lines = [f"{tally.rows:,} records, {tally.first} to {tally.last}"]
+    if tally.uses.cut:
+        lines.append("too many distinct locks to track: per-lock counts may be too low")
+    hot = [
+        (name, use.granted, use.refused, use.queued, use.expired, use.held_ms, use.held_max_ms)
+        for name, use in tally.uses.top(top)
+    ]
+    lines += _table(
+        "hot locks", ("granted", "refused", "queued", "expired", "held", "longest"), hot
+    )
+    contended = [
+        (name, use.queued, use.waited_ms, use.waited_max_ms)
+        for name, use in tally.uses.top(top, by=lambda use: use.waited_ms)
+    ]
+    lines += _table("contention", ("queued", "waited", "longest"), contended)
+    for title, found, unfinished in (
+        ("longest holds", tally.holds, "still held"),
+        ("longest waits", tally.waits, "still waiting"),
+    ):
+        longest = [
+            (o.resource, o.ms, o.owner, o.since, outcome(o.end, unfinished))
+            for o in sorted(found, reverse=True)[:top]
+        ]
+        lines += _table(title, ("duration", "owner", "since", "outcome"), longest)
+    expired = [(owner, count[0]) for owner, count in tally.expired_owners.top(top)]
+    lines += _table("expiries by owner", ("count",), expired)
+    forced = [
+        (
+            r["resource"],
+            r.get("owner", ""),
+            r.get("when", ""),
+            r["time"],
+            r.get("principal") or r.get("address") or "",
+            r.get("reason", ""),
+        )
+        for r in tally.forced[-top:]
+    ]
+    lines += _table("forced releases", ("holder", "when", "time", "by", "reason"), forced)
+    denied = [
+        (f"{op} {status}", who, host, n[0]) for (op, status, who, host), n in tally.denied.top(top)
+    ]
+    lines += _table("denied requests", ("client", "host", "count"), denied)
+    return "\n".join(lines)
+
+
+def _table(title: str, head: Sequence[str], rows: Sequence[Sequence[Cell]]) -> list[str]:
+    if not rows:
+        return ["", f"{title}: none"]
+    cells = [[title, *head], *(list(map(printable, row)) for row in in_words(rows))]
+    widths = [max(len(row[i]) for row in cells) for i in range(len(cells[0]))]
+    sides = ["<" if isinstance(cell, str) else ">" for cell in rows[0]]
+    lines = [
+        "  ".join(f"{c:{side}{width}}" for c, side, width in zip(row, sides, widths, strict=True))
+        for row in cells
+    ]
+    return ["", *map(str.rstrip, lines)]

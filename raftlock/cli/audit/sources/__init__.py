@@ -1,0 +1,1 @@
+"""The options that say where, and from what time, audit commands read."""

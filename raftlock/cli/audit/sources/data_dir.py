@@ -1,0 +1,35 @@
+"""What the commands of `raftlock audit` share: where a node's segments are, and how a record is printed."""
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftlock.audit import AUDIT_DIRECTORY
+from raftlock.audit.segments.paths import is_directory
+from raftlock.audit.segments.reader import Directory
+from raftlock.cli.audit.output.escaping import json_text
+from raftlock.cli.common import UserPath, fail
+
+data_option = click.option(
+    "--data",
+    type=UserPath(file_okay=False, path_type=Path),
+    envvar="RAFTLOCK_DATA_DIR",
+    default=Path(".raftlock"),
+    show_default=True,
+    help="A node's data directory (env: RAFTLOCK_DATA_DIR). For a `raftlock dev` directory, the first node is used.",
+)
+
+
+def find(data: Path) -> Directory:
+    """Return the audit directory in or under `data`. End with a message if there is none."""
+    found = [p for p in (data, *sorted(data.glob("node-*"))) if is_directory(p / AUDIT_DIRECTORY)]
+    if not found:
+        fail(f"{data} has no {AUDIT_DIRECTORY} directory: set --data to a node's data directory")
+    return Directory(found[0] / AUDIT_DIRECTORY)
+
+
+def show(row: dict[str, Any]) -> None:
+    """Print a row without the fields that say nothing."""
+    said = {name: value for name, value in row.items() if value is not None and value != ""}
+    click.echo(json_text(said))

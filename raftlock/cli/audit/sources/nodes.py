@@ -1,0 +1,220 @@
+"""The records that nodes have, asked of them over the network: which nodes, and what to say of those that do not answer."""
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import fields
+from typing import Any
+
+import click
+
+from raftlock.audit.query.beginning import Beginning, beginning_at
+from raftlock.audit.query.filter import Question
+from raftlock.audit.query.merge import Span
+from raftlock.audit.query.remote import Remote
+from raftlock.cli.access_key import access_key
+from raftlock.cli.common import EXIT_ERROR, EXIT_UNAVAILABLE, EXIT_USAGE, fail, warn
+from raftlock.cli.connect import parse_endpoints
+from raftlock.cli.errors import trouble_of
+from raftlock.cli.tls import tls
+from raftlock.client import AuditPage, AuditQuestion, Forbidden, RaftlockError, Unavailable
+from raftlock.client.async_client import fetch_status
+from raftlock.client.net.connection import CONNECT_TIMEOUT_S
+from raftlock.client.net.node_pages import NodePages
+from raftlock.client.records import audit_request
+from raftlock_wire.errors import BadField
+
+
+class AskedNode:
+    """A node as a source of the union. Once it has not answered, or refused, it is not asked again."""
+
+    def __init__(self, pages: NodePages) -> None:
+        self._pages = pages
+        self.trouble = ""
+        """Why it told nothing, or not all."""
+        self.forbids = False
+        """Whether that is because the asker may not see it."""
+        self.lacks: Sequence[tuple[int, int]] = ()
+        """See Hot."""
+
+    @property
+    def address(self) -> str:
+        """Return where it is."""
+        return self._pages.address
+
+    def close(self) -> None:
+        """Let its connection go."""
+        self._pages.close()
+
+    def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
+        """See Hot. What goes wrong here leaves the rest to the nodes after this one."""
+        if self.trouble:
+            return
+        remote = Remote(self.ask)
+        try:
+            yield from remote.spans(question, after=after, before=before)
+            self.lacks = remote.lacks
+        except RaftlockError as error:
+            text = str(error)
+            where = self.address
+            self.trouble = text if text.startswith(where) else f"{where}: {text}"
+            self.forbids = isinstance(error, Forbidden)
+
+    def ask(self, question: Question, index: int, position: int) -> AuditPage:
+        """Ask for a page. Raise RaftlockError."""
+        return self._pages.page(to_ask(question), from_index=index, from_position=position)
+
+
+class AnyNode:
+    """Whichever node answers: another one takes over from one that does not."""
+
+    def __init__(self, nodes: Sequence[AskedNode], timeout_s: float) -> None:
+        self._nodes = {node.address: node for node in nodes}
+        self._timeout_s = timeout_s
+        self._last = ""
+        """Who answered last."""
+
+    def ask(self, question: Question, index: int, position: int) -> AuditPage:
+        """Ask for a page. Raise what the last node did, when none answers."""
+        left = dict(self._nodes)
+        address = self._last
+        while True:
+            address = address or self._first_up(left)
+            node = left.pop(address)
+            try:
+                page = node.ask(question, index, position)
+            except RaftlockError:
+                if not left:
+                    raise
+                address = ""
+            else:
+                self._last = address
+                return page
+
+    def beginning(self) -> Beginning | None:
+        """Return where the records begin of the node that answered last."""
+        return min(beginnings_of([self._nodes[self._last]], self._timeout_s), default=None)
+
+    def _first_up(self, addresses: Iterable[str]) -> str:
+        # Silent nodes must take one timeout together, and none where another one answers.
+        found = list(addresses)
+        return found[0] if len(found) == 1 else asyncio.run(first_up(found, self._timeout_s))
+
+    def close(self) -> None:
+        """Let the connections go."""
+        for node in self._nodes.values():
+            node.close()
+
+
+async def first_up(addresses: Sequence[str], timeout_s: float) -> str:
+    """Ask all nodes at the same time how they are, and return which answers first. Raise Unavailable when none does."""
+    troubles: list[str] = []
+    for answer in asyncio.as_completed([_look(address, timeout_s) for address in addresses]):
+        address, trouble, _ = await answer
+        if not trouble:
+            return address
+        troubles.append(trouble)
+    raise Unavailable("; ".join(troubles))
+
+
+async def _look(address: str, timeout_s: float) -> tuple[str, str, str]:
+    """Return the address, why the node there does not answer, "" if it does, and of which cluster it is."""
+    try:
+        status = await fetch_status(address, timeout=timeout_s, tls=tls())
+    except (OSError, TimeoutError, Unavailable) as error:
+        return address, f"{address}: {trouble_of(error, address, timeout_s)}", ""
+    return address, "", status.cluster_id
+
+
+def beginnings_of(nodes: Iterable[AskedNode], timeout_s: float) -> list[Beginning]:
+    """Return where the records begin of the nodes that have told theirs."""
+
+    async def ask(address: str) -> Beginning | None:
+        try:
+            status = await fetch_status(address, timeout=timeout_s, tls=tls())
+        except OSError, TimeoutError, Unavailable:
+            return None
+        index = status.audit_first_index
+        return beginning_at(index, status.audit_first_us) if index else None
+
+    async def ask_all() -> list[Beginning | None]:
+        return await asyncio.gather(*(ask(node.address) for node in nodes if not node.trouble))
+
+    return list(filter(None, asyncio.run(ask_all())))
+
+
+def pass_over_silent(nodes: Sequence[AskedNode], timeout_s: float) -> None:
+    """Ask all nodes at the same time how they are: silent ones take one timeout together, and not one each.
+
+    End if they are of two clusters: each would fill in what the other does not have.
+    """
+    # The first record waits for this, whoever has it.
+    timeout_s = min(timeout_s, CONNECT_TIMEOUT_S)
+
+    async def looks() -> list[tuple[str, str, str]]:
+        return await asyncio.gather(*(_look(node.address, timeout_s) for node in nodes))
+
+    of_clusters: dict[str, str] = {}
+    for node, (address, trouble, cluster) in zip(nodes, asyncio.run(looks()), strict=True):
+        node.trouble = trouble
+        if cluster:
+            of_clusters.setdefault(cluster, address)
+    if len(of_clusters) > 1:
+        one, other, *_ = of_clusters.values()
+        fail(f"--endpoints: {one} and {other} belong to different clusters", EXIT_USAGE)
+
+
+def open_nodes(endpoints: str, timeout: float, cluster_id: str | None = None) -> list[AskedNode]:
+    """Return the nodes of `--endpoints`; with a cluster's id one of another cluster refuses."""
+    context, key = tls(), access_key()
+
+    def node(address: str) -> AskedNode:
+        return AskedNode(
+            NodePages(
+                address, timeout_s=timeout, cluster_id=cluster_id, tls=context, access_key=key
+            )
+        )
+
+    return [node(address) for address in parse_endpoints(endpoints)]
+
+
+def operation_option(operations: Sequence[str]) -> Callable[[Callable[..., Any]], Any]:
+    """Add --operation, which takes one of these: a misspelt one would find nothing and look like an answer."""
+    return click.option(
+        "--operation",
+        type=click.Choice(operations),
+        metavar="NAME",
+        help="Only this operation, such as acquire, release or expire.",
+    )
+
+
+def check_question(question: Question) -> None:
+    """End with what is wrong with a question that no node would take."""
+    try:
+        audit_request(to_ask(question), limit=1)
+    except BadField as error:
+        params = click.get_current_context().command.params
+        is_argument = any(p.name == error.field and isinstance(p, click.Argument) for p in params)
+        fail(f"{error}" if is_argument else f"--{error}", EXIT_USAGE)
+
+
+def to_ask(question: Question) -> AuditQuestion:
+    """Return the question in the client's words."""
+    return AuditQuestion(**{f.name: getattr(question, f.name) for f in fields(AuditQuestion)})
+
+
+def say_trouble(nodes: Sequence[AskedNode]) -> None:
+    """Say which nodes did not tell all they have; end when none did: an answer must not look whole when it is not.
+
+    It is printed already.
+    """
+    troubled = [node.trouble for node in nodes if node.trouble]
+    if nodes and len(troubled) == len(nodes):
+        hint = (
+            "check --endpoints, or read a data directory with --data or an object store with --from"
+        )
+        problem = f"could not read records from any node: {'; '.join(troubled)}"
+        if all(node.forbids for node in nodes):
+            fail(problem, EXIT_ERROR, answered=True)
+        fail(f"{problem} ({hint})", EXIT_UNAVAILABLE, answered=True)
+    for trouble in troubled:
+        warn(f"{trouble}; using the other nodes")

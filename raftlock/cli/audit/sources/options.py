@@ -1,0 +1,218 @@
+"""Where a command's records come from: nodes, their disks, what was shipped, or several of these as one."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from raftlock.audit import AuditDamaged
+from raftlock.audit.query.beginning import Beginning, beginning_of_directory, beginning_of_tier
+from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.merge import Archive, Disk, Hot, rows
+from raftlock.audit.query.rows import Row
+from raftlock.audit.segments.format import decode_header
+from raftlock.audit.segments.reader import Directory, missing_text
+from raftlock.audit.stores.store import Tier, TierRefused, TierUnavailable
+from raftlock.cli.audit.sources.data_dir import find
+from raftlock.cli.audit.sources.nodes import (
+    AskedNode,
+    beginnings_of,
+    check_question,
+    open_nodes,
+    pass_over_silent,
+    say_trouble,
+)
+from raftlock.cli.audit.sources.store import cluster_of, open_archive
+from raftlock.cli.audit.sources.times import shown
+from raftlock.cli.common import EXIT_UNAVAILABLE, EXIT_USAGE, UserPath, fail, warn
+from raftlock.cli.connect import endpoints_option
+from raftlock.cli.progress import Progress
+from raftlock_wire.errors import BadFrame
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """What the flags name."""
+
+    tier: Tier | None
+    directories: tuple[Directory, ...] = ()
+    asked: tuple[AskedNode, ...] = ()
+    timeout_s: float = 0.0
+    """How long each of them may take to answer."""
+    words: str = ""
+    """The same for people."""
+
+    @property
+    def nodes(self) -> list[Hot]:
+        """Return what nodes have, on their disks or over the network."""
+        return [*map(Disk, self.directories), *self.asked]
+
+    @property
+    def silent(self) -> bool:
+        """Whether nodes were asked and none told its records: `say_missing` ends with why."""
+        return bool(self.asked) and all(node.trouble for node in self.asked)
+
+    def rows(self, question: Question, cost: Cost) -> Iterator[Row]:
+        """Return the records that fit, in the order of the log, each once."""
+        archive: Archive | None = None
+        if self.tier is not None:
+            from raftlock.audit.query.parquet_scan import ShippedRecords
+
+            archive = ShippedRecords(self.tier, question, cost)
+        return self.rows_beside(archive, question, cost)
+
+    def rows_beside(self, archive: Archive | None, question: Question, cost: Cost) -> Iterator[Row]:
+        """Return them with another view of what was shipped."""
+        if self.asked:
+            check_question(question)
+            if len(self.asked) > 1:
+                pass_over_silent(self.asked, self.timeout_s)
+        return _or_end(rows(question, cost, archive=archive, nodes=self.nodes))
+
+    def beginning(self, question: Question, cost: Cost) -> Beginning | None:
+        """Return where the records begin, if the question reaches further back. Call it after reading, within `reading`."""
+        if cost.first == 1:
+            return None
+        found = [
+            *map(beginning_of_directory, self.directories),
+            *beginnings_of(self.asked, self.timeout_s),
+            None if self.tier is None else beginning_of_tier(self.tier),
+        ]
+        first = min(filter(None, found), default=None)
+        return first if first is not None and first.cuts_off(question.since) else None
+
+    def say_missing(self, cost: Cost, beginning: Beginning | None) -> None:
+        """Say on stderr what no source told: an answer must not look whole when it is not. End if no node told any."""
+        if beginning is not None:
+            warn(beginning_text(beginning))
+        for first, last in cost.missing:
+            warn(missing_text(first, last))
+        say_trouble(self.asked)
+
+
+def beginning_text(beginning: Beginning) -> str:
+    """Say where the records begin, and that the answer does not cover the time before."""
+    when = f"{'from the hour after' if beginning.within else 'from'} {shown(beginning.time)}"
+    return f"the oldest available record is {when} (index {beginning.entry_index}); earlier activity is not shown"
+
+
+def _or_end(found: Iterator[Row]) -> Iterator[Row]:
+    """Pass rows on. End with the name of a file that cannot be read: who writes rows would take the error for its own."""
+    try:
+        yield from found
+    except OSError as error:
+        fail(f"{error.filename}: {error.strerror}" if error.filename else str(error))
+
+
+def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --from with what reaches it, --endpoints with --timeout, and --data."""
+    add = (
+        click.option(
+            "--from",
+            "url",
+            envvar="RAFTLOCK_AUDIT_TIER",
+            metavar="URL",
+            help="Read shipped records from s3://BUCKET/PREFIX or file:///DIRECTORY (env: RAFTLOCK_AUDIT_TIER).",
+        ),
+        click.option(
+            "--endpoint",
+            envvar="RAFTLOCK_AUDIT_ENDPOINT",
+            metavar="URL",
+            help="With --from, the endpoint of an S3-compatible store other than AWS (env: RAFTLOCK_AUDIT_ENDPOINT).",
+        ),
+        click.option(
+            "--region", envvar="RAFTLOCK_AUDIT_REGION", help="With --from, the S3 region."
+        ),
+        endpoints_option,
+        click.option(
+            "--data",
+            type=UserPath(file_okay=False, path_type=Path),
+            envvar="RAFTLOCK_DATA_DIR",
+            multiple=True,
+            help="Read this data directory instead of asking the nodes (env: RAFTLOCK_DATA_DIR). The node may be running. "
+            "Repeat it to fill one node's gaps from another. For a `raftlock dev` directory, the first node is used.",
+        ),
+    )
+    for option in reversed(add):
+        command = option(command)
+    return command
+
+
+def open_sources(flags: dict[str, Any]) -> Sources:
+    """Return what the flags of `source_options` name, which are taken out, or end with what is wrong with them.
+
+    Nodes are asked unless --data names a disk. With --from alone none is: the default addresses may be those of
+    another cluster than the one that shipped.
+    """
+    url, endpoint, region = (flags.pop(name) for name in ("url", "endpoint", "region"))
+    data, endpoints, timeout = (flags.pop(name) for name in ("data", "endpoints", "timeout"))
+    tier = None if url is None else open_archive(url, endpoint, region)
+    on_line = ParameterSource.COMMANDLINE
+    if _source("url") is on_line and _source("data") is not on_line:
+        # An image sets RAFTLOCK_DATA_DIR, also where no node has run, or one of another cluster.
+        data = ()
+    disks = offline(bool(data))
+    if tier is not None and not disks and _source("endpoints") is ParameterSource.DEFAULT:
+        return Sources(tier, words=url)
+    cluster_id = None if tier is None else cluster_of(tier)
+    if disks:
+        words = ", ".join([*([url] if url else []), *map(str, data)])
+        directories = tuple(map(find, data))
+        first = url
+        for one in directories:
+            whose = _whose(one)
+            if whose not in (None, cluster_id) and cluster_id is not None:
+                fail(f"{one.path} and {first} belong to different clusters", EXIT_USAGE)
+            if whose is not None and cluster_id is None:
+                cluster_id, first = whose, str(one.path)
+        return Sources(tier, directories=directories, words=words)
+    nodes = open_nodes(endpoints, timeout, cluster_id)
+    for node in nodes:
+        click.get_current_context().call_on_close(node.close)
+    words = ", ".join([*([url] if url else []), endpoints])
+    return Sources(tier, asked=tuple(nodes), timeout_s=timeout, words=words)
+
+
+def offline(has_data: bool) -> bool:
+    """Return whether disks are read instead of asking nodes: what the command line says counts before variables."""
+    on_line = ParameterSource.COMMANDLINE
+    data, endpoints = _source("data"), _source("endpoints")
+    if data is on_line and endpoints is on_line:
+        raise click.UsageError("--data and --endpoints cannot be combined: use one of them")
+    return has_data and endpoints is not on_line
+
+
+def _source(name: str) -> ParameterSource | None:
+    return click.get_current_context().get_parameter_source(name)
+
+
+def _whose(directory: Directory) -> str | None:
+    """Return of which cluster a node's records are; None: it has finished no segment, and they do not say."""
+    for *_, name in reversed(directory.segments()):
+        # One that cannot be read is named by whoever needs it.
+        with suppress(AuditDamaged, FileNotFoundError):
+            return decode_header(directory.head(name), file=name).cluster_id
+    return None
+
+
+@contextmanager
+def reading(what: str, cost: Cost) -> Iterator[Callable[[], None]]:
+    """Show how far a long read is, and turn what sources raise into a message and an exit code.
+
+    What it gives is called for each row: it keeps the line on a terminal current.
+    """
+    with Progress(what) as progress:
+
+        def look() -> None:
+            progress.detail = f"index {cost.index}, {cost.objects_opened} objects, {cost.records} entries from nodes"
+
+        try:
+            yield look
+        except TierUnavailable as error:
+            fail(str(error), EXIT_UNAVAILABLE)
+        except (TierRefused, AuditDamaged, BadFrame) as error:
+            fail(str(error))

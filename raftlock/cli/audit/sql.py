@@ -1,0 +1,272 @@
+"""`raftlock audit sql`: DuckDB over what was shipped and what nodes have."""
+
+import csv
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from datetime import UTC, datetime
+from decimal import Decimal
+from importlib.util import find_spec
+from itertools import chain, count
+from math import isfinite
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import TracebackType
+from typing import Any
+
+import click
+
+from raftlock.audit import AuditDamaged
+from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.prefetch import THREADS, result_of
+from raftlock.audit.query.rows import Row
+from raftlock.audit.shipping.manifest import Shipped
+from raftlock.audit.stores.store import TierRefused, TierUnavailable
+from raftlock.cli.audit.output.escaping import csv_cell, json_text
+from raftlock.cli.audit.output.formats import format_options, writing
+from raftlock.cli.audit.query import cost_text
+from raftlock.cli.audit.sources.options import (
+    Sources,
+    open_sources,
+    reading,
+    source_options,
+)
+from raftlock.cli.audit.sources.store import need_extra
+from raftlock.cli.audit.sources.times import span, times_options
+from raftlock.cli.common import EXIT_USAGE, fail, printable
+
+BATCH_ROWS = 2_048
+VIEW = "records"
+
+
+@click.command(name="sql")
+@click.argument("statement")
+@source_options
+@times_options
+@format_options("table", "json", "jsonl", "csv", default="table")
+@click.option("--json", "form", flag_value="json", help="The same as --format json.")
+@click.option("--cost", is_flag=True, help="Report on stderr how much data was read.")
+def sql(
+    statement: str,
+    since: str | None,
+    until: str | None,
+    form: str,
+    cost: bool,
+    **flags: Any,
+) -> None:
+    """Run a SQL statement over the audit log with DuckDB.
+
+    The table `records` holds the records from the nodes (--endpoints), a data
+    directory (--data) or an object store (--from). `describe records` lists
+    its columns; other fields are JSON in `detail`. Use --since and --until to
+    skip whole files.
+
+    \b
+    Examples:
+      raftlock audit sql "select owner, count(*) n from records
+          where operation = 'expire' group by 1 order by 2 desc"
+      raftlock audit sql "select * from records where resource = 'a'" \\
+          --from s3://locks-audit/prod --since 2h
+
+    \b
+    Exit codes:
+      0   success
+      1   the statement failed, records are damaged, or access was denied
+      2   invalid usage, or DuckDB is not installed
+      69  the object store or all nodes are unreachable
+    """
+    if find_spec("duckdb") is None:
+        fail("this command needs duckdb: pip install 'raftlock[sql]'", EXIT_USAGE)
+    need_extra()
+    began, ended = span(since, until)
+    question = Question(since=began, until=ended)
+    sources, spent = open_sources(flags), Cost()
+    with ExitStack() as stack:
+        look = stack.enter_context(reading("querying", spent))
+        engine = start(sources, question, spent, stack, look)
+        result = _run(engine, statement)
+        if result.description is not None:
+            names = _each_once(column[0] for column in result.description)
+            _print(form, names, _tuples(engine, result))
+        beginning = sources.beginning(question, spent)
+    sources.say_missing(spent, beginning)
+    if cost:
+        click.echo(cost_text(spent), err=True)
+
+
+class Engine:
+    """DuckDB, asked on a thread of its own: where it waits for a store that says nothing, no Ctrl-C is heard."""
+
+    def __init__(self) -> None:
+        import duckdb
+
+        from raftlock.audit.query.dataset import Readers
+
+        self.connection = duckdb.connect()
+        self.readers = Readers()
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix=THREADS)
+
+    def ask(self, call: Callable[..., Any], *arguments: Any) -> Any:
+        """Return what a call of the engine's returns. Where it fails, end with what a scan raised or DuckDB says."""
+        import duckdb
+
+        try:
+            return result_of(self._thread.submit(call, *arguments))
+        except duckdb.Error as error:
+            cause = self.readers.failure or error
+        if not isinstance(cause, TierUnavailable | TierRefused | AuditDamaged):
+            fail(str(cause))
+        raise cause
+
+    def __enter__(self) -> Engine:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        if isinstance(error, KeyboardInterrupt):
+            # The end of either would wait for the store. The thread stays, so that the process ends without them.
+            return
+        self._thread.shutdown()
+        self.connection.close()
+        # Behind the connection's end: the engine gives up its reads then.
+        self.readers.leave(error)
+
+
+def start(
+    sources: Sources, question: Question, cost: Cost, stack: ExitStack, look: Callable[[], None]
+) -> Engine:
+    """Return an engine with the view `records`."""
+    from raftlock.audit.query.dataset import dataset_of, dataset_of_file
+    from raftlock.audit.query.parquet_scan import ShippedRecords
+
+    engine = stack.enter_context(Engine())
+    connection, readers = engine.connection, engine.readers
+    connection.execute("SET TimeZone = 'UTC'")
+    parts = []
+    archive = None
+    if sources.tier is not None:
+        archive = ShippedRecords(sources.tier, question, Cost())
+        connection.register("shipped", dataset_of(sources.tier, archive, cost, readers))
+        parts.append("shipped")
+    if sources.nodes:
+        folder = stack.enter_context(TemporaryDirectory(prefix="raftlock-audit-"))
+        file = Path(folder) / "nodes.parquet"
+        with writing("parquet", file) as output:
+            unread = None if archive is None else Unread(archive)
+            for row in sources.rows_beside(unread, question, cost):
+                output.write(row)
+                look()
+        connection.register("nodes", dataset_of_file(file, readers))
+        parts.append("nodes")
+    union = " UNION ALL ".join(f"SELECT * FROM {part}" for part in parts)
+    # Objects are left out by their hours: of those of the first and the last hour some rows may not fit.
+    connection.execute(
+        f"CREATE TEMP VIEW {VIEW} AS SELECT * FROM ({union}) WHERE {_times(question)}"
+    )
+    return engine
+
+
+def _times(question: Question) -> str:
+    """Return the condition that rows are of the times that are asked about."""
+    sides = ((">=", question.since), ("<", question.until))
+    said = [f"time {sign} TIMESTAMPTZ '{at.isoformat()}'" for sign, at in sides if at is not None]
+    return " AND ".join(["true", *said])
+
+
+class Unread:
+    """The objects of an archive, for their seams alone: the engine reads their rows."""
+
+    def __init__(self, archive: Any) -> None:
+        self._archive = archive
+
+    def objects(self) -> Iterator[Shipped]:
+        """See Archive."""
+        yield from self._archive.objects()
+
+    def rows(self, one: Shipped) -> Iterator[Row]:
+        """See Archive."""
+        del one
+        yield from ()
+
+
+def _run(engine: Engine, statement: str) -> Any:
+    result = engine.ask(engine.connection.execute, statement)
+    if result is None:
+        fail(f"{statement!r} contains no SQL statement", EXIT_USAGE)
+    return result
+
+
+def _each_once(names: Iterable[str]) -> list[str]:
+    """Return the names of columns; those of a join that have one name get numbers, or an object would have one of them."""
+    found: dict[str, None] = {}
+    for name in names:
+        others = (f"{name}_{number}" for number in count(1))
+        found[next(one for one in chain((name,), others) if one not in found)] = None
+    return list(found)
+
+
+def _tuples(engine: Engine, result: Any) -> Iterator[tuple[Any, ...]]:
+    while found := engine.ask(result.fetchmany, BATCH_ROWS):
+        yield from found
+
+
+def _print(form: str, names: list[str], found: Iterator[tuple[Any, ...]]) -> None:
+    out = sys.stdout
+    if form == "csv":
+        writer = csv.writer(out)
+        writer.writerow(map(csv_cell, names))
+        writer.writerows([csv_cell(_plain(v)) for v in values] for values in found)
+    elif form == "table":
+        _table(list(map(printable, names)), found)
+    else:
+        between = "[\n" if form == "json" else ""
+        for values in found:
+            row = dict(zip(names, map(_plain, values), strict=True))
+            out.write(between + json_text(row))
+            between = ",\n" if form == "json" else "\n"
+        if form == "json":
+            out.write("[]\n" if between == "[\n" else "\n]\n")
+        elif between:
+            out.write("\n")
+
+
+def _table(names: list[str], found: Iterator[tuple[Any, ...]]) -> None:
+    """Print aligned lines: widths are those of the first rows, so that the first line need not wait for the last."""
+    first = [[_cell(v) for v in values] for _, values in zip(range(100), found, strict=False)]
+    widths = [max(map(len, column)) for column in zip(names, *first, strict=True)]
+
+    def line(cells: list[str]) -> str:
+        return "  ".join(c.ljust(w) for c, w in zip(cells, widths, strict=True)).rstrip()
+
+    click.echo(line(names))
+    for cells in first:
+        click.echo(line(cells))
+    for values in found:
+        click.echo(line([_cell(v) for v in values]))
+
+
+def _cell(value: Any) -> str:
+    return "" if value is None else printable(str(_plain(value)))
+
+
+def _plain(value: Any) -> Any:
+    """Return a value as JSON has it. It has no infinity, which a ratio soon is: that is a text."""
+    if isinstance(value, Decimal):
+        value = float(value)
+    if isinstance(value, float) and not isfinite(value):
+        return str(value)
+    if value is None or isinstance(value, bool | int | float | str):
+        return value
+    if isinstance(value, dict):
+        return {str(k): _plain(v) for k, v in value.items()}
+    if isinstance(value, list | tuple):
+        return [_plain(v) for v in value]
+    if isinstance(value, datetime) and value.tzinfo is not None:
+        # As in the records: who joins the two compares texts.
+        return f"{value.astimezone(UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
+    return value.isoformat() if hasattr(value, "isoformat") else str(value)

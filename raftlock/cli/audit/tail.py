@@ -1,0 +1,205 @@
+"""`raftlock audit tail`: the last records, and those that come."""
+
+import sys
+import time
+from collections import deque
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftlock.audit import AuditDamaged
+from raftlock.audit.query.beginning import Beginning, beginning_of_directory
+from raftlock.audit.query.filter import Question
+from raftlock.audit.query.remote import last_rows as last_rows_of_node
+from raftlock.audit.query.rows import OPERATIONS, TIMERS, rows_of
+from raftlock.audit.segments.reader import Directory, Follower, missing_text
+from raftlock.cli.audit.sources.data_dir import find, show
+from raftlock.cli.audit.sources.nodes import AnyNode, check_question, open_nodes, operation_option
+from raftlock.cli.audit.sources.options import beginning_text, offline
+from raftlock.cli.audit.sources.times import FORMS, moment_or_none
+from raftlock.cli.common import EXIT_UNAVAILABLE, Text, UserPath, Whole, fail, warn
+from raftlock.cli.connect import asking, endpoints_option
+from raftlock.cli.progress import Progress
+from raftlock.client import Forbidden, RaftlockError
+from raftlock_wire.errors import BadFrame
+
+LOOK_EVERY_S = 0.5
+
+
+@click.command()
+@click.option(
+    "--data",
+    type=UserPath(file_okay=False, path_type=Path),
+    envvar="RAFTLOCK_DATA_DIR",
+    help="Read this data directory instead of asking the nodes (env: RAFTLOCK_DATA_DIR). For a `raftlock dev` "
+    "directory, the first node is used.",
+)
+@endpoints_option
+@click.option(
+    "-n",
+    "--lines",
+    type=Whole(0),
+    default=10,
+    show_default=True,
+    help="Number of records to print.",
+)
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new records until interrupted.")
+@click.option("--resource", type=Text(), help="Only records of this resource.")
+@click.option("--prefix", type=Text(), help="Only resources with this prefix.")
+@click.option("--owner", type=Text(), help="Only records with this owner.")
+@operation_option((*OPERATIONS, *TIMERS))
+@click.option(
+    "--since",
+    metavar="TIME",
+    help=f"Only records from this time on, such as {FORMS}. The default time zone is UTC.",
+)
+@click.option(
+    "--all",
+    "everything",
+    is_flag=True,
+    help="With --data, include the leader's timer commands that had no effect.",
+)
+@click.option(
+    "--json", "as_json", is_flag=True, help="Has no effect on records, which are always JSON."
+)
+def tail(
+    data: Path | None,
+    endpoints: str,
+    timeout: float,
+    lines: int,
+    follow: bool,
+    since: str | None,
+    everything: bool,
+    as_json: bool,
+    **of: str | None,
+) -> None:
+    """Print the latest matching records as JSON lines.
+
+    Reads from a node (--endpoints) or a data directory (--data). New records
+    appear within a second. With --follow, it switches to another node if the
+    current one fails.
+
+    \b
+    Example:
+      raftlock audit tail -n 100 --resource order:7 -f
+
+    \b
+    Exit codes:
+      0   success
+      1   the audit log is missing or damaged, or access was denied
+      2   invalid usage
+      69  all nodes are unreachable
+    """
+    # What is not told to people: a failure looks for it by itself.
+    del as_json
+    question = Question(**of, since=moment_or_none(since, "since"))  # type: ignore[arg-type]
+    if of["operation"] in TIMERS and not everything:
+        raise click.UsageError(f"--operation {of['operation']} requires --data and --all")
+    try:
+        if data is not None and offline(has_data=True):
+            _tail_of_disk(data, lines, question, follow=follow, everything=everything)
+        else:
+            if everything:
+                raise click.UsageError("--all requires --data")
+            with closing(AnyNode(open_nodes(endpoints, timeout), timeout)) as nodes:
+                _tail_of_nodes(nodes, lines, question, timeout_s=timeout, follow=follow)
+    except KeyboardInterrupt:
+        sys.exit(130)
+
+
+def _tail_of_disk(
+    data: Path, lines: int, question: Question, *, follow: bool, everything: bool
+) -> None:
+    directory = find(data)
+    try:
+        with Progress("reading"):
+            rows, follower = last_rows(directory, lines, question, everything=everything)
+        for row in rows:
+            show(row)
+        if len(rows) < lines:
+            _say_beginning(beginning_of_directory(directory), question)
+        # What is missing before the first row that is shown would not be shown either.
+        begins = 0 if len(rows) < lines else rows[0]["index"] if rows else follower.position
+        say_missing(directory, [gap for gap in follower.missing if not gap[1] or gap[1] > begins])
+        while follow:
+            said = len(follower.missing)
+            for row in rows_from(follower, question, everything=everything):
+                show(row)
+            say_missing(directory, follower.missing[said:])
+            sys.stdout.flush()
+            time.sleep(LOOK_EVERY_S)
+    except (AuditDamaged, BadFrame) as error:
+        fail(f"{directory.path}: {error}")
+
+
+def _say_beginning(beginning: Beginning | None, question: Question) -> None:
+    """Say why fewer records were printed than asked for, if older ones are gone."""
+    if beginning is not None and beginning.cuts_off(question.since):
+        warn(beginning_text(beginning))
+
+
+def say_missing(directory: Directory, gaps: Sequence[tuple[int, int]]) -> None:
+    """Say on stderr what is not there: what was printed must not look whole when it is not."""
+    for first, last in gaps:
+        text = f"{directory.path}: {missing_text(first, last)}"
+        warn(f"{text} (run `raftlock audit verify` for details)")
+
+
+def _tail_of_nodes(
+    nodes: AnyNode, lines: int, question: Question, *, timeout_s: float, follow: bool
+) -> None:
+    check_question(question)
+    try:
+        with asking(timeout_s):
+            rows, place, is_all = last_rows_of_node(nodes.ask, question, lines)
+        for row in rows:
+            show(row)
+        if len(rows) < lines:
+            _say_beginning(nodes.beginning(), question)
+        if not is_all:
+            # Nobody leads since it was started, for one: the newest records look like what is shown here.
+            warn(f"{missing_text(place[0], 0)}: the node cannot serve them yet")
+        while follow:
+            with asking(timeout_s):
+                page = nodes.ask(question, *place)
+            for row in page.records:
+                show(row)
+            place = (page.next_index, page.next_position)
+            if page.complete:
+                sys.stdout.flush()
+                time.sleep(LOOK_EVERY_S)
+    except Forbidden as error:
+        fail(str(error))
+    except RaftlockError as error:
+        fail(str(error), EXIT_UNAVAILABLE)
+
+
+def last_rows(
+    directory: Directory, lines: int, question: Question, *, everything: bool
+) -> tuple[deque[dict[str, Any]], Follower]:
+    """Return the last rows that fit, and who goes on behind them. Read back as far as it takes, and no further."""
+    segments = directory.segments()
+    back = 0
+    while True:
+        start = len(segments) - back
+        after = segments[start][0] - 1 if start < len(segments) else 0
+        if not back and segments:
+            after = segments[-1][1]
+        follower = Follower(directory, after=after)
+        rows = deque(rows_from(follower, question, everything=everything), maxlen=lines)
+        if len(rows) == lines or back >= len(segments):
+            return rows, follower
+        back = min(len(segments), max(1, 2 * back))
+
+
+def rows_from(
+    follower: Follower, question: Question, *, everything: bool
+) -> Iterator[dict[str, Any]]:
+    """Return the rows of what is new."""
+    for record in follower.poll():
+        for row in rows_of(record, everything=everything):
+            if question.fits(row):
+                yield row

@@ -1,0 +1,1 @@
+"""The commands of `raftlock`, except those of the audit log."""

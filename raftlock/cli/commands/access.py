@@ -1,0 +1,113 @@
+"""`raftlock access`: keys for clients, and what an access file says."""
+
+import difflib
+from pathlib import Path
+
+import click
+
+from raftlock.cli.common import Text, UserPath, emit, json_option, printable, warn
+from raftlock.cli.lazy import Group
+from raftlock.replica.admission.authorization import EVERYBODY, Access, Rights, digest_of
+from raftlock.server.config.access_file import new_key, problem_of_name, read_access
+from raftlock.server.config.schema import ConfigError
+
+
+@click.group(name="access", cls=Group)
+def access_group() -> None:
+    """Create API keys and inspect access files.
+
+    \b
+    Examples:
+      raftlock access key billing
+      raftlock access show /etc/raftlock/access.toml
+    """
+
+
+@access_group.command(name="key")
+@click.argument("name", type=Text())
+@json_option
+def access_key(name: str, as_json: bool) -> None:
+    """Create an API key for the client NAME.
+
+    Give the key to the client, and add its hash to the access file on every
+    node. The key is printed once and is not stored anywhere.
+
+    \b
+    Examples:
+      raftlock access key billing
+      raftlock access key billing --json
+    """
+    name = name.strip()
+    if name == EVERYBODY:
+        raise click.BadParameter(
+            f"{EVERYBODY} is reserved: in a rule it matches every client", param_hint="'NAME'"
+        )
+    if problem := problem_of_name(name):
+        raise click.BadParameter(problem, param_hint="'NAME'")
+    key = new_key()
+    line = f'{_quoted(name)} = "sha256:{digest_of(key)}"'
+    text = f"Give this key to the client (RAFTLOCK_ACCESS_KEY):\n{key}\n\nAdd this line under [keys] in every node's access file:\n{line}"
+    emit(as_json, {"name": name, "key": key, "line": line}, text)
+
+
+@access_group.command(name="show")
+@click.argument("file", type=UserPath(exists=True, dir_okay=False, path_type=Path))
+@json_option
+def access_show(file: Path, as_json: bool) -> None:
+    """Validate an access file and list each client's permissions.
+
+    \b
+    Examples:
+      raftlock access show /etc/raftlock/access.toml
+
+    \b
+    Exit codes:
+      0   the file is valid
+      2   the file is invalid or unreadable
+    """
+    try:
+        access = read_access(str(file))
+    except ConfigError as error:
+        raise click.UsageError(error.problem) from error
+    rights = {name: access.rights(name) for name in access.names}
+    rights[EVERYBODY] = access.rights("")
+    lines = []
+    for name, found in rights.items():
+        lines.append("everybody else" if name == EVERYBODY else printable(name))
+        lines += [f"  {printable(line)}" for line in _in_words(found)]
+    emit(as_json, {name: found._asdict() for name, found in rights.items()}, "\n".join(lines))
+    for doubt in _likely_typos(access):
+        warn(doubt)
+
+
+def _likely_typos(access: Access) -> list[str]:
+    """Return the names in rules that resemble a key which no rule names. They are no error: certificates have names too."""
+    named = {name for rule in access.rules for name in rule.who}
+    unnamed = {name.casefold(): name for name in sorted(access.key_owners - named)}
+    return [
+        f"a rule names {name!r}, which has no key: did you mean {unnamed[near]!r}?"
+        for name in sorted(named - access.key_owners)
+        for near in difflib.get_close_matches(name.casefold(), unnamed, 1, 0.8)
+    ]
+
+
+def _in_words(rights: Rights) -> list[str]:
+    """Return what a client may do, a line each."""
+    words = {"lock": rights.lock, "read": rights.read, "force": rights.force}
+    lines = [
+        f"{word:<8}{'all names' if '' in begins else ', '.join(f'{b}…' for b in begins)}"
+        for word, begins in words.items()
+        if begins
+    ]
+    if rights.members:
+        lines.append("members")
+    return lines or ["nothing"]
+
+
+def _quoted(name: str) -> str:
+    """Return a key of TOML: bare if it may be, else a basic string."""
+    if name and all(c.isascii() and (c.isalnum() or c in "-_") for c in name):
+        return name
+    escaped = name.replace("\\", "\\\\").replace('"', '\\"')
+    shown = "".join(c if c.isprintable() else f"\\U{ord(c):08x}" for c in escaped)
+    return f'"{shown}"'

@@ -1,0 +1,156 @@
+"""`raftlock bench`: how many locks a running cluster takes, from where this command stands."""
+
+import os
+import time
+from typing import Any
+
+import click
+
+from raftlock.cli.access_key import access_key
+from raftlock.cli.common import Duration, Whole, emit, fail, json_option
+from raftlock.cli.connect import connect, endpoints_option, parse_endpoints, run
+from raftlock.cli.progress import Progress
+from raftlock.cli.tls import tls
+from raftlock.client import AcquireResult, RaftlockError
+from raftlock.loadgen.load import Tally, find_leader, run_load
+from raftlock_wire.limits import ORDINARY_REQUESTS_MAX, SLOTS_MAX
+
+CONNECTIONS_MAX = 1_000
+IN_FLIGHT_MAX = ORDINARY_REQUESTS_MAX // 2
+"""Half of what a node takes at all: the cluster's own users are served meanwhile."""
+WARM_UP_S = 0.5
+WHY_S = 2.0
+"""How long a last acquire is tried, to learn why the load got no further."""
+
+
+@click.command()
+@click.option(
+    "--connections",
+    type=Whole(1, CONNECTIONS_MAX),
+    default=8,
+    show_default=True,
+    help="Number of connections, each with its own session.",
+)
+@click.option(
+    "--depth",
+    type=Whole(1, SLOTS_MAX),
+    default=64,
+    show_default=True,
+    help="Requests in flight per connection.",
+)
+@click.option(
+    "--seconds",
+    "seconds",
+    type=Duration("100ms", "1m"),
+    default="5s",
+    show_default=True,
+    help="How long to measure, after a warm-up of 0.5 s.",
+)
+@json_option
+@endpoints_option
+def bench(
+    connections: int, depth: int, seconds: float, as_json: bool, endpoints: str, timeout: float
+) -> None:
+    """Measure the throughput and latency of a running cluster.
+
+    Acquires and releases locks in a loop. Each request in flight uses its own lock name (bench:…), so there is no
+    contention. Every operation is fsynced on a quorum, as usual. A failover during the run shows up as errors in
+    the result.
+
+    This puts real load on the cluster. Locks left over at the end are released or expire within ten seconds.
+
+    \b
+    Examples:
+      raftlock bench --connections 1 --depth 1 --seconds 10s   # latency
+      raftlock bench --connections 16 --depth 256 --json       # throughput
+
+    \b
+    Exit codes:
+      0   success
+      1   the run was aborted, no operation succeeded, or a fencing token
+          did not increase
+      69  the cluster is unreachable or has no leader
+    """
+    if connections * depth > IN_FLIGHT_MAX:
+        raise click.UsageError(
+            f"too many requests in flight (--connections times --depth): {connections * depth} is more than {IN_FLIGHT_MAX}"
+        )
+    addresses, context, key = parse_endpoints(endpoints), tls(), access_key()
+
+    async def main() -> tuple[str, Tally, float]:
+        leader = await find_leader(addresses, timeout=timeout, tls=context)
+        tally, took = await run_load(
+            leader,
+            connections=connections,
+            depth=depth,
+            seconds=seconds,
+            warmup=WARM_UP_S,
+            tls=context,
+            access_key=key,
+        )
+        return leader, tally, took
+
+    began = time.monotonic()
+    try:
+        leader, tally, took = run(main(), Progress("measuring", of_s=seconds + WARM_UP_S))
+    except OSError as error:
+        took_s = time.monotonic() - began
+        fail(
+            f"the benchmark was aborted after {took_s:.1f} s: {str(error) or run(why_refused(addresses))}"
+        )
+    p50_ms, p90_ms, p99_ms, max_ms = tally.percentiles_ms(0.5, 0.9, 0.99, 1.0)
+    values: dict[str, Any] = {
+        "leader": leader,
+        "connections": connections,
+        "depth": depth,
+        "seconds": round(took, 3),
+        "operations": tally.operations,
+        "operations_per_second": round(tally.operations / took),
+        "p50_ms": p50_ms,
+        "p90_ms": p90_ms,
+        "p99_ms": p99_ms,
+        "max_ms": max_ms,
+        "errors": tally.statuses,
+        "token_errors": tally.token_errors,
+    }
+    emit(as_json, values, table(values))
+    if tally.token_errors or not tally.operations:
+        fail(
+            f"{tally.operations} operations succeeded; fencing tokens that did not increase: {tally.token_errors}",
+            answered=True,
+        )
+
+
+async def why_refused(addresses: list[str]) -> str:
+    """Ask for one lock, and return why it is not given.
+
+    A load whose requests are refused and sent again to its end runs out of time, which says nothing.
+    """
+    try:
+        async with connect(",".join(addresses), WHY_S) as client:
+            found = await client.try_acquire(f"bench:{os.urandom(3).hex()}", ttl=WHY_S)
+    except RaftlockError as error:
+        return str(error)
+    if isinstance(found, AcquireResult):
+        return f"the cluster is refusing acquires: {found.why or found.status.name}"
+    return "its last requests timed out, but the cluster is accepting acquires again"
+
+
+def table(values: dict[str, Any]) -> str:
+    """Return the figures as aligned lines."""
+    names = {
+        "operations_per_second": "op/s",
+        "p50_ms": "p50 ms",
+        "p90_ms": "p90 ms",
+        "p99_ms": "p99 ms",
+        "max_ms": "max ms",
+    }
+    head = f"{'connections':>11}{'depth':>7}" + "".join(f"{n:>10}" for n in names.values())
+    row = f"{values['connections']:>11}{values['depth']:>7}{values['operations_per_second']:>10,}"
+    row += "".join(f"{values[key]:>10.2f}" for key in list(names)[1:])
+    about = (
+        f"{values['operations']:,} operations (acquire or release, each fsynced on a quorum) in "
+        f"{values['seconds']:.1f} s on the leader, {values['leader']}"
+    )
+    refused = ", ".join(f"{count} {name}" for name, count in values["errors"].items())
+    return f"{head}\n{row}\n{about}" + (f"\nerrors: {refused}" if refused else "")

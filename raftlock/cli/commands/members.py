@@ -1,0 +1,300 @@
+"""The commands about the members of the cluster: list, add, promote, remove."""
+
+import asyncio
+import time
+from typing import Any
+
+import click
+
+from raftlock.cli.common import Duration, Whole, emit, fail, json_option, printable
+from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.connection_flags import group_options
+from raftlock.cli.lazy import Group
+from raftlock.cli.progress import Progress
+from raftlock.cli.tls import tls
+from raftlock.client import AsyncClient, ChangeRefused, MemberInfo, Members, arguments
+
+PROMOTE_EVERY_S = 0.2
+"""A learner that catches up is tried so often."""
+
+node_argument = click.argument("node_id", type=Whole(1, 65_535), metavar="ID")
+wait_option = click.option(
+    "--wait",
+    "wait_s",
+    type=Duration("0", "24h"),
+    default="10m",
+    show_default=True,
+    help="How long to wait for the node to catch up before it is promoted.",
+)
+reason_option = click.option(
+    "--reason", required=True, help="Why you are doing this; recorded in the audit log."
+)
+
+
+def _address(context: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    try:
+        return None if value is None else arguments.endpoint(value.strip())
+    except ValueError as error:
+        raise click.BadParameter(str(error).removeprefix("endpoints: "), context, param) from error
+
+
+@click.group(name="members", cls=Group)
+@group_options
+def members_group(**_flags: str | None) -> None:
+    """List, add, promote or remove cluster members.
+
+    Members change one at a time. A new node joins as a learner, which replicates the log but does not count towards
+    the quorum, and is then promoted to a voter.
+
+    \b
+    Examples:
+      raftlock members list
+      raftlock members add 10.0.0.4:7411 --promote --reason "grow to five"
+    """
+
+
+@members_group.command(name="list")
+@json_option
+@endpoints_option
+def members_list(as_json: bool, endpoints: str, timeout: float) -> None:
+    """List the members, as the leader sees them.
+
+    `behind` is the number of log entries that a member has not acknowledged. `heard` is the time since it last
+    responded to the leader.
+
+    \b
+    Example:
+      raftlock members list --json
+
+    \b
+    Exit codes:
+      0   success
+      69  the cluster is unreachable or has no leader
+    """
+
+    async def main() -> Members:
+        async with connect(endpoints, timeout) as client:
+            return await client.members()
+
+    found = run(main(), asking(timeout))
+    emit(as_json, _as_values(found), table(found))
+
+
+def table(found: Members) -> str:
+    """Return the members as aligned lines, however long an address is."""
+    rows = [(m, printable(m.peer_address), printable(m.client_address)) for m in found.members]
+    peer = max(22, *(len(address) + 2 for _, address, _ in rows))
+    client = max(22, *(len(address) + 2 for _, _, address in rows))
+    lines = [
+        f"{'node':>5}  {'role':<8}  {'peer':<{peer}}{'client':<{client}}{'behind':>8}{'heard':>10}"
+    ]
+    for m, peer_address, client_address in rows:
+        heard = "never" if m.heard is None else f"{m.heard * 1_000:.0f} ms"
+        lines.append(
+            f"{m.node_id:>5}  {_role(m):<8}  {peer_address:<{peer}}{client_address:<{client}}{m.behind:>8}{heard:>10}"
+        )
+    if not found.settled:
+        lines.append(
+            "a membership change is in progress, and may be rolled back until it is committed"
+        )
+    return "\n".join(lines)
+
+
+@members_group.command(name="add")
+@click.argument("peer", metavar="PEER_HOST:PORT", callback=_address)
+@click.option(
+    "--promote", is_flag=True, help="Wait for the node to catch up, then make it a voter."
+)
+@click.option(
+    "--client",
+    "client_address",
+    default=None,
+    metavar="HOST:PORT",
+    callback=_address,
+    help="The node's client address, if it differs from the one in its configuration.",
+)
+@wait_option
+@reason_option
+@json_option
+@endpoints_option
+def members_add(
+    peer: str,
+    promote: bool,
+    client_address: str | None,
+    wait_s: float,
+    reason: str,
+    as_json: bool,
+    endpoints: str,
+    timeout: float,
+) -> None:
+    """Add a node as a learner, or update a member's addresses.
+
+    First start the new node with `raftlock server` and an empty data directory, then give its peer address here. If
+    the node is already a member, its addresses are updated and its role stays the same. The command is safe to
+    repeat.
+
+    \b
+    Example:
+      raftlock members add 10.0.0.4:7411 --promote --reason "grow to five"
+
+    \b
+    Exit codes:
+      0   success
+      1   the change was refused, or the node is unreachable or did not catch up
+      69  the cluster is unreachable or has no leader
+    """
+    told = _ask_node(peer, timeout)
+
+    async def main() -> None:
+        async with connect(endpoints, timeout) as client:
+            before = await client.members()
+            if told.cluster_id not in ("", before.cluster_id):
+                fail(
+                    f"the node at {peer} belongs to cluster {told.cluster_id}, not {before.cluster_id}: "
+                    "empty its data directory first"
+                )
+            await client.add_member(
+                told.node_id,
+                incarnation=told.incarnation,
+                peer_address=peer,
+                client_address=client_address or told.client_address,
+                reason=reason,
+            )
+            if promote:
+                await _promoted(client, told.node_id, told.incarnation, wait_s, reason)
+
+    run(main())
+    _done(as_json, told.node_id, "voter" if promote else "member")
+
+
+@members_group.command(name="promote")
+@node_argument
+@wait_option
+@reason_option
+@json_option
+@endpoints_option
+def members_promote(
+    node_id: int,
+    wait_s: float,
+    reason: str,
+    as_json: bool,
+    endpoints: str,
+    timeout: float,
+) -> None:
+    """Promote a learner to a voter once it has caught up.
+
+    ID is the node ID that `raftlock members list` shows. The command is safe to repeat.
+
+    \b
+    Example:
+      raftlock members promote 4 --reason "grow to five"
+
+    \b
+    Exit codes:
+      0   success
+      1   the change was refused, or the node did not catch up in time
+      69  the cluster is unreachable or has no leader
+    """
+
+    async def main() -> None:
+        async with connect(endpoints, timeout) as client:
+            member = (await client.members()).get(node_id)
+            if member is None:
+                fail(f"node {node_id} is not a member")
+            await _promoted(client, node_id, member.incarnation, wait_s, reason)
+
+    run(main())
+    _done(as_json, node_id, "voter")
+
+
+@members_group.command(name="remove")
+@node_argument
+@reason_option
+@json_option
+@endpoints_option
+def members_remove(
+    node_id: int, reason: str, as_json: bool, endpoints: str, timeout: float
+) -> None:
+    """Remove a member, whether it is up or down.
+
+    ID is the node ID that `raftlock members list` shows. A leader hands over leadership when it is removed. The
+    change is refused if the remaining voters could not form a quorum. To add the node again later, empty its data
+    directory first. The command is safe to repeat.
+
+    \b
+    Example:
+      raftlock members remove 2 --reason "failing disk, INC-4711"
+
+    \b
+    Exit codes:
+      0   the node was removed, or was not a member
+      1   the change was refused (the message says why)
+      69  the cluster is unreachable or has no leader
+    """
+
+    async def main() -> str:
+        async with connect(endpoints, timeout) as client:
+            member = (await client.members()).get(node_id)
+            if member is None:
+                return "was not a member; nothing was changed"
+            await client.remove_member(node_id, incarnation=member.incarnation, reason=reason)
+            return "is no longer a member"
+
+    _done(as_json, node_id, "removed", run(main(), asking(timeout)))
+
+
+def _ask_node(peer: str, timeout: float) -> Any:
+    from raftlock.admin.bootstrap import BootstrapError, ask_node
+
+    try:
+        with Progress(f"waiting for the node at {peer}", of_s=timeout):
+            return ask_node(peer, wait_s=timeout, tls=tls())
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    except BootstrapError as error:
+        fail(str(error))
+
+
+async def _promoted(
+    client: AsyncClient, node_id: int, incarnation: str, wait_s: float, reason: str
+) -> None:
+    until = time.monotonic() + wait_s
+    with Progress(f"waiting for node {node_id} to catch up", of_s=wait_s) as progress:
+        while True:
+            try:
+                await client.promote_member(node_id, incarnation=incarnation, reason=reason)
+            except ChangeRefused as refused:
+                if refused.cause != "behind" or time.monotonic() >= until:
+                    raise
+                progress.detail = refused.why
+            else:
+                return
+            await asyncio.sleep(PROMOTE_EVERY_S)
+
+
+def _done(as_json: bool, node_id: int, state: str, phrase: str = "") -> None:
+    text = f"node {node_id} {phrase or f'is a {state}'}"
+    emit(as_json, {"status": "OK", "node_id": node_id, "state": state}, text)
+
+
+def _role(member: MemberInfo) -> str:
+    return "voter" if member.voter else "learner"
+
+
+def _as_values(found: Members) -> dict[str, Any]:
+    return {
+        "cluster_id": found.cluster_id,
+        "settled": found.settled,
+        "members": [
+            {
+                "node_id": m.node_id,
+                "role": _role(m),
+                "incarnation": m.incarnation,
+                "peer_address": m.peer_address,
+                "client_address": m.client_address,
+                "behind": m.behind,
+                "heard": m.heard,
+            }
+            for m in found.members
+        ],
+    }

@@ -1,0 +1,88 @@
+"""The configuration of a node on the command line: a flag for each field, and where a wrong value is to be looked for."""
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftlock.cli.common import UserPath, Whole, origin
+from raftlock.cli.connection_flags import Inherited
+from raftlock.server.config.load import ServerConfig, config_from
+from raftlock.server.config.schema import SETTINGS, ConfigError, Setting
+from raftlock.server.config.toml_file import read_file
+
+
+def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --config, and a flag for each field of the configuration."""
+    for setting in reversed(SETTINGS):
+        bare: dict[str, Any] = {"is_flag": False, "flag_value": "on"} if setting.switch else {}
+        command = click.option(
+            setting.option,
+            setting.name,
+            # `raftlock --tls-ca … server` must not start a node without TLS.
+            cls=Inherited,
+            type=Whole(setting.low, setting.high) if setting.kind is int else str,
+            envvar=setting.variable,
+            **bare,
+            metavar=_metavar(setting),
+            help=_help(setting),
+        )(command)
+    return click.option(
+        "--config",
+        "config_file",
+        type=UserPath(exists=True, dir_okay=False, path_type=Path),
+        envvar="RAFTLOCK_CONFIG",
+        help="A TOML configuration file (see `raftlock config example`). Flags override environment variables, which override the file.",
+    )(command)
+
+
+def _help(setting: Setting) -> str:
+    """Return the description, the choices and the default. Click adds a number's range."""
+    if setting.default is None:
+        return f"{setting.doc} Required."
+    if setting.choices:
+        return f"{setting.doc} {setting.allowed_first}; default: {setting.default}."
+    return setting.doc if setting.default == "" else f"{setting.doc} Default: {setting.default}."
+
+
+def _metavar(setting: Setting) -> str | None:
+    if setting.switch:
+        return "[on|off]"
+    if setting.address:
+        return "HOST:PORT"
+    if setting.path:
+        return "PATH"
+    return "INTEGER" if setting.kind is int else None
+
+
+def read_config(config_file: Path | None, flags: dict[str, Any]) -> ServerConfig:
+    """Put file and flags together. Raise UsageError that names the field, where it was said, and what is allowed."""
+    in_file: dict[str, Any] = {}
+    given = {name: value for name, value in flags.items() if value is not None}
+    try:
+        if config_file is not None:
+            in_file = read_file(config_file)
+        return config_from({**in_file, **given})
+    except ConfigError as error:
+        if config_file is not None and error.field in in_file and error.field not in given:
+            where = f"{config_file}{_line_of(config_file, error.field)}: {error.field}"
+        else:
+            where = f"{error.field}{_flag_or_variable(error.field)}"
+        raise click.UsageError(f"{where}: {error.problem}") from error
+
+
+def _flag_or_variable(field: str) -> str:
+    for setting in SETTINGS:
+        if setting.name == field:
+            return f" ({origin(field, setting.option, setting.variable)})"
+    return ""
+
+
+def _line_of(file: Path, field: str) -> str:
+    """Return where in a file a field stands. The parser does not say: the one line that begins so, if there is one."""
+    begins = re.compile(rf"""\s*\[*\s*["']?{re.escape(field)}["']?\s*[=.\]]""")
+    lines = file.read_text(errors="replace").split("\n")
+    found = [number for number, line in enumerate(lines, 1) if begins.match(line)]
+    return f", line {found[0]}" if len(found) == 1 else ""

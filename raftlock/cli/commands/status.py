@@ -1,0 +1,198 @@
+"""`raftlock status`: how each node is, and who leads."""
+
+import asyncio
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+
+from raftlock.cli.audit.sources.times import shown
+from raftlock.cli.commands.health import warnings, why_nothing_is_granted
+from raftlock.cli.common import EXIT_UNAVAILABLE, emit, fail, json_option
+from raftlock.cli.connect import asking, endpoints_option, parse_endpoints, run
+from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, UNREACHED_HINT, trouble_of
+from raftlock.cli.tls import tls
+from raftlock.client import NodeStatus, Unavailable
+from raftlock.client.async_client import fetch_status
+from raftlock_wire.limits import PROMOTE_BEHIND_MAX
+
+TIMEOUT_S = 2.0
+"""A node that does not say how it is within this time counts as unreachable."""
+ROLLED_BACK = "has lost data"
+COLUMNS = ("node", "address", "role", "term", "commit", "applied", "health")
+_NUMBERS = frozenset({"node", "term", "commit", "applied"})
+
+
+@click.command()
+@json_option
+@endpoints_option
+def status(as_json: bool, endpoints: str, timeout: float) -> None:
+    """Show the role and health of each node.
+
+    Queries every address in --endpoints, waiting at most 2 s, and says why a node is unreachable. `commit` is the
+    last log entry that a node knows to be committed, and `applied` is the last one that it has applied. Warnings,
+    such as "one more failure would stop the cluster", do not change the exit code.
+
+    \b
+    Example:
+      raftlock status --endpoints 10.0.0.1:7401,10.0.0.2:7401,10.0.0.3:7401
+
+    \b
+    Exit codes:
+      0   the cluster can grant locks
+      69  it cannot: it is unreachable, has no leader, has a full disk or lock
+          table, or is waiting after `raftlock recover`
+    """
+    asked = parse_endpoints(endpoints)
+    timeout_s = min(timeout, TIMEOUT_S)
+    answers = run(ask_all(asked, timeout_s), asking(timeout_s))
+    rows = [_row(endpoint, answer) for endpoint, answer in answers.items()]
+    _mark_rolled_back(rows)
+    text = table(rows)
+    leader = next((r["id"] for r in rows if r["role"] == "leader" and r["healthy"]), None)
+    if leader is None and (leader := _leader_elsewhere(answers)) is not None:
+        text += f"\nnode {leader} is the leader, but is not among the nodes that responded"
+    statuses = [answer for answer in answers.values() if isinstance(answer, NodeStatus)]
+    found = warnings(statuses)
+    text = "\n".join(
+        [text, *_audit_reach(statuses), *(click.style(f"warning: {w}", fg="yellow") for w in found)]
+    )
+    why = _why_none_leads(rows) if leader is None else why_nothing_is_granted(statuses)
+    if not why:
+        emit(as_json, {"status": "OK", "leader": leader, "nodes": rows, "warnings": found}, text)
+        return
+    if not as_json:
+        click.echo(text)
+    fail(why, EXIT_UNAVAILABLE, leader=leader, nodes=rows, warnings=found)
+
+
+async def ask_all(endpoints: list[str], timeout_s: float) -> dict[str, NodeStatus | str]:
+    """Ask every node at the same time. Return what it says of itself, or why it does not."""
+
+    context = tls()
+
+    async def ask(endpoint: str) -> NodeStatus | str:
+        try:
+            return await fetch_status(endpoint, timeout=timeout_s, tls=context)
+        except (OSError, TimeoutError, Unavailable) as error:
+            return trouble_of(error, endpoint, timeout_s)
+
+    return dict(zip(endpoints, await asyncio.gather(*map(ask, endpoints)), strict=True))
+
+
+def table(rows: list[dict[str, Any]]) -> str:
+    """Return the rows as aligned lines, however long an address is."""
+    lines: list[tuple[str, ...]] = [COLUMNS]
+    # Where the others have a cluster, a bootstrap would make a second one.
+    way_in = "members add" if any(row["id"] is not None for row in rows) else "bootstrap"
+    for row in rows:
+        names = ("id", "address", "role", "term", "commit_index", "applied_index")
+        cells = ["-" if row[name] is None else str(row[name]) for name in names]
+        lines.append((*cells, _health(row, way_in)))
+    widths = [max(len(line[i]) for line in lines) for i in range(len(COLUMNS) - 1)]
+    aligned = [
+        "  ".join(
+            cell.rjust(width) if name in _NUMBERS else cell.ljust(width)
+            for name, cell, width in zip(COLUMNS, line, [*widths, 0], strict=True)
+        )
+        for line in lines
+    ]
+    return "\n".join([*aligned, *_apart(rows)])
+
+
+def _apart(rows: list[dict[str, Any]]) -> list[str]:
+    """Return a line that says which nodes are of which cluster, if they are not of one."""
+    clusters: dict[str, list[str]] = {}
+    for row in rows:
+        if row["cluster_id"]:
+            clusters.setdefault(row["cluster_id"], []).append(row["address"])
+    if len(clusters) < 2:
+        return []
+    whose = "; ".join(f"{', '.join(nodes)} in {name}" for name, nodes in clusters.items())
+    text = f"these nodes belong to {len(clusters)} different clusters, which can each grant the same lock: {whose}"
+    return [click.style(text, fg="red")]
+
+
+def _audit_reach(statuses: list[NodeStatus]) -> list[str]:
+    """Return a line that says how far back the nodes' audit reaches, if they have one."""
+    first_us = min((one.audit_first_us for one in statuses if one.audit_first_us), default=0)
+    if not first_us:
+        return []
+    since = shown(datetime.fromtimestamp(first_us / 1e6, UTC))
+    return [f"the audit log on these nodes goes back to {since}"]
+
+
+def _leader_elsewhere(answers: dict[str, NodeStatus | str]) -> int | None:
+    """Return the leader that a healthy follower has: --endpoints may name some of the nodes only."""
+    known = (a.leader for a in answers.values() if isinstance(a, NodeStatus) and a.healthy)
+    return next((leader for leader in known if leader), None)
+
+
+def _mark_rolled_back(rows: list[dict[str, Any]]) -> None:
+    """Overrule what a node says of itself where its leader knows that it has lost data."""
+    lost = {node for row in rows for node in (row["rolled_back"] or "").split(",")}
+    for row in rows:
+        if str(row["id"]) in lost:
+            row.update(healthy=False, problem=ROLLED_BACK)
+
+
+def _why_none_leads(rows: list[dict[str, Any]]) -> str:
+    if any(row["id"] is not None for row in rows):
+        return "the cluster has no leader: a majority of the nodes must be up and able to reach each other"
+    if any(row["problem"] == NO_CLUSTER for row in rows):
+        return f"there is no cluster yet ({BOOTSTRAP_HINT})"
+    return f"no node can be reached ({UNREACHED_HINT})"
+
+
+def _health(row: dict[str, Any], way_in: str) -> str:
+    if row["healthy"] and row["full"]:
+        refuses = ", refusing new locks" if row["role"] == "leader" else ""
+        return click.style(f"out of space ({row['full']}){refuses}", fg="yellow")
+    if row["healthy"] and row["refuses_ms"]:
+        left_s = row["refuses_ms"] / 1_000
+        return click.style(f"no new locks for another {left_s:.0f} s (restore)", fg="yellow")
+    if row["healthy"]:
+        # A node that was started again follows at once, and could not serve as a leader before it has applied its log.
+        behind = row["commit_index"] - row["applied_index"]
+        if behind > PROMOTE_BEHIND_MAX:
+            return click.style(f"catching up: {behind:,} entries to apply", fg="yellow")
+        return click.style("ok", fg="green")
+    if row["problem"] == ROLLED_BACK:
+        return click.style(ROLLED_BACK, fg="red")
+    if row["role"] == "removed":
+        return click.style("removed from the cluster", fg="yellow")
+    if row["problem"] == NO_CLUSTER:
+        return click.style(f"no cluster yet: raftlock {way_in}", fg="yellow")
+    known = row["id"] is not None
+    return click.style("no leader" if known else f"unreachable: {row['problem']}", fg="red")
+
+
+def _row(endpoint: str, answer: NodeStatus | str) -> dict[str, Any]:
+    names = (
+        "id",
+        "pid",
+        "role",
+        "term",
+        "commit_index",
+        "applied_index",
+        "address",
+        "healthy",
+        "full",
+        "refuses_ms",
+        "cluster_id",
+        "table_size",
+        "table_size_max",
+        "voters",
+        "voters_up",
+        "rolled_back",
+        "reload_failed",
+        "audit_first_index",
+        "audit_first_us",
+    )
+    if isinstance(answer, str):
+        return {
+            **dict.fromkeys(names), "address": endpoint, "healthy": False, "problem": answer,
+        }  # fmt: skip
+    values = {name: getattr(answer, name) for name in names}
+    # One that was removed has no address by the members.
+    return {**values, "address": answer.address or endpoint, "problem": None}

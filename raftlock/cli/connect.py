@@ -1,0 +1,104 @@
+"""How commands ask the nodes: `--endpoints`, a client by it, and what its errors mean to whoever typed the command."""
+
+import asyncio
+import contextlib
+import sys
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+import click
+
+from raftlock.cli.access_key import access_key
+from raftlock.cli.common import (
+    EXIT_INTERRUPTED,
+    EXIT_UNAVAILABLE,
+    EXIT_USAGE,
+    Duration,
+    die_of,
+    fail,
+    origin,
+)
+from raftlock.cli.connection_flags import Inherited, credential_options, help_of
+from raftlock.cli.errors import KEY_HINT, hint
+from raftlock.cli.progress import Progress
+from raftlock.cli.signals import Stopped
+from raftlock.cli.tls import tls
+from raftlock.client import (
+    AsyncClient,
+    BadRequest,
+    OutcomeUnknown,
+    Overloaded,
+    RaftlockError,
+    Unauthenticated,
+    Unavailable,
+    arguments,
+)
+from raftlock.client.arguments import DEFAULT_ENDPOINTS
+
+
+def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --endpoints and --timeout, which the command receives, and the flags for TLS and the access key."""
+    command = credential_options(command)
+    command = click.option(
+        "--timeout",
+        cls=Inherited,
+        type=Duration("100ms", "10m"),
+        envvar="RAFTLOCK_TIMEOUT",
+        default="10s",
+        show_default=True,
+        help=help_of("timeout"),
+    )(command)
+    return click.option(
+        "--endpoints",
+        cls=Inherited,
+        envvar="RAFTLOCK_ENDPOINTS",
+        default=",".join(DEFAULT_ENDPOINTS),
+        show_default=True,
+        metavar="HOST:PORT,…",
+        help=help_of("endpoints"),
+    )(command)
+
+
+def parse_endpoints(text: str, where: str = "") -> list[str]:
+    """Split a list of addresses. Raise UsageError, which says where they stand, for one that is none."""
+    where = where or origin("endpoints", "--endpoints", "RAFTLOCK_ENDPOINTS")
+    try:
+        return arguments.endpoints(text)
+    except ValueError as error:
+        problem = str(error).removeprefix("endpoints: ")
+        raise click.UsageError(f"{where}: {problem}") from error
+
+
+def connect(endpoints: str, timeout: float, owner: str | None = None) -> AsyncClient:
+    """Return a client by the flags. Raise UsageError for addresses that are none."""
+    addresses = parse_endpoints(endpoints)
+    return AsyncClient(
+        addresses, owner=owner, request_timeout=timeout, tls=tls(), access_key=access_key()
+    )
+
+
+def asking(timeout_s: float) -> Progress:
+    """Return what a person sees while the nodes take long to answer."""
+    return Progress("waiting for the cluster", of_s=timeout_s)
+
+
+def run[Value](main: Coroutine[Any, Any, Value], progress: Progress | None = None) -> Value:
+    """Run a coroutine; turn what the cluster refused into a message and an exit code.
+
+    The progress is gone before the message is written: both are lines on stderr.
+    """
+    try:
+        with progress or contextlib.nullcontext():
+            return asyncio.run(main)
+    except (BadRequest, ValueError) as error:
+        fail(str(error), EXIT_USAGE)
+    except Unauthenticated as error:
+        fail(f"authentication failed: {error} ({KEY_HINT})", status="UNAUTHENTICATED")
+    except (Unavailable, OutcomeUnknown, Overloaded) as error:
+        fail(f"{error} ({hint(str(error))})", EXIT_UNAVAILABLE)
+    except RaftlockError as error:
+        fail(str(error))
+    except KeyboardInterrupt:
+        sys.exit(EXIT_INTERRUPTED)
+    except Stopped as stopped:
+        die_of(stopped.number)

@@ -1,0 +1,1 @@
+"""Running a command's whole process tree for as long as a lock is held."""

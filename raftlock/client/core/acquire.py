@@ -1,0 +1,421 @@
+"""One acquire, from its key to a handle or to nothing: asking, waiting, taking up an offer, cancelling (rules R, L10).
+
+It owns the way of one key. It must not know how requests travel.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Any
+
+from raftlock.client.core.handles import Handle, margin_us
+from raftlock.client.core.retry import NOT_ALLOWED, Answer, Ask, failure, rejection
+from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable, refusal
+from raftlock_wire.messages import Event, GrantState, Op
+from raftlock_wire.status import Status
+
+if TYPE_CHECKING:
+    from raftlock.client.core.core import ClientSession
+    from raftlock.client.core.session import SessionView
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AcquireResult:
+    """Why `try_acquire` did not return a lock."""
+
+    status: Status
+    """The protocol status, usually `HELD` or `TIMEOUT`."""
+    handle: Handle | None = None
+    """Internal: the grant. It is None in every result that a caller sees."""
+    holder: str = ""
+    """The current holder's owner label, if known."""
+    holder_token: int = 0
+    """The current holder's token, or 0."""
+    held_since_wall_us: int = 0
+    """With `HELD`: when the lock was granted, in microseconds since the Unix epoch."""
+    why: str = ""
+    """With `TIMEOUT`: why the cluster did not accept the last attempt, if it did not."""
+    overloaded: str = ""
+    """With `TIMEOUT`: the cause of backpressure, such as `disk` or `restore`, if any."""
+    retry_after: float = 0.0
+    """With `overloaded`: the suggested delay before a retry, in seconds."""
+
+
+def check_taken(result: AcquireResult) -> None:
+    """Raise Unavailable if nobody need have the lock, as far as is known: None would say that somebody has it."""
+    in_the_way = result.status in (Status.HELD, Status.TIMEOUT)
+    why = result.why or ("" if in_the_way else result.status.name)
+    if why and not result.holder_token:
+        raise Unavailable(f"the cluster did not accept the acquire: {why}")
+
+
+class _State(Enum):
+    NEW = auto()
+    ASKING = auto()
+    QUEUED = auto()
+    TAKING_UP = auto()
+    CANCELLING = auto()
+    LOOKING = auto()
+    DONE = auto()
+
+
+_RETRY = frozenset({Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED})
+
+
+class Acquire:
+    """What the application wants, and where it stands."""
+
+    def __init__(
+        self,
+        *,
+        resource: str,
+        owner: str,
+        ttl_ms: int,
+        wait_ms: int,
+        metadata: dict[str, str] | None,
+        limit_us: int,
+        on_done: Callable[[AcquireResult | RaftlockError], None],
+        renews: bool = True,
+    ) -> None:
+        """Want `resource`. `ttl_ms` 0: in the session. After `limit_us`, on the client's clock, it is cancelled."""
+        self.resource = resource
+        self.owner = owner
+        self.ttl_ms = ttl_ms
+        self.wait_ms = wait_ms
+        self.metadata = metadata
+        self.limit_us = limit_us
+        self.given_up = False
+        self.slot = self.n = 0
+        self._on_done = on_done
+        self._renews = renews
+        self._state = _State.NEW
+        self._client: ClientSession | None = None
+        self._session: SessionView | None = None
+        self._ask: Ask | None = None
+        self._report: AcquireResult | RaftlockError | None = None
+        self._not_taken = ""
+        self._overloaded = ("", 0.0)
+        """The reason and the suggested pause of the last answer, if that was OVERLOADED."""
+
+    @property
+    def begun(self) -> bool:
+        """Return whether it was ever asked; before, it waits for a session."""
+        return self._state is not _State.NEW
+
+    # from the client
+
+    def bind(self, client: ClientSession) -> None:
+        """Belong to a client."""
+        self._client = client
+
+    def begin(self, session: SessionView, slot: int, n: int, now_us: int) -> None:
+        """Ask, with the key (session, slot, n) (R1)."""
+        self._session, self.slot, self.n = session, slot, n
+        self._state = _State.ASKING
+        session_id = session.session_id
+
+        def build(request_id: int) -> tuple[Any, ...]:
+            return (
+                int(Op.ACQUIRE), request_id, session_id, slot, n,
+                self.resource, self.owner, self.ttl_ms, self.wait_ms, self.metadata,
+            )  # fmt: skip
+
+        self._start(Ask(build, self._answered, self._at_limit, self.limit_us, session_id), now_us)
+
+    def give_up(self, now_us: int) -> None:
+        """Withdraw it at the caller's wish: cancelled until that is answered (guarantee 7)."""
+        self.given_up = True
+        if self._state is _State.NEW and self._client is not None:
+            self._client.forget(self)
+            self._finish(AcquireResult(status=Status.CANCELLED))
+        elif self._state in (_State.ASKING, _State.QUEUED, _State.TAKING_UP):
+            self._cancel(AcquireResult(status=Status.CANCELLED), now_us)
+
+    def fail(self, error: RaftlockError) -> None:
+        """End without ever having been sent."""
+        self._finish(error)
+
+    def ask_again(self, now_us: int) -> None:
+        """Ask again with the same key: something may have been missed (L9)."""
+        if self._state in (_State.ASKING, _State.QUEUED) and self._ask is not None:
+            self.client.asking.again(self._ask, now_us)
+
+    def event(self, event: Answer, now_us: int) -> None:
+        """Take a pushed event of this key."""
+        if self._state not in (_State.ASKING, _State.QUEUED):
+            return
+        if event[1] == Event.TIMEOUT:
+            self._finish(AcquireResult(status=Status.TIMEOUT))
+        else:
+            self._take_up(event[7], now_us)
+
+    def session_doubted(self, now_us: int) -> None:
+        """The client counts the session as over, but the server may not: withdraw."""
+        if self._state in (_State.ASKING, _State.QUEUED, _State.TAKING_UP):
+            self._cancel(AcquireResult(status=Status.SESSION_EXPIRED), now_us)
+
+    def session_expired(self, now_us: int) -> None:
+        """The server says that the session is over: the key has no later effect, but may have had one (R9)."""
+        if self._state in (_State.ASKING, _State.QUEUED, _State.TAKING_UP, _State.CANCELLING):
+            self._look(now_us)
+
+    def cluster_gone(self) -> None:
+        """Another cluster answers now: nothing of this key is there, and what is granted under it is another client's."""
+        self._finish(self._report or AcquireResult(status=Status.SESSION_EXPIRED))
+
+    @property
+    def client(self) -> ClientSession:
+        """Return the client."""
+        assert self._client is not None
+        return self._client
+
+    @property
+    def session(self) -> SessionView:
+        """Return the session of the key."""
+        assert self._session is not None
+        return self._session
+
+    # asking
+
+    def _start(self, ask: Ask, now_us: int) -> None:
+        if self._ask is not None and not self._ask.over:
+            self.client.asking.finish(self._ask)
+        self._ask = ask
+        ask.on_rejected = self._rejected
+        self.client.asking.start(ask, now_us)
+
+    def _answered(self, ask: Ask, answer: Answer, sent_us: int) -> bool:
+        del sent_us
+        status = Status(answer[1])
+        overloaded = status is Status.OVERLOADED
+        self._overloaded = (answer[4], answer[3] / 1_000) if overloaded else ("", 0.0)
+        if not (status.known or answer[2]):
+            self._not_taken = status.name
+            return False
+        if status in _RETRY:
+            of_what = f" ({answer[4]})" if overloaded else ""
+            self._not_taken = f"{status.name}{of_what}"
+            return False
+        self._not_taken = ""
+        if status is Status.SESSION_EXPIRED:
+            self._look(self.client.now_us)
+            return True
+        if not status.known or status in (
+            Status.BAD_REQUEST,
+            Status.FORBIDDEN,
+            Status.QUOTA_EXCEEDED,
+            Status.UNAUTHENTICATED,
+        ):
+            return self._refused(ask, answer)
+        session, in_session = self.session, not self.ttl_ms
+        session.hi = max(session.hi, answer[3])
+        if status is Status.OK:
+            if in_session and answer[3] < session.hi:
+                # Something was done to the session that this answer does not know of (L9).
+                return False
+            return self._granted(ask, answer)
+        if status is Status.OFFERED:
+            self._take_up(answer[4], self.client.now_us)
+        elif status is Status.QUEUED:
+            self._state = _State.QUEUED
+            self.client.asking.park(ask)
+            return False
+        elif status is Status.ENDING:
+            self._cancel(AcquireResult(status=status), self.client.now_us)
+        elif status is Status.HELD:
+            self._finish(
+                AcquireResult(
+                    status=status,
+                    holder=answer[4],
+                    holder_token=answer[5],
+                    held_since_wall_us=answer[6],
+                )
+            )
+        else:
+            self._finish(AcquireResult(status=status))
+        return True
+
+    def _granted(self, ask: Ask, answer: Answer) -> bool:
+        token, rev, now_us = answer[4], answer[5], self.client.now_us
+        ttl_us = self.ttl_ms * 1_000
+        if not ttl_us:
+            self._make_handle(token, rev, 0, 0)
+            return True
+        # Counted from the first attempt (guarantee 10): what a retry gets is the recorded outcome, which re-arms nothing.
+        deadline_us = ask.first_us + ttl_us - margin_us(ttl_us)
+        if now_us >= deadline_us:
+            self._take_up(token, now_us)
+        else:
+            next_renew_us = now_us if ask.attempts > 1 else ask.first_us + ttl_us // 3
+            self._make_handle(token, rev, deadline_us, next_renew_us)
+        return True
+
+    def _refused(self, ask: Ask, answer: Answer) -> bool:
+        if not answer[2] and answer[1] == Status.BAD_REQUEST and answer[3] == "session":
+            # This connection does not carry the session (any more): it is attached again first.
+            self.client.attach_again(self.session)
+            return False
+        error = refusal(Status(answer[1]), tuple(answer[3:]))
+        if answer[2] or ask.attempts == 1:
+            self._finish(error)
+        else:
+            # Only this attempt was refused; an earlier one may yet take effect (R4).
+            self._cancel(error, self.client.now_us)
+        return True
+
+    def _at_limit(self, ask: Ask) -> None:
+        if self._state is _State.ASKING and self._not_taken in ("", Status.NO_QUORUM.name):
+            error = failure(ask, "")
+            if isinstance(error, Unavailable):
+                # Nothing can come of it (R4), and where nobody leads a cancel would not be answered either.
+                self._finish(error)
+                return
+        unanswered = "" if self._state is _State.QUEUED else "no response in time"
+        overloaded, retry_after = self._overloaded
+        report = AcquireResult(
+            status=Status.TIMEOUT,
+            why=self._not_taken or unanswered,
+            overloaded=overloaded,
+            retry_after=retry_after,
+        )
+        self._cancel(report, self.client.now_us)
+
+    def _rejected(self, ask: Ask, error: RaftlockError) -> None:
+        """Tell the caller now, and withdraw in the background: no cancel is answered while the key is rejected."""
+        on_done, self._on_done = self._on_done, lambda _: None
+        if self._state is _State.ASKING:
+            on_done(rejection(ask, error))
+        else:
+            on_done(OutcomeUnknown(f"the acquire of {self.resource!r} is being cancelled: {error}"))
+        self.give_up(self.client.now_us)
+
+    # an offer
+
+    def _take_up(self, token: int, now_us: int) -> None:
+        """Renew once: only then is the lock held (L10)."""
+        self._state = _State.TAKING_UP
+        items = [(self.resource, token)]
+
+        def renewed(ask: Ask, answer: Answer, sent_us: int) -> bool:
+            del ask
+            if answer[1] != Status.OK:
+                return False
+            item = answer[3][0]
+            status = Status(item[0])
+            if status is Status.OK:
+                count = item[1]
+                self.session.hi = max(self.session.hi, count or 0)
+                if not self.ttl_ms and (count or 0) < self.session.hi:
+                    return False
+                ttl_us = self.ttl_ms * 1_000
+                deadline_us = sent_us + ttl_us - margin_us(ttl_us) if ttl_us else 0
+                if ttl_us and self.client.now_us >= deadline_us:
+                    # The answer took longer than the lease: a handle would be lost before it was told. Ask once more.
+                    return False
+                self._make_handle(token, item[2], deadline_us, sent_us + ttl_us // 3)
+                return True
+            if status is Status.NOT_HELD:
+                self._finish(AcquireResult(status=status))
+                return True
+            if status is Status.ENDING:
+                self._cancel(AcquireResult(status=status), self.client.now_us)
+                return True
+            return False
+
+        until_us = max(self.limit_us, now_us + 1)
+        self._start(
+            Ask(lambda i: (int(Op.RENEW), i, items), renewed, self._at_limit, until_us), now_us
+        )
+
+    def _make_handle(self, token: int, rev: int, deadline_us: int, next_renew_us: int) -> None:
+        client = self.client
+        if client.closing:
+            # Nobody will renew it.
+            self._cancel(AcquireResult(status=Status.SESSION_EXPIRED), client.now_us)
+            return
+        handle = Handle(
+            resource=self.resource,
+            token=token,
+            owner=self.owner,
+            ttl_us=self.ttl_ms * 1_000,
+            session=self.session.session_id,
+            rev=rev,
+            own_deadline_us=deadline_us,
+            renews=self._renews,
+            next_renew_us=next_renew_us,
+        )
+        client.add_handle(handle)
+        self._finish(AcquireResult(status=Status.OK, handle=handle))
+
+    # withdrawing
+
+    def _cancel(self, report: AcquireResult | RaftlockError, now_us: int) -> None:
+        """Cancel until that is answered. From here on no answer to the acquire makes a handle (R3)."""
+        self._state = _State.CANCELLING
+        self._report = report
+        session_id, slot, n = self.session.session_id, self.slot, self.n
+
+        def cancelled(ask: Ask, answer: Answer, sent_us: int) -> bool:
+            del ask, sent_us
+            if answer[1] == Status.SESSION_EXPIRED:
+                self._look(self.client.now_us)
+                return True
+            if not answer[2]:
+                if answer[1] == Status.BAD_REQUEST:
+                    self.client.attach_again(self.session)
+                return False
+            self._finish(report)
+            return True
+
+        ask = Ask(lambda i: (int(Op.CANCEL), i, session_id, slot, n), cancelled, session=session_id)
+        self._start(ask, now_us)
+
+    def _look(self, now_us: int) -> None:
+        """Look whether the key has a grant that outlives its session, and release it (R9)."""
+        self._state = _State.LOOKING
+        key = (self.session.session_id, self.slot, self.n)
+        report = self._report or AcquireResult(status=Status.SESSION_EXPIRED)
+
+        def seen(ask: Ask, answer: Answer, sent_us: int) -> bool:
+            del ask, sent_us
+            if answer[1] in NOT_ALLOWED:
+                self._finish(self._hidden())
+                return True
+            if not answer[2]:
+                return False
+            info = answer[4] if answer[1] == Status.OK else None
+            if info is not None and tuple(info[5:8]) == key and info[1] != GrantState.WAITING:
+                self._release(info[2], report)
+            else:
+                self._finish(report)
+            return True
+
+        self._start(Ask(lambda i: (int(Op.GET), i, self.resource, False), seen), now_us)
+
+    def _release(self, token: int, report: AcquireResult | RaftlockError) -> None:
+        def released(ask: Ask, answer: Answer, sent_us: int) -> bool:
+            del ask, sent_us
+            if not answer[2] and answer[1] not in NOT_ALLOWED:
+                return False
+            self._finish(report if answer[2] else self._hidden())
+            return True
+
+        ask = Ask(lambda i: (int(Op.RELEASE), i, self.resource, token), released)
+        self._start(ask, self.client.now_us)
+
+    def _hidden(self) -> OutcomeUnknown:
+        """Return how it ends when the rules have changed, and this client may not look any more (R9)."""
+        why = f"this client may hold {self.resource!r} until the lease expires, and is no longer allowed to check"
+        return OutcomeUnknown(why)
+
+    def _finish(self, result: AcquireResult | RaftlockError) -> None:
+        if self._state is _State.DONE:
+            return
+        self._state = _State.DONE
+        if self._ask is not None and not self._ask.over:
+            self.client.asking.finish(self._ask)
+        # It refers back to this: both would be left to the garbage collector.
+        self._ask = None
+        if self._session is not None:
+            self._session.slots.give_back(self.slot, self)
+        self._on_done(result)

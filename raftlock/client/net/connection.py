@@ -1,0 +1,222 @@
+"""One connection to a node: frames in and out, on asyncio. It owns bytes. It must not know what they are about."""
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from collections.abc import Callable, Iterator
+from typing import Any, cast
+
+from raftlock.client.arguments import host_and_port
+from raftlock.client.core.core import ClientSession
+from raftlock.client.errors import Unavailable, refusal
+from raftlock.client.values import NodeStatus, node_status
+from raftlock.transport.dialer import Dialer
+from raftlock.transport.tls import why_of
+from raftlock_wire import limits
+from raftlock_wire.codec import pack, unpack
+from raftlock_wire.errors import WireError
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
+
+CONNECT_TIMEOUT_S = 2.0
+ANSWER_SIZE_MAX = 64 << 20
+HELLO_COUNT_MIN = 8
+"""The elements of the answer to a hello that is taken."""
+NO_CLIENT_PORT = "this is not a raftlock client port"
+"""An HTTP port says "HTTP", which would be the size of a frame."""
+CLOSED = "it closed the connection (check that this is the client port, 7401 by default, and whether it requires TLS or a client certificate)"
+
+
+def why_unreached(error: OSError) -> str:
+    """Return why a node has not said hello, in words."""
+    # A connection that is closed while there is more to read is reset.
+    return CLOSED if isinstance(error, ConnectionResetError | BrokenPipeError) else why_of(error)
+
+
+def check_hello(answer: tuple[Any, ...]) -> None:
+    """Raise Unauthenticated if a node rejects the access key, and Unavailable if it refuses the hello otherwise."""
+    if answer[1] == Status.UNAUTHENTICATED:
+        raise refusal(Status.UNAUTHENTICATED, tuple(answer[3:]))
+    if answer[1] != Status.OK:
+        raise Unavailable(f"it refused the handshake: {': '.join(map(str, answer[3:]))}")
+
+
+class Connection(asyncio.Protocol):
+    """A connection. The first answer is the hello's; every later frame goes to `received`."""
+
+    def __init__(
+        self,
+        received: Callable[[bytes], None],
+        access_key: str | None = None,
+        cluster_id: str | None = None,
+    ) -> None:
+        """With `cluster_id`, a node of another cluster refuses the hello."""
+        loop = asyncio.get_running_loop()
+        self._received = received
+        self._greeting = ClientSession.hello("raftlock-python", access_key, cluster_id)
+        self._buffer = bytearray()
+        self._transport: asyncio.Transport | None = None
+        self.hello: asyncio.Future[tuple[Any, ...]] = loop.create_future()
+        self.lost: asyncio.Future[None] = loop.create_future()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Say hello."""
+        self._transport = cast("asyncio.Transport", transport)
+        sock = transport.get_extra_info("socket")
+        if sock is not None:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.send([self._greeting])
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Tell who waits."""
+        self._transport = None
+        if not self.lost.done():
+            self.lost.set_result(None)
+        if not self.hello.done():
+            self.hello.set_exception(exc or ConnectionResetError("the node closed the connection"))
+
+    def data_received(self, data: bytes) -> None:
+        """Take whole frames out of what came."""
+        buffer = self._buffer
+        buffer += data
+        start = 0
+        while len(buffer) - start >= limits.FRAME_HEADER_SIZE:
+            size = int.from_bytes(buffer[start : start + limits.FRAME_HEADER_SIZE], "big")
+            after = start + limits.FRAME_HEADER_SIZE + size
+            if size > ANSWER_SIZE_MAX:
+                if not self.hello.done():
+                    self.hello.set_exception(Unavailable(NO_CLIENT_PORT))
+                self.close()
+                return
+            if after > len(buffer):
+                break
+            self._frame(bytes(buffer[start + limits.FRAME_HEADER_SIZE : after]))
+            start = after
+        del buffer[:start]
+
+    @property
+    def begun_size(self) -> int:
+        """Return how many bytes have come of a frame that is not whole yet."""
+        return len(self._buffer)
+
+    def _frame(self, payload: bytes) -> None:
+        if self.hello.done():
+            try:
+                self._received(payload)
+            except WireError:
+                self.close()
+            return
+        try:
+            self.hello.set_result(_hello_answer(payload))
+        except Unavailable as error:
+            self.hello.set_exception(error)
+
+    def send(self, messages: list[tuple[Any, ...]]) -> None:
+        """Send messages. On a connection that is lost they are too: the core asks again."""
+        # uvloop raises for a write between the loss of a connection and the news of it.
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.writelines(frames(messages))
+
+    def abort(self) -> None:
+        """Give the connection up."""
+        if self._transport is not None:
+            self._transport.abort()
+
+    def close(self) -> None:
+        """Close the connection."""
+        if self._transport is not None:
+            self._transport.close()
+        if self.hello.done() and not self.hello.cancelled():
+            self.hello.exception()
+
+
+def _messages(payload: bytes) -> tuple[tuple[Any, ...], ...]:
+    """Return the messages of one of the first frames. Raise Unavailable for what no node says to a client."""
+    try:
+        frame = unpack(payload)
+    except WireError as error:
+        raise Unavailable(NO_CLIENT_PORT) from error
+    messages = frame[1:] if type(frame) is tuple else ()
+    # The shortest are those that refuse: [id, status, final].
+    if not messages or any(type(m) is not tuple or len(m) < 3 for m in messages):
+        raise Unavailable(NO_CLIENT_PORT)
+    return messages
+
+
+def _hello_answer(payload: bytes) -> tuple[Any, ...]:
+    """Return the answer to the hello. Raise Unavailable if it is none, or a goodbye."""
+    answer = _messages(payload)[0]
+    if answer[0] == 0 and len(answer) > 3:
+        raise Unavailable(f"the node closed the connection: {answer[3]}")
+    if answer[1] == Status.OK and len(answer) < HELLO_COUNT_MIN:
+        raise Unavailable(NO_CLIENT_PORT)
+    return answer
+
+
+async def fetch_status(
+    address: str,
+    *,
+    timeout: float = CONNECT_TIMEOUT_S,  # noqa: ASYNC109 - its own connection
+    tls: ssl.SSLContext | None = None,
+) -> NodeStatus:
+    """Ask one node, on a connection of its own, how it is. Raise OSError, TimeoutError or Unavailable if it is not.
+
+    The addresses of a name share the time: one that accepts the connection and stays silent does not hide the others.
+    """
+    host_and_port(address)
+    dialer = Dialer()
+    async with asyncio.timeout(timeout):
+        count = len(await dialer.addresses(address))
+        for _ in range(count - 1):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(CONNECT_TIMEOUT_S, timeout / count)):
+                    return await _status(dialer, address, tls)
+        return await _status(dialer, address, tls)
+
+
+async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> NodeStatus:
+    loop = asyncio.get_running_loop()
+    reader = asyncio.StreamReader()
+    protocol = asyncio.StreamReaderProtocol(reader)
+    transport = await dialer.connect(lambda: protocol, address, tls)
+    writer = asyncio.StreamWriter(cast("asyncio.Transport", transport), protocol, reader, loop)
+    try:
+        for request in (ClientSession.hello("raftlock-status"), (int(Op.NODE_STATUS), 2)):
+            writer.write(framed([request]))
+        while True:
+            size = int.from_bytes(await reader.readexactly(limits.FRAME_HEADER_SIZE), "big")
+            if size > ANSWER_SIZE_MAX:
+                raise Unavailable(NO_CLIENT_PORT)
+            for message in _messages(await reader.readexactly(size)):
+                if message[0] == 0:
+                    raise Unavailable(str(message[3]))
+                if message[0] == 2 and message[1] != Status.OK:
+                    raise Unavailable(f"it refused the status request: {Status(message[1]).name}")
+                if message[0] == 2:
+                    return node_status(message[3])
+    except (asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError) as error:
+        raise Unavailable(f"{address}: {CLOSED}") from error
+    except Unavailable as error:
+        raise Unavailable(f"{address}: {error}") from error
+    finally:
+        # No goodbyes: the caller's loop may end with this answer.
+        cast("asyncio.Transport", transport).abort()
+
+
+def frames(messages: list[tuple[Any, ...]]) -> Iterator[bytes]:
+    """Yield the messages in as few frames as halving gives: a node takes FRAME_MESSAGES_MAX and FRAME_SIZE_MAX at most."""
+    if len(messages) <= limits.FRAME_MESSAGES_MAX:
+        frame = framed(messages)
+        if len(frame) <= limits.FRAME_HEADER_SIZE + limits.FRAME_SIZE_MAX or len(messages) == 1:
+            yield frame
+            return
+    half = len(messages) // 2
+    yield from frames(messages[:half])
+    yield from frames(messages[half:])
+
+
+def framed(messages: list[tuple[Any, ...]]) -> bytes:
+    """Return the bytes of one frame."""
+    payload = pack(messages)
+    return len(payload).to_bytes(limits.FRAME_HEADER_SIZE, "big") + payload

@@ -1,0 +1,260 @@
+"""What a client asks without a session: who holds what, the audit, the members of the cluster.
+
+It owns the requests and what their answers mean. It must not know how a request gets its answer.
+"""
+
+import builtins
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+from raftlock.client import arguments
+from raftlock.client.errors import OutcomeUnknown, refusal
+from raftlock.client.records import (
+    AuditPage,
+    AuditQuestion,
+    Record,
+    audit_page,
+    audit_request,
+    check_whole,
+)
+from raftlock.client.values import LockInfo, Members, lock_info, members_info
+from raftlock_wire import limits
+from raftlock_wire.messages import ListBy, Op
+from raftlock_wire.status import Status
+
+
+class Queries(ABC):
+    """The questions of AsyncClient."""
+
+    @abstractmethod
+    async def _request(self, build: Callable[[int], tuple[Any, ...]]) -> tuple[Any, ...]:
+        """Check a request, ask it, and return its answer. Raise ValueError, or why there is no answer."""
+
+    async def renew_token(self, resource: str, token: int) -> bool:
+        """Renew a lease once by its token, from any process. Return whether it was renewed.
+
+        False means that the token does not hold the lock, or that the lock was force-released and
+        is expiring. `check` tells the two apart.
+        """
+        resource, token = arguments.grant(resource, token)
+        answer = await self._request(lambda i: (int(Op.RENEW), i, ((resource, token),)))
+        status = Status(answer[3][0][0])
+        # Leases are answered one by one: an outcome that is not known is no "not held" (guarantee 9).
+        if status is Status.UNKNOWN:
+            raise OutcomeUnknown(f"it is unknown whether {resource!r} was renewed")
+        if status not in (Status.OK, Status.NOT_HELD, Status.ENDING):
+            raise refusal(status, ())
+        return status is Status.OK
+
+    async def check(self, resource: str, token: int) -> bool:
+        """Return whether `token` is the current grant of `resource`.
+
+        The read is linearizable, but the result can be out of date when it arrives, so it does not
+        replace fencing.
+        """
+        arguments.resource(resource)
+        answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token))
+        return bool(answer[1] == Status.OK)
+
+    async def get(self, resource: str, *, stale: bool = False) -> LockInfo | None:
+        """Return the lock's current grant, or None if it is free.
+
+        With `stale`, the connected node responds from its own table, which may be out of date.
+        """
+        arguments.resource(resource)
+        answer = await self._request(lambda i: (int(Op.GET), i, resource, stale))
+        return None if answer[4] is None else lock_info(answer[4])
+
+    async def list(
+        self,
+        *,
+        prefix: str = "",
+        owner: str | None = None,
+        session: int | None = None,
+        stale: bool = False,
+    ) -> list[LockInfo]:
+        """Return all locks, filtered by at most one of `prefix`, `owner` and `session`.
+
+        A session's list includes its offers and waiters. Locks are fetched in pages of up to 1,000.
+        Each page is consistent, but the table may change between pages.
+        """
+        pages = self.list_pages(prefix=prefix, owner=owner, session=session, stale=stale)
+        return [info async for page in pages for info in page]
+
+    async def list_pages(
+        self,
+        *,
+        prefix: str = "",
+        owner: str | None = None,
+        session: int | None = None,
+        stale: bool = False,
+    ) -> AsyncIterator[builtins.list[LockInfo]]:
+        """Yield the result of `list` one page at a time. A page may be empty."""
+        if (prefix != "") + (owner is not None) + (session is not None) > 1:
+            raise ValueError("list: pass at most one of prefix, owner and session")
+        by: ListBy = ListBy.PREFIX
+        what: str | int = prefix
+        if owner is not None:
+            by, what = ListBy.OWNER, owner
+        elif session is not None:
+            by, what = ListBy.SESSION, session
+        if type(arguments.plain(what)) is not (int if by is ListBy.SESSION else str):
+            raise ValueError(
+                f"{by.name.lower()}: {what!r} is not {'an integer' if by is ListBy.SESSION else 'a string'}"
+            )
+        cursor = ""
+        while True:
+            page = cursor
+
+            def build(i: int, page: str = page) -> tuple[Any, ...]:
+                return (int(Op.LIST), i, int(by), what, page, limits.LIST_PAGE_MAX, stale)
+
+            answer = await self._request(build)
+            yield [lock_info(info) for info in answer[4]]
+            cursor = answer[5]
+            if not cursor:
+                return
+
+    async def force_release(
+        self, resource: str, token: int, *, reason: str, now: bool = False
+    ) -> bool:
+        """Take a lock away from its holder. Return whether the token held the lock.
+
+        Args:
+            reason: Recorded in the audit log, 1 to 1,024 bytes.
+            now: By default, renewals are refused and the lease expires. With True, the lock is
+                released at once, while its holder may still be working.
+        """
+        arguments.resource(resource)
+        arguments.reason(reason)
+        answer = await self._request(
+            lambda i: (int(Op.FORCE_RELEASE), i, resource, token, reason, now)
+        )
+        return bool(answer[1] == Status.OK)
+
+    # the audit
+
+    async def audit_page(
+        self,
+        question: AuditQuestion | None = None,
+        *,
+        from_index: int = 1,
+        from_position: int = 0,
+        limit: int = limits.AUDIT_PAGE_MAX,
+    ) -> AuditPage:
+        """Return up to `limit` matching records from the connected node's audit log.
+
+        To continue, pass the page's `next_index` and `next_position` as `from_index` and
+        `from_position`.
+        """
+        asked = arguments.checked(
+            lambda: audit_request(
+                question or AuditQuestion(),
+                from_index=from_index,
+                from_position=from_position,
+                limit=limit,
+            )
+        )
+        return audit_page(await self._request(asked))
+
+    async def audit_records(
+        self, question: AuditQuestion | None = None, *, from_index: int = 1
+    ) -> AsyncIterator[Record]:
+        """Yield the matching records from the connected node's audit log, in log order.
+
+        It stops at the newest record. An operation appears within a second of its response.
+
+        Raises:
+            RecordsMissing: The node's audit log has a gap.
+        """
+        page, position = None, 0
+        while page is None or not page.complete:
+            page = await self.audit_page(question, from_index=from_index, from_position=position)
+            check_whole(page, from_index)
+            for record in page.records:
+                yield record
+            from_index, position = page.next_index, page.next_position
+
+    # the members of the cluster
+
+    async def members(self) -> Members:
+        """Return the cluster's members, as the leader sees them."""
+        answer = await self._request(lambda i: (int(Op.MEMBERS), i))
+        return members_info(*answer[3:6])
+
+    async def add_member(
+        self,
+        node_id: int,
+        *,
+        incarnation: str,
+        peer_address: str,
+        client_address: str,
+        reason: str,
+    ) -> None:
+        """Add a node as a learner, or update a member's addresses. The call is idempotent.
+
+        Args:
+            incarnation: The ID of the node's data directory, as the node reports it.
+            reason: Recorded in the audit log.
+
+        Raises:
+            ChangeRefused: The cluster cannot make the change now.
+        """
+        new = (arguments.node_id(node_id), incarnation, peer_address, client_address)
+        arguments.reason(reason)
+        await self._request(lambda i: (int(Op.ADD_MEMBER), i, *new, reason))
+
+    async def promote_member(self, node_id: int, *, incarnation: str, reason: str) -> None:
+        """Make a learner a voter.
+
+        Raises:
+            ChangeRefused: With the cause `behind`, the learner has not caught up yet.
+        """
+        of = (arguments.node_id(node_id), incarnation, reason)
+        arguments.reason(reason)
+        await self._request(lambda i: (int(Op.PROMOTE_MEMBER), i, *of))
+
+    async def remove_member(self, node_id: int, *, incarnation: str, reason: str) -> None:
+        """Remove a member. The call is idempotent, and the node's data directory can never rejoin.
+
+        Raises:
+            ChangeRefused: Too few of the remaining voters are up to date to form a quorum.
+        """
+        of = (arguments.node_id(node_id), incarnation, reason)
+        arguments.reason(reason)
+        await self._request(lambda i: (int(Op.REMOVE_MEMBER), i, *of))
+
+    # the settings of the cluster
+
+    async def settings(self) -> dict[str, int | str]:
+        """Return the cluster-wide settings by name."""
+        answer = await self._request(lambda i: (int(Op.SETTINGS), i))
+        return dict(answer[3])
+
+    async def change_setting(self, setting: str, value: int | str, *, reason: str) -> None:
+        """Change a cluster-wide setting. `reason` is recorded in the audit log.
+
+        Raises:
+            BadRequest: The setting is unknown or the value is invalid.
+            ChangeRefused: A member runs a version that does not support the change.
+        """
+        arguments.reason(reason)
+        text = str(arguments.plain(value))
+        await self._request(lambda i: (int(Op.CHANGE_SETTING), i, setting, text, reason))
+
+    async def shorten_recovery_wait(self, remaining: float, *, reason: str) -> float:
+        """Cut the wait after `raftlock recover` to `remaining` seconds. Return the seconds left.
+
+        It never lengthens the wait. It is safe only if every lock and session of the old cluster
+        will have expired by then.
+
+        Raises:
+            ChangeRefused: A member runs a version that does not support the change.
+        """
+        remaining_ms = arguments.milliseconds("remaining", remaining, 0, limits.TTL_MS_MAX)
+        arguments.reason(reason)
+        answer = await self._request(
+            lambda i: (int(Op.SHORTEN_RECOVERY_WAIT), i, remaining_ms, reason)
+        )
+        return float(answer[3] / 1_000)

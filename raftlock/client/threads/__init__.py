@@ -1,0 +1,1 @@
+"""The background thread and event loop behind the synchronous client."""

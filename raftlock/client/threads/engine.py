@@ -1,0 +1,136 @@
+"""What runs behind a Client in one process: a thread with an AsyncClient on it, and its end by close, fork or exit."""
+
+import asyncio
+import atexit
+import contextlib
+import os
+import threading
+import warnings
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from raftlock.client.async_client import CLOSE_TIMEOUT_S, AsyncClient, renews_locks
+from raftlock.client.errors import ClientClosed
+from raftlock.client.threads.loop_thread import Callbacks, LoopThread
+from raftlock.transport.resolver import THREAD_NAME as RESOLVER_THREAD_NAME
+from raftlock.transport.threads import gevent_patched
+
+THREAD_NAME = "raftlock-client"
+IDLE_CHECK_S = 1.0
+"""How often the engine of a dropped client looks whether its last lock has ended."""
+
+_running: set[Engine] = set()
+_inherited: list[Engine] = []
+"""Those of the processes that this one was forked from: kept, so that nothing of them is finalized here."""
+
+
+class Engine:
+    """The thread and the AsyncClient on it. Only `run` and `join` wait, so the rest is safe in a finalizer."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self.pid = os.getpid()
+        self.client = client
+        self.callbacks = Callbacks()
+        self.closing = False
+        self._stopping = False
+        self._tasks: list[asyncio.Task[None]] = []
+        self._thread = LoopThread(THREAD_NAME, ended=lambda: _running.discard(self))
+        _running.add(self)
+        self.post(client.start)
+
+    def run[Value](
+        self,
+        work: Callable[[], Coroutine[Any, Any, Value]],
+        unwanted: Callable[[Value], None] | None = None,
+    ) -> Value:
+        """Run a coroutine on the thread's loop and wait for it."""
+        return self._thread.run(work, unwanted=unwanted)
+
+    def post(self, function: Callable[[], None]) -> None:
+        """Call a function on the thread's loop soon."""
+        self._thread.post(function)
+
+    def close(self, timeout_s: float = CLOSE_TIMEOUT_S) -> None:
+        """Begin to release all locks and to end the thread."""
+        self.closing = True
+        self._start_task(lambda: self._close(timeout_s))
+
+    def close_when_idle(self) -> None:
+        """Close once no lock is renewed any more.
+
+        Garbage collection must not release a lock: after `Client(...).acquire(...)` the protected work may be running.
+        """
+
+        async def close() -> None:
+            while renews_locks(self.client):  # noqa: ASYNC110 - the core tells no one when its last lock ends
+                await asyncio.sleep(IDLE_CHECK_S)
+            await self._close(CLOSE_TIMEOUT_S)
+
+        self._start_task(close)
+
+    def join(self) -> None:
+        """Wait for the end of the thread, where waiting is possible."""
+        self._thread.join()
+
+    def let_go(self) -> None:
+        """In a forked child: leave the thread's connection and session to the parent, for good."""
+        self._thread.let_go()
+
+    async def _close(self, timeout_s: float) -> None:
+        if self._stopping:
+            return
+        self._stopping = True
+        try:
+            await self.client.close(timeout=timeout_s)
+        finally:
+            self._thread.stop()
+
+    def _start_task(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        with contextlib.suppress(ClientClosed):
+            self.post(lambda: self._tasks.append(asyncio.create_task(work())))
+
+
+def _after_fork_in_child() -> None:
+    while _running:
+        _inherited.append(engine := _running.pop())
+        engine.let_go()
+
+
+def _close_at_exit() -> None:
+    """Release what the program has left locked, unless a daemon thread or a greenlet may still be working under it."""
+    ours = (THREAD_NAME, RESOLVER_THREAD_NAME)
+    others = set(threading.enumerate()) - {threading.current_thread()}
+    in_use = gevent_patched() or any(thread.name not in ours for thread in others)
+    engines = list(_running)
+    if not in_use:
+        for engine in engines:
+            # The end of the program is not the loss of a lock: a callback might report it, or change the exit code.
+            engine.callbacks.muted = True
+            engine.close()
+    for engine in engines:
+        if engine.closing:
+            engine.join()
+    if any(not engine.closing and renews_locks(engine.client) for engine in engines):
+        what = "unclosed raftlock Client at exit: other threads may still use its locks, so these are left to expire"
+        warnings.warn(what, ResourceWarning, stacklevel=1)
+
+
+class _LastAtExit:
+    """An exit handler that acts after all others, which may still need their locks: multiprocessing's joins its children.
+
+    `atexit` has no priorities, but it drops its handlers only when it has called them all, and threads still run then.
+    """
+
+    _exiting = False
+
+    def __call__(self) -> None:
+        self._exiting = True
+
+    def __del__(self) -> None:
+        if self._exiting and _running:
+            _close_at_exit()
+
+
+atexit.register(_LastAtExit())
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork_in_child)

@@ -1,0 +1,107 @@
+"""Whether this node lives and serves, its status, and its metrics."""
+
+import time
+from typing import TYPE_CHECKING, Any
+
+from aiohttp import web
+
+from raftlock.gateways.http.locks import NO_STORE, answer
+from raftlock.gateways.http.openapi import document
+from raftlock.gateways.http.problems import Problem
+from raftlock.server.samples import package_version
+from raftlock.telemetry.exposition import Exposition
+
+if TYPE_CHECKING:
+    from raftlock.server.node import Node
+
+CAUGHT_UP_US = 1_000_000
+"""A node has caught up when its table has all that the leader had committed so long ago."""
+
+
+class NodeHandlers:
+    """What is asked of the node itself, whoever leads."""
+
+    def __init__(self, node: Node, exposition: Exposition | None) -> None:
+        self._node = node
+        self._exposition = exposition
+        self._started_s = time.monotonic()
+        self._has_caught_up = False
+
+    def add_to(self, router: web.UrlDispatcher) -> None:
+        """Add the routes."""
+        router.add_get("/healthz", self.healthz)
+        router.add_get("/readyz", self.readyz)
+        router.add_get("/statusz", self.statusz)
+        router.add_get("/metrics", self.metrics)
+        router.add_get("/api/v1/openapi.json", self.openapi)
+
+    async def healthz(self, request: web.Request) -> web.Response:
+        """GET /healthz: the process lives and its loop answers."""
+        del request
+        return answer({"status": "ok"})
+
+    async def readyz(self, request: web.Request) -> web.Response:
+        """GET /readyz: requests that come here are served, here or by the leader that this node knows.
+
+        After a start also not before the node has caught up: until then it could not take over, and the next one must
+        not be stopped. If it falls behind later it stays ready, or load would take the followers out of a balancer.
+        """
+        del request
+        replica = self._node.replica
+        if replica is None:
+            raise Problem(
+                "unavailable",
+                "this node has no cluster yet: run `raftlock bootstrap` or `raftlock members add`",
+            )
+        if self._node.stopping:
+            raise Problem("unavailable", "this node is being stopped")
+        if not replica.ready:
+            raise Problem("unavailable", "this node has no leader that can serve requests")
+        if wait_ms := replica.table.refuses_ms:
+            raise Problem(
+                "unavailable",
+                f"this cluster was recovered and grants no locks for another {wait_ms / 1_000:.0f} s",
+            )
+        if not self._has_caught_up:
+            since_us = time.monotonic_ns() // 1_000 - CAUGHT_UP_US
+            if not replica.serving and replica.applier.fresh_us < since_us:
+                raise Problem("unavailable", "this node is still catching up after starting")
+            self._has_caught_up = True
+        return answer({"status": "ready", "leader": replica.raft.leader_id})
+
+    async def statusz(self, request: web.Request) -> web.Response:
+        """GET /statusz: this node in one object."""
+        del request
+        replica = self._node.replica
+        shown: dict[str, Any] = {
+            "id": self._node.config.node_id,
+            "cluster_id": None,
+            "role": "none",
+            "healthy": False,
+        }
+        if replica is not None:
+            shown |= replica.standing.status()
+            shown["members"] = [
+                {
+                    "id": m.node_id,
+                    "role": "learner" if m.learner else "voter",
+                    "peer_address": m.peer_address,
+                    "client_address": m.client_address,
+                }
+                for m in replica.raft.membership.members
+            ]
+        shown["version"] = package_version()
+        shown["uptime_seconds"] = round(time.monotonic() - self._started_s, 3)
+        return answer(shown)
+
+    async def metrics(self, request: web.Request) -> web.Response:
+        """GET /metrics: Prometheus' text format, or OpenMetrics for who asks for it."""
+        if self._exposition is None:
+            raise Problem("not-found", 'metrics are disabled on this node (metrics = "off")')
+        text, content_type = self._exposition.render(request.headers.get("Accept", ""))
+        return web.Response(body=text, headers={"Content-Type": content_type, **NO_STORE})
+
+    async def openapi(self, request: web.Request) -> web.Response:
+        """GET /api/v1/openapi.json: this interface, described."""
+        del request
+        return answer(document())

@@ -1,0 +1,47 @@
+"""The check of the Host header against DNS rebinding.
+
+A web page can point its own domain at a node's address, and the browser then lets it read the node's answers. Such a
+request still carries the page's domain as its Host. So a node answers only to hosts that no outsider can control.
+"""
+
+import socket
+from fnmatch import fnmatchcase
+
+from raftlock.server.config.addresses import canonical, ip_of
+from raftlock.server.config.load import ServerConfig
+
+PRIVATE_SUFFIXES = (".localhost", ".local", ".internal", ".home.arpa", ".svc")
+"""Nobody can register a name below these in the public DNS. The last is Kubernetes' short form of a service's name."""
+MONITORING_PATHS = frozenset({"/healthz", "/readyz", "/metrics"})
+"""Probes and scrapers use whatever name their service discovery gives them. These pages show no lock and no address."""
+
+
+class HostCheck:
+    """Decides whether a request could come from a rebound web page."""
+
+    def __init__(self, config: ServerConfig) -> None:
+        self._tls = bool(config.tls_cert)
+        self._checks_keys = bool(config.access)
+        addresses = (config.client_address, config.peer_address, config.http_address)
+        own = [*map(_without_port, addresses), config.listen_host, socket.gethostname()]
+        self._patterns = {canonical(host) for host in (*own, *config.http_host_patterns)}
+
+    def allows(self, host_header: str, path: str, *, has_key: bool) -> bool:
+        """Return whether to answer a request."""
+        # Over TLS the browser itself refuses a certificate that does not name the page's domain.
+        if self._tls or path in MONITORING_PATHS:
+            return True
+        # A page knows no access key, and the API refuses a wrong one.
+        if has_key and self._checks_keys and path.startswith("/api/"):
+            return True
+        host = canonical(_without_port(host_header))
+        return (
+            ip_of(host) is not None
+            or "." not in host
+            or host.endswith(PRIVATE_SUFFIXES)
+            or any(fnmatchcase(host, pattern) for pattern in self._patterns)
+        )
+
+
+def _without_port(address: str) -> str:
+    return address if address.endswith("]") else address.rsplit(":", 1)[0]

@@ -1,0 +1,278 @@
+"""The HTTP server of a node: its socket, what each request passes through, and what is counted of it.
+
+It owns the bounds of HTTP. It must not know what an operation does.
+"""
+
+import asyncio
+import logging
+import random
+import secrets
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from aiohttp import web
+
+from raftlock.audit import Oldest
+from raftlock.gateways.http.audit import RecordsHandler
+from raftlock.gateways.http.bodies import show
+from raftlock.gateways.http.guard import Guards
+from raftlock.gateways.http.health import NodeHandlers
+from raftlock.gateways.http.hosts import HostCheck
+from raftlock.gateways.http.locks import CALLER, LockHandlers, caller_of, not_served
+from raftlock.gateways.http.problems import Problem
+from raftlock.gateways.http.protocol import REQUEST_ID, Protocol, as_response, new_id
+from raftlock.gateways.local_client import Caller, Gateway
+from raftlock.gateways.local_connection import NotServed
+from raftlock.server.net.listening import Listener, listen
+from raftlock.server.runtime.rlimit import Priority
+from raftlock.server.samples import node_samples
+from raftlock.telemetry import logs
+from raftlock.telemetry.exposition import Exposition, Samples
+from raftlock.telemetry.histogram import DURATION_US, Histogram
+from raftlock.transport.connections import address_text
+from raftlock_wire.limits import (
+    HTTP_BODY_SIZE_MAX,
+    HTTP_IDLE_TIMEOUT_S,
+    NONCE_SIZE,
+)
+
+if TYPE_CHECKING:
+    from raftlock.server.node import Node
+
+log = logging.getLogger("raftlock.http")
+
+STOP_TIMEOUT_S = 1.0
+CALLER_LEFT = "499"
+"""The code under which a request is counted whose caller hung up."""
+BUG = "500"
+"""And one whose handler raised what it should not: the protocol answers it."""
+REQUEST_ID_SIZE_MAX = 128
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+
+type Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+
+def clock_s() -> float:
+    """Return a clock that also runs while the machine sleeps, where there is one (guarantee 10)."""
+    return time.clock_gettime(_CLOCK)
+
+
+class HttpServer:
+    """Serves HTTP for one node."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._gateway = Gateway(
+            node,
+            admit=self._admit,
+            cluster_id=lambda: node.store.cluster_id or "",
+            clock=clock_s,
+            jitter=random.SystemRandom().random,
+            nonces=lambda: secrets.token_bytes(NONCE_SIZE),
+        )
+        exposition = Exposition(self._samples) if node.config.metrics == "on" else None
+        app = web.Application(client_max_size=HTTP_BODY_SIZE_MAX, middlewares=[self._middleware])
+        LockHandlers(self._gateway).add_to(app.router)
+        RecordsHandler(self._gateway, caller_of, self._oldest_record).add_to(app.router)
+        NodeHandlers(node, exposition).add_to(app.router)
+        # A caller who hangs up ends his handler: that is how a waiting acquire is withdrawn.
+        self._runner = web.AppRunner(
+            app,
+            handler_cancellation=True,
+            shutdown_timeout=STOP_TIMEOUT_S,
+        )
+        self._hosts = HostCheck(node.config)
+        self._guards: Guards | None = None
+        self._socket: Listener | None = None
+        self._in_progress = 0
+        self._answered: dict[tuple[str, ...], float] = {}
+        self._durations: dict[str, Histogram] = {}
+
+    # life
+
+    async def start(self) -> None:
+        """Listen. Raise OSError when the address is taken."""
+        await self._runner.setup()
+        server = self._runner.server
+        assert server is not None
+        refused = self._node.meter.http_refused
+
+        def bad_http() -> None:
+            refused["bad_http"] += 1
+
+        self._guards = Guards(
+            lambda: Protocol(server, bad_http=bad_http, idle_timeout_s=HTTP_IDLE_TIMEOUT_S),
+            self._refused,
+            self._node.descriptors,
+        )
+        self._socket = await listen(
+            "http_address",
+            *self._node.config.listeners["http_address"],
+            self._guards.incoming,
+            tls=self._node.certificates.for_clients,
+            refused=lambda address, why: self._refused(address, "tls", why),
+        )
+
+    def _refused(self, address: str, reason: str, why: str) -> None:
+        self._node.meter.http_refused[reason] += 1
+        self._node.log_throttle.say("client_refused", address=address, reason=reason, why=why)
+
+    def evict(self) -> bool:
+        """Close an idle connection to free its descriptor. Return whether there was one."""
+        return self._guards is not None and self._guards.evict()
+
+    async def withdraw(self) -> None:
+        """Take callers who wait for a lock out of its queue: the node will soon answer nobody."""
+        await self._gateway.withdraw(within_s=STOP_TIMEOUT_S)
+
+    async def stop(self) -> None:
+        """Stop listening, and end what is under way."""
+        if self._socket is not None:
+            self._socket.close()
+        await self._runner.cleanup()
+        await self._gateway.stop()
+
+    # requests
+
+    @web.middleware
+    async def _middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Bound, time and count a request; turn what it raises into a problem."""
+        assert self._guards is not None
+        transport = request.transport
+        route = _route(request)
+        request[REQUEST_ID] = request_id = id_of(request)
+        began_s = time.monotonic()
+        code = BUG
+        self._guards.request_begins(transport)
+        request.content.on_eof(partial(self._guards.request_is_whole, transport))
+        self._in_progress += 1
+        try:
+            response = await self._answer(request, handler)
+            code = str(response.status)
+            response.headers["X-Request-Id"] = request_id
+            return response
+        except asyncio.CancelledError:
+            code = CALLER_LEFT
+            raise
+        finally:
+            self._in_progress -= 1
+            # A refusal may be quicker than the body, which would look like the beginning of the next request.
+            request.content.on_eof(partial(self._guards.request_ends, transport))
+            self._count(route, code, int((time.monotonic() - began_s) * 1e6))
+            if log.isEnabledFor(logging.DEBUG):
+                self._trace(request, route, code)
+
+    async def _answer(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        try:
+            self._check_host(request)
+            return await handler(request)
+        except Problem as problem:
+            response = as_response(problem, request[REQUEST_ID])
+            if problem.kind == "overloaded":
+                # Kept alive, the connection would take a place in the reserve.
+                response.force_close()
+            return response
+        except NotServed as error:
+            return as_response(not_served(error), request[REQUEST_ID])
+        except web.HTTPException as error:
+            return as_response(_problem_of(error, request), request[REQUEST_ID])
+
+    def _admit(self, caller: Caller, priority: Priority) -> None:
+        descriptors = self._node.descriptors
+        requests_max = descriptors.http_requests_max(priority)
+        if descriptors.http_requests < requests_max:
+            return
+        what = "blocking acquires" if priority is Priority.WAIT else "this kind of request"
+        why = f"{requests_max} requests are in progress on this node, which is its limit for {what}"
+        self._node.log_throttle.say(
+            "http_refused", address=caller.address, reason="overloaded", why=why
+        )
+        raise Problem("overloaded", why, retry_after_ms=1_000)
+
+    def _oldest_record(self) -> Oldest | None:
+        replica = self._node.replica
+        return None if replica is None else replica.recorder.oldest
+
+    def _check_host(self, request: web.Request) -> None:
+        host = request.headers.get("Host", "")
+        if self._hosts.allows(host, request.path, has_key="Authorization" in request.headers):
+            return
+        why = f"Host: {show(host)} is not an allowed host name; add it to the node's http_hosts"
+        address = "unknown" if request.transport is None else address_text(request.transport)
+        self._node.log_throttle.say("http_refused", address=address, reason="host", why=why)
+        raise Problem("forbidden", why, field="Host")
+
+    # what is counted
+
+    def _count(self, route: str, code: str, took_us: int) -> None:
+        key = (route, code)
+        self._answered[key] = self._answered.get(key, 0) + 1
+        histogram = self._durations.get(route)
+        if histogram is None:
+            histogram = self._durations[route] = Histogram(DURATION_US)
+        histogram.observe(took_us)
+
+    def _samples(self) -> Samples:
+        return {
+            **node_samples(self._node),
+            "raftlock_http_requests_total": {**self._answered},
+            "raftlock_http_request_duration_seconds": {
+                (route,): (histogram, 1e-6) for route, histogram in self._durations.items()
+            },
+            "raftlock_http_requests_in_progress": {(): self._in_progress},
+            "raftlock_http_withdrawals_in_progress": {(): self._gateway.withdrawals},
+            "raftlock_http_connections": {(): len(self._guards) if self._guards else 0},
+        }
+
+    @staticmethod
+    def _trace(request: web.Request, route: str, code: str) -> None:
+        caller = request.get(CALLER)
+        logs.event(
+            log,
+            "http_request",
+            level=logging.DEBUG,
+            method=request.method,
+            route=route,
+            code=code,
+            conn=caller.conn if caller is not None else 0,
+            request_id=request[REQUEST_ID],
+        )
+
+
+def _route(request: web.Request) -> str:
+    """Return the pattern of the path: few enough to be a label."""
+    resource = request.match_info.route.resource
+    return "unknown" if resource is None else resource.canonical
+
+
+def id_of(request: web.Request) -> str:
+    """Return the caller's id of a request, or one made for it when there is none that may stand in a log."""
+    given = request.headers.get("X-Request-Id", "")
+    fits = 1 <= len(given) <= REQUEST_ID_SIZE_MAX and given.isascii() and given.isprintable()
+    return given if fits else new_id()
+
+
+def _problem_of(error: web.HTTPException, request: web.Request) -> Problem:
+    """Return what aiohttp refuses, as a problem. Raise what is none of it."""
+    match error:
+        case web.HTTPRequestEntityTooLarge():
+            return Problem(
+                "too-large",
+                f"the body is larger than {HTTP_BODY_SIZE_MAX} bytes",
+                field="body",
+                allowed=f"at most {HTTP_BODY_SIZE_MAX} bytes",
+            )
+        case web.HTTPMethodNotAllowed():
+            allowed = ", ".join(sorted(error.allowed_methods))
+            return Problem(
+                "method-not-allowed",
+                f"{request.method!a} is not supported on this path; use {allowed}",
+                allowed=allowed,
+            )
+        case web.HTTPNotFound():
+            there = "GET /api/v1/openapi.json lists the endpoints"
+            return Problem("not-found", f"no such path: {request.path!a}; {there}")
+        case _:
+            raise error

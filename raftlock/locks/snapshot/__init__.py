@@ -1,0 +1,1 @@
+"""Writing and reading snapshots of the lock table."""

@@ -1,0 +1,155 @@
+"""One ordered index of locks, by name or by owner and name, that is built from the table's buckets in slices."""
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from itertools import compress
+from typing import TYPE_CHECKING
+
+from sortedcontainers import SortedDict
+
+from raftlock.locks.store.packing import Stored, may_be_owned, owners_of
+from raftlock_wire.messages import ListBy
+
+if TYPE_CHECKING:
+    from raftlock.locks.state_machine import LockTable
+
+LEAF_MIN, LEAF_MAX = 16, 1_024
+"""Names in a leaf at which it is split: at the start of a build, and from its end on."""
+SCANNED_A_STEP = 2
+"""Names that are compared with a scope in about the time that it takes to insert one."""
+
+
+def owner_prefix(owner: str) -> str:
+    """Return what precedes the name in the keys of an owner's locks. The length keeps "a" apart from "ab"."""
+    return chr(len(owner)) + owner
+
+
+class Index:
+    """Names in leaves that partition the range of their keys, like the lowest level of a B-tree.
+
+    A leaf is sorted, and rid of locks that have ended, only when it is read or full. So adding a name is one search of the
+    leaves' bounds, a release costs nothing, and an entry is just a reference to the name that the table holds anyway.
+    """
+
+    def __init__(self, by: int, scope: str | None, *, bucket_count: int) -> None:
+        """`scope`: the one prefix or owner whose locks it takes; None for all locks."""
+        self.by, self.scope = by, scope
+        self.leaves: SortedDict = SortedDict({"": []})
+        """By the lowest key that each may hold."""
+        self._count = 0
+        """Entries, including stale ones and duplicates."""
+        self._compacted = ""
+        """The key at which `compact` goes on."""
+        self.buckets_left = bucket_count
+        """How many buckets, the last ones of the table, are not read yet."""
+        self._unread: list[tuple[str, str]] = []
+        """(key, name) of the last bucket that was read, as far as they are in no leaf yet."""
+        self.kept_for = 0
+        """New names after which it is dropped, unless a list uses it again."""
+
+    @property
+    def is_built(self) -> bool:
+        """Return whether it has taken all buckets."""
+        return not (self.buckets_left or self._unread)
+
+    def covers(self, by: int, what: str) -> bool:
+        """Return whether it takes every lock with this prefix, or of this owner."""
+        if by != self.by or self.scope is None:
+            return by == self.by
+        return what == self.scope if by == ListBy.OWNER else what.startswith(self.scope)
+
+    def _entries(self, names: list[str], grants: Sequence[Stored]) -> list[tuple[str, str]]:
+        """Return (key, name) of those of these locks that are in the scope."""
+        scope = self.scope
+        if self.by != ListBy.OWNER:
+            return [(name, name) for name in names if not scope or name.startswith(scope)]
+        if scope is not None:
+            # A search of the bytes is several times as fast as decoding them.
+            wanted = may_be_owned(grants, scope)
+            names, grants = list(compress(names, wanted)), list(compress(grants, wanted))
+        return [
+            (owner_prefix(owner) + name, name)
+            for owner, name in zip(owners_of(grants), names, strict=True)
+            if scope is None or owner == scope
+        ]
+
+    def add(self, table: LockTable, names: list[str], grants: Sequence[Stored]) -> None:
+        """Add locks that were granted since the build began."""
+        for key, name in self._entries(names, grants):
+            self._insert(table, key, name, LEAF_MAX)
+
+    def build(self, table: LockTable, steps: int) -> None:
+        """Go on with the buckets, for about `steps` names that are inserted or sorted."""
+        total = table.bucket_count
+        while steps > 0 and not self.is_built:
+            if not self._unread:
+                if bucket := table.buckets[total - self.buckets_left]:
+                    grants = list(bucket.values()) if self.by == ListBy.OWNER else ()
+                    self._unread = self._entries(list(bucket), grants)
+                    steps -= 1 + len(bucket) // SCANNED_A_STEP
+                self.buckets_left -= 1
+            # Buckets are random samples of the table. Leaves that split while they are small thus have nearly their final
+            # bounds, and most names are never sorted during the build.
+            leaf_max = max(LEAF_MIN, LEAF_MAX * (total - self.buckets_left) // total)
+            while self._unread and steps > 0:
+                key, name = self._unread.pop()
+                steps -= self._insert(table, key, name, leaf_max)
+
+    def _bound_of(self, key: str) -> str:
+        """Return the lower bound of the leaf that a key belongs to."""
+        bound: str = next(self.leaves.irange(maximum=key, reverse=True))
+        return bound
+
+    def _bound_after(self, bound: str) -> str | None:
+        """Return the lower bound of the next leaf, or None."""
+        return next(self.leaves.irange(bound, inclusive=(False, True)), None)
+
+    def _insert(self, table: LockTable, key: str, name: str, leaf_max: int) -> int:
+        """Put a name into its leaf, and split that if it outgrows `leaf_max`. Return how many entries that touched."""
+        bound = self._bound_of(key)
+        leaf = self.leaves[bound]
+        leaf.append(name)
+        self._count += 1
+        if len(leaf) <= leaf_max:
+            return 1
+        keys = self._clean(table, bound)
+        if len(keys) > leaf_max // 2:
+            half, names = len(keys) // 2, self.leaves[bound]
+            self.leaves[bound], self.leaves[keys[half]] = names[:half], names[half:]
+        return len(leaf)
+
+    def _clean(self, table: LockTable, bound: str) -> list[str]:
+        """Sort a leaf and drop its stale entries. Return its keys; a leaf without any is removed, unless it is the first."""
+        leaf = self.leaves[bound]
+        stored = table.stored_all(leaf)
+        by_key = dict(self._entries(list(compress(leaf, stored)), list(filter(None, stored))))
+        keys = sorted(by_key)
+        # A name that another owner has acquired since belongs to another leaf.
+        if (following := self._bound_after(bound)) is not None:
+            del keys[bisect_left(keys, following) :]
+        del keys[: bisect_left(keys, bound)]
+        self._count -= len(leaf) - len(keys)
+        if keys or not bound:
+            self.leaves[bound] = list(map(by_key.__getitem__, keys))
+        else:
+            del self.leaves[bound]
+        return keys
+
+    def compact(self, table: LockTable, steps: int) -> None:
+        """Clean leaves of about `steps` entries if most are stale: they keep their names alive."""
+        while steps > 0 and self._count > 2 * table.lock_count:
+            bound = self._bound_of(self._compacted)
+            steps -= 1 + len(self.leaves[bound])
+            self._clean(table, bound)
+            self._compacted = self._bound_after(bound) or ""
+
+    def keys_from(self, table: LockTable, start: str, *, steps: int) -> Iterator[str | None]:
+        """Yield the keys from `start` on, in order, and None instead of the rest once about `steps` entries were read."""
+        bound: str | None = self._bound_of(start)
+        while bound is not None and steps > 0:
+            steps -= 1 + len(self.leaves[bound])
+            keys = self._clean(table, bound)
+            yield from keys[bisect_left(keys, start) :]
+            bound = self._bound_after(bound)
+        if bound is not None:
+            yield None

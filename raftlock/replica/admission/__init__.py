@@ -1,0 +1,1 @@
+"""Client frames on their way in: validation, authorization, backpressure and forwarding to the leader."""

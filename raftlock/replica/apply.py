@@ -1,0 +1,214 @@
+"""The lock table of this node, and the committed entries on their way into it.
+
+It owns the table and how far it is. It must not know how entries get committed, nor how answers get to clients.
+"""
+
+from collections import deque
+from typing import Any
+
+from raftlock.locks import LockTable
+from raftlock.replica.audit.recorder import AuditRecorder
+from raftlock.replica.deferred_free import DeferredFree
+from raftlock.replica.disk.log_writer import LogWriter
+from raftlock.replica.disk.snapshot_policy import Snapshots
+from raftlock.replica.effects import Effects
+from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.leader.membership import Members
+from raftlock.replica.leader.proposer import Proposer
+from raftlock.telemetry.counters import Counters
+from raftlock_wire.codec import unpack
+from raftlock_wire.entry import Entry, EntryKind
+from raftlock_wire.ids import Index
+from raftlock_wire.invariant import check
+
+APPLY_COMMANDS_MAX = 500
+"""A turn that has applied so many commands begins no further entry: a node must go on answering its leader, and candidates,
+whose elections take four of its turns (decision 17)."""
+APPLY_ENTRIES_MAX = 32
+"""Nor after so many entries: one of ten commands takes as long as fifty commands of a large one."""
+FAR_BEHIND = 64
+CATCH_UP_FACTOR = 4
+"""With more than FAR_BEHIND entries to apply, as after a start, a turn applies so many times as much: until the node has caught
+up it could lead only late."""
+AWAITED_AFTER_US = 100_000
+"""Where the leader has committed nothing without this node's disk for so long, the majority waits for it. If it is far behind,
+it then lets a write go first after each turn that applied. For no longer than that turn took: it must still catch up."""
+REST_US = 100_000
+"""So long a node that is far behind applies nothing when its leader is gone: the next one needs its vote and its disk, and each
+step of those would wait for a long turn."""
+GATHER_FROM = 16
+GATHER_US = 50_000
+GATHER_SIZE = 256 << 10
+"""After an entry of so many commands a follower lets the next ones gather: for so long, or until they have so many bytes.
+Applied back to back, they find the table in the CPU cache, and no log write waits for them in between."""
+YIELD_US = 25_000
+"""For so long after that, the run stops for each write of the log. The disk thread hardly gets the interpreter from a loop that
+applies without a pause, and the leader waits for that write. Not for longer: on a slow disk there always is one."""
+
+
+class Applier:
+    """Applies what is committed, in order, each entry once."""
+
+    def __init__(
+        self,
+        *,
+        table: LockTable,
+        applied_index: Index,
+        proposer: Proposer,
+        log_writer: LogWriter,
+        leadership: Leadership,
+        members: Members,
+        snapshots: Snapshots,
+        recorder: AuditRecorder,
+        effects: Effects,
+        counters: Counters | None,
+    ) -> None:
+        self.table = table
+        self.applied_index = applied_index
+        self._heard = (Index(0), 0)
+        """What the leader had committed, and when this node heard of it."""
+        self._fresh_us = 0
+        self._ticked_us = 0
+        self._passed_us = 0
+        """When the leader had last committed what was not durable here."""
+        self._proposer = proposer
+        self._log_writer = log_writer
+        self._leadership = leadership
+        self._members = members
+        self._snapshots = snapshots
+        self._recorder = recorder
+        self._effects = effects
+        self._counters = counters
+        self.entries: deque[Entry] = deque()
+        """Committed, and to be applied in this order."""
+        self.deferred_free = DeferredFree()
+        self.commands_in_turn = 0
+        """Applied since the last `tick`."""
+        self.paused = False
+        """Whether the chores that the last entries left have their turns first."""
+        self._rests_until_us: int | None = None
+        self._gathers_until_us: int | None = None
+        self._yields_until_us: int | None = None
+        self._was_large = False
+        """Whether the last entry that was applied is one after which the next ones gather."""
+
+    def __len__(self) -> int:
+        return len(self.entries)
+
+    def heard(self, commit_index: Index, now_us: int, *, durable_index: Index) -> None:
+        """Learn how much the leader had committed, when so much was on this node's disk."""
+        if commit_index > durable_index:
+            self._passed_us = now_us
+        index, heard_us = self._heard
+        if now_us != heard_us:
+            # The next one counts only when this one is applied: under load there would always be a newer one.
+            if self.applied_index < index:
+                return
+            self._fresh_us = heard_us
+        self._heard = (commit_index, now_us)
+
+    @property
+    def fresh_us(self) -> int:
+        """Return when the table had last all that the leader had committed, as far as this node has heard."""
+        index, heard_us = self._heard
+        return heard_us if self.applied_index >= index else self._fresh_us
+
+    def installed(self, table: LockTable, index: Index) -> None:
+        """Go on from the table of a snapshot that the leader sent."""
+        self.deferred_free.add(self.table.give_up())
+        self.table = table
+        self.applied_index = index
+        self.entries.clear()
+
+    @property
+    def _is_far_behind(self) -> bool:
+        return len(self.entries) > FAR_BEHIND
+
+    def leader_lost(self, now_us: int) -> None:
+        """Learn that a link with the leader has ended."""
+        if self._is_far_behind and self._rests_until_us is None:
+            self._rests_until_us = now_us + REST_US
+
+    def tick(self, now_us: int) -> None:
+        """Begin to gather or to yield, or end these or a rest: when its time is over, or this node leads after all."""
+        has_applied, self.commands_in_turn = self.commands_in_turn > 0, 0
+        took_us, self._ticked_us = now_us - self._ticked_us, now_us
+        if self._leadership.serves_from is not None:
+            self._rests_until_us = self._gathers_until_us = self._yields_until_us = None
+            return
+        if self._rests_until_us is not None and now_us >= self._rests_until_us:
+            self._rests_until_us = None
+        if self._yields_until_us is not None and now_us >= self._yields_until_us:
+            self._yields_until_us = None
+        if has_applied and self._is_far_behind and now_us - self._passed_us >= AWAITED_AFTER_US:
+            self._yields_until_us = now_us + min(took_us, YIELD_US)
+        if self._gathers_until_us is not None:
+            size = sum([len(entry.data) for entry in self.entries])
+            if now_us >= self._gathers_until_us or size >= GATHER_SIZE:
+                self._gathers_until_us, self._yields_until_us = None, now_us + YIELD_US
+        elif self._was_large and not self.entries:
+            self._was_large = False
+            self._gathers_until_us = now_us + GATHER_US
+
+    @property
+    def wake_us(self) -> int | None:
+        """Return until when it applies nothing, by its own choice; None: it does not wait."""
+        yields_until_us = None if self._log_writer.since_us is None else self._yields_until_us
+        return self._rests_until_us or self._gathers_until_us or yields_until_us
+
+    @property
+    def _may_apply(self) -> bool:
+        return not self.paused and self.wake_us is None and self._recorder.has_room
+
+    @property
+    def wants_turn(self) -> bool:
+        """Return whether more could be applied, or freed, at once."""
+        return (bool(self.entries) and self._may_apply) or bool(self.deferred_free.parts)
+
+    def settle(self) -> None:
+        """Do a slice of what tables need beside commands: pack the one in use, free the one before it."""
+        self.table.settle()
+        if self.deferred_free.parts:
+            self.deferred_free.free()
+
+    def apply(self, stamp_us: int) -> None:
+        """Apply what is committed, as much of it as one turn may, and let the leader answer it."""
+        leadership = self._leadership
+        commands, most = 0, APPLY_COMMANDS_MAX
+        if self._is_far_behind and not leadership.serving:
+            most *= CATCH_UP_FACTOR
+        last_index = self.applied_index + APPLY_ENTRIES_MAX
+        while (
+            self.entries and commands < most and self.applied_index < last_index and self._may_apply
+        ):
+            entry = self.entries.popleft()
+            check(entry.index == self.applied_index + 1, "entries are applied in order, each once")
+            batch = self._proposer.applied(entry.index)
+            if batch is not None:
+                groups: tuple[Any, ...] = tuple([group.requests for group in batch.groups])
+            elif entry.kind is EntryKind.BATCH:
+                groups = unpack(entry.data, array_count_max=1 << 24)
+            else:
+                groups = ()
+            version = self.table.version
+            applied = self.table.apply(entry.index, entry.stamp_us, entry.wall_us, groups)
+            if self.table.version != version:
+                self._effects.notice(
+                    "version_raised", version=self.table.version, index=entry.index
+                )
+            self.applied_index = entry.index
+            self._snapshots.applied(entry)
+            count = sum(map(len, groups)) - 2 * len(groups)
+            self._recorder.applied(entry, applied, commands=count, version=version)
+            commands += count + 1
+            self._was_large = count >= GATHER_FROM
+            if self._counters is not None:
+                self._counters.applied(entry.index)
+            if leadership.serving:
+                leadership.applied(self.table, batch, applied, stamp_us)
+            elif entry.index == leadership.serves_from:
+                leadership.serve(self.table)
+                self._effects.notice("serving", term=entry.term)
+            if entry.kind is EntryKind.MEMBERSHIP:
+                self._members.applied(entry)
+        self.commands_in_turn += commands

@@ -1,0 +1,1 @@
+"""Applied entries and queries, as jobs for the audit threads."""

@@ -1,0 +1,129 @@
+"""What the disk has done for this node, and what follows from it for consensus, the table and its snapshots.
+
+It owns the jobs that came back and were not looked at yet, and the reads for peers that are under way. It must not know
+clients, nor who leads.
+"""
+
+from typing import Any
+
+from raftlock.raft import Raft
+from raftlock.replica.apply import Applier
+from raftlock.replica.audit.recorder import AuditRecorder
+from raftlock.replica.disk.jobs import (
+    CompactJob,
+    InstallJob,
+    Job,
+    Loaded,
+    PrepareJob,
+    ReadChunkJob,
+    SaveSnapshotJob,
+    StoreChunkJob,
+    WriteJob,
+)
+from raftlock.replica.disk.log_writer import LogWriter
+from raftlock.replica.disk.snapshot_policy import Snapshots
+from raftlock.replica.effects import Effects
+from raftlock_wire.entry import SnapshotMeta
+from raftlock_wire.ids import NodeId
+
+
+class Completions:
+    """Jobs on their way back into the turn, in the order in which they were given."""
+
+    def __init__(
+        self,
+        *,
+        raft: Raft,
+        log_writer: LogWriter,
+        applier: Applier,
+        recorder: AuditRecorder,
+        snapshots: Snapshots,
+        effects: Effects,
+    ) -> None:
+        self._raft = raft
+        self._log_writer = log_writer
+        self._applier = applier
+        self._recorder = recorder
+        self._snapshots = snapshots
+        self._effects = effects
+        self.came: list[tuple[Job, Any]] = []
+        self._wanted: dict[NodeId, ReadChunkJob] = {}
+        """For each peer that has a read under way, the last one that was asked for."""
+
+    def read(self, job: ReadChunkJob) -> None:
+        """Read a part of a snapshot, one at a time for a peer: consensus asks again after a timeout, however slow the disk."""
+        if job.peer not in self._wanted:
+            self._effects.jobs.append(job)
+        self._wanted[job.peer] = job
+
+    def add(self, job: Job, result: Any) -> None:
+        """Take a job back, done."""
+        self.came.append((job, result))
+
+    def turn(self, now_us: int) -> None:
+        """Go on with what was done."""
+        came, self.came = self.came, []
+        for job, result in came:
+            match job:
+                case WriteJob():
+                    self._raft.durable(result.number)
+                    self._log_writer.written(result, now_us)
+                case PrepareJob():
+                    had_room = self._log_writer.room
+                    self._log_writer.prepared(result, now_us)
+                    if self._log_writer.room != had_room:
+                        self._snapshots.room_changed()
+                case StoreChunkJob(meta, _, _, done):
+                    if not result:
+                        self._raft.chunk_not_stored()
+                        if self._snapshots.no_room(meta):
+                            self._effects.notice(
+                                "snapshot_no_room", index=meta.index, size=meta.size
+                            )
+                    elif done:
+                        self._effects.jobs.append(InstallJob(meta))
+                    else:
+                        self._raft.chunk_stored()
+                case ReadChunkJob():
+                    self._was_read(job, result)
+                case InstallJob(meta):
+                    self._installed(meta, result)
+                case CompactJob():
+                    self._log_writer.prepare()
+                case SaveSnapshotJob():
+                    self._part_saved(job, result)
+        self._log_writer.let_go()
+
+    def _was_read(self, job: ReadChunkJob, data: bytes | None) -> None:
+        peer, meta, offset, _ = job
+        wanted = self._wanted.pop(peer)
+        if wanted != job:
+            self.read(wanted)
+        elif data is None:
+            self._raft.snapshot_unavailable(peer)
+        else:
+            done = offset + len(data) >= meta.size
+            self._raft.send_snapshot_chunk(peer, meta, offset, data, done)
+
+    def _installed(self, meta: SnapshotMeta, loaded: Loaded | None) -> None:
+        if loaded is None:
+            self._raft.snapshot_rejected(meta)
+            self._effects.notice("snapshot_refused", index=meta.index)
+            return
+        self._applier.installed(loaded.table, meta.index)
+        self._recorder.installed(meta.index, loaded.audit_state)
+        self._snapshots.installed(meta)
+        self._raft.snapshot_installed(meta)
+        self._effects.notice("snapshot_installed", index=meta.index)
+
+    def _part_saved(self, job: SaveSnapshotJob, meta: SnapshotMeta | None) -> None:
+        self._snapshots.part_saved()
+        if job.last:
+            self._snapshots.ended(meta)
+        if meta is not None:
+            self._raft.compact(meta)
+            self._effects.jobs.append(CompactJob(meta))
+            written = meta.size - (job.base.size if job.base is not None else 0)
+            self._effects.notice(
+                "snapshot_saved", index=meta.index, size=meta.size, written=written
+            )

@@ -1,0 +1,1 @@
+"""What only a leader does: batching, proposing, ReadIndex rounds and membership changes."""

@@ -1,0 +1,50 @@
+"""Where a leader sends the events of each session: to the connection that last spoke for it (rule R6).
+
+A hint, in memory only. It must not know what an event says.
+"""
+
+from collections.abc import Iterator
+
+from raftlock.replica.admission.connection import Origin
+
+
+class Routes:
+    """Sessions and their connections, each findable from the other."""
+
+    def __init__(self) -> None:
+        self._origins: dict[int, Origin] = {}
+
+    def __iter__(self) -> Iterator[int]:
+        """Yield the sessions that have a route."""
+        return iter(self._origins)
+
+    def of(self, session: int) -> Origin | None:
+        """Return where a session's events go; None: nobody is known to wait for them."""
+        return self._origins.get(session)
+
+    def lead(self, session: int, origin: Origin) -> None:
+        """Send the events of a living session to this connection from now on."""
+        before = self._origins.get(session)
+        if before is not origin:
+            if before is not None:
+                before.routed.discard(session)
+            self._origins[session] = origin
+            origin.routed.add(session)
+
+    def end(self, session: int) -> None:
+        """Forget a session that is over."""
+        origin = self._origins.pop(session, None)
+        if origin is not None:
+            origin.routed.discard(session)
+
+    def forget(self, origin: Origin) -> None:
+        """Forget the routes to a connection that is gone."""
+        for session in origin.routed:
+            del self._origins[session]
+        origin.routed.clear()
+
+    def clear(self) -> None:
+        """Forget all: leadership is lost."""
+        for origin in self._origins.values():
+            origin.routed.clear()
+        self._origins.clear()

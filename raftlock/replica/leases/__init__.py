@@ -1,0 +1,1 @@
+"""The leader's deadlines for leases, sessions and waits, and the renewals that move them."""

@@ -1,0 +1,1 @@
+"""The threads and the process that record, serve, backfill and ship the audit log."""

@@ -1,0 +1,1 @@
+"""A node's configuration: its schema, its sources and the files that are reloaded."""

@@ -1,0 +1,188 @@
+"""The configuration of a node: what the fields in `settings` come to together."""
+
+import difflib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from itertools import combinations
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from raftlock.server.config.addresses import canonical, is_host, split_address
+from raftlock.server.config.schema import SETTINGS, ConfigError, check_host
+
+if TYPE_CHECKING:
+    from raftlock.audit.stores.put_options import PutOptions
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServerConfig:
+    """One node. What each field means stands in SETTINGS."""
+
+    node_id: int
+    data_dir: Path
+    client_address: str = "127.0.0.1:7401"
+    peer_address: str = "127.0.0.1:7411"
+    http_address: str = "127.0.0.1:7421"
+    http: str = "on"
+    http_hosts: str = ""
+    metrics: str = "on"
+    listen_host: str = ""
+    tls_cert: str = ""
+    tls_key: str = ""
+    tls_ca: str = ""
+    tls_client_ca: str = ""
+    access: str = ""
+    insecure: str = "off"
+    heartbeat_ms: int = 30
+    election_min_ms: int = 250
+    election_max_ms: int = 500
+    segment_size: int = 64 << 20
+    snapshot_log_size: int = 128 << 20
+    audit: str = "on"
+    audit_size: int = 10 << 30
+    audit_hours: int = 168
+    audit_tier: str = ""
+    audit_endpoint: str = ""
+    audit_region: str = ""
+    audit_every_s: int = 10
+    audit_encryption: str = "default"
+    audit_kms_key: str = ""
+    audit_storage_class: str = "STANDARD"
+    audit_bandwidth: int = 0
+    audit_part_size: int = 0
+    audit_move: str = "90:GLACIER_IR"
+    audit_expire: int = 0
+    audit_object_lock: str = ""
+    log_level: str = "info"
+    log_format: str = "auto"
+
+    def __post_init__(self) -> None:
+        for setting in SETTINGS:
+            value = getattr(self, setting.name)
+            setting.check(str(value) if setting.name == "data_dir" else value)
+        if self.listen_host:
+            check_host("listen_host", self.listen_host)
+        for pattern in self.http_host_patterns:
+            if not is_host(pattern.replace("*", "x")):
+                problem = f"{pattern!r:.60} is not a host name (leave out the scheme and the port)"
+                raise ConfigError("http_hosts", problem)
+        self._check_ports()
+        if self.tls_cert or self.tls_key or self.tls_ca or self.tls_client_ca:
+            for name in ("tls_cert", "tls_key", "tls_ca"):
+                if not getattr(self, name):
+                    raise ConfigError(name, "TLS needs tls_cert, tls_key and tls_ca together")
+        if self.election_min_ms < 2 * self.heartbeat_ms:
+            raise ConfigError(
+                "election_min_ms",
+                f"{self.election_min_ms} is less than two heartbeats of {self.heartbeat_ms} ms",
+            )
+        if self.election_max_ms <= self.election_min_ms:
+            raise ConfigError(
+                "election_max_ms",
+                f"{self.election_max_ms} must be greater than election_min_ms, which is {self.election_min_ms}",
+            )
+        if self.audit_tier:
+            check_tier(self.audit_tier, audit=self.audit, put=self.put_options)
+            self._check_store_access()
+            self._check_ages()
+
+    def _check_ports(self) -> None:
+        for (first, one), (name, other) in combinations(self.listeners.items(), 2):
+            hosts = {canonical(one[0]), canonical(other[0])}
+            if one[1] == other[1] and (len(hosts) == 1 or "0.0.0.0" in hosts):
+                problem = (
+                    f"{getattr(self, name)} is already used by {first}: each needs its own port"
+                )
+                raise ConfigError(name, problem)
+
+    def _check_store_access(self) -> None:
+        from raftlock.audit.stores.store import BadTier, parse_endpoint, parse_region
+
+        for name, parse in (("audit_endpoint", parse_endpoint), ("audit_region", parse_region)):
+            try:
+                parse(getattr(self, name))
+            except BadTier as error:
+                raise ConfigError(name, str(error)) from error
+
+    def _check_ages(self) -> None:
+        from raftlock.audit.stores.ages import BadAge, parse_ages
+        from raftlock.audit.stores.store import parse_place
+
+        for setting in SETTINGS:
+            if setting.name in ("audit_move", "audit_expire", "audit_object_lock"):
+                said = getattr(self, setting.name) != setting.default
+                if said and parse_place(self.audit_tier).scheme != "s3":
+                    problem = "applies only to an S3 bucket, but audit_tier is a directory"
+                    raise ConfigError(setting.name, problem)
+        try:
+            parse_ages(self.audit_move.split(), self.audit_expire, self.audit_object_lock)
+        except BadAge as error:
+            raise ConfigError(f"audit_{error.option}", error.problem) from error
+
+    @property
+    def put_options(self) -> PutOptions:
+        """Return how the shipper writes."""
+        from raftlock.audit.stores.put_options import PutOptions
+
+        return PutOptions(
+            encryption=self.audit_encryption,
+            kms_key=self.audit_kms_key,
+            storage_class=self.audit_storage_class,
+            bandwidth=self.audit_bandwidth,
+            part_size=self.audit_part_size,
+        )
+
+    @property
+    def listeners(self) -> dict[str, tuple[str, int]]:
+        """Return the host and port that each open port binds to, by the name of its setting."""
+        found = {}
+        for name in ("client_address", "peer_address"):
+            host, port = split_address(getattr(self, name))
+            found[name] = (self.listen_host.strip("[]") or host, port)
+        if self.http == "on":
+            found["http_address"] = split_address(self.http_address)
+        return found
+
+    @property
+    def http_host_patterns(self) -> list[str]:
+        """Return the entries of http_hosts."""
+        return self.http_hosts.replace(",", " ").split()
+
+
+def config_from(values: Mapping[str, Any]) -> ServerConfig:
+    """Build a configuration from a decoded file or flags. Raise ConfigError that names an unknown or missing field."""
+    known = {setting.name: setting for setting in SETTINGS}
+    for name in values:
+        if name not in known:
+            near = difflib.get_close_matches(name.lower(), known, 1)
+            hint = (
+                f"did you mean {near[0]}"
+                if near
+                else f"the settings are {', '.join(sorted(known))}"
+            )
+            raise ConfigError(name, f"is not a known setting; {hint}{'?' if near else ''}")
+    for setting in SETTINGS:
+        if setting.default is None and setting.name not in values:
+            raise ConfigError(
+                setting.name,
+                f"is required: set it in the file, with {setting.option} or with {setting.variable}",
+            )
+    values = {name: known[name].parse(value) for name, value in values.items()}
+    known["data_dir"].check(values["data_dir"])
+    return ServerConfig(**{**values, "data_dir": Path(values["data_dir"])})
+
+
+def check_tier(url: str, *, audit: str, put: PutOptions) -> None:
+    """Accept an address of a tier and how it is written to, where there is something to ship."""
+    # Here, so that the client's commands work where only the client is installed.
+    from raftlock.audit.stores.put_options import BadPutOption
+    from raftlock.audit.stores.store import BadTier, parse_place
+
+    if audit == "off":
+        raise ConfigError("audit_tier", "there is nothing to ship while audit is off")
+    try:
+        put.check(parse_place(url).scheme)
+    except BadTier as error:
+        raise ConfigError("audit_tier", str(error)) from error
+    except BadPutOption as error:
+        raise ConfigError(f"audit_{error.option}", error.problem) from error

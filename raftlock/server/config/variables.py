@@ -1,0 +1,32 @@
+"""The RAFTLOCK_ variables that nothing reads: most likely a misspelt field. It must not know what fields mean."""
+
+import difflib
+import re
+from collections.abc import Iterable, Mapping
+
+from raftlock.server.config.schema import SETTINGS
+
+PREFIX = "RAFTLOCK_"
+OTHERS = frozenset(
+    {
+        "RAFTLOCK_CONFIG", "RAFTLOCK_ENDPOINTS", "RAFTLOCK_TIMEOUT", "RAFTLOCK_TOKEN", "RAFTLOCK_RESOURCE",
+        "RAFTLOCK_ACCESS_KEY", "RAFTLOCK_ACCESS_KEY_FILE", "RAFTLOCK_ADVERTISE", "RAFTLOCK_VECTORS", "RAFTLOCK_TEST_S3", "RAFTLOCK_MAY_KILL",
+        "RAFTLOCK_CHAOS_NAMESPACE", "RAFTLOCK_BENCH_NAMESPACE",
+    }
+)  # fmt: skip
+"""What other commands, the compose file, tests and tools of this project read: a node has them by inheritance."""
+_OF_A_SERVICE = re.compile(r"RAFTLOCK_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_\w+)?)")
+"""Kubernetes gives these to every container beside a service named raftlock."""
+
+
+def unread(environment: Iterable[str] | Mapping[str, str]) -> list[tuple[str, str]]:
+    """Return the variables that nothing reads, each with the nearest one that a node does; empty: none is near."""
+    known = [setting.variable.removeprefix(PREFIX) for setting in SETTINGS] + ["CONFIG"]
+    found = []
+    for name in sorted(environment):
+        rest = name.removeprefix(PREFIX)
+        if rest == name or rest in known or name in OTHERS or _OF_A_SERVICE.fullmatch(name):
+            continue
+        near = difflib.get_close_matches(rest, known, 1)
+        found.append((name, PREFIX + near[0] if near else ""))
+    return found

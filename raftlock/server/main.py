@@ -1,0 +1,102 @@
+"""Runs one node as a process: `serve` blocks until it is told to stop."""
+
+import asyncio
+import gc
+import logging
+import os
+import signal
+import sys
+
+import uvloop
+
+from raftlock.audit import AUDIT_DIRECTORY, AuditDamaged
+from raftlock.locks import UnknownVersion
+from raftlock.raft import Diverged, RolledBack
+from raftlock.server.config.load import ServerConfig
+from raftlock.server.config.variables import unread
+from raftlock.server.data_dir import DataDir, open_store
+from raftlock.server.halting import halt, replace_advice
+from raftlock.server.node import Node
+from raftlock.server.runtime.build import build_name
+from raftlock.server.runtime.rlimit import raise_file_limit
+from raftlock.storage import Damaged, OsDisk, StorageError
+from raftlock.telemetry import logs
+from raftlock_wire.ids import NodeId
+
+log = logging.getLogger("raftlock")
+
+SWITCH_INTERVAL_S = 0.0005
+"""The disk thread waits so long for a long turn to let it run, not the default 5 ms. For short ones see `DiskThread.give_way`."""
+
+
+def serve(config: ServerConfig) -> None:
+    """Run a node until SIGTERM, SIGINT or SIGHUP. Raise StorageError or OSError when it cannot start or the disk fails."""
+    logs.configure(level=config.log_level, log_format=config.log_format, node_id=config.node_id)
+    logs.event(log, "starting", data_dir=config.data_dir, pid=os.getpid(), build=build_name())
+    for name, near in unread(os.environ):
+        logs.event(
+            log, "variable_unread", level=logging.WARNING, variable=name, nearest=near or "none"
+        )
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    # What a start reads makes no garbage, and looking at it again and again would double the time (decision 17).
+    gc.disable()
+    raise_file_limit(tls=bool(config.tls_cert))
+    # The system's resolver waits 5 s for each answer and asks twice: a link would wait that long for a name server that
+    # is gone, also after it is back. Read at the first lookup.
+    os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:2")
+    try:
+        uvloop.run(_serve(config, _open(config)))
+    except (RolledBack, Diverged) as cause:
+        halted = halt(config.data_dir, config.node_id, cause)
+        raise StorageError(f"data_dir {config.data_dir}: {halted}") from cause
+    except Damaged as error:
+        advice = replace_advice(config.node_id)
+        raise StorageError(f"data_dir {config.data_dir}: {error}. {advice}") from error
+    except (StorageError, AuditDamaged, UnknownVersion) as error:
+        # A version that this build does not know is an older build on a directory with which nothing is wrong.
+        raise StorageError(f"data_dir {config.data_dir}: {error}") from error
+
+
+def log_end(error: Exception) -> bool:
+    """Log why the node ends, if the log is for programs: who reads it line by line gets no line that is none."""
+    if logs.writes_json():
+        logs.event(log, "failed", level=logging.ERROR, why=str(error))
+    return logs.writes_json()
+
+
+def _open(config: ServerConfig) -> DataDir:
+    try:
+        config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        disk = OsDisk(config.data_dir)
+
+        def open_audit() -> OsDisk:
+            (config.data_dir / AUDIT_DIRECTORY).mkdir(mode=0o700, exist_ok=True)
+            disk.fsync_dir()
+            return OsDisk(config.data_dir / AUDIT_DIRECTORY)
+
+        return open_store(
+            disk,
+            node_id=NodeId(config.node_id),
+            segment_size=config.segment_size,
+            open_audit=open_audit if config.audit == "on" else None,
+        )
+    except OSError as error:
+        raise StorageError(error.strerror or str(error)) from error
+
+
+async def _serve(config: ServerConfig, store: DataDir) -> None:
+    node = Node(config, store)
+    loop = asyncio.get_running_loop()
+    stopping: set[asyncio.Task[None]] = set()
+
+    def stop(name: str) -> None:
+        logs.event(log, "stopping", why=name)
+        stopping.add(loop.create_task(node.stop()))
+
+    ending = [signal.SIGTERM, signal.SIGINT]
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # which `nohup` wants
+        ending.append(signal.SIGHUP)
+    for number in ending:
+        loop.add_signal_handler(number, stop, number.name)
+    await node.run()
+    logs.event(log, "stopped")

@@ -1,0 +1,1 @@
+"""A node's listeners and its connections to peers."""

@@ -1,0 +1,207 @@
+"""What happens to the calls that come to the port of the nodes: from members, from `raftlock bootstrap`, and from strangers.
+
+It owns a caller's first frame, and why one is turned away. A member's call it hands to `Peers`. It must not know what
+members say.
+"""
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from raftlock.replica import handshake
+from raftlock.server.data_dir import DataDir
+from raftlock.server.net.peers import SILENT, UNREAD, Peers
+from raftlock.transport.connections import Connection
+from raftlock.transport.frames import why_too_large
+from raftlock_wire import limits
+from raftlock_wire.errors import BadFrame, FrameTooLarge
+from raftlock_wire.ids import NodeId
+from raftlock_wire.membership import Membership
+
+if TYPE_CHECKING:
+    from raftlock.server.node import Node
+
+CLAIMED_S = 5.0
+"""An empty node is claimed by a cluster for so long after a call. Its members call several times a second."""
+
+
+class PeerListener:
+    """All calls that have come in."""
+
+    def __init__(self, node: Node, store: DataDir, peers: Peers) -> None:
+        self._node = node
+        self._store = store
+        self._peers = peers
+        self._open: dict[Connection, None] = {}
+        self._claimed = ("", 0.0)
+        """The cluster whose members took this empty node for one that they know, and until when that counts."""
+
+    def close(self) -> None:
+        """End all calls."""
+        for connection in list(self._open):
+            connection.close()
+
+    def incoming(self) -> Connection:
+        """Make the protocol of a call that comes in."""
+        return Connection(
+            self,
+            frame_size_max=limits.HELLO_FRAME_SIZE_MAX,
+            close_backlog_size=limits.WRITE_BUFFER_CLOSE_SIZE,
+            silence_ms=limits.PEER_SILENCE_MS,
+        )
+
+    def without_tls(self, address: str, why: str) -> None:
+        """Learn of a caller who did not come through the TLS handshake."""
+        self._peers.complain("peer_refused", address, "tls", why)
+
+    def connected(self, connection: Connection) -> None:
+        """Let a caller say who it is, and close what does not in time."""
+        self._open[connection] = None
+        if len(self._open) - self._peers.caller_count > limits.PEER_CALLERS_MAX:
+            self._turn_away(
+                connection,
+                "limit",
+                f"more than {limits.PEER_CALLERS_MAX} connections that are not from known members",
+            )
+            return
+        asyncio.get_running_loop().call_later(
+            limits.HELLO_TIMEOUT_MS / 1_000, self._check_hello, connection
+        )
+
+    def _check_hello(self, connection: Connection) -> None:
+        if connection in self._open and not connection.tag:
+            self._turn_away(connection, "no_hello", f"no hello within {limits.HELLO_TIMEOUT_MS} ms")
+
+    def _turn_away(self, connection: Connection, reason: str, why: str) -> None:
+        self._peers.complain("peer_refused", connection.address, reason, why)
+        connection.abort()
+
+    def received(self, connection: Connection, payload: bytes) -> None:
+        """See ConnectionHandler."""
+        if connection.tag:
+            self._node.peer_frame(connection, NodeId(connection.tag), payload)
+            return
+        try:
+            message = handshake.decode(payload)
+        except BadFrame as error:
+            self._turn_away(connection, "bad_frame", str(error))
+            return
+        match message:
+            case None:
+                self._tell(connection)
+            case handshake.VersionAsk():
+                connection.send(handshake.encode(handshake.VersionTell(self._node.version_max)))
+            case handshake.BootstrapSet():
+                self._set(connection, message)
+            case handshake.PeerHello():
+                self._accept(connection, message)
+            case handshake.AuditAsk():
+                self._audit_asked(connection, message)
+            case _:
+                self._turn_away(
+                    connection, "bad_frame", "the first frame is not a handshake request"
+                )
+
+    def refused(self, connection: Connection, error: FrameTooLarge) -> None:
+        """See ConnectionHandler."""
+        self._turn_away(connection, "frame_too_large", why_too_large(error))
+
+    def unread(self, connection: Connection) -> None:
+        """See ConnectionHandler."""
+        self._peers.complain("peer_lost", connection.address, "unread", UNREAD)
+
+    def disconnected(self, connection: Connection) -> None:
+        """See ConnectionHandler."""
+        if connection.timed_out:
+            self._peers.complain("peer_lost", connection.address, "silent", SILENT)
+        self._open.pop(connection, None)
+        self._peers.caller_lost(connection)
+
+    def _tell(self, connection: Connection) -> None:
+        store, config = self._store, self._node.config
+        connection.send(
+            handshake.encode(
+                handshake.BootstrapTell(
+                    store.node_id,
+                    store.incarnation,
+                    store.cluster_id or "",
+                    config.peer_address,
+                    config.client_address,
+                )
+            )
+        )
+
+    def _set(self, connection: Connection, message: handshake.BootstrapSet) -> None:
+        store = self._store
+        why = handshake.refuse_first(
+            message.first_membership,
+            message.cluster_id,
+            node_id=store.node_id,
+            incarnation=store.incarnation,
+            cluster_id=store.cluster_id,
+        )
+        why = why or self._bootstrap(message)
+        connection.send(handshake.encode(handshake.BootstrapDone(not why, why)))
+
+    def _bootstrap(self, message: handshake.BootstrapSet) -> str:
+        """Take a first membership, unless another cluster has this node. Return why not, or empty text.
+
+        A member with an emptied disk would make a cluster of its own, and grant what the others have granted: clients
+        that know the addresses of all come to either.
+        """
+        cluster_id, until_s = self._claimed
+        if message.cluster_id != cluster_id and asyncio.get_running_loop().time() < until_s:
+            return (
+                f"cluster {cluster_id} still lists this node as a member with its old data: run `raftlock members remove "
+                f"{self._store.node_id}` on that cluster and then `raftlock members add`, or stop that cluster's nodes first"
+            )
+        return self._node.bootstrap(message)
+
+    def _audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> None:
+        """Let a member that lacks a part of the audit have it: one a connection, which is no link of consensus."""
+        replica = self._node.replica
+        if replica is None:
+            connection.abort()
+            return
+        callee = self._store.callee(replica.raft.membership, replica.raft.committed_membership)
+        refusal = handshake.judge_ask(ask, callee)
+        if refusal is not None:
+            self._turn_away(connection, *refusal)
+        elif not self._node.audit_asked(connection, ask):
+            connection.abort()
+
+    def _accept(self, connection: Connection, hello: handshake.PeerHello) -> None:
+        store, replica = self._store, self._node.replica
+        if replica is None and store.cluster_id is not None:
+            # The port listens a moment before this node takes part: the caller tries again.
+            connection.abort()
+            return
+        known = (
+            (Membership(), Membership())
+            if replica is None
+            else (replica.raft.membership, replica.raft.committed_membership)
+        )
+        refusal = handshake.judge_hello(hello, store.callee(*known))
+        if refusal is not None and store.cluster_id is None and refusal.reason == "membership":
+            self._claimed = (hello.cluster_id, asyncio.get_running_loop().time() + CLAIMED_S)
+        if refusal is None and store.cluster_id is None:
+            why = self._bootstrap(
+                handshake.BootstrapSet(
+                    hello.cluster_id,
+                    hello.first_membership,
+                    hello.logged_renewal_ttl_ms,
+                    hello.audit_full,
+                    hello.first_version,
+                )
+            )
+            refusal = handshake.Refusal("membership", why) if why else None
+        why = "" if refusal is None else refusal.why
+        removed = refusal is not None and refusal.reason == handshake.REMOVED
+        answer = handshake.HelloAnswer(
+            not why, why, store.incarnation, self._node.version_max, removed
+        )
+        connection.send(handshake.encode(answer))
+        if refusal is not None:
+            self._peers.complain("peer_refused", connection.address, *refusal)
+            connection.close()
+            return
+        self._peers.caller_accepted(connection, hello)

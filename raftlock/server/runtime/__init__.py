@@ -1,0 +1,1 @@
+"""The process's timer, disk thread, garbage collector and resource limits."""

@@ -1,0 +1,295 @@
+"""Holds every answer and event that a node sends to a client against the model (guarantees 1 and 9).
+
+It reads only the frames of client connections, so it does not depend on which path in the server made an answer.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from typing import Any, NoReturn
+from unittest.mock import ANY
+
+from raftlock.testing.checks.expiry import ExpiryChecks
+from raftlock.testing.checks.invariants import Violation
+from raftlock.testing.checks.model import Command, ModelChecks
+from raftlock.testing.checks.pages import PageChecks
+from raftlock.testing.checks.pending import PendingChecks
+from raftlock.testing.checks.quorum_contact import QuorumContact
+from raftlock.testing.model import Answer, Request, State
+from raftlock.testing.sim.world.node import SimNode
+from raftlock.testing.sim.world.world import World
+from raftlock_wire.codec import unpack
+from raftlock_wire.limits import OFFER_MS_MAX
+from raftlock_wire.messages import Event, GrantState, Op
+from raftlock_wire.status import Status
+
+NEED_ATTACHED = frozenset({Op.KEEP_ALIVE, Op.CLOSE_SESSION, Op.ACQUIRE, Op.CANCEL})
+NOT_TAKEN = frozenset({Status.NO_QUORUM, Status.OVERLOADED, Status.BAD_REQUEST})
+OPEN_ITEMS = ((Status.NO_QUORUM,), (Status.UNKNOWN,))
+
+
+@dataclass(slots=True, kw_only=True)
+class Attempt:
+    """One request, from its arrival at a node."""
+
+    request: Request
+    arrived_us: int
+    acknowledged: int
+    """The highest index that a serving leader had applied then: a linearizable read shows no older state."""
+    applied_here: int
+    """The index that its node had applied then: a stale read shows no older state."""
+    attached: bool
+    """Whether the connection carried the session that the request names."""
+    logged: Answer | None = None
+    """The model's answer, once the request is in the log."""
+    told: Answer | None = None
+
+
+@dataclass(slots=True)
+class Connection:
+    """What one client connection has asked."""
+
+    address: str
+    principal: str
+    attempts: dict[int, Attempt] = field(default_factory=dict)
+    sessions: set[int] = field(default_factory=set)
+    greeted: bool = False
+
+
+class AnswerChecks:
+    """All client connections of one run."""
+
+    def __init__(
+        self, world: World, models: ModelChecks, expiries: ExpiryChecks, pending: PendingChecks
+    ) -> None:
+        self._world = world
+        self._models = models
+        self._expiries = expiries
+        self._pending = pending
+        self.quorum = QuorumContact(world)
+        self._pages = PageChecks()
+        self._connections: dict[int, Connection] = {}
+        self._by_address: dict[str, Connection] = {}
+        self._acknowledged = 0
+        self.checked = 0
+        """How many answers were compared with the model."""
+
+    # requests
+
+    def opened(self, conn_id: int, address: str, principal: str) -> None:
+        """Learn of a connection, whose address no other has."""
+        self._connections[conn_id] = self._by_address[address] = Connection(address, principal)
+
+    def arrived(self, node: SimNode, conn_id: int, payload: bytes) -> None:
+        """Learn that a node has read a client's frame."""
+        assert node.replica is not None
+        connection, requests = self._connections[conn_id], unpack(payload)
+        self._expiries.arrived(node, connection.principal, requests, connection.sessions)
+        for request in requests if connection.greeted else ():
+            self._pending.arrived(node, conn_id, connection.address, request)
+            connection.attempts[request[1]] = Attempt(
+                request=request,
+                arrived_us=self._world.now_us,
+                acknowledged=self._acknowledged,
+                applied_here=node.replica.applied_index,
+                attached=request[0] in NEED_ATTACHED and request[2] in connection.sessions,
+            )
+
+    def logged(self, command: Command) -> None:
+        """Check a command of the log: its client sent it, was allowed to, and was not told that it has no effect."""
+        connection = self._by_address.get(command.address)
+        if connection is None:
+            return
+        attempt = connection.attempts.get(command.request[1])
+        if (
+            attempt is None
+            or attempt.logged is not None
+            or (attempt.request, connection.principal) != (command.request, command.principal)
+        ):
+            raise Violation("logged as asked", f"{command} was not sent, or is in the log twice")
+        attempt.logged = command.answer
+        self._check_attached(connection, attempt)
+        if attempt.told is not None and attempt.told[0] != Status.UNKNOWN:
+            self._fail("honest refusal", connection, attempt, "it is in the log now")
+
+    def _check_attached(self, connection: Connection, attempt: Attempt) -> None:
+        request = attempt.request
+        if request[0] in NEED_ATTACHED and request[2] not in connection.sessions:
+            self._fail("answers follow the model", connection, attempt, "a foreign session")
+
+    # answers
+
+    def turned(self, node: SimNode, frames: list[tuple[int, bytes]]) -> None:
+        """Check the frames that a turn sends to clients."""
+        assert node.replica is not None
+        self.quorum.turned(node)
+        if node.replica.serving:
+            self._acknowledged = max(self._acknowledged, node.replica.applied_index)
+        for conn_id, payload in frames:
+            connection = self._connections.get(conn_id)
+            if connection is None:
+                continue
+            for message in unpack(payload, array_count_max=1 << 20)[1:]:
+                if not message[0]:
+                    self._event(connection, message)
+                elif connection.greeted:
+                    self._answer(node, connection, message)
+                else:
+                    connection.greeted = True
+
+    def _event(self, connection: Connection, event: Answer) -> None:
+        if event[1] in (Event.ROUTES_LOST, Event.GOODBYE):
+            return
+        if event[1] == Event.SESSION_ENDED:
+            happened = event[2] not in self._models.model.state.sessions
+        else:
+            happened = event in self._models.events
+        if not happened or self._models.session_principals[event[2]] != connection.principal:
+            raise Violation(
+                "answers follow the model",
+                f"{connection.address} is sent {event}, which did not happen to a session of its own",
+            )
+
+    def _answer(self, node: SimNode, connection: Connection, message: Answer) -> None:
+        attempt = connection.attempts.get(message[0])
+        if attempt is None or attempt.told is not None:
+            raise Violation(
+                "answers follow the model", f"{connection.address} did not ask for {message}"
+            )
+        attempt.told = told = message[1:]
+        self._pending.answered(connection.address, message[0])
+        code = attempt.request[0]
+        if told == (Status.UNKNOWN, False):
+            return
+        self.checked += 1
+        if attempt.logged is not None:
+            if attempt.logged != told:
+                broken = "honest refusal" if told[0] in NOT_TAKEN else "answers follow the model"
+                self._fail(broken, connection, attempt, f"the model says {attempt.logged}")
+        elif told[0] in NOT_TAKEN and not told[1]:
+            self._refusal(connection, attempt, told)
+        elif code == Op.RENEW:
+            self._renewal(connection, attempt, told)
+        else:
+            self._read(node, connection, attempt, told)
+        if code in (Op.OPEN_SESSION, Op.ATTACH) and told[0] == Status.OK:
+            connection.sessions.add(told[2])
+
+    def _refusal(self, connection: Connection, attempt: Attempt, told: Answer) -> None:
+        """Clients send nothing malformed, so BAD_REQUEST is right only for a session that is not attached."""
+        if told[0] != Status.BAD_REQUEST:
+            return
+        request = attempt.request
+        if (
+            request[0] not in NEED_ATTACHED
+            or told[2] != "session"
+            or (attempt.attached and request[2] in self._models.model.state.sessions)
+        ):
+            self._fail("answers follow the model", connection, attempt, "nothing is wrong with it")
+
+    def _read(self, node: SimNode, connection: Connection, attempt: Attempt, told: Answer) -> None:
+        assert node.replica is not None
+        request = attempt.request
+        self._check_attached(connection, attempt)
+        stale = request[0] in (Op.GET, Op.LIST) and request[-1]
+        if stale:
+            states = self._models.states(attempt.applied_here, node.replica.applied_index)
+        else:
+            states = self._models.states(attempt.acknowledged, self._models.index)
+        fits = self._matcher(connection, request, told)
+        # Every state is tried, because each one that fits tells where a page's cursor may stand.
+        if not any([fits(state) for state in states]):  # noqa: C419
+            broken = "stale reads" if stale else "linearizable reads"
+            self._fail(broken, connection, attempt, f"it fits none of {len(states)} states")
+        if not stale:
+            self._check_confirmed(connection, attempt)
+        if request[0] in (Op.GET, Op.LIST):
+            for info in told[3] if request[0] == Op.LIST else filter(None, [told[3]]):
+                most_ms = None if stale else _time_left_max_ms(info[1], info[8])
+                self._check_time_left(connection, attempt, info[14], most_ms)
+        elif request[0] == Op.KEEP_ALIVE and told[0] == Status.OK:
+            self._expiries.kept_alive(request[2], attempt.arrived_us)
+
+    def _matcher(
+        self, connection: Connection, request: Request, told: Answer
+    ) -> Callable[[State], bool]:
+        """Return the test of whether a read is answered so in a state."""
+        age_ms = ANY if request[-1] is True else 0
+        match request:
+            case (Op.CHECK, _, resource, token):
+                return lambda state: state.check(resource, token) == told
+            case (Op.GET, _, resource, _):
+                return lambda state: (Status.OK, True, age_ms, state.get(resource)) == told
+            case (Op.LIST, *_) if told == (Status.OK, True, age_ms, ANY, ANY):
+                return lambda state: self._pages.fits(request, told[3], told[4], state)
+            case (Op.KEEP_ALIVE, _, session):
+                return lambda state: state.keep_alive(session) == told
+            case (Op.ATTACH, _, session, nonce):
+                return lambda state: state.attach(session, nonce, connection.principal) == told
+            case (Op.SETTINGS, _) if told == (Status.OK, True, ANY):
+                return lambda state: state.settings.items() <= told[2].items()
+            case _:
+                return lambda _: False
+
+    def _renewal(self, connection: Connection, attempt: Attempt, told: Answer) -> None:
+        leases, items = attempt.request[2], told[-1]
+        final = not any(item in OPEN_ITEMS for item in items)
+        if told[:2] != (Status.OK, final) or len(items) != len(leases):
+            self._fail("answers follow the model", connection, attempt, "not one item a lease")
+        for (resource, token), item in zip(leases, items, strict=True):
+            if item in OPEN_ITEMS:
+                continue
+            if item not in self._items(attempt, resource, token, connection.principal):
+                self._fail("linearizable reads", connection, attempt, f"{item} fits no state")
+            self._check_confirmed(connection, attempt)
+            # Without a ttl any estimate may be right: the entry that takes up an offer may also cut it out of its session.
+            if item[0] in (Status.OK, Status.ENDING) and item[3]:
+                self._check_time_left(connection, attempt, item[4], item[3])
+            if item[0] == Status.OK and item[3]:
+                self._expiries.renewed(token, item[2], attempt.arrived_us)
+
+    def _items(
+        self, attempt: Attempt, resource: str, token: int, principal: str
+    ) -> Iterator[Answer]:
+        """Yield each item that may answer the renewal of one lease."""
+        for state in self._models.states(attempt.acknowledged, self._models.index):
+            grant = state.held(resource, token)
+            if grant is not None and grant.principal != principal:
+                yield (Status.FORBIDDEN, ANY)
+            # An offer, or a lease of the logged class, is extended only by an entry that came after the renewal.
+            elif (
+                grant is None
+                or grant.ending
+                or not (
+                    grant.offer or (state.is_logged(grant) and grant.rev <= attempt.acknowledged)
+                )
+            ):
+                yield state.renewal(resource, token)
+        # A renewal in the log is answered by the state in the middle of its entry.
+        if self._models.principals.get(token) == principal:
+            for index, item in self._models.renewals.get((resource, token), ()):
+                if index > attempt.acknowledged:
+                    yield item
+
+    def _check_confirmed(self, connection: Connection, attempt: Attempt) -> None:
+        if self.quorum.latest_us < attempt.arrived_us:
+            why = f"no leader has heard from a majority since it arrived at {attempt.arrived_us} us"
+            self._fail("reads are confirmed", connection, attempt, why)
+
+    def _check_time_left(
+        self, connection: Connection, attempt: Attempt, left_ms: Any, most_ms: int | None
+    ) -> None:
+        if left_ms is not None and (most_ms is None or not 0 <= left_ms <= most_ms):
+            why = f"expires_in_ms is {left_ms}, of at most {most_ms}"
+            self._fail("answers follow the model", connection, attempt, why)
+
+    @staticmethod
+    def _fail(invariant: str, connection: Connection, attempt: Attempt, why: str) -> NoReturn:
+        text = f"{connection.address} asks {attempt.request} and is told {attempt.told}: {why}"
+        raise Violation(invariant, text)
+
+
+def _time_left_max_ms(state: int, ttl_ms: int) -> int | None:
+    """Return the most that `expires_in_ms` may say; None if the lock has no deadline of its own."""
+    if state in (GrantState.OFFERED, GrantState.ENDING):
+        return ttl_ms or OFFER_MS_MAX
+    return ttl_ms if ttl_ms and state == GrantState.HELD else None

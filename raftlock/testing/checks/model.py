@@ -1,0 +1,90 @@
+"""Runs the model beside the lock table, entry by entry, and keeps its past for the checks of what clients are told."""
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from raftlock.locks import Applied, LockTable, handover
+from raftlock.testing.checks.invariants import Violation
+from raftlock.testing.model import Answer, Model, Request, State
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
+
+
+class Command(NamedTuple):
+    """A command of the log, with the model's answer."""
+
+    principal: str
+    address: str
+    request: Request
+    answer: Answer
+
+
+class ModelChecks:
+    """The model at the newest applied index, and every state that it had."""
+
+    def __init__(self) -> None:
+        # A run may have made the bound small: it is read where the table reads it.
+        self.model = Model(steps_max=vars(handover)["STEPS_PER_COMMAND_MAX"])
+        self.index = 0
+        self.events: set[Answer] = set()
+        self.renewals: defaultdict[tuple[str, int], list[tuple[int, Answer]]] = defaultdict(list)
+        """By (resource, token): the index and the answer of each renewal in the log."""
+        self.principals: dict[int, str] = {}
+        """Who acquired each token."""
+        self.session_principals: dict[int, str] = {}
+        self._indexes = [0]
+        self._states = [State()]
+
+    def applied(
+        self, table: LockTable, groups: Sequence[tuple[Any, ...]], applied: Applied
+    ) -> list[Command]:
+        """Apply the next entry to the model, and compare answers, events and holders with the table's."""
+        model, self.index = self.model, table.applied_index
+        model.begin_entry(self.index, table.stamp_us, table.wall_us)
+        commands = []
+        for (principal, address, *requests), answers in zip(groups, applied.answers, strict=True):
+            for request, answer in zip(requests, answers, strict=True):
+                expected = model.command(request, principal, address)
+                if request[0] == Op.LOGGED_RENEW:
+                    self.renewals[request[2], request[3]].append((self.index, expected))
+                    self._compare(request, answer, expected)
+                else:
+                    self._compare(request, answer[1:], expected)
+                if request[0] == Op.OPEN_SESSION and expected[0] == Status.OK:
+                    self.session_principals[expected[2]] = principal
+                commands.append(Command(principal, address, request, expected))
+        self._compare("events", applied.events, model.events)
+        self.events.update(model.events)
+        if commands:
+            self._compare_state(table)
+        if model.state != self._states[-1]:
+            self._indexes.append(self.index)
+            self._states.append(model.state.copy())
+            self.principals.update((g.token, g.principal) for g in model.state.grants.values())
+        return commands
+
+    def _compare_state(self, table: LockTable) -> None:
+        state = self.model.state
+        self._compare(
+            "last token, locks, waiters and sessions",
+            (table.token, table.lock_count, table.waiter_count, table.session_count),
+            (self.model.token, len(state.grants), len(state.waiters), len(state.sessions)),
+        )
+        self._compare("size", table.size, self.model.size)
+        for resource in state.grants:
+            self._compare(resource, table.get_info(resource), state.get(resource))
+
+    def _compare(self, what: object, found: object, expected: object) -> None:
+        if expected != found:
+            raise Violation(
+                "apply follows the model",
+                f"index {self.index}, {what}: the table has {found}, the model {expected}",
+            )
+
+    def states(self, low: int, high: int) -> list[State]:
+        """Return the states after the entries `low` to `high`, the oldest first."""
+        return self._states[
+            bisect_right(self._indexes, low) - 1 : bisect_right(self._indexes, high)
+        ]

@@ -1,0 +1,44 @@
+"""When a leader was last in touch with a majority, judged by the frames on the network alone.
+
+A read that is answered without such contact could be stale. Comparing values shows that only if another leader has
+changed the very thing that was read; this shows it every time.
+"""
+
+from collections import defaultdict
+
+from raftlock.testing.sim.world.node import SimNode
+from raftlock.testing.sim.world.world import World
+
+
+class QuorumContact:
+    """The consensus frames that each node has received."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self.latest_us = -1
+        """Some leader has received, from a majority of its voters, frames that were sent at this time or later."""
+        self._sent_us: defaultdict[int, dict[int, int]] = defaultdict(dict)
+        self._voters: dict[int, frozenset[int]] = {}
+        """Of each node that led at the end of its last turn."""
+
+    def received(self, target: int, source: int, sent_us: int) -> None:
+        """Learn that a consensus frame has arrived."""
+        heard = self._sent_us[target]
+        heard[source] = max(sent_us, heard.get(source, -1))
+
+    def turned(self, node: SimNode) -> None:
+        """Learn of a turn. Within it a node may confirm a read and then change its voters, or step down."""
+        assert node.replica is not None
+        before = self._voters.pop(node.node_id, None)
+        if before is not None:
+            self._count(node.node_id, before)
+        if node.replica.is_leader:
+            voters = self._voters[node.node_id] = frozenset(node.replica.raft.membership.voters)
+            if voters != before:
+                self._count(node.node_id, voters)
+
+    def _count(self, leader: int, voters: frozenset[int]) -> None:
+        heard = self._sent_us[leader]
+        heard[leader] = self._world.now_us
+        times = sorted([heard.get(voter, -1) for voter in voters], reverse=True)
+        self.latest_us = max(self.latest_us, times[len(times) // 2])

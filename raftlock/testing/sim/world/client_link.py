@@ -1,0 +1,56 @@
+"""The production client's link on a simulated socket, clock and timer.
+
+What `Link` does between the core and the socket runs unchanged, so that the order in which it reads the clock and
+writes is tested too. Dialling needs a real event loop and is left to `SimClient`.
+"""
+
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+from raftlock.client.net import reconnect as link
+
+if TYPE_CHECKING:
+    from raftlock.testing.sim.world.client import SimClient
+
+_TIMER = SimpleNamespace(cancel=lambda: None)
+"""The client keeps only its earliest timer, and a tick that comes too early does no harm."""
+
+
+class SimLink(link.Link):
+    """The link of one client process."""
+
+    def __init__(self, client: SimClient) -> None:
+        self._client = client
+        self._core = client.core
+        self._timer = self._soon = self.wire = None
+        self._stalled_us = 0
+        loop = SimpleNamespace(call_later=self._call_later)
+        self._ports = {
+            "client_now_us": lambda: client.now_us() + self._stalled_us,
+            "asyncio": SimpleNamespace(get_running_loop=lambda: loop),
+        }
+
+    def connect(self) -> None:
+        """Begin to write to the client's connection."""
+        wire: Any = SimpleNamespace(send=self._send, abort=self._client.drop)
+        self.wire = wire
+
+    def run(self, step: Callable[..., None], *arguments: Any) -> None:
+        """Call a method of `Link` with this client's clock and timer in place of the real ones."""
+        names = vars(link)
+        real = {name: names[name] for name in self._ports}
+        names.update(self._ports)
+        try:
+            step(*arguments)
+        finally:
+            names.update(real)
+            self._stalled_us = 0
+
+    def _send(self, requests: list[tuple[Any, ...]]) -> None:
+        self._client.send(requests)
+        self._stalled_us += self._client.stall_perhaps()
+
+    def _call_later(self, delay_s: float, _tick: object) -> SimpleNamespace:
+        self._client.tick_after(round(delay_s * 1e6))
+        return _TIMER

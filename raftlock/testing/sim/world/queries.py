@@ -1,0 +1,159 @@
+"""What a simulated client asks beside its own locking: reads of every kind, and wrong or foreign requests.
+
+Answers are judged by `answer_checks`, for every request alike. Only that a list ends is checked here.
+"""
+
+import random
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from raftlock.testing.checks.invariants import Violation
+from raftlock.testing.model import Model
+from raftlock_wire.messages import GrantState, ListBy, Op
+from raftlock_wire.status import Status
+
+if TYPE_CHECKING:
+    from raftlock.testing.sim.world.client import SimClient
+
+PAGES_MAX = 1_000
+"""Far more than the few locks of a run take, with the empty pages of an index that is being built."""
+REV_OF_NO_LEASE = 1
+"""The first entry of a log grants nothing."""
+
+
+class Questions:
+    """One client's curiosity and mistakes. It may know any token, session id or nonce of the run."""
+
+    def __init__(
+        self,
+        client: SimClient,
+        others: Sequence[SimClient],
+        model: Model,
+        rng: random.Random,
+        resources: int,
+    ) -> None:
+        self._client = client
+        self._others = others
+        self._model = model
+        self._rng = rng
+        self._resources = [f"r{number}" for number in range(resources)]
+        self._remembered = ("r0", 1)
+
+    def ask(self) -> None:
+        """Ask a few things, in one frame."""
+        weights = {
+            self._get: 5, self._check: 4, self._list: 6, self._renew: 2, self._change: 2, self._name_session: 1,
+            self._settings: 0.3,
+        }  # fmt: skip
+        count = self._rng.randint(1, 4)
+        for question in self._rng.choices(list(weights), list(weights.values()), k=count):
+            question()
+
+    def _somebody(self) -> SimClient:
+        return self._client if self._rng.random() < 0.3 else self._rng.choice(self._others)
+
+    def _lease(self) -> tuple[str, int]:
+        """Return a resource and a token: of any grant or offer, or one that is over, never was, or is of another resource."""
+        rng = self._rng
+        grants = list(self._model.state.grants.values())
+        if not grants or rng.random() < 0.15:
+            return self._remembered
+        grant = rng.choice(grants)
+        if rng.random() < 0.2:
+            self._remembered = (grant.resource, grant.token)
+        return rng.choice(
+            [
+                (grant.resource, grant.token),
+                (grant.resource, grant.token),
+                (rng.choice(self._resources), grant.token),
+                (grant.resource, grant.token + rng.choice([-1, 1, 1_000])),
+            ]
+        )
+
+    # reads
+
+    def _check(self) -> None:
+        self._client.check(*self._lease())
+
+    def _get(self) -> None:
+        resource, stale = self._rng.choice(self._resources), self._rng.random() < 0.25
+        self._client.ask(Op.GET, resource, stale, then=self._got)
+
+    def _got(self, answer: tuple[Any, ...]) -> None:
+        if answer[1] != Status.OK or answer[4] is None:
+            return
+        resource, state, token, *_ = answer[4]
+        if self._rng.random() < (0.3 if state == GrantState.OFFERED else 0.04):
+            self._client.force(resource, token, now=self._rng.random() < 0.3)
+        elif self._rng.random() < 0.1:
+            self._renew_when_due(resource, token)
+
+    def _list(self) -> None:
+        rng, whose = self._rng, self._somebody()
+        by, what = rng.choice(
+            [
+                (ListBy.PREFIX, rng.choice(["", "", "r", "h", "r1", "q"])),
+                (ListBy.OWNER, rng.choice([f"c{whose.number}", f"c{whose.number}", "c"])),
+                (ListBy.SESSION, whose.last_session[0]),
+            ]
+        )
+        self._page((int(by), what), "", rng.choice([1, 2, 3, 100]), stale=rng.random() < 0.25)
+
+    def _page(
+        self, query: tuple[int, Any], cursor: str, limit: int, *, stale: bool, page: int = 1
+    ) -> None:
+        if page > PAGES_MAX:
+            raise Violation("all answered", f"the list {query} does not get past {cursor!r}")
+
+        def go_on(answer: tuple[Any, ...]) -> None:
+            if answer[1] == Status.OK and answer[5] and not self._client.stopping:
+                self._page(query, answer[5], limit, stale=stale, page=page + 1)
+
+        self._client.ask(Op.LIST, *query, cursor, limit, stale, then=go_on)
+
+    def _settings(self) -> None:
+        self._client.ask(Op.SETTINGS)
+
+    # requests that name what is not this client's
+
+    def _renew(self) -> None:
+        self._client.ask(Op.RENEW, [self._lease() for _ in range(self._rng.choice([1, 1, 5]))])
+
+    def _renew_when_due(self, resource: str, token: int) -> None:
+        """Renew somebody's lease around the moments at which it may come due."""
+        client = self._client
+        for ttl_us in (300_000, 1_000_000, 2_000_000):
+            if self._rng.random() < 0.7:
+                at_us = client.now_us() + ttl_us + self._rng.randint(-30_000, 30_000)
+                client.at(at_us, partial(client.ask, Op.RENEW, [(resource, token)]))
+
+    def _change(self) -> None:
+        """Ask for a change that must be refused, or that its holder must be told of."""
+        client, choice = self._client, self._rng.random()
+        resource, token = self._lease()
+        if choice < 0.45:
+            client.ask(Op.CHANGE_TTL, resource, token, 100, REV_OF_NO_LEASE)
+        elif choice < 0.85:
+            client.ask(Op.RELEASE, resource, token)
+        else:
+            client.force(resource, token, now=self._rng.random() < 0.5)
+
+    def _name_session(self) -> None:
+        """Speak for another client's session without the right to."""
+        client, other = self._client, self._rng.choice(self._others)
+        session, nonce = other.last_session
+        if other is client or session == client.last_session[0]:
+            return
+        if other.principal == client.principal or self._rng.random() < 0.5:
+            nonce = bytes(16)
+        requests: list[tuple[Any, ...]] = [
+            (Op.ATTACH, session, nonce),
+            (Op.KEEP_ALIVE, session),
+            (Op.CLOSE_SESSION, session),
+            (Op.CANCEL, session, 0, 1 << 40),
+            (Op.ACQUIRE, session, 0, 1 << 40, "r0", "an intruder", 0, 0, None),
+        ]
+        # An ATTACH that was refused must not open the way for what follows it.
+        for request in (requests[0], self._rng.choice(requests[1:])):
+            client.ask(*request)

@@ -1,0 +1,136 @@
+"""What a simulated client wants: the mix of operations, drawn step by step.
+
+It owns the choices. It must not know how requests travel.
+"""
+
+import random
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from raftlock.client.core.acquire import Acquire
+from raftlock.client.core.handles import Handle
+
+if TYPE_CHECKING:
+    from raftlock.testing.sim.world.client import SimClient
+
+WANTED_MAX = 3
+ASK_US = 2_000_000
+
+
+class Workload:
+    """One client's wishes."""
+
+    def __init__(
+        self,
+        client: SimClient,
+        others: Sequence[SimClient],
+        rng: random.Random,
+        *,
+        resources: int,
+        busy: bool,
+        hoards: bool,
+    ) -> None:
+        self._client = client
+        self._others = others
+        self._rng = rng
+        self._resources = resources
+        self._hoards = hoards
+        self.gap_us = (20_000, 300_000) if busy else (60_000, 900_000)
+        """Between two operations."""
+        self._wanted_max = 8 if busy else WANTED_MAX
+
+    def step(self, now_us: int) -> None:
+        """Do one thing."""
+        client, rng = self._client, self._rng
+        held = client.core.handles
+        choice = rng.random()
+        if self._hoards and choice < 0.5 and not (held or client.wanted):
+            self._hoard()
+        elif choice < 0.01:
+            self._pile_up()
+        elif held and choice < 0.45:
+            client.release(rng.choice(held), now_us)
+        elif held and choice < 0.54:
+            self._change(rng.choice(held), now_us)
+        elif held and choice < 0.58:
+            self._force(rng.choice(held))
+        elif client.wanted and choice < 0.61:
+            client.give_up(rng.choice(client.wanted), now_us)
+        elif len(client.wanted) < self._wanted_max:
+            self._acquire(now_us)
+
+    def _resource(self) -> str:
+        return f"r{self._rng.randrange(self._resources)}"
+
+    def _change(self, handle: Handle, now_us: int) -> None:
+        """Change a ttl: at once, as a renewal is sent, or at the last moment of a lease that is left to run out."""
+        if not handle.ttl_us:
+            return
+        ttl_ms = self._rng.choice([300, 1_000, 2_000, 3_000])
+        at_us, early_us = now_us, self._rng.randint(0, 3_000)
+        if not handle.renews:
+            at_us = handle.own_deadline_us - early_us
+        elif self._rng.random() < 0.4:
+            at_us = handle.next_renew_us + early_us // 2
+        self._client.at(at_us, lambda: self._client.change_ttl(handle, ttl_ms))
+
+    def _force(self, handle: Handle) -> None:
+        """End a grant as an administrator: its own client is as good as any to ask for it."""
+        now = self._rng.random() < 0.4
+        self._client.force(handle.resource, handle.token, now=now)
+
+    def _hoard(self) -> None:
+        """Ask for several locks of one ttl, which only other hoarders want."""
+        ttl_ms = self._rng.choice([300, 300, 1_000])
+        for number in self._rng.sample(range(8), self._rng.randint(2, 6)):
+            _want(self._client, f"h{number}", ttl_ms=ttl_ms, wait_ms=0)
+
+    def _pile_up(self) -> None:
+        """Ask for one lock many times over and exit, while others join the queue behind these waiters."""
+        rng = self._rng
+        resource, exit_us = f"p{rng.randrange(4)}", rng.randint(20_000, 200_000)
+        for _ in range(rng.randint(3, 10)):
+            _want(self._client, resource, ttl_ms=0, wait_ms=3_000)
+        self._client.at(self._client.now_us() + exit_us, self._client.restart)
+        for other in rng.sample(self._others, 2):
+            want = partial(
+                _want, other, resource, ttl_ms=300, wait_ms=rng.choice([0, 1_500, 1_500])
+            )
+            other.at(other.now_us() + exit_us + rng.randint(-5_000, 8_000), want)
+
+    def _acquire(self, now_us: int) -> None:
+        rng = self._rng
+        wait_ms = rng.choice([0, 0, 500, 1_500, 3_000])
+        wanted = Acquire(
+            resource=self._resource(),
+            owner=f"c{self._client.number}",
+            ttl_ms=rng.choice([0, 0, 0, 300, 1_000, 2_000, 3_000, 5_000]),
+            wait_ms=wait_ms,
+            metadata={"of": "sim"} if rng.random() < 0.1 else None,
+            limit_us=now_us + wait_ms * 1_000 + rng.choice([30_000, 200_000, 2_000_000]),
+            on_done=lambda result: self._client.done(wanted, result),
+            renews=rng.random() < 0.8,
+        )
+        self._client.acquire(wanted, now_us)
+        if rng.random() < 0.04:
+            # Given up while the request is under way: its cancel may overtake it on another connection.
+            self._client.give_up(wanted, now_us)
+        if rng.random() < 0.05:
+            # The connection breaks while the answer is under way: what a retry must be right about.
+            self._client.drop_soon(rng.randint(200, 5_000))
+
+
+def _want(client: SimClient, resource: str, *, ttl_ms: int, wait_ms: int) -> None:
+    now_us = client.now_us()
+    wanted = Acquire(
+        resource=resource,
+        owner=f"c{client.number}",
+        ttl_ms=ttl_ms,
+        wait_ms=wait_ms,
+        metadata=None,
+        limit_us=now_us + wait_ms * 1_000 + ASK_US,
+        on_done=lambda result: client.done(wanted, result),
+        renews=True,
+    )
+    client.acquire(wanted, now_us)

@@ -1,0 +1,1 @@
+"""Recovery from damaged data directories: `python -m raftlock.testing.storage_tables`."""

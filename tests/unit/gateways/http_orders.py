@@ -1,0 +1,45 @@
+"""What the tests of an acquire over HTTP ask, and what their scripted core answers."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from raftlock.gateways.http.bodies import AcquireBody
+from raftlock.gateways.http.problems import Problem
+from raftlock.gateways.local_client import Caller
+from raftlock.gateways.local_connection import NotServed
+from raftlock_wire.messages import Event
+from raftlock_wire.status import Status
+from tests.unit.replica.simulated import SESSION, TOKEN, ScriptedCore
+
+CALLER = Caller(address="10.0.0.9:1", credentials=None)
+GRANTED = (Status.OK, True, 0, TOKEN, 5)
+QUEUED = (Status.QUEUED, False, 0, 1)
+OFFERED = (0, int(Event.OFFERED), SESSION, 1, 0, 1, "r", TOKEN, 5)
+TIMED_OUT = (0, int(Event.TIMEOUT), SESSION, 1, 0, 1)
+NO_QUORUM = (Status.NO_QUORUM, False, "no leader is known")
+UNKNOWN = (Status.UNKNOWN, False)
+NOT_ATTACHED = (Status.BAD_REQUEST, False, "session", "7 is not attached on this connection")
+
+
+def order(*, wait_s: int = 0, ttl_ms: int = 10_000) -> AcquireBody:
+    return AcquireBody("r", "me", ttl_ms, wait_s * 1_000, None)
+
+
+async def ends(task: asyncio.Task[Any], core: ScriptedCore) -> None:
+    """Let a task and what it leaves in the background come to an end."""
+    with pytest.raises((asyncio.CancelledError, Problem, NotServed)):
+        await task
+    while len(core.gone) < len(core.ports):
+        await asyncio.sleep(0.01)
+
+
+async def until_asked(core: ScriptedCore, name: str) -> None:
+    while name not in core.names:
+        await asyncio.sleep(0.001)
+
+
+def info(*, session: int, token: int = TOKEN, state: int = 0) -> tuple[Any, ...]:
+    granted_us = 1_700_000_000_000_000
+    return ("r", state, token, 5, "me", session, 0, 1, 10_000, granted_us, "", "", None, 0, 900)

@@ -1,0 +1,87 @@
+"""What a caller over HTTP is told of what nobody knows: whether his acquire holds, or who has the lock."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from raftlock.gateways.http.bodies import AcquireBody
+from raftlock.gateways.http.problems import Problem
+from raftlock.gateways.local_client import Caller
+from raftlock.gateways.local_connection import NotServed
+from raftlock_wire.messages import Event
+from raftlock_wire.status import Status
+from tests.unit.replica.simulated import TOKEN, ScriptedCore, gateway, run
+
+NO_QUORUM = (Status.NO_QUORUM, False, "no leader is known")
+OVERLOADED = (Status.OVERLOADED, False, 700, "queue")
+GRANTED = (Status.OK, True, 0, TOKEN, 5)
+QUEUED = (Status.QUEUED, False, 0, 1)
+OFFERED = (Status.OFFERED, True, 1, TOKEN, 5)
+
+
+@pytest.mark.parametrize(
+    ("key", "scripts"),
+    [
+        pytest.param("k", {"acquire": [GRANTED], "renew": [NO_QUORUM]}, id="granted"),
+        pytest.param(None, {"acquire": [OFFERED], "renew": [NO_QUORUM]}, id="offered"),
+        pytest.param("k", {"acquire": [QUEUED, NO_QUORUM]}, id="queued"),
+        pytest.param(None, {"acquire": [QUEUED, NO_QUORUM]}, id="queued without a key"),
+    ],
+)
+def test_what_the_log_has_is_never_called_not_taken(
+    key: str | None, scripts: dict[str, list[Any]]
+) -> None:
+    """If the leader is lost after accepting an acquire, the outcome is unknown, whatever later attempts are told (guarantee 9).
+
+    Answering `not_taken` would leave the lock held for its whole TTL without the caller knowing.
+    """
+
+    async def main() -> NotServed:
+        core = ScriptedCore(**scripts)
+        order = AcquireBody("r", "me", 3_600_000, 30_000, None)
+        caller = Caller(address="10.0.0.9:1", credentials=None)
+        task = asyncio.create_task(gateway(core).acquire(order, key=key, caller=caller))
+        while "acquire" not in core.names:
+            await asyncio.sleep(0.001)
+        core.push(core.ports[0], (0, int(Event.ROUTES_LOST)))
+        with pytest.raises(NotServed) as failed:
+            await task
+        return failed.value
+
+    error = run(main)
+
+    assert (error.unknown, error.why) == (True, "no leader is known")
+
+
+def test_when_to_come_again_is_said_of_what_is_unknown_too() -> None:
+    """A cluster that is overloaded names the pause, and the caller hears of it."""
+
+    async def main() -> NotServed:
+        core = ScriptedCore(acquire=[GRANTED], renew=[OVERLOADED])
+        order = AcquireBody("r", "me", 10_000, 0, None)
+        caller = Caller(address="10.0.0.9:1", credentials=None)
+        with pytest.raises(NotServed) as failed:
+            await gateway(core).acquire(order, key="k", caller=caller)
+        return failed.value
+
+    error = run(main)
+
+    assert (error.unknown, error.retry_after_ms) == (True, 700)
+
+
+def test_a_lock_between_two_holders_is_held_by_nobody() -> None:
+    """It is handed on past waiters that are gone. The problem names no holder, and not one without a name."""
+
+    async def main() -> Problem:
+        core = ScriptedCore(acquire=[(Status.HELD, True, 0, "", 0, 0)])
+        order = AcquireBody("r", "me", 10_000, 0, None)
+        caller = Caller(address="10.0.0.9:1", credentials=None)
+        with pytest.raises(Problem) as refused:
+            await gateway(core).acquire(order, key=None, caller=caller)
+        return refused.value
+
+    problem = run(main)
+
+    assert (problem.kind, problem.extra) == ("held", {})
+    assert problem.detail == "the lock is being handed over to the next waiter"

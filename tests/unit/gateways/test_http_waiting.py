@@ -1,0 +1,250 @@
+"""An acquire over HTTP that waits, against a scripted core: offers, callers who leave, and the end of the wait."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from raftlock.gateways.http.problems import Problem
+from raftlock.gateways.local_connection import NotServed
+from raftlock_wire.messages import Event
+from raftlock_wire.status import Status
+from tests.unit.gateways.http_orders import (
+    CALLER,
+    NO_QUORUM,
+    OFFERED,
+    QUEUED,
+    TIMED_OUT,
+    UNKNOWN,
+    ends,
+    info,
+    order,
+    until_asked,
+)
+from tests.unit.replica.simulated import TOKEN, ScriptedCore, gateway, run
+
+
+def test_an_offer_is_taken_up_before_it_is_reported() -> None:
+    """QUEUED, then an OFFERED event: a renewal answered OK makes it held, and the deadline counts from it (L10)."""
+
+    async def main() -> None:
+        core = ScriptedCore(
+            acquire=[QUEUED],
+            renew=[UNKNOWN, (Status.OK, True, [(Status.OK, None, 5, 10_000, 9_900)])],
+        )
+        loop = asyncio.get_running_loop()
+        task = asyncio.create_task(gateway(core).acquire(order(wait_s=30), key=None, caller=CALLER))
+        await until_asked(core, "acquire")
+        await asyncio.sleep(3)
+        core.push(core.ports[0], OFFERED)
+        acquired = await task
+
+        assert acquired.granted.token == TOKEN
+        assert acquired.granted.deadline_s is not None
+        # The attempt that was answered was sent 10 ms of backoff after the event.
+        assert acquired.granted.deadline_s == pytest.approx(loop.time() + 10 - 0.105, abs=1e-6)
+        assert core.names == ["open_session", "acquire", "renew", "renew"]
+
+    run(main)
+
+
+def test_an_offer_that_passed_on_is_no_grant() -> None:
+    """An offer whose renewal says NOT_HELD is reported as not acquired, and leaves nothing to withdraw."""
+
+    async def main() -> None:
+        core = ScriptedCore(
+            acquire=[(Status.OFFERED, True, 1, TOKEN, 5)],
+            renew=[(Status.OK, True, [(Status.NOT_HELD, 77)])],
+        )
+
+        with pytest.raises(Problem) as refused:
+            await gateway(core).acquire(order(wait_s=5), key=None, caller=CALLER)
+
+        assert (refused.value.kind, refused.value.extra) == ("not-held", {"currentToken": 77})
+        assert "cancel" not in core.names
+
+    run(main)
+
+
+def test_who_may_not_take_up_an_offer_any_more_is_told_so() -> None:
+    """A waiter whose access is revoked during an HTTP wait gets an error, and its grant is withdrawn instead of left held."""
+
+    async def main() -> None:
+        core = ScriptedCore(
+            acquire=[(Status.OFFERED, True, 1, TOKEN, 5)],
+            renew=[(Status.FORBIDDEN, False, "'ann' may not lock 'r'")],
+            cancel=[(Status.CANCELLED, True, 0, 2, TOKEN)],
+        )
+
+        with pytest.raises(Problem) as refused:
+            await gateway(core).acquire(order(wait_s=5), key=None, caller=CALLER)
+
+        assert (refused.value.kind, refused.value.detail) == ("forbidden", "'ann' may not lock 'r'")
+        assert core.names == ["open_session", "acquire", "renew", "cancel"]
+
+    run(main)
+
+
+def test_who_may_not_wait_any_more_leaves_no_waiter() -> None:
+    """Asked again after an event, the acquire is refused: the first one still stands in the queue, and is cancelled (R4)."""
+
+    async def main() -> None:
+        core = ScriptedCore(
+            acquire=[QUEUED, (Status.FORBIDDEN, False, "'ann' may not lock 'r'")],
+            cancel=[(Status.CANCELLED, True, 0, 1, 0)],
+        )
+        task = asyncio.create_task(gateway(core).acquire(order(wait_s=30), key=None, caller=CALLER))
+        await until_asked(core, "acquire")
+        core.push(core.ports[0], (0, int(Event.ROUTES_LOST)))
+        await ends(task, core)
+
+        assert core.names == ["open_session", "acquire", "acquire", "cancel"]
+
+    run(main)
+
+
+def test_a_caller_who_hangs_up_leaves_nothing() -> None:
+    """A waiting acquire whose caller left is cancelled in the background until that is answered."""
+
+    async def main() -> None:
+        core = ScriptedCore(
+            acquire=[QUEUED], cancel=[NO_QUORUM, None, (Status.CANCELLED, True, 0, 1, 0)]
+        )
+        waiting = gateway(core)
+        task = asyncio.create_task(waiting.acquire(order(wait_s=30), key=None, caller=CALLER))
+        await until_asked(core, "acquire")
+        await asyncio.sleep(1)
+        task.cancel()
+        await ends(task, core)
+
+        assert core.names == ["open_session", "acquire", "cancel", "cancel", "cancel"]
+        assert waiting.withdrawals == 0
+
+    run(main)
+
+
+def test_a_caller_with_a_key_may_come_again() -> None:
+    """Under an Idempotency-Key nothing is cancelled for a caller who left: the same key may be succeeding elsewhere."""
+
+    async def main() -> None:
+        core = ScriptedCore(acquire=[QUEUED])
+        task = asyncio.create_task(gateway(core).acquire(order(wait_s=30), key="k", caller=CALLER))
+        await until_asked(core, "acquire")
+        task.cancel()
+        await ends(task, core)
+
+        assert "cancel" not in core.names
+
+    run(main)
+
+
+def test_a_wait_that_passes_ends_in_an_answered_cancel() -> None:
+    """When the wait is over it is withdrawn first; the caller hears `timeout` only when that is answered (R3, R5)."""
+
+    async def main() -> None:
+        core = ScriptedCore(acquire=[QUEUED], cancel=[UNKNOWN, (Status.CANCELLED, True, 0, 1, 0)])
+
+        with pytest.raises(Problem, match="timeout"):
+            await gateway(core).acquire(order(wait_s=2), key=None, caller=CALLER)
+
+        assert core.names == ["open_session", "acquire", "cancel", "cancel", "get"]
+
+    run(main)
+
+
+@pytest.mark.parametrize(
+    ("answer", "extra"),
+    [
+        (
+            (Status.OK, True, 0, info(session=8, token=77)),
+            {"holder": {"clientId": "me", "lockToken": 77, "acquiredAt": 1_700_000_000_000}},
+        ),
+        ((Status.OK, True, 0, info(session=8, state=1)), {}),
+        ((Status.OK, True, 0, None), {}),
+        (None, {}),
+    ],
+)
+def test_who_waited_in_vain_hears_who_has_the_lock(
+    answer: tuple[Any, ...] | None, extra: dict[str, Any]
+) -> None:
+    """The holder is named if there is one; a cluster that does not answer leaves the `timeout` as it is."""
+
+    async def main() -> None:
+        core = ScriptedCore(acquire=[QUEUED], get=[answer])
+
+        with pytest.raises(Problem, match="timeout") as waited:
+            await gateway(core).acquire(order(wait_s=2), key=None, caller=CALLER)
+
+        assert waited.value.extra == extra
+
+    run(main)
+
+
+def test_a_cancel_without_an_answer_is_unknown() -> None:
+    """When not even the cancel is answered in time the caller is told `unknown`, and it goes on behind his back."""
+
+    async def main() -> None:
+        core = ScriptedCore(
+            acquire=[QUEUED], cancel=[None, None, None, None, (Status.CANCELLED, True, 0, 1, 0)]
+        )
+        task = asyncio.create_task(gateway(core).acquire(order(wait_s=1), key=None, caller=CALLER))
+
+        await ends(task, core)
+
+        assert isinstance(task.exception(), NotServed)
+        assert core.names.count("cancel") == 5
+
+    run(main)
+
+
+def test_the_end_of_a_wait_with_a_key_is_the_logs() -> None:
+    """Under a key the TIMEOUT of the log is awaited: one of two requests must not end the other's wait."""
+
+    async def main() -> None:
+        core = ScriptedCore(acquire=[QUEUED])
+        task = asyncio.create_task(gateway(core).acquire(order(wait_s=1), key="k", caller=CALLER))
+        await until_asked(core, "acquire")
+        await asyncio.sleep(1.01)
+        over_before_the_log_says_so = task.done()
+        core.push(core.ports[0], TIMED_OUT)
+
+        with pytest.raises(Problem, match="timeout"):
+            await task
+
+        assert not over_before_the_log_says_so
+        assert "cancel" not in core.names
+
+    run(main)
+
+
+def test_lost_routes_are_asked_after() -> None:
+    """After routes_lost an event may have been missed: the same key is asked again at once (R6)."""
+
+    async def main() -> None:
+        core = ScriptedCore(acquire=[QUEUED, (Status.OFFERED, True, 1, TOKEN, 5)])
+        task = asyncio.create_task(gateway(core).acquire(order(wait_s=30), key=None, caller=CALLER))
+        await until_asked(core, "acquire")
+        core.push(core.ports[0], (0, int(Event.ROUTES_LOST)))
+        acquired = await task
+
+        assert acquired.granted.token == TOKEN
+        assert core.names == ["open_session", "acquire", "acquire", "renew"]
+
+    run(main)
+
+
+def test_a_long_wait_keeps_its_session_alive_and_sees_what_it_missed() -> None:
+    """While a caller waits his session is kept alive; a count that moved means that the key is asked again (L9)."""
+
+    async def main() -> None:
+        core = ScriptedCore(
+            acquire=[QUEUED, (Status.OFFERED, True, 1, TOKEN, 5)],
+            keep_alive=[(Status.OK, True, 0)] * 4 + [(Status.OK, True, 1)],
+        )
+
+        acquired = await gateway(core).acquire(order(wait_s=300), key=None, caller=CALLER)
+
+        assert acquired.granted.token == TOKEN
+        assert core.names == ["open_session", "acquire", *["keep_alive"] * 5, "acquire", "renew"]
+
+    run(main)

@@ -1,0 +1,249 @@
+"""Increments: a snapshot and the changes since are the state, and cost what has changed (decision 14)."""
+
+import random
+import tracemalloc
+from collections.abc import Iterator
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from raftlock.locks import LockTable, handover
+from raftlock.locks.snapshot import dirty as changes
+from raftlock.locks.snapshot import writer as snapshot
+from raftlock.locks.snapshot.dirty import PAGE_NAMES, increment_pays
+from raftlock.locks.snapshot.writer import CHANGED, NO_SESSION, QUEUE, SESSION
+from raftlock.locks.store import name_filter, nursery
+from raftlock.locks.versions import INCREMENTS_SINCE
+from raftlock_wire.codec import unpack
+from raftlock_wire.invariant import InvariantViolation
+from raftlock_wire.messages import Op
+from tests.model import logs
+from tests.model.logs import apply, random_log
+from tests.unit.locks.kit import Log
+from tests.unit.locks.snapshot.test_snapshot import NEIGHBOURS, chunks_of, load
+
+
+@pytest.fixture(autouse=True)
+def every_table_is_large() -> Iterator[None]:
+    """Let a handful of locks be worth an increment."""
+    with patch.object(changes, "LARGE_FROM", 0):
+        yield
+
+
+def increment_of(table: LockTable) -> list[bytes]:
+    """Return all chunks of an increment."""
+    return list(iter(table.begin_snapshot(increment=True).next_chunk, None))
+
+
+def state_of(table: LockTable) -> tuple[Any, ...]:
+    """Return the digest, and what a loader must count or index itself."""
+    counts = table.lock_count, table.waiter_count, table.session_count, table.logged_count
+    return table.digest(), counts, dict(table.nonces)
+
+
+def holding(count: int) -> Log:
+    """Return a log whose session 1 has taken so many locks, named by their numbers, which have left the nursery."""
+    log = Log()
+    log.table.set_version(INCREMENTS_SINCE)
+    session = log.open()
+    for number in range(count):
+        log.acquire(session, f"{number}", n=number + 1)
+    log.table.empty_nursery()
+    return log
+
+
+@pytest.mark.parametrize("seed", range(24))
+def test_a_snapshot_and_its_increments_are_the_state(seed: int) -> None:
+    """However commands, packing and the stream's steps interleave, and also on a table that was loaded in between."""
+    rng = random.Random(seed)
+    with (
+        patch.object(logs, "NAMES", (*NEIGHBOURS, *"abcdefg")[: rng.choice((3, 10))]),
+        patch.object(nursery, "NURSERY_MAX", rng.choice((0, 2, 100))),
+        patch.object(changes, "PAGE_NAMES", rng.choice((1, 3, 100))),
+        patch.object(changes, "MANY", rng.choice((1, 64))),
+        patch.object(snapshot, "STEP_WORK", rng.choice((2, 500))),
+        patch.object(handover, "STEPS_PER_COMMAND_MAX", rng.choice((2, 500))),
+        patch.multiple(name_filter, ROOM_MIN=1, BUILD_SLICE=1),
+    ):
+        # The twin is the one that is looked at: a digest empties the nursery.
+        table, twin = LockTable(), LockTable()
+        for one in (table, twin):
+            one.set_version(INCREMENTS_SINCE)
+        chunks: list[bytes] = []
+        found, expected = [], []
+        for entry in random_log(seed, 200):
+            apply(twin, entry)
+            apply(table, entry)
+            table.settle()
+            if table.stream is None and rng.random() < 0.4:
+                chunks = chunks if rng.random() < 0.9 else []
+                table.begin_snapshot(increment=bool(chunks))
+                expected.append(state_of(twin))
+            for _ in range(rng.choice((0, 1, 3, 100))):
+                if table.stream is None:
+                    break
+                if chunk := table.stream.next_step():
+                    chunks.append(chunk)
+                elif chunk is None:
+                    loaded = load(chunks)
+                    found.append(state_of(loaded))
+                    table = loaded if loaded.applied_index == table.applied_index else table
+
+    assert (found, len(found) > 10) == (expected[: len(found)], True)
+
+
+def test_an_increment_holds_only_what_has_changed() -> None:
+    """Nothing that is idle, and no lock that came and went on the hot path."""
+    log = holding(100)
+    busy, gone = log.open(), log.open()
+    chunks_of(log.table)
+    log.release("7", log.token("7"))
+    log.acquire(busy, "new")
+    log.acquire(busy, "brief", slot=1)
+    log.release("brief", log.token("brief"))
+    log.close(gone)
+
+    _, _, (kind, names, stored), *sessions, _, _ = map(unpack, increment_of(log.table))
+
+    assert (kind, dict(zip(names, map(bool, stored), strict=True)), [s[:2] for s in sessions]) == (
+        CHANGED,
+        {"7": False, "new": True},
+        [(SESSION, busy), (NO_SESSION, gone)],
+    )
+
+
+def test_a_lock_that_was_saved_in_the_nursery_and_released_there_is_gone() -> None:
+    """The hot path notes no name, so all that a snapshot found in the nursery counts as changed."""
+    log = holding(0)
+    log.acquire(1, "young")
+    whole = chunks_of(log.table)
+    log.release("young", log.token("young"))
+
+    assert load(whole + increment_of(log.table)).lock_count == 0
+
+
+@pytest.mark.parametrize("when", ["after the snapshot", "within it", "with one in the nursery"])
+def test_many_leases_that_end_together_end_in_the_increment(when: str) -> None:
+    """And not in the snapshot before it."""
+    log = holding(changes.MANY)
+    log.acquire(1, "young", slot=1)
+    names = [*map(str, range(changes.MANY)), *["young"] * (when == "with one in the nursery")]
+    grants = filter(None, map(log.table.grant, names))
+    ends = [(int(Op.EXPIRE_LOCK), 0, g.resource, g.token, g.rev) for g in grants]
+    rest = iter(log.table.begin_snapshot().next_chunk, None)
+    whole = [] if when == "within it" else list(rest)
+    log.entry(("", "", *ends))
+    whole += rest
+
+    counts = load(whole).lock_count, load(whole + increment_of(log.table)).lock_count
+
+    assert counts == (changes.MANY + 1, int("young" not in names))
+
+
+def test_a_nonce_names_its_latest_session_whichever_is_loaded_first() -> None:
+    """Session 256 lies in an earlier bucket than session 1, whose nonce it has."""
+    log = holding(0)
+    whole = chunks_of(log.table)
+    log.close(1)
+    log.table.session_counter = 255
+    log.open(nonce=1)
+
+    assert list(load(whole + increment_of(log.table)).nonces.values()) == [256]
+
+
+def test_an_increment_to_another_snapshot_is_refused() -> None:
+    """One that is left out would bring locks back."""
+    log = holding(1)
+    whole = chunks_of(log.table)
+    log.open()
+    increment_of(log.table)
+    log.open()
+
+    with pytest.raises(InvariantViolation, match="an increment to it"):
+        load(whole + increment_of(log.table))
+
+
+def test_a_large_increment_takes_a_turn_for_each_page() -> None:
+    """No turn encodes all of it (decision 17)."""
+    log = holding(0)
+    chunks_of(log.table)
+    for number in range(2 * PAGE_NAMES):
+        log.acquire(1, f"{number}", n=number + 1)
+    log.table.empty_nursery()
+
+    steps = list(iter(log.table.begin_snapshot(increment=True).next_step, None))
+
+    assert [step and len(unpack(step)[1]) for step in steps[2:6]] == [PAGE_NAMES, b""] * 2
+
+
+def test_a_queue_is_saved_once_however_often_it_changed() -> None:
+    """Its name stands on every page."""
+    log = holding(1)
+    chunks_of(log.table)
+    with patch.object(changes, "PAGE_NAMES", 1):
+        for slot in (1, 2, 3):
+            log.queue(1, "0", slot=slot)
+        kinds = [unpack(chunk)[0] for chunk in increment_of(log.table)]
+
+    assert kinds[2:-2] == [CHANGED, QUEUE, SESSION]
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+@pytest.mark.parametrize(("count", "file_percent"), [(100, 150), (50, 75), (200, 300), (500, 600)])
+def test_a_file_may_be_half_as_large_again_as_the_table_needs(
+    count: int, file_percent: int, *, restarted: bool
+) -> None:
+    """A table of 100 items has shrunk or grown to `count`. A node that has loaded it knows the same."""
+    log = holding(99)
+    whole = chunks_of(log.table)
+    for number in range(count, 100):
+        log.release(f"{number - 1}", log.token(f"{number - 1}"))
+    for number in range(100, count):
+        log.acquire(1, f"{number}", n=number)
+    log.table.empty_nursery()
+    chunks = whole + increment_of(log.table)
+    table = load(chunks) if restarted else log.table
+    size = sum(map(len, whole)) * file_percent // 100
+
+    assert (increment_pays(table, size), increment_pays(table, size + 1)) == (True, False)
+
+
+@pytest.mark.parametrize(("released", "pays"), [(33, True), (34, False)])
+def test_an_increment_names_half_of_the_table_at_most(released: int, *, pays: bool) -> None:
+    """Beyond that a whole snapshot is no more work."""
+    log = holding(100)
+    chunks_of(log.table)
+    for number in range(released):
+        log.release(f"{number}", log.token(f"{number}"))
+
+    assert increment_pays(log.table, 0) is pays
+
+
+@pytest.mark.parametrize("why", ["small", "older version", "new life"])
+def test_some_tables_are_saved_whole(why: str) -> None:
+    """A member of an older build could not load an increment, and a new life names none of the locks that it ends."""
+    log = holding(10)
+    log.table.set_version(INCREMENTS_SINCE - (why == "older version"))
+    with patch.object(changes, "LARGE_FROM", 11 + (why == "small")):
+        chunks_of(log.table)
+    if why == "new life":
+        log.do(Op.NEW_LIFE, 0, 0)
+
+    assert not increment_pays(log.table, 0)
+
+
+def test_the_journal_takes_less_memory_than_the_text_of_its_names() -> None:
+    """Millions of them may come while one snapshot is saved."""
+    names = [f"orders/europe/{number}" for number in range(10 * PAGE_NAMES)]
+    journal = changes.Changes(0)
+    tracemalloc.start()
+    try:
+        for name in names:
+            journal.note(name)
+        size, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert [name for page in journal.pages() for name in page] == names
+    assert size < sum(map(len, names)) / 2

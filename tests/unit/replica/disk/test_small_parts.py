@@ -1,0 +1,229 @@
+"""The server's small parts: rounds that answers wait for, the outbox, and connections."""
+
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from raftlock.replica.admission.classify import nothing
+from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connections import Clients
+from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.effects import Effects
+from raftlock.replica.leader.read_index import Read, Reads, Renewal, RenewItem
+from raftlock.replica.peer_messages import FORWARD_RESULT, decode
+from raftlock_wire.codec import pack, unpack
+from raftlock_wire.ids import NO_NODE, NodeId
+from raftlock_wire.limits import FRAME_MESSAGES_MAX, NUMBER_MAX
+from raftlock_wire.messages import Event, Op
+from raftlock_wire.status import Status
+
+
+def origin(conn_id: int = 1, *, node: int = 0) -> Origin:
+    """Return a connection, of this node or behind another."""
+    return Origin(node=NodeId(node), conn_id=conn_id, principal="", address="host:1")
+
+
+def read(number: int) -> Read:
+    """Return a request that waits."""
+    return Read(origin(), (int(Op.CHECK), number, "r", 1), 0)
+
+
+# reads (L4)
+
+
+def test_what_comes_after_a_round_began_waits_for_the_next() -> None:
+    """Its confirmation says nothing of who led when this came: the answer needs a round sent after it (L4)."""
+    reads = Reads()
+    reads.add(read(1))
+    reads.round_begins(7)
+    reads.add(read(2))
+
+    confirmed = [[r.request[1] for r in reads.confirmed(7) if isinstance(r, Read)]]
+    reads.round_begins(8)
+    confirmed += [[r.request[1] for r in reads.confirmed(n) if isinstance(r, Read)] for n in (7, 9)]
+
+    assert confirmed == [[1], [], [2]]
+
+
+def test_one_round_is_under_way_at_a_time() -> None:
+    """The next begins when it is confirmed, for all that came meanwhile."""
+    reads = Reads()
+    wants = [reads.wants_round]
+    reads.add(read(1))
+    wants.append(reads.wants_round)
+    reads.round_begins(1)
+    reads.add(read(2))
+    wants.append(reads.wants_round)
+    reads.confirmed(1)
+    wants.append(reads.wants_round)
+
+    assert wants == [False, True, False, True]
+
+
+def test_a_round_confirms_those_before_it_too() -> None:
+    """Rounds are numbered: a majority that answered the third answered for the second (thesis 6.4)."""
+    reads = Reads()
+    for number in (1, 2, 3):
+        reads.add(read(number))
+        reads.round_begins(number)
+
+    assert [r.request[1] for r in reads.confirmed(2) if isinstance(r, Read)] == [1, 2]
+
+
+def test_drain_gives_back_what_was_asked_and_what_was_not() -> None:
+    """When leadership is lost each gets an answer (R4)."""
+    reads = Reads()
+    reads.add(read(1))
+    reads.round_begins(1)
+    reads.add(read(2))
+
+    drained = reads.drain()
+
+    assert ([r.request[1] for r in drained if isinstance(r, Read)], reads.drain()) == ([1, 2], [])
+
+
+@pytest.mark.parametrize(
+    ("second", "final"),
+    [
+        ((Status.OK, None, 1, 1, 1), True),
+        ((Status.NOT_HELD, 0), True),
+        ((Status.UNKNOWN,), False),
+        ((Status.NO_QUORUM,), False),
+    ],
+)
+def test_a_renewal_of_several_leases_is_final_when_each_is(
+    second: tuple[Any, ...], final: bool
+) -> None:
+    """It is answered when the last is, in the order of the request (guarantee 9)."""
+    renewal = Renewal(origin(), (int(Op.RENEW), 5, (("r", 1), ("s", 2))))
+    first = (Status.OK, None, 1, 1, 1)
+
+    last = [renewal.answer(1, second), renewal.answer(0, first)]
+
+    assert (last, renewal.result()) == (
+        [False, True],
+        (5, Status.OK, final, [first, second]),
+    )
+
+
+def test_an_item_remembers_the_rev_at_its_receipt() -> None:
+    """So that a change between receipt and answer is seen (L3)."""
+    item = RenewItem(Renewal(origin(), (8, 5, (("r", 1),))), 0, "r", 1, 99, 0)
+
+    assert item._replace(rev=7).rev == 7
+
+
+# the outbox (decision 1)
+
+
+def test_a_connection_gets_one_frame_a_turn() -> None:
+    """Answers and events in their order, behind the id of who leads."""
+    outbox, effects, of = Outbox(), Effects(), origin(3)
+    outbox.answers(of, [(1, 0, True)])
+    outbox.event(of, (0, int(Event.ROUTES_LOST)))
+    outbox.answers(of, [(2, 0, True)])
+    outbox.flush(NodeId(9), effects)
+    outbox.flush(NodeId(9), effects)
+
+    assert [(conn_id, unpack(payload)) for conn_id, payload in effects.client_frames] == [
+        (3, (9, (1, 0, True), (0, Event.ROUTES_LOST), (2, 0, True)))
+    ]
+
+
+def test_connections_behind_a_follower_share_one_frame() -> None:
+    """It goes to the follower, which hands each its own."""
+    outbox, effects = Outbox(), Effects()
+    for conn_id in (4, 5):
+        outbox.answers(origin(conn_id, node=2), [(1, 0, True)])
+    outbox.answers(origin(4, node=3), [(1, 0, True)])
+    outbox.flush(NodeId(1), effects)
+
+    messages = ((1, 0, True),)
+    assert [(f.peer, decode(f.payload)) for f in effects.peer_frames] == [
+        (2, (FORWARD_RESULT, ((4, messages), (5, messages)))),
+        (3, (FORWARD_RESULT, ((4, messages),))),
+    ]
+
+
+@pytest.mark.parametrize("count", [FRAME_MESSAGES_MAX, FRAME_MESSAGES_MAX + 1])
+def test_frames_to_a_client_are_bounded(count: int) -> None:
+    """More messages than a frame may hold go in several, in order (decision 16)."""
+    outbox, effects = Outbox(), Effects()
+    outbox.answers(origin(), [(i, 0, True) for i in range(count)])
+    outbox.flush(NO_NODE, effects)
+
+    frames = [unpack(f, array_count_max=1 << 20)[1:] for _, f in effects.client_frames]
+    assert [m[0] for frame in frames for m in frame] == list(range(count))
+    assert max(map(len, frames)) <= FRAME_MESSAGES_MAX
+
+
+@given(lengths=st.lists(st.integers(0, FRAME_MESSAGES_MAX + 1), max_size=5))
+def test_what_is_gathered_is_cut_into_frames_in_its_order(lengths: list[int]) -> None:
+    """However the answers came together: all of them, in order, in bounded frames."""
+    outbox, effects, of = Outbox(), Effects(), origin()
+    first = 0
+    for length in lengths:
+        outbox.answers(of, [(i, 0, True) for i in range(first, first + length)])
+        first += length
+    outbox.flush(NodeId(3), effects)
+
+    frames = [unpack(f, array_count_max=1 << 20) for _, f in effects.client_frames]
+    assert [leader for leader, *_ in frames] == [3] * len(frames)
+    assert [m[0] for _, *messages in frames for m in messages] == list(range(first))
+    assert all(1 <= len(frame) - 1 <= FRAME_MESSAGES_MAX for frame in frames)
+
+
+def test_a_page_goes_in_a_frame_of_its_own() -> None:
+    """It is encoded by the thread that read it, and ends its request like any answer."""
+    outbox, effects, of = Outbox(), Effects(), origin(3)
+    of.in_flight = 1
+
+    outbox.page(of, pack([(5, 0, True, ["row"])]))
+    outbox.flush(NodeId(9), effects)
+
+    assert [(c, unpack(f)) for c, f in effects.client_frames] == [(3, (9, (5, 0, True, ("row",))))]
+    assert of.in_flight == 0
+
+
+# connections
+
+
+def test_a_result_for_a_connection_that_is_gone_is_dropped() -> None:
+    """The client went away while the leader answered."""
+    outbox, effects = Outbox(), Effects()
+    clients = Clients(node_id=NodeId(1), cluster_id="c", outbox=outbox)
+
+    clients.result(7, ((1, 0, True),))
+    outbox.flush(NO_NODE, effects)
+
+    assert effects.client_frames == []
+
+
+def test_an_id_is_answered_once_however_often_the_leader_does() -> None:
+    """What is not outstanding any more was answered: UNKNOWN, or by the first result (R7)."""
+    outbox, effects = Outbox(), Effects()
+    clients = Clients(node_id=NodeId(1), cluster_id="c", outbox=outbox)
+    clients.opened(7, "host:1", "")
+    clients.local[7].outstanding[5] = None
+
+    for _ in range(2):
+        clients.result(7, ((5, 0, True), (6, 0, True)))
+    outbox.flush(NO_NODE, effects)
+
+    assert [unpack(f) for _, f in effects.client_frames] == [(0, (5, 0, True))]
+
+
+def test_a_process_uses_no_number_of_the_one_before_it() -> None:
+    """What its leader answers late goes to the node that was started again, whose connections have other ids."""
+    numbers = []
+    for first in (7, 1 << 49):
+        clients = Clients(node_id=NodeId(1), cluster_id="c", outbox=Outbox())
+        clients.opened(first, "host:1", "")
+        clients.forwarded(clients.local[first], nothing([]))
+        clients.leader_lost()
+        numbers.append(clients.local[first].number)
+
+    assert len({7, 1 << 49, *numbers}) == 4
+    assert max(numbers) <= NUMBER_MAX

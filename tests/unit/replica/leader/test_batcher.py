@@ -1,0 +1,258 @@
+"""The batcher: one batch a turn, in order, with the clients' own bytes, within its bounds (decisions 1 and 2)."""
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from raftlock.replica.admission.connection import Origin
+from raftlock.replica.leader.batcher import (
+    BATCH_COMMANDS_MAX,
+    BATCH_SIZE_MAX,
+    ENTRIES_ALONE,
+    HEAVY_COMMANDS_MAX,
+    Batch,
+    Batcher,
+)
+from raftlock_wire.codec import pack, unpack
+from raftlock_wire.ids import NodeId
+from raftlock_wire.limits import LIGHT_REQUESTS_MAX
+from raftlock_wire.messages import Op
+from tests.properties import examples
+
+
+def origin(number: int = 1, *, principal: str = "ops") -> Origin:
+    """Return a connection."""
+    return Origin(node=NodeId(0), conn_id=number, principal=principal, address=f"host:{number}")
+
+
+def add(batcher: Batcher, of: Origin, *requests: tuple[object, ...]) -> None:
+    """Add requests with their bytes."""
+    body = b"".join(map(pack, requests))
+    batcher.add(of, requests, body, ordinary=len(requests), plain=True)
+
+
+def test_an_entry_holds_the_clients_own_bytes_behind_an_envelope() -> None:
+    """No request is encoded anew: an encoding that nobody else would choose is in the log as it came (decision 2)."""
+    batcher, of = Batcher(), origin()
+    # Integers wider than they need to be.
+    body = b"\x94\x0a\xcd\x00\x07\xa1r\xcf\x00\x00\x00\x00\x00\x00\x00\x09"
+    batcher.add(of, ((10, 7, "r", 9),), body, ordinary=0, plain=True)
+
+    batch = batcher.take()
+
+    assert batch.data == b"\x91\x93" + pack("ops") + pack("host:1") + body
+    assert (unpack(batch.data), bool(batcher)) == ((("ops", "host:1", (10, 7, "r", 9)),), False)
+
+
+requests_of = st.lists(
+    st.tuples(st.just(int(Op.RELEASE)), st.integers(1, 99), st.text(max_size=5), st.integers(1, 9)),
+    min_size=1,
+    max_size=20,
+)
+
+
+@settings(max_examples=examples(200))
+@given(groups=st.lists(requests_of, max_size=6), own=st.integers(0, 20))
+def test_what_is_decoded_is_what_apply_takes(
+    groups: list[list[tuple[object, ...]]], own: int
+) -> None:
+    """A follower that decodes the entry applies what the leader applies from memory, hooks beside (decision 6)."""
+    batcher = Batcher()
+    for number in range(own):
+        batcher.command((int(Op.SWEEP_SESSION), 0, number), f"hook {number}")
+    for number, requests in enumerate(groups):
+        add(batcher, origin(number), *requests)
+
+    batch = batcher.take()
+
+    assert unpack(batch.data) == tuple(group.requests for group in batch.groups)
+    assert [g.hooks for g in batch.groups if g.origin is None] == (
+        [tuple(f"hook {n}" for n in range(own))] if own else []
+    )
+    assert all(len(g.hooks) == (0 if g.origin else len(g.requests) - 2) for g in batch.groups)
+
+
+def test_the_leaders_own_commands_go_first() -> None:
+    """Expiries of a turn are before its requests: a lease that is due is over for who asks now (L3)."""
+    batcher = Batcher()
+    add(batcher, origin(), (10, 1, "r", 9))
+    batcher.command((32, 0, "r", 9, 3))
+
+    assert [g.origin is None for g in batcher.take().groups] == [True, False]
+
+
+def test_a_batch_ends_with_the_group_that_reaches_its_size() -> None:
+    """What does not fit waits for the next entry, in order."""
+    batcher = Batcher()
+    for number in range(5):
+        add(batcher, origin(number), (10, 1, "r" * (BATCH_SIZE_MAX // 3), 9))
+    taken = []
+    while batcher:
+        taken.append([g.origin.conn_id for g in batcher.take().groups if g.origin])
+
+    assert taken == [[0, 1, 2, 3][:3], [3, 4]]
+
+
+@given(st.integers(0, BATCH_COMMANDS_MAX))
+def test_a_batch_is_bounded_in_commands(clients: int) -> None:
+    """Apply must not stall a turn (decision 17). Own commands leave clients what they need, up to half of each entry."""
+    batcher = Batcher()
+    batcher.commands([(35, 0, number) for number in range(2 * BATCH_COMMANDS_MAX)], None)
+    for number in range(clients):
+        add(batcher, origin(number), (10, 1, "r", 9))
+
+    first, second = ([len(g.requests) - 2 for g in batcher.take().groups] for _ in range(2))
+
+    share = min(clients, BATCH_COMMANDS_MAX // 2)
+    assert (first, second[1:]) == (
+        [BATCH_COMMANDS_MAX - share] + [1] * share,
+        [1] * (clients - share),
+    )
+
+
+def test_own_commands_leave_half_an_entry_to_who_asks_for_much() -> None:
+    """Those requests are taken whatever else the entry has: together they would be a longer turn."""
+    batcher, busy = Batcher(), origin()
+    busy.in_flight = LIGHT_REQUESTS_MAX + 1
+    batcher.commands([(35, 0, number) for number in range(BATCH_COMMANDS_MAX)], None)
+    add(batcher, busy, (10, 1, "r", 9))
+
+    assert [len(g.requests) - 2 for g in batcher.take().groups] == [BATCH_COMMANDS_MAX // 2, 1]
+
+
+def test_each_connection_has_its_share_of_the_next_batch() -> None:
+    """Who asks for one lock is in it, whatever a neighbour has sent before."""
+    batcher, flood = Batcher(), origin(1)
+    frame = [(10, number, "r", 9) for number in range(1, 513)]
+    for _ in range(20):
+        add(batcher, flood, *frame)
+    add(batcher, origin(2), (10, 1, "q", 9))
+    batches = []
+    while batcher:
+        batches.append([g.origin.conn_id for g in batcher.take().groups if g.origin])
+
+    assert batches == [[1, 2, 1], *[[1, 1]] * 9]
+
+
+def heavy(number: int) -> Origin:
+    """Return a connection that asks for much at a time."""
+    of = origin(number)
+    of.in_flight = LIGHT_REQUESTS_MAX + 1
+    return of
+
+
+def numbers(batch: Batch) -> list[int]:
+    """Return whose groups a batch holds, in order."""
+    return [group.origin.conn_id for group in batch.groups if group.origin]
+
+
+def test_who_asks_for_much_has_little_of_the_log_while_others_ask() -> None:
+    """What is in the log goes before what comes next: without a bound a lone request waits for a whole flood."""
+    batcher = Batcher()
+    frame = [(10, number, "r", 9) for number in range(1, HEAVY_COMMANDS_MAX // 2 + 1)]
+    floods = [heavy(1), heavy(2)]
+    for of in floods * 3:
+        add(batcher, of, *frame)
+    add(batcher, origin(3), (10, 1, "q", 9))
+    first = batcher.take()
+    more = bool(batcher)
+    add(batcher, origin(3), (10, 1, "q", 9))
+    second = batcher.take()
+    batcher.applied(first)
+
+    assert (numbers(first), more, numbers(second)) == ([1, 2, 3], False, [3])
+    assert numbers(batcher.take()) == [1, 2]
+
+
+def test_who_asks_for_much_has_all_of_the_log_when_nobody_else_asks() -> None:
+    """A batch job on an idle cluster is as fast as the cluster is."""
+    batcher, flood = Batcher(), heavy(1)
+    frame = [(10, number, "r", 9) for number in range(1, HEAVY_COMMANDS_MAX + 1)]
+    for _ in range(100):
+        add(batcher, flood, *frame)
+    sizes = []
+    while batcher:
+        batch = batcher.take()
+        batcher.applied(batch)
+        sizes.append(batch.heavy)
+
+    bounded = [HEAVY_COMMANDS_MAX] * (ENTRIES_ALONE - 1)
+    assert sizes == [*bounded, *[BATCH_COMMANDS_MAX] * 34, HEAVY_COMMANDS_MAX]
+
+
+def test_a_connection_does_not_overtake_itself() -> None:
+    """It asked for much and then for little: what it asked first is in the log first."""
+    batcher, of = Batcher(), heavy(1)
+    frame = [(10, number, "r", 9) for number in range(1, HEAVY_COMMANDS_MAX + 1)]
+    add(batcher, of, *frame)
+    add(batcher, of, (10, 1, "second", 9))
+    of.in_flight = 1
+    add(batcher, of, (10, 1, "third", 9))
+    found = []
+    while batcher:
+        batch = batcher.take()
+        batcher.applied(batch)
+        found += [group.requests[-1][2] for group in batch.groups]
+
+    assert found == ["r", "second", "third"]
+
+
+def test_an_empty_batcher_is_false() -> None:
+    """A turn without requests appends nothing."""
+    batcher = Batcher()
+    before = bool(batcher)
+    batcher.command((35, 0, 1))
+
+    assert (before, bool(batcher)) == (False, True)
+
+
+def test_drain_gives_back_everything() -> None:
+    """When leadership is lost each request and each own command gets its end (R4)."""
+    batcher, of = Batcher(), origin()
+    batcher.command((37, 0, "r", 9), "hook")
+    add(batcher, of, (10, 1, "r", 9))
+
+    groups = batcher.drain()
+
+    assert [(g.origin, g.requests[2:], g.hooks) for g in groups] == [
+        (of, ((10, 1, "r", 9),), ()),
+        (None, ((37, 0, "r", 9),), ("hook",)),
+    ]
+    assert (bool(batcher), batcher.drain()) == (False, [])
+
+
+def test_an_envelope_of_the_leaders_own_has_no_principal() -> None:
+    """Its commands are nobody's: they act by token and rev alone (L2)."""
+    batcher = Batcher()
+    batcher.command((35, 0, 1))
+
+    assert unpack(batcher.take().data) == (("", "", (35, 0, 1)),)
+
+
+def test_counts_of_renewals_leave_with_the_commands_on_their_leases() -> None:
+    """They stand in the leader's own group before them, once; the clients' bytes are as they came."""
+    batcher, of = Batcher(), origin()
+    expire = (int(Op.EXPIRE_LOCK), 0, "e", 4, 1)
+    batcher.command(expire, "hook")
+    requests = ((int(Op.RELEASE), 7, "r", 9), (int(Op.CHANGE_TTL), 8, "s", 5, 100, 1))
+    add(batcher, of, *requests)
+    add(batcher, of, (int(Op.RELEASE), 9, "r", 9))
+    renewals = {9: 3, 5: 1, 4: 2, 8: 6}
+
+    batch = batcher.take(renewals)
+
+    own = (int(Op.RENEWALS), 0, ((4, 2), (9, 3), (5, 1)))
+    assert unpack(batch.data) == (
+        ("", "", own, expire),
+        ("ops", "host:1", *requests),
+        ("ops", "host:1", (int(Op.RELEASE), 9, "r", 9)),
+    )
+    assert ([group.hooks for group in batch.groups], renewals) == ([(None, "hook"), (), ()], {8: 6})
+
+
+def test_an_entry_of_nothing_else_has_no_counts() -> None:
+    """An acquire names no lease yet, whatever its slot and n are."""
+    batcher, of = Batcher(), origin()
+    add(batcher, of, (int(Op.ACQUIRE), 1, 9, 9, 9, "r", "o", 1_000, 0, None))
+    renewals = {9: 3}
+
+    assert (len(batcher.take(renewals).groups), renewals) == (1, {9: 3})

@@ -1,0 +1,87 @@
+"""A flood of commands is the work of many short turns, and keeps nobody from a renewal (decision 17)."""
+
+import pytest
+
+from raftlock.replica import apply as applier
+from raftlock.replica import deferred_free as deferred_free
+from raftlock.replica.leader import batcher
+from raftlock_wire.status import Status
+from tests.unit.replica.kit import ACQUIRE, RELEASE, Nodes, renew, with_lock
+
+
+def queue_up(nodes: Nodes, leader: int, *, clients: int, each: int) -> None:
+    """Let clients send acquires that wait for `r`, all before the same turn."""
+    connections = [nodes.connect(leader) for _ in range(clients)]
+    sessions = [nodes.open(conn, ttl_ms=60_000) for conn in connections]
+    for conn, session in zip(connections, sessions, strict=True):
+        wanted = ("r", "bob", 1_000, 60_000, None)
+        nodes.send(conn, *((ACQUIRE, 10 + n, session, n, 1, *wanted) for n in range(each)))
+
+
+def test_a_flood_of_waiters_is_written_at_once_and_applied_in_parts() -> None:
+    """Each takes ten times as long as a grant: four thousand in a turn cost a slow machine its leader."""
+    nodes, leader, _, _ = with_lock(ttl_ms=50_000)
+    queue_up(nodes, leader, clients=32, each=128)
+    steps: set[int] = set()
+    last_indexes: set[int] = set()
+
+    for _ in range(100):
+        before = {node: nodes.table(node).waiter_count for node in nodes.drivers}
+        nodes.step()
+        steps |= {nodes.table(node).waiter_count - count for node, count in before.items()}
+        last_indexes.add(nodes.drivers[leader].raft.last_index)
+
+    assert (nodes.table().waiter_count, max(steps), len(last_indexes)) == (4_096, 1_024, 1)
+
+
+def test_a_renewal_is_answered_while_apply_is_always_behind(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It waits for what was committed when its round was confirmed, not for all that follows (thesis 6.4)."""
+    nodes, leader, conn, token = with_lock(ttl_ms=50_000)
+    monkeypatch.setattr(batcher, "BATCH_COMMANDS_MAX", 1)
+    monkeypatch.setattr(applier, "APPLY_COMMANDS_MAX", 1)
+    other = nodes.connect(leader)
+    for number in range(200):
+        nodes.send(other, (RELEASE, 10 + number, "q", 1))
+    nodes.until(lambda: len(nodes.drivers[leader].applier) > 0)
+
+    answer = nodes.ask(conn, renew(5, ("r", token)), ms=50)
+
+    assert (answer[3][0][0], len(nodes.drivers[leader].applier) > 0) == (Status.OK, True)
+
+
+def test_deadlines_of_a_leadership_are_freed_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A million at once took half a second, just when the others want this node's vote."""
+    monkeypatch.setattr(deferred_free, "FREE_SLICE", 10)
+    nodes, leader, _, _ = with_lock(ttl_ms=50_000)
+    queue_up(nodes, leader, clients=1, each=200)
+    nodes.run(20)
+    replica = nodes.drivers[leader]
+    deadlines = replica.leadership.leases.waits._near
+
+    nodes.isolate(leader)
+    nodes.until(lambda: not replica.is_leader)
+    at_once = (len(replica.leadership.leases.waits), len(deadlines) >= 190)
+    nodes.until(lambda: not replica.applier.wants_turn)
+
+    assert (at_once, len(deadlines) <= 10) == ((0, True), True)
+
+
+def test_a_node_far_behind_applies_more_in_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Until it has caught up it could lead only late: the next failover would take seconds (bench: failover)."""
+    nodes, _, conn, _ = with_lock(ttl_ms=50_000)
+    late = nodes.follower()
+    with monkeypatch.context() as patched:
+        patched.setattr(nodes.drivers[late].recorder, "_under_way_size", 1 << 40)
+        for _ in range(100):
+            nodes.send(conn, *((RELEASE, 10 + n, "q", 1) for n in range(250)))
+            nodes.run(5)
+    counts = []
+
+    for _ in range(20):
+        before = nodes.drivers[late].applied_index
+        nodes.step()
+        counts.append(nodes.drivers[late].applied_index - before)
+
+    assert (counts[1], counts[-1]) == (8, 2)

@@ -1,0 +1,61 @@
+"""Clients, HTTP and the node itself share what the process may open."""
+
+import random
+
+import pytest
+
+from raftlock.server.runtime.rlimit import Descriptors, Priority, handshakes_max
+from raftlock_wire import limits
+
+
+def add_client(descriptors: Descriptors) -> bool:
+    if descriptors.clients >= descriptors.clients_max:
+        return False
+    descriptors.clients += 1
+    return True
+
+
+def add_request(descriptors: Descriptors, priority: Priority) -> bool:
+    if descriptors.http_requests >= descriptors.http_requests_max(priority):
+        return False
+    descriptors.http_requests += 1
+    return True
+
+
+@pytest.mark.parametrize("tls", [False, True])
+@pytest.mark.parametrize("files", [600, 1_024, 4_096, 20_000, 27_552])
+@pytest.mark.parametrize("share_of_clients", [0.0, 0.5, 1.0])
+def test_each_priority_leaves_room_for_the_next(
+    files: int, tls: bool, share_of_clients: float
+) -> None:
+    """In whatever order clients and long polls fill a node, and the node keeps descriptors for its own files."""
+    descriptors = Descriptors(files=files, tls=tls)
+    rng = random.Random(files)
+    for _ in range(files):
+        if rng.random() < share_of_clients:
+            add_client(descriptors)
+        else:
+            add_request(descriptors, Priority.WAIT)
+    while add_client(descriptors) or add_request(descriptors, Priority.WAIT):
+        pass
+
+    for priority in (Priority.ORDINARY, Priority.HOLDER):
+        assert add_request(descriptors, priority)
+        while add_request(descriptors, priority):
+            pass
+    assert descriptors.http_requests < descriptors.http_connections_max
+    assert descriptors.clients > 0
+    handshakes = 3 * handshakes_max(files) if tls else 0
+    used = descriptors.clients + descriptors.http_connections_max + handshakes
+    assert files - used - limits.PEER_CALLERS_MAX >= 128
+
+
+def test_descriptors_go_to_the_port_that_uses_them() -> None:
+    """Under a limit that is too low for both maximums, neither port keeps more than its reserve unused."""
+    descriptors = Descriptors(files=20_000, tls=False)
+
+    assert (
+        descriptors.clients_max,
+        descriptors.http_connections_max,
+        descriptors.http_requests_max(Priority.WAIT),
+    ) == (19_488, limits.HTTP_CONNECTIONS_MAX, limits.HTTP_REQUESTS_MAX)
