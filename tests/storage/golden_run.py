@@ -1,4 +1,4 @@
-"""A node alone on a real directory: the production driver, storage and audit, in steps of a clock that the caller moves.
+"""A node alone on a real directory: the production replica, storage and audit, in steps of a clock that the caller moves.
 
 It makes the golden data directories, and opens them again:
 
@@ -20,16 +20,16 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from raftlock.audit.verify import verify
-from raftlock.server.audit_jobs import AuditJob, AuditRunner
-from raftlock.server.driver import Driver
-from raftlock.server.handshake import BootstrapSet
-from raftlock.server.jobs import Job, JobRunner
-from raftlock.server.membership_store import NodeStore, open_store
-
 from raftlock.audit import AUDIT_DIRECTORY, CutRule
-from raftlock.locks import VERSIONS, LockTable, changes
-from raftlock.server.config import ServerConfig
+from raftlock.audit.segments.verify import verify
+from raftlock.locks import VERSIONS, LockTable
+from raftlock.locks.snapshot import dirty as changes
+from raftlock.replica.audit.jobs import AuditJob, AuditRunner
+from raftlock.replica.disk.jobs import Job, JobRunner
+from raftlock.replica.handshake import BootstrapSet
+from raftlock.replica.replica import Replica
+from raftlock.server.config.load import ServerConfig
+from raftlock.server.data_dir import DataDir, open_store
 from raftlock.storage import OsDisk
 from raftlock.storage.disk_os import LOCK_NAME
 from raftlock_wire.codec import pack, unpack
@@ -84,7 +84,7 @@ class LoneNode:
             peer_address="192.0.2.1:7411",
             snapshot_log_size=snapshot_log_size,
         )
-        self.store: NodeStore = open_store(
+        self.store: DataDir = open_store(
             OsDisk(path),
             node_id=NodeId(1),
             segment_size=SEGMENT_SIZE,
@@ -102,7 +102,7 @@ class LoneNode:
             )
             self.store.set_cluster(command)
         self._runner = JobRunner(self.store.store)
-        self.driver: Driver = self.store.make_driver(
+        self.replica: Replica = self.store.make_driver(
             self.config, now_us=self.now_us, rng=random.Random(1)
         )
         assert self.store.audit is not None
@@ -124,15 +124,15 @@ class LoneNode:
     def turn(self) -> None:
         """Take one turn, and do all that it wants done."""
         self.now_us += STEP_US
-        effects = self.driver.turn(self.now_us, WALL_US + self.now_us)
+        effects = self.replica.turn(self.now_us, WALL_US + self.now_us)
         self._frames += [payload for _, payload in effects.client_frames]
         for event, fields in effects.notices:
             if event == "snapshot_saved":
                 self.increments = self.increments + 1 if fields["written"] != fields["size"] else 0
         for job in effects.jobs:
-            self.driver.job_done(job, self._runner.run(job))
+            self.replica.job_done(job, self._runner.run(job))
         for audit_job in effects.audit_jobs:
-            self.driver.audit_job_done(audit_job, self._audit_runner.run(audit_job))
+            self.replica.audit_job_done(audit_job, self._audit_runner.run(audit_job))
 
     def run(self, turns: int) -> None:
         """Take some turns."""
@@ -143,15 +143,15 @@ class LoneNode:
         """Let the node be elected, and a client come in."""
         for _ in range(1_000):
             self.turn()
-            if self.driver.serving:
+            if self.replica.serving:
                 break
-        self.driver.client_opened(CONN, "192.0.2.7:50000")
+        self.replica.client_opened(CONN, "192.0.2.7:50000")
         self.ask(Op.HELLO, 1, 1, None, None, "golden")
 
     def ask(self, op: Op, *fields: Any) -> tuple[Any, ...]:
         """Send one request and return its answer."""
         self._request_id += 1
-        self.driver.client_frame(CONN, pack([(int(op), self._request_id, *fields)]))
+        self.replica.client_frame(CONN, pack([(int(op), self._request_id, *fields)]))
         for _ in range(100):
             self.turn()
             frames, self._frames = self._frames, []
@@ -173,7 +173,7 @@ class LoneNode:
 
     def close(self) -> None:
         """Stop in good order: nothing that was applied is missing from the audit."""
-        self.driver.stop()
+        self.replica.stop()
         self.run(20)
         self.store.close()
 
@@ -181,12 +181,12 @@ class LoneNode:
 def read(path: Path) -> Opened:
     """Open a data directory as a start does, and apply what its log holds."""
     node = LoneNode(path)
-    driver = node.driver
-    table: LockTable = driver.table
-    members = driver.raft.membership
-    snapshot_index, last_index = driver.applied_index, driver.raft.last_index
+    replica = node.replica
+    table: LockTable = replica.table
+    members = replica.raft.membership
+    snapshot_index, last_index = replica.applied_index, replica.raft.last_index
     for index in range(snapshot_index + 1, last_index + 1):
-        entry = driver.raft.entry(index)  # type: ignore[arg-type]
+        entry = replica.raft.entry(index)  # type: ignore[arg-type]
         is_batch = entry.kind is EntryKind.BATCH
         groups = unpack(entry.data, array_count_max=1 << 24) if is_batch else ()
         table.apply(index, entry.stamp_us, entry.wall_us, groups)
@@ -195,7 +195,7 @@ def read(path: Path) -> Opened:
     opened = Opened(
         node.store.cluster_id or "",
         node.store.incarnation,
-        driver.raft.term,
+        replica.raft.term,
         snapshot_index,
         last_index,
         [list(member) for member in members.members],
@@ -282,13 +282,15 @@ def write(path: Path) -> LoneNode:
     for i in range(400):
         node.ask(Op.ACQUIRE, session, 0, i + 1, f"idle:{i}", "owner", 86_400_000, 0, None)
     _work(node, "order")
-    node.driver.leading.batcher.command((int(Op.SET_SETTINGS), 0, {"waiters_per_resource_max": 7}))
+    node.replica.leadership.batcher.command(
+        (int(Op.SET_SETTINGS), 0, {"waiters_per_resource_max": 7})
+    )
     learner = Member(NodeId(3), "3" * 32, "192.0.2.3:7411", "192.0.2.3:7401", learner=True)
-    driver = node.driver
-    driver.raft.change_membership(
-        membership([*driver.raft.membership.members, learner]),
-        stamp_us=driver.clock.stamp_us,
-        wall_us=max(WALL_US + node.now_us, driver.raft.last_wall_us),
+    replica = node.replica
+    replica.raft.change_membership(
+        membership([*replica.raft.membership.members, learner]),
+        stamp_us=replica.clock.stamp_us,
+        wall_us=max(WALL_US + node.now_us, replica.raft.last_wall_us),
     )
     # Until the newest snapshot has increments. Versions before 6 never write one.
     for i in range(1, 400):
