@@ -1,7 +1,9 @@
-"""The one command that makes a cluster of formatted, empty nodes (decision 13).
+"""Forms a cluster from formatted, empty nodes.
 
-It asks each listed node who it is, makes the first membership and the cluster id of the answers, and tells each node.
-Repeated with the same list it finishes what was half done; another list is refused while a listed node has a cluster.
+Bootstrap is explicit, so that empty nodes never form a second cluster by themselves. It asks each
+node for its identity, derives the first membership and the cluster id from the answers, and sends
+both to every node. Repeating it with the same nodes completes an interrupted run. A different list
+is refused if any listed node already belongs to a cluster.
 """
 
 import ssl
@@ -26,7 +28,7 @@ AUDIT_FULL_OF_NEW_CLUSTERS = "refuse_acquires"
 
 
 class BootstrapError(Exception):
-    """A node could not be asked, or refused."""
+    """A node was unreachable or refused the request."""
 
 
 def bootstrap(
@@ -37,76 +39,81 @@ def bootstrap(
     audit_full: str | None = None,
     tls: ssl.SSLContext | None = None,
 ) -> str:
-    """Make the nodes (id to peer address) one cluster and return its id. Nodes that are not up are waited for.
+    """Form a cluster from `nodes` (node id to peer address) and return its id.
 
-    With `tls` they are asked as one of them, by a certificate that their `tls_ca` has signed. Without `audit_full`, a
-    cluster that already exists keeps its own choice.
+    Wait up to `wait_s` seconds for nodes that are not up yet. `tls` must hold a certificate signed
+    by the nodes' `tls_ca`. Without `audit_full`, an existing cluster keeps its policy.
     """
-    until = time.monotonic() + wait_s
-    told = [_tell(node_id, address, until, tls) for node_id, address in sorted(nodes.items())]
+    deadline = time.monotonic() + wait_s
+    identities = [
+        _identify_as(node_id, address, deadline, tls) for node_id, address in sorted(nodes.items())
+    ]
     first = membership(
-        Member(t.node_id, t.incarnation, nodes[t.node_id], t.client_address) for t in told
+        Member(t.node_id, t.incarnation, nodes[t.node_id], t.client_address) for t in identities
     )
     cluster_id = cluster_id_of(first)
-    for t in told:
+    for t in identities:
         if t.cluster_id not in ("", cluster_id):
             raise BootstrapError(
                 f"node {t.node_id} already belongs to cluster {t.cluster_id}, which was bootstrapped with other nodes: "
                 f"list the nodes of that cluster, or replace the node with an empty one"
             )
-    if not any(t.cluster_id for t in told):
-        _check_client_addresses(told)
+    if not any(t.cluster_id for t in identities):
+        _check_client_addresses(identities)
     command = handshake.BootstrapSet(
         cluster_id, first.encode(), logged_renewal_ttl_ms, audit_full or AUDIT_FULL_OF_NEW_CLUSTERS
     )
-    if not all(t.cluster_id for t in told):
-        known = [_version_max(nodes[t.node_id], until, tls) for t in told]
+    if not all(t.cluster_id for t in identities):
+        known = [_version_max(nodes[t.node_id], deadline, tls) for t in identities]
         command = command._replace(first_version=min(known))
-    member = next((t for t in told if t.cluster_id), None)
+    member = next((t for t in identities if t.cluster_id), None)
     if member is not None and audit_full is None:
-        command = _as_chosen_before(nodes[member.node_id], command, until, tls)
+        command = _with_existing_policy(nodes[member.node_id], command, deadline, tls)
     # Members first: if they refuse, no empty node has been given a choice that differs from theirs.
-    for t in sorted(told, key=lambda t: not t.cluster_id):
-        if why := _refusal(nodes[t.node_id], command, until, tls):
+    for t in sorted(identities, key=lambda t: not t.cluster_id):
+        if why := _refusal(nodes[t.node_id], command, deadline, tls):
             raise BootstrapError(f"node {t.node_id} at {nodes[t.node_id]} refused: {why}")
     return cluster_id
 
 
-def _version_max(address: str, until: float, tls: ssl.SSLContext | None) -> int:
-    """Return the newest state machine version that a node's build knows."""
+def _version_max(address: str, deadline: float, tls: ssl.SSLContext | None) -> int:
+    """Return the newest state machine version that a node's build supports."""
     try:
-        told = _ask(address, handshake.VersionAsk(), until, tls)
+        answer = _ask(address, handshake.VersionAsk(), deadline, tls)
     except BootstrapError as error:
         raise BootstrapError(
             f"the node at {address} did not report its version: it has stopped, or it runs an older release and must be upgraded first"
         ) from error
-    if not isinstance(told, handshake.VersionTell):
+    if not isinstance(answer, handshake.VersionTell):
         raise BootstrapError(f"{address} is not {PEER_PORT}")
-    return told.state_machine_version_max
+    return answer.state_machine_version_max
 
 
-def _as_chosen_before(
-    address: str, command: handshake.BootstrapSet, until: float, tls: ssl.SSLContext | None
+def _with_existing_policy(
+    address: str, command: handshake.BootstrapSet, deadline: float, tls: ssl.SSLContext | None
 ) -> handshake.BootstrapSet:
-    """Return the command with the `audit_full` of the member at `address`, which accepts its own choice and no other."""
+    """Return the command with the `audit_full` policy of the member at `address`.
+
+    A member accepts only its own policy, so each is tried in turn.
+    """
     commands = (command._replace(audit_full=choice) for choice in AUDIT_FULL_CHOICES)
-    return next((one for one in commands if not _refusal(address, one, until, tls)), command)
+    return next((one for one in commands if not _refusal(address, one, deadline, tls)), command)
 
 
 def _refusal(
-    address: str, command: handshake.BootstrapSet, until: float, tls: ssl.SSLContext | None
+    address: str, command: handshake.BootstrapSet, deadline: float, tls: ssl.SSLContext | None
 ) -> str:
-    """Send the command to a node. Return why it refused, or empty text."""
-    done = _ask(address, command, until, tls)
+    """Send the command to a node. Return why it refused, or ""."""
+    done = _ask(address, command, deadline, tls)
     if not isinstance(done, handshake.BootstrapDone):
         return "its reply was not a bootstrap response"
     return "" if done.accepted else done.why
 
 
-def _check_client_addresses(told: list[handshake.BootstrapTell]) -> None:
-    """Raise BootstrapError if two nodes send clients to one address, as they do where it was left at its default."""
+def _check_client_addresses(identities: list[handshake.BootstrapTell]) -> None:
+    """Raise BootstrapError if two nodes advertise the same client address, such as the default."""
     first: dict[str, NodeId] = {}
-    for t in told:
+    for t in identities:
         if t.client_address in first:
             raise BootstrapError(
                 f"nodes {first[t.client_address]} and {t.node_id} both advertise the client address {t.client_address}: "
@@ -118,32 +125,35 @@ def _check_client_addresses(told: list[handshake.BootstrapTell]) -> None:
 def ask_node(
     address: str, *, wait_s: float = 10.0, tls: ssl.SSLContext | None = None
 ) -> handshake.BootstrapTell:
-    """Ask the node with this peer address who it is. Raise ValueError for an address that is none, BootstrapError."""
+    """Return the identity of the node at a peer address.
+
+    Raise ValueError if the address is invalid, and BootstrapError if no node answers.
+    """
     try:
         split_advertised(address)
     except ValueError as error:
         raise ValueError(f"{address!r} {error}") from error
-    return _told(address, time.monotonic() + wait_s, tls)
+    return _identify(address, time.monotonic() + wait_s, tls)
 
 
-def _told(address: str, until: float, tls: ssl.SSLContext | None) -> handshake.BootstrapTell:
-    told = _ask(address, None, until, tls)
-    if not isinstance(told, handshake.BootstrapTell):
+def _identify(address: str, deadline: float, tls: ssl.SSLContext | None) -> handshake.BootstrapTell:
+    answer = _ask(address, None, deadline, tls)
+    if not isinstance(answer, handshake.BootstrapTell):
         raise BootstrapError(f"{address} is not {PEER_PORT}")
-    return told
+    return answer
 
 
-def _tell(
-    node_id: int, address: str, until: float, tls: ssl.SSLContext | None
+def _identify_as(
+    node_id: int, address: str, deadline: float, tls: ssl.SSLContext | None
 ) -> handshake.BootstrapTell:
-    told = _told(address, until, tls)
-    if told.node_id != node_id:
-        raise BootstrapError(f"the node at {address} has ID {told.node_id}, not {node_id}")
-    return told
+    answer = _identify(address, deadline, tls)
+    if answer.node_id != node_id:
+        raise BootstrapError(f"the node at {address} has ID {answer.node_id}, not {node_id}")
+    return answer
 
 
 def _ask(
-    address: str, message: handshake.FirstFrame, until: float, tls: ssl.SSLContext | None
+    address: str, message: handshake.FirstFrame, deadline: float, tls: ssl.SSLContext | None
 ) -> handshake.FirstFrame:
     while True:
         try:
@@ -152,7 +162,7 @@ def _ask(
                 size = int.from_bytes(receive(sock, 4), "big")
                 return handshake.decode(receive(sock, min(size, 1 << 20)))
         except OSError as error:
-            if time.monotonic() >= until or isinstance(error, ssl.SSLCertVerificationError):
+            if time.monotonic() >= deadline or isinstance(error, ssl.SSLCertVerificationError):
                 closed = isinstance(error, ConnectionResetError | BrokenPipeError)
                 hint = (
                     f" (is this {PEER_PORT}? does it require TLS, or a certificate signed by its tls_ca?)"

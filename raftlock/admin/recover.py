@@ -1,8 +1,8 @@
-"""A new life for a cluster that has lost its majority: one node's directory becomes the first of another cluster (rule T2).
+"""Disaster recovery: builds a new one-node cluster from one data directory of a cluster that lost its quorum.
 
-The new directory begins with the old one's state. The first entry of its log ends all locks and sessions of that state,
-keeps its tokens below the new ones, and refuses acquires for as long as an old holder may believe in its lock. It must
-not know the command line.
+The new directory starts from the old one's state. Its first log entry ends all locks and sessions,
+raises the fencing tokens above every old one (T2), and refuses acquires for as long as an old
+holder may still believe that it holds its lock.
 """
 
 import secrets
@@ -25,41 +25,45 @@ from raftlock_wire.membership import Member, cluster_id_of, decode_membership, m
 from raftlock_wire.messages import Op
 
 _SMALL = StoreConfig(segment_size=SEGMENT_SIZE_MIN)
-"""A log of one entry needs no more, and the old one may be of any size."""
+"""A log of one entry needs only the smallest segment.
+
+The old log opens whatever its segment size.
+"""
 
 MONTH_US = 30 * 86_400_000_000
-"""Fewer tokens than microseconds are given in any time (T1)."""
+"""Also a bound on the tokens issued in 30 days: fewer than one is issued per microsecond (T1)."""
 
 
 class CannotRecover(Exception):
-    """The old directory does not lead to a new life, or not now: the words say why."""
+    """The old directory cannot be recovered, or not yet. The message says why."""
 
 
 class Old(NamedTuple):
-    """What a node's directory had, applied to the last entry of its log."""
+    """The state of the old directory, with its whole log applied."""
 
     recovered: Recovered
     table: LockTable
     term: Term
-    """No entry and no vote is of a later one."""
+    """The highest term of any entry or vote."""
     member: Member | None
-    """The node as the last members list it."""
+    """This node's entry in the last membership."""
 
 
 class Life(NamedTuple):
     """A new cluster of one node."""
 
     cluster_id: str
-    index: int  # type: ignore[assignment]  # the field's word; nobody calls tuple.index on it
-    """Of the entry that began it."""
+    index: int  # type: ignore[assignment]  # shadows tuple.index, which is never used
+    """The index of the new cluster's first entry."""
     token_floor: int
-    """All tokens are above it."""
+    """All new tokens are greater than this."""
 
 
 def read_old(disk: Disk) -> Old:
-    """Read the directory of a node that does not run. Raise StorageError or CannotRecover.
+    """Read the data directory of a stopped node. Raise StorageError or CannotRecover.
 
-    Also what was never committed is applied: all locks end, and a token that was perhaps given counts.
+    Uncommitted entries are applied too. All locks end anyway, and any token that may have been
+    issued must be counted.
     """
     if not Store.is_formatted(disk):
         raise CannotRecover("it is empty")
@@ -85,7 +89,7 @@ def read_old(disk: Disk) -> Old:
 
 
 def _state(store: Store, recovered: Recovered) -> tuple[LockTable, bytes]:
-    """Return the table after the last entry, and the last members, empty where only the identity says them."""
+    """Return the table after the last entry, and the last membership (empty if none was logged)."""
     snapshot = recovered.snapshot
     table = LockTable() if snapshot is None else load_snapshot(store, snapshot).table
     members = snapshot.membership if snapshot is not None else b""
@@ -98,10 +102,11 @@ def _state(store: Store, recovered: Recovered) -> tuple[LockTable, bytes]:
 
 
 def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: int) -> int:
-    """Return for how long an old holder may still believe in its lock, by what is said of the old cluster.
+    """Return how long, in microseconds, an old holder may still believe that it holds its lock.
 
-    No ttl was longer than `longest_us`, and no node ran after `stopped_us`, None: they ran until now. Raise CannotRecover
-    where the old state knows better: two would hold one lock.
+    The operator asserts that no TTL exceeded `longest_us`, and that no old node ran after
+    `stopped_us` (None means now). Raise CannotRecover if the old state contradicts this, because
+    two clients could then hold one lock.
     """
     table = old.table
     sessions = (ttl_ms for _, ttl_ms in table.iter_sessions())
@@ -112,7 +117,8 @@ def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: 
         raise CannotRecover(
             f"it has a lock or session with a TTL of {longest_ms / 1e3:g} s, which is longer than --longest-ttl"
         )
-    # Begun by another recovery, it may itself wait for leases that are not in its state any more.
+    # If the old cluster was itself recovered, it may still be waiting out leases that are no longer
+    # in its table.
     wait_us = max(longest_us, table.refuse_until_us - table.stamp_us)
     if stopped_us is None:
         return wait_us
@@ -133,13 +139,15 @@ def begin(
     refuse_us: int | None,
     wall_us: int,
 ) -> Life:
-    """Write the directory of a node that is a cluster by itself, as of now. Raise StorageError or CannotRecover.
+    """Write the data directory of a new one-node cluster. Raise StorageError or CannotRecover.
 
-    Acquires are refused for `refuse_us` from the node's start on; None: an overlap with old holders is accepted.
+    Acquires are refused for `refuse_us` after the node starts. None accepts the risk that old and
+    new holders overlap.
     """
     table = old.table
     if wall_us < table.wall_us:
-        # Nothing says how long ago that entry was, and so how many tokens the others have given since: somebody must.
+        # With the clock behind the log, the entry's age cannot bound the tokens that other nodes
+        # have issued since. The operator must give a floor.
         if token_floor <= table.token:
             behind_s = (table.wall_us - wall_us) / 1e6
             raise CannotRecover(
@@ -154,13 +162,14 @@ def begin(
     store, _ = Store.open(disk, node_id=node_id, config=_SMALL)
     first = membership([Member(node_id, incarnation, peer_address, client_address)])
     term, index = Term(old.term + 1), Index(table.applied_index + 1)
-    # As for tokens (T1): a client that asks for a lock in a session which this node never heard of would take that of a new
-    # session with the same id for its own, and release it (R9).
+    # Session ids must not repeat either (compare T1). Otherwise a client with an old session that
+    # this node never saw would mistake a new session's lock for its own, and release it (R9).
     table.session_counter = max(table.session_counter, wall_us)
     _save(store, table, old.term, first.encode())
-    # The others may have given more since this node's last entry: fewer than a million a second.
+    # Other nodes may have issued tokens after this node's last entry, but fewer than one per
+    # microsecond.
     floor = max(token_floor, table.token + 1 + wall_us - table.wall_us, wall_us)
-    # 0 says in the audit that an overlap was accepted.
+    # 0 records in the audit log that the operator accepted an overlap.
     refuse_until_us = 0 if refuse_us is None else table.stamp_us + refuse_us
     command = (int(Op.NEW_LIFE), 0, floor, refuse_until_us)
     entry = Entry(index, term, EntryKind.BATCH, table.stamp_us, wall_us, alone(command))
@@ -168,7 +177,7 @@ def begin(
     store.seal()
     known_ms = old.recovered.logged_renewal_ttl_ms
     cluster_id = cluster_id_of(first)
-    # Last: until it is there, no node starts on the directory.
+    # This comes last: no node starts on a directory without it, so an interrupted recovery is safe.
     store.set_cluster(
         cluster_id=cluster_id,
         membership=first,

@@ -1,7 +1,7 @@
-"""The lock table as it was: a snapshot, or nothing, and the audit's entries applied to it again up to a moment.
+"""Rebuilds a past state of the lock table by replaying the audit log onto a snapshot or an empty table.
 
-Apply is a function of state and entry (decision 6), so this is the very state that every node had then: its digest is
-theirs. It reads a data directory and never writes there. It must not know the command line.
+Apply depends only on the state and the entry, so the result is exactly the state that every node
+had, with the same digest. The data directory is only read.
 """
 
 from collections.abc import Callable, Iterator
@@ -25,16 +25,19 @@ from raftlock.storage.snapshots import PREFIX, SUFFIX, SnapshotFiles, SnapshotWr
 from raftlock_wire.entry import EntryKind, SnapshotMeta
 from raftlock_wire.ids import Index, Term
 
-_NOTHING = SnapshotMeta(Index(0), Term(0), 0, 0, b"", 0, b"")
+_EMPTY_META = SnapshotMeta(Index(0), Term(0), 0, 0, b"", 0, b"")
 
 
 class CannotRestore(Exception):
-    """The records do not lead to that moment: the words say from where to where they do."""
+    """The audit log does not reach the requested moment. The message says what it covers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """An index, or a time: the state behind the last entry that is not later."""
+    """A log index or a wall-clock time.
+
+    It denotes the state after the last entry at or before it.
+    """
 
     index: int | None = None
     wall_us: int | None = None
@@ -51,35 +54,38 @@ class Moment:
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """What to begin with."""
+    """A starting point for a replay: a snapshot, or the empty table."""
 
     index: int
     load: Callable[[], tuple[LockTable, SnapshotMeta]]
 
 
 class OpenFile:
-    """As much of the disk port as reading one snapshot takes. It is open: a running node renames it with each increment."""
+    """The part of the `Disk` port needed to read one snapshot.
+
+    It holds the file open, because a running node renames it with each increment.
+    """
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
 
     def size(self, name: str) -> int:
-        """See storage's Disk."""
+        """Return the file's size in bytes."""
         del name
         return self._file.seek(0, SEEK_END)
 
     def pread(self, name: str, offset: int, size: int) -> bytes:
-        """See storage's Disk."""
+        """Read up to `size` bytes at `offset`."""
         del name
         self._file.seek(offset)
         return self._file.read(size)
 
 
 class Replay:
-    """A table on its way through time."""
+    """A lock table that is advanced through the audit log."""
 
     def __init__(self, data: Path, *, look: Callable[[int], None] = lambda _: None) -> None:
-        """Take a node's data directory. `look` is told each index."""
+        """`data` is a node's data directory. `look` is called with each applied index."""
         self._data = data
         self._look = look
         self.table = LockTable()
@@ -90,28 +96,34 @@ class Replay:
         self._next: Record | None = None
 
     def begin(self, moment: Moment) -> None:
-        """Begin at the last state of which the directory has all, at or before a moment. Raise CannotRestore."""
+        """Load the latest base at or before `moment` that the audit log continues from.
+
+        Raise CannotRestore if there is none.
+        """
         with snapshots(self._data) as saved:
             self._begin(moment, saved)
 
     def _begin(self, moment: Moment, saved: list[Base]) -> None:
-        for base in reversed([Base(0, lambda: (LockTable(), _NOTHING)), *saved]):
+        for base in reversed([Base(0, lambda: (LockTable(), _EMPTY_META)), *saved]):
             if moment.index is not None and base.index > moment.index:
                 continue
-            self._records = self._from(base.index)
+            self._records = self._records_after(base.index)
             self._next = next(self._records, None)
-            # A snapshot at the very end needs no record; an empty table needs the first.
-            leads_on = self._next is not None and self._next.entry.index == base.index + 1
-            if not leads_on and (self._next is not None or not base.index):
+            # A snapshot at the end of the log needs no record. The empty table needs the first one.
+            contiguous = self._next is not None and self._next.entry.index == base.index + 1
+            if not contiguous and (self._next is not None or not base.index):
                 continue
             table, meta = base.load()
             if moment.wall_us is None or table.wall_us <= moment.wall_us:
                 self.table, self.term, self.membership = table, meta.term, meta.membership
                 return
-        raise CannotRestore(self._why_not(moment, saved))
+        raise CannotRestore(self._explain_failure(moment, saved))
 
     def go_to(self, moment: Moment) -> None:
-        """Apply what comes up to a moment. Raise CannotRestore if an entry on the way is missing, or it is not yet."""
+        """Apply entries up to `moment`.
+
+        Raise CannotRestore if one is missing or the log ends too early.
+        """
         while self._next is not None and not moment.is_before(self._next):
             self._apply(self._next)
             self._next = next(self._records, None)
@@ -137,19 +149,19 @@ class Replay:
         self.term = entry.term
         self._look(entry.index)
 
-    def _from(self, index: int) -> Iterator[Record]:
+    def _records_after(self, index: int) -> Iterator[Record]:
         for span in self._disk.spans(Question(), after=index, before=INDEX_MAX):
             if span.record is not None:
                 yield span.record
 
-    def _why_not(self, moment: Moment, saved: list[Base]) -> str:
-        first = next((r.entry.index for r in self._from(0)), None)
+    def _explain_failure(self, moment: Moment, saved: list[Base]) -> str:
+        first = next((r.entry.index for r in self._records_after(0)), None)
         begins = f"its records begin at index {first}" if first else "it has no records"
         found = ", ".join(str(base.index) for base in saved) or "none"
         return f"the state at {moment} cannot be rebuilt from {self._data}: {begins}, and its snapshot indexes are: {found}"
 
     def save(self, disk: DiskPort) -> SnapshotMeta:
-        """Write the state as a snapshot, in the form of a node's."""
+        """Write the state as a snapshot, in the format that nodes use."""
         table = self.table
         meta = SnapshotMeta(
             Index(table.applied_index), Term(self.term), table.stamp_us, table.wall_us, self.membership, 0, b"",
@@ -163,7 +175,7 @@ class Replay:
 
 @contextmanager
 def snapshots(data: Path) -> Iterator[list[Base]]:
-    """Open the snapshots in a directory, the oldest first."""
+    """Open the snapshots in a directory, oldest first."""
     with ExitStack() as stack:
         found = []
         for path in sorted(data.glob(f"{PREFIX}*{SUFFIX}")):
@@ -174,16 +186,16 @@ def snapshots(data: Path) -> Iterator[list[Base]]:
 
 
 def _load(file: OpenFile, name: str) -> tuple[LockTable, SnapshotMeta]:
-    port: Any = file  # reading takes no more of the port
+    port: Any = file  # reading uses only size() and pread()
     meta = read_meta(port, name)
     table = load_chunks(SnapshotFiles(port).chunks(meta)).table
-    # No snapshot follows that would take them.
+    # No incremental snapshot will follow, so do not track changes.
     table.changes = None
     return table, meta
 
 
 def locks_of(table: LockTable, prefix: str = "") -> Iterator[tuple[Grant, int]]:
-    """Return the locks that somebody holds or is offered, by name, each with its number of waiters."""
+    """Yield each held or offered lock with its number of waiters, sorted by name."""
     names = sorted(
         name
         for bucket in range(table.bucket_count)
@@ -197,7 +209,7 @@ def locks_of(table: LockTable, prefix: str = "") -> Iterator[tuple[Grant, int]]:
 
 
 class Change(NamedTuple):
-    """What is another between two moments. None: nobody."""
+    """How a lock differs between two moments. A grant of None means that it was free."""
 
     resource: str
     before: Grant | None
@@ -209,15 +221,15 @@ class Change(NamedTuple):
 def changes(
     before: dict[str, tuple[Grant, int]], after: dict[str, tuple[Grant, int]]
 ) -> Iterator[Change]:
-    """Return the locks whose holder, state, lease or number of waiters changed, by name."""
+    """Yield the locks whose holder, state, TTL or number of waiters changed, sorted by name."""
     for name in sorted(before.keys() | after.keys()):
         old, waiters_old = before.get(name, (None, 0))
         new, waiters_new = after.get(name, (None, 0))
-        if _seen(old) != _seen(new) or waiters_old != waiters_new:
+        if _compared_fields(old) != _compared_fields(new) or waiters_old != waiters_new:
             yield Change(name, old, new, waiters_old, waiters_new)
 
 
-def _seen(grant: Grant | None) -> tuple[Any, ...] | None:
+def _compared_fields(grant: Grant | None) -> tuple[Any, ...] | None:
     return None if grant is None else (grant.token, grant.state, grant.ttl_ms)
 
 

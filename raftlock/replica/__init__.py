@@ -1,1 +1,4 @@
-"""One node's logic, from frames and disk results in to effects out. Pure: the server and the simulator both run it."""
+"""One node's logic: frames and disk results in, effects out.
+
+The package does no I/O, so the server and the simulator run the same code.
+"""

@@ -8,27 +8,33 @@ from raftlock_wire.ids import NodeId
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaConfig:
-    """What a replica must know of its node."""
+    """A replica's identity and settings."""
 
     node_id: NodeId
     cluster_id: str
     logged_renewal_ttl_ms: int
     election_min_us: int
-    """The shortest election timeout. Stalls and a slow disk are measured by it (decision 17)."""
+    """The minimum election timeout.
+
+    The thresholds for stalls and for a slow disk derive from it.
+    """
     incarnation: str = ""
-    """Of this node's directory, to know itself in a membership."""
+    """The data directory's random id, by which the node recognises itself in a membership."""
     snapshot_log_size: int = 128 << 20
     audit: bool = False
     audit_ships: bool = False
-    """Whether finished segments of the audit go to a store."""
+    """Whether finished audit segments are shipped to an object store."""
     audit_full: str = limits.AUDIT_FULL_UNSTATED
-    """What happens when the store lacks too much, as it was chosen at the bootstrap."""
+    """The policy, chosen at bootstrap, for when unshipped audit segments reach their limit."""
     first_version: int = 1
-    """The state machine version that the cluster begins with, as it was chosen at the bootstrap."""
+    """The cluster's initial state machine version, chosen at bootstrap."""
     memory_size: int = 0
-    """Bytes of memory that this process may use; 0: not known."""
+    """Bytes of memory that this process may use, or 0 if unknown."""
     pid: int = 0
     trace: bool = False
-    """Whether every frame of requests is noted, for a log at debug level."""
+    """Whether to log every request frame at debug level."""
     tick_us: int = 5_000
-    """Turns within so long of a tick do no chores, and look at no deadline that it did not find. 0: every turn is a tick."""
+    """The interval between ticks, the turns that check deadlines and do background work.
+
+    With 0, every turn is a tick.
+    """

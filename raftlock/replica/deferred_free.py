@@ -1,17 +1,17 @@
-"""What a table that is out of use, or a leadership that is over, leaves in memory, freed a slice a turn (decision 17).
+"""Incremental freeing of large containers, such as a replaced lock table or an ex-leader's timers.
 
-It owns the containers that it is given: nobody else may look at them any more. It must not know what is in them.
+Dropping millions of objects at once would stall the event loop for longer than an election timeout.
 """
 
 from collections.abc import Iterable
 from typing import Any
 
 FREE_SLICE = 2_000
-"""Items freed in one turn: half a millisecond of locks, a few of sessions. Ten million locks at once are over a second."""
+"""Items freed per turn, which takes at most a few milliseconds."""
 
 
 class DeferredFree:
-    """Containers of dead items, on their way out."""
+    """Containers that are emptied a slice at a time."""
 
     def __init__(self) -> None:
         self.parts: list[Any] = []
@@ -20,11 +20,14 @@ class DeferredFree:
         return len(self.parts)
 
     def add(self, parts: Iterable[Any]) -> None:
-        """Take containers whose items nobody needs: dicts, lists, sorted sets, queues."""
+        """Take ownership of dicts, lists, sorted sets or deques.
+
+        The caller must not use them again.
+        """
         self.parts += parts
 
     def free(self) -> None:
-        """Free a slice of the items."""
+        """Free up to FREE_SLICE items."""
         left = FREE_SLICE
         while self.parts and left > 0:
             part = self.parts[-1]

@@ -1,4 +1,4 @@
-"""What one turn of the replica wants done, as data: the wiring and the simulator carry it out."""
+"""The output of a turn, as data that the server or the simulator carries out."""
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -9,24 +9,24 @@ from raftlock.replica.disk.jobs import Job
 from raftlock_wire.ids import NodeId
 
 type ClientFrame = tuple[int, bytes]
-"""(id of a client connection of this node, a payload for it): one for each connection that is answered in a turn."""
+"""(local connection id, payload). A turn emits one for each connection that it answers."""
 
 
 class CloseClient(NamedTuple):
-    """End a client connection, after what was sent to it."""
+    """Close a client connection after flushing what was sent to it."""
 
     conn_id: int
 
 
 class PeerFrame(NamedTuple):
-    """A payload for a peer, over this node's link to it. Lost if the link is down."""
+    """A payload to send to a peer. It is dropped if the link is down."""
 
     peer: NodeId
     payload: bytes
 
 
 class Notice(NamedTuple):
-    """Something that an operator wants to know, for the log."""
+    """An event for the operator's log."""
 
     event: str
     fields: dict[str, int | str]
@@ -34,26 +34,26 @@ class Notice(NamedTuple):
 
 @dataclass(slots=True)
 class Effects:
-    """Everything that a turn decided. The order between the lists does not matter; within each it does."""
+    """Everything that a turn produced. Order matters within each list, but not between lists."""
 
     client_frames: list[ClientFrame] = field(default_factory=list)
     client_closes: list[CloseClient] = field(default_factory=list)
     client_resumes: list[int] = field(default_factory=list)
-    """Connections of which more is welcome again, after `Driver.client_frame` said that it was not."""
+    """Connections to resume reading, after `Replica.client_frame` paused them."""
     peer_frames: list[PeerFrame] = field(default_factory=list)
     jobs: list[Job] = field(default_factory=list)
     audit_jobs: list[AuditJob] = field(default_factory=list)
     record_jobs: list[RecordsJob] = field(default_factory=list)
     notices: list[Notice] = field(default_factory=list)
     wake_us: int = 0
-    """Monotonic time of the next turn, if nothing happens before."""
+    """The monotonic time of the next turn, unless input arrives first."""
 
     def notice(self, event: str, **fields: int | str) -> None:
-        """Add something that an operator wants to know."""
+        """Add an event for the operator's log."""
         self.notices.append(Notice(event, fields))
 
     def take(self, wake_us: int) -> Effects:
-        """Return everything so far, and begin anew: who adds to these effects goes on with the same object."""
+        """Return the accumulated effects and reset this object, which all components share."""
         taken = Effects(
             self.client_frames,
             self.client_closes,

@@ -1,6 +1,8 @@
-"""The first frames on a peer port: a member's hello, and the bootstrap of an empty node (decision 13).
+"""The first frames on a peer connection, and the rules for which callers to accept.
 
-It owns their bytes and the decision who is a member. It must not know sockets.
+They are a member's hello, the bootstrap of an empty node, and requests for audit segments. Peers
+are identified by cluster id, node id and incarnation, so that a node that lost its disk, and with
+it its vote, cannot rejoin under its old identity.
 """
 
 from typing import Any, NamedTuple
@@ -22,15 +24,18 @@ AUDIT_PART = 71
 VERSION_ASK = 72
 VERSION_TELL = 73
 ARRAY_MAX = 16
-"""No first frame is a longer array: what one who is not known yet announces costs next to nothing."""
+"""The longest array in a first frame.
+
+It bounds what an unidentified caller can make us allocate.
+"""
 
 
 class PeerHello(NamedTuple):
-    """Who calls, whom it wants, of which cluster, and what it knows.
+    """The caller's identity, cluster and membership, and the node that it expects to reach.
 
     [64, version, from, incarnation, to, cluster_id, first, ttl, state_machine_version_max, membership]
 
-    then `audit_full` and `first_version`, as far as they differ from their defaults.
+    `audit_full` and `first_version` follow, except that trailing defaults are omitted.
     """
 
     version: int
@@ -39,12 +44,15 @@ class PeerHello(NamedTuple):
     to_id: NodeId
     cluster_id: str
     first_membership: bytes
-    """What the cluster was bootstrapped with: it proves the cluster id, and an empty node that is a member takes it."""
+    """The bootstrap membership.
+
+    The cluster id is its hash, and an empty node that joins stores it.
+    """
     logged_renewal_ttl_ms: int
     state_machine_version_max: int
-    """The highest version of the state machine that the caller's build knows (decision 7)."""
+    """The newest state machine version that the caller's build supports."""
     membership: bytes
-    """The members that the caller knows now: who is new to the cluster, or was down meanwhile, knows others."""
+    """The caller's current membership. A callee that is new, or was down, may have an older one."""
     audit_full: str = AUDIT_FULL_UNSTATED
     first_version: int = 1
 
@@ -57,11 +65,11 @@ class HelloAnswer(NamedTuple):
     incarnation: str
     state_machine_version_max: int
     removed: bool = False
-    """The caller was a member, and was removed: a committed change says so."""
+    """Whether a committed membership change has removed the caller."""
 
 
 class BootstrapTell(NamedTuple):
-    """What a node says of itself: [67, node_id, incarnation, cluster_id | "", peer address, client address]."""
+    """A node's identity: [67, node_id, incarnation, cluster_id | "", peer address, client address]."""
 
     node_id: NodeId
     incarnation: str
@@ -71,18 +79,18 @@ class BootstrapTell(NamedTuple):
 
 
 class BootstrapSet(NamedTuple):
-    """The command: [68, cluster_id, membership, logged_renewal_ttl_ms], then the rest as in the hello."""
+    """The bootstrap command: [68, cluster_id, membership, logged_renewal_ttl_ms], then as in the hello."""
 
     cluster_id: str
     first_membership: bytes
     logged_renewal_ttl_ms: int
     audit_full: str = AUDIT_FULL_UNSTATED
     first_version: int = 1
-    """The state machine version that the cluster begins with: the newest that all founding members know."""
+    """The initial state machine version: the newest that all founding members support."""
 
 
 class VersionAsk(NamedTuple):
-    """[72]: which state machine versions does this node's build know?"""
+    """[72]: asks for the newest state machine version that the node's build supports."""
 
 
 class VersionTell(NamedTuple):
@@ -99,7 +107,7 @@ class BootstrapDone(NamedTuple):
 
 
 class AuditAsk(NamedTuple):
-    """A member wants a part of a finished audit segment: the one that ends at `last`.
+    """A member's request for part of the finished audit segment that ends at index `last`.
 
     [70, from, incarnation, to, cluster_id, first, last, offset]
     """
@@ -109,13 +117,16 @@ class AuditAsk(NamedTuple):
     to_id: NodeId
     cluster_id: str
     first: int
-    """0: not known yet."""
+    """The segment's first index, or 0 if it is not known yet."""
     last: int
     offset: int
 
 
 class AuditPart(NamedTuple):
-    """[71, first, size of the whole file, bytes at the offset]. Size 0: it is not there."""
+    """[71, first, size of the whole file, bytes at the offset].
+
+    The size is 0 if there is no such file.
+    """
 
     first: int
     size: int
@@ -123,31 +134,31 @@ class AuditPart(NamedTuple):
 
 
 class Refusal(NamedTuple):
-    """Why a caller is not let in: the reason that is counted (telemetry.metrics), and the same in words."""
+    """Why a caller is rejected: a metric label, and a message."""
 
     reason: str
     why: str
 
 
 _INDEX_END = 10**20
-"""A file's name has 20 digits of an index."""
+"""Segment file names have 20 digits for an index."""
 _SIZE_END = 1 << 40
 
 REMOVED = "removed"
-"""The reason of a refusal that is for good, as far as this incarnation goes."""
+"""The refusal reason that is permanent for the caller's incarnation."""
 
 
 class Callee(NamedTuple):
-    """The node that is called, as far as it matters for who is let in."""
+    """The state of the called node that decides which callers it accepts."""
 
     node_id: NodeId
     incarnation: str
     cluster_id: str | None
-    """None: it is empty, and waits for a cluster."""
+    """None if the node has not been bootstrapped."""
     membership: Membership = Membership()
-    """The members in force here."""
+    """The membership in effect on this node, which may be uncommitted."""
     committed: Membership = Membership()
-    """The last members here that are known to be committed."""
+    """The latest membership that this node knows to be committed."""
 
 
 type FirstFrame = (
@@ -175,18 +186,18 @@ _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
 }
 _FOUNDING = (PeerHello, BootstrapSet)
 _FOUNDING_DEFAULTS = (AUDIT_FULL_UNSTATED, 1)
-"""Their last fields are left out while they have these values: the builds of such a cluster may not know them."""
+"""Trailing fields with these values are omitted, because older builds do not understand them."""
 _CODES = {shape: code for code, (shape, _) in _SHAPES.items()}
 
 
 def encode(message: FirstFrame) -> bytes:
-    """Return the payload; None asks a node who it is."""
+    """Encode a first frame. None stands for BOOTSTRAP_ASK, which asks a node for its identity."""
     if message is None:
         return pack([BOOTSTRAP_ASK])
-    return pack([_CODES[type(message)], *_stated(message)])
+    return pack([_CODES[type(message)], *_wire_fields(message)])
 
 
-def _stated(message: tuple[Any, ...]) -> tuple[Any, ...]:
+def _wire_fields(message: tuple[Any, ...]) -> tuple[Any, ...]:
     """Return the fields of a message that go on the wire."""
     fields = tuple(message)
     if isinstance(message, _FOUNDING):
@@ -202,7 +213,7 @@ def decode(payload: bytes) -> FirstFrame:
     array = unpack(payload, array_count_max=ARRAY_MAX)
     if array == (BOOTSTRAP_ASK,):
         return None
-    # A code may be anything that msgpack knows, a map too.
+    # The code can be any msgpack value, including an unhashable map.
     if type(array) is tuple and array and type(array[0]) is int and array[0] in _SHAPES:
         kind, types = _SHAPES[array[0]]
         fields = array[1:]
@@ -216,15 +227,16 @@ def decode(payload: bytes) -> FirstFrame:
 
 def _is_canonical(message: PeerHello | BootstrapSet, fields: tuple[Any, ...]) -> bool:
     valid = message.audit_full in AUDIT_FULL_CHOICES and message.first_version >= 1
-    return valid and _stated(message) == fields
+    return valid and _wire_fields(message) == fields
 
 
 def judge_hello(hello: PeerHello, callee: Callee) -> Refusal | None:
-    """Return why a node does not take the caller as a member (decision 13); None if it does.
+    """Return why the callee rejects the caller as a peer, or None to accept it.
 
-    It lets in whom the members that it knows list with this incarnation. One that is new to the cluster, or was down
-    while the members changed, lets in a caller whose members list both of them: the caller knows more. Whom a committed
-    change removed is out: what it knows is old.
+    A caller is accepted if the callee's membership lists it with this incarnation. It is also
+    accepted if its own membership lists both nodes, because the callee may be new or have missed a
+    change. A caller that a committed change has removed is always rejected: its membership is
+    stale.
     """
     if hello.version != PROTOCOL_VERSION:
         return Refusal(
@@ -255,7 +267,7 @@ def judge_hello(hello: PeerHello, callee: Callee) -> Refusal | None:
 
 
 def judge_ask(ask: AuditAsk, callee: Callee) -> Refusal | None:
-    """Return why a caller gets no part of this node's audit; None if it does: it must be a member."""
+    """Return why a request for an audit segment is rejected, or None. Only members may ask."""
     if ask.to_id != callee.node_id:
         return Refusal("node", f"this is node {callee.node_id}, not {ask.to_id}")
     if ask.cluster_id != callee.cluster_id:
@@ -273,16 +285,19 @@ def judge_ask(ask: AuditAsk, callee: Callee) -> Refusal | None:
 
 
 def _refuse_as_newcomer(hello: PeerHello, callee: Callee, theirs: Membership) -> str:
-    """Return why an empty node does not take a cluster from a caller: one of its memberships must list both."""
+    """Return why an empty node refuses to join the caller's cluster, or "".
+
+    Either the caller's current membership or the bootstrap membership must list both nodes.
+    """
     try:
         first = decode_membership(hello.first_membership)
     except BadFrame as error:
         return str(error)
     if cluster_id_of(first) != hello.cluster_id:
-        return _NOT_THAT_OF
+        return _CLUSTER_ID_MISMATCH
     if _lists_both(theirs, hello, callee) or _lists_both(first, hello, callee):
         return ""
-    return _not_in(callee.node_id, callee.incarnation)
+    return _not_listed(callee.node_id, callee.incarnation)
 
 
 def _lists_both(members: Membership, hello: PeerHello, callee: Callee) -> bool:
@@ -291,10 +306,10 @@ def _lists_both(members: Membership, hello: PeerHello, callee: Callee) -> bool:
     )
 
 
-_NOT_THAT_OF = "the cluster id does not match the membership"
+_CLUSTER_ID_MISMATCH = "the cluster id does not match the membership"
 
 
-def _not_in(node_id: NodeId, incarnation: str) -> str:
+def _not_listed(node_id: NodeId, incarnation: str) -> str:
     return f"node {node_id} with incarnation {incarnation} is not in the membership"
 
 
@@ -306,7 +321,7 @@ def refuse_first(
     incarnation: str,
     cluster_id: str | None,
 ) -> str:
-    """Return why this node does not take a first membership; empty text if it does."""
+    """Return why this node rejects a bootstrap membership, or "" if it accepts it."""
     if cluster_id is not None and cluster_id != new_cluster_id:
         return f"this node already belongs to cluster {cluster_id}"
     try:
@@ -314,7 +329,7 @@ def refuse_first(
     except BadFrame as error:
         return str(error)
     if cluster_id_of(first) != new_cluster_id:
-        return _NOT_THAT_OF
+        return _CLUSTER_ID_MISMATCH
     if not first.lists(node_id, incarnation):
-        return _not_in(node_id, incarnation)
+        return _not_listed(node_id, incarnation)
     return ""

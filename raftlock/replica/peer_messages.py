@@ -1,7 +1,7 @@
-"""The messages between members, as bytes: raft's, and the requests that a follower passes on.
+"""Encoding of the messages between members: Raft's RPCs, and client traffic that followers forward.
 
-Each is a msgpack array that begins with a code. Only members send them: a link is accepted after its hello, and
-closed by the first frame that is none of these.
+Each message is a msgpack array that starts with a code. A link carries them only after a successful
+hello, and is closed at the first frame that does not decode.
 """
 
 from typing import Annotated, Any, get_args
@@ -34,9 +34,10 @@ REQUEST_VOTE = 1
 REQUEST_VOTE_RESULT = 2
 APPEND_ENTRIES = 3
 APPEND_ENTRIES_RESULT = 4
-"""[4, term, success, match_index, conflict_term, index, round]. `index`: applied_index on success, else conflict_index.
+"""[4, term, success, match_index, conflict_term, index, round]
 
-They share a place so that builds without the first stay members during an upgrade: they send 0 there, and do not read it.
+`index` is applied_index on success and conflict_index otherwise. Sharing the field keeps rolling
+upgrades working: on success, builds without applied_index send 0 and ignore it.
 """
 INSTALL_SNAPSHOT = 5
 INSTALL_SNAPSHOT_RESULT = 6
@@ -45,33 +46,36 @@ PROBE = 8
 """The fields of APPEND_ENTRIES, then prev_log_wall_us."""
 LOG_LOST = 9
 FORWARD = 16
-"""[16, [[conn_id, principal, address, frame], ...]]: requests of clients, sent on once (R7)"""
+"""[16, [[conn_id, principal, address, frame], ...]]: client requests, forwarded at most once (R7)"""
 FORWARD_RESULT = 17
-"""[17, [[conn_id, payload], ...]]: what goes to those clients. It is looked at when it arrives, and by no turn."""
+"""[17, [[conn_id, payload], ...]]: frames for those clients, validated on arrival, before any turn"""
 FORWARD_CLOSED = 18
-"""[18, [conn_id, ...]]: connections that are gone"""
+"""[18, [conn_id, ...]]: client connections that have closed"""
 REFUSALS = 19
-"""[19, [[since_us, [[status, reason, principal, address, count], ...]]]]: what a follower refused, for the audit"""
+"""[19, [[since_us, [[status, reason, principal, address, count], ...]]]]: a follower's refusal counts"""
 MEMORY = 20
-"""[20, [bytes]]: how much memory the sender may use, after each hello"""
+"""[20, [bytes]]: the sender's memory limit, sent after each hello"""
 EXTENDED_SINCE = 7
-"""Builds that know this state machine version understand PROBE, LOG_LOST and MEMORY. Earlier ones would close the link."""
+"""Builds that support this state machine version understand PROBE, LOG_LOST and MEMORY.
+
+Older builds would close the link.
+"""
 
 type Forwarded = tuple[int, tuple[Any, ...]]
-"""(code, items): one of the last five. Of a result each item is (conn_id, messages)."""
+"""(code, items) for FORWARD and higher codes. FORWARD_RESULT's items are (conn_id, messages)."""
 type Refused = tuple[int, str, str, str, int]
 """(status, reason, principal, address, count)"""
 
 _ITEMS_MAX = 1 << 20
-"""Of any array: a decoder allocates what its header announces."""
+"""The longest array accepted. A decoder allocates as much as an array's header announces."""
 
-# Consensus counts with these: a text where it expects a number would end the node in a turn, and a term beyond what a frame
-# can carry would end it in every turn after it was made durable.
+# Raft does arithmetic on these fields. A value of the wrong type would crash the node. A term too
+# large to encode would be persisted, and then crash it after every restart.
 _N = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
 _MANY = Meta(max_length=_ITEMS_MAX)
 _Entries = Annotated[tuple[tuple[_N, EntryKind, _N, _N, bytes], ...], _MANY]
 _Meta = tuple[_N, _N, _N, _N, bytes, _N, bytes]
-# Refusals go into the log as they are: what readers could not name would be there for good.
+# Refusal counts are logged verbatim, so a value that readers cannot decode would be permanent.
 _Status = Annotated[int, Meta(ge=0, lt=len(Status))]
 _Name = Annotated[str, Meta(max_length=REFUSAL_NAME_MAX)]
 _Refusals = Annotated[
@@ -97,7 +101,7 @@ _DECODERS = {
     array_header(len(get_args(shape))) + pack_own(code): Decoder(shape).decode
     for code, shape in _SHAPES.items()
 }
-"""By a payload's first two bytes: members write both in the shortest way."""
+"""Keyed by a payload's first two bytes. Members always use the shortest encoding of both."""
 _KINDS: dict[int, type[Message]] = {
     REQUEST_VOTE: RequestVote,
     REQUEST_VOTE_RESULT: RequestVoteResult,
@@ -106,12 +110,12 @@ _KINDS: dict[int, type[Message]] = {
     TIMEOUT_NOW: TimeoutNow,
     LOG_LOST: LogLost,
 }
-"""Those whose fields follow the code as they are."""
+"""Messages whose fields follow the code unchanged."""
 _CODES = {kind: code for code, kind in _KINDS.items()}
 
 
 def encode(message: Message) -> bytes:
-    """Return the payload of one of raft's messages."""
+    """Encode a Raft message."""
     if isinstance(message, AppendEntries):
         return _encode_append(message)
     if isinstance(message, AppendEntriesResult):
@@ -120,7 +124,7 @@ def encode(message: Message) -> bytes:
 
 
 def understood(message: Message, version_max: int) -> Message | None:
-    """Return as much of a message as a member understands whose build knows this version; None if nothing."""
+    """Downgrade a message for a peer that supports up to `version_max`. Return None to drop it."""
     if version_max >= EXTENDED_SINCE:
         return message
     if isinstance(message, AppendEntries) and message.prev_log_wall_us is not None:
@@ -129,32 +133,32 @@ def understood(message: Message, version_max: int) -> Message | None:
 
 
 def encode_forward(frames: list[tuple[int, str, str, bytes]]) -> bytes:
-    """Return the payload that passes clients' frames to the leader."""
+    """Encode client frames that a follower forwards to the leader."""
     return pack_own((FORWARD, frames))
 
 
 def encode_forward_result(results: list[tuple[int, bytes]]) -> bytes:
-    """Return the payload that passes answers and events back to a follower's connections."""
+    """Encode answers and events for a follower's client connections."""
     return pack_own((FORWARD_RESULT, results))
 
 
 def encode_forward_closed(conn_ids: list[int]) -> bytes:
-    """Return the payload that tells the leader of connections that are gone."""
+    """Encode a follower's notice that client connections have closed."""
     return pack_own((FORWARD_CLOSED, conn_ids))
 
 
 def encode_refusals(since_us: int, items: list[Refused]) -> bytes:
-    """Return the payload that tells the leader what this node refused."""
+    """Encode a follower's refusal counts for the leader."""
     return pack_own((REFUSALS, ((since_us, items),)))
 
 
 def encode_memory(size: int) -> bytes:
-    """Return the payload that tells a member how many bytes of memory this node may use."""
+    """Encode this node's memory limit, in bytes."""
     return pack_own((MEMORY, (size,)))
 
 
 def decode(payload: bytes) -> Message | Forwarded:
-    """Decode a member's frame. Raise BadFrame unless it is one of raft's messages or of what is forwarded."""
+    """Decode a peer's frame. Raise BadFrame if it is not a valid message."""
     decoder = _DECODERS.get(payload[:2])
     if decoder is None:
         raise BadFrame(f"unknown peer message: it begins with {payload[:2]!r}")
@@ -179,12 +183,13 @@ def decode(payload: bytes) -> Message | Forwarded:
 
 
 def _messages(payload: bytes) -> tuple[Any, ...]:
-    """Return the answers and events for a client, less who leads."""
+    """Return the answers and events in a client frame, without the leading leader id."""
     found = unpack(payload, array_count_max=_ITEMS_MAX)
     if type(found) is not tuple or not found:
         raise BadFrame("a forwarded result is not a valid frame")
     for message in found[1:]:
-        # [request_id, status, final, ...] or [0, event, session, ...]: by these it is handed on.
+        # Routing needs the first three fields: [request_id, status, final, ...] or [0, event,
+        # session, ...].
         fits = type(message) is tuple and len(message) > 2 and isinstance(message[2], int)
         if not fits or type(message[0]) is not int or type(message[1]) is not int:
             raise BadFrame("a forwarded result is neither an answer nor an event")

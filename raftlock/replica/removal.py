@@ -1,6 +1,7 @@
-"""Whether this node was a member and is none any more: by its log, or by what the members say that it calls.
+"""Detects that this node was removed from the cluster, from its own log or from peers' handshakes.
 
-For people only: who hears a leader is a member, whatever another one knows. It must not know how members are called.
+The result is only reported, in the status and in readiness; consensus does not use it. A node that
+hears from a leader disregards what other peers have said.
 """
 
 from raftlock.raft import Raft
@@ -9,31 +10,31 @@ from raftlock_wire.ids import NO_NODE, NodeId
 
 
 class Removal:
-    """What is known of this node's own removal."""
+    """Tracks the evidence that this node was removed."""
 
     def __init__(self, *, raft: Raft, effects: Effects, incarnation: str) -> None:
         self._raft = raft
         self._effects = effects
         self._incarnation = incarnation
-        self._said_by: set[NodeId] = set()
+        self._reported_by: set[NodeId] = set()
 
     def greeted(self, peer: NodeId, *, removed: bool) -> None:
-        """Learn how a member answered our call: as one of its own, or as one that was removed."""
+        """Record whether a peer's handshake answer said that this node was removed."""
         if not removed:
-            self._said_by.discard(peer)
+            self._reported_by.discard(peer)
             return
-        if not self._said_by and not self.known:
+        if not self._reported_by and not self.known:
             self._effects.notice("removed", says=peer)
-        self._said_by.add(peer)
+        self._reported_by.add(peer)
 
     def turn(self) -> None:
-        """Forget what members said before a leader was heard: it was of an earlier life, or of a member that is gone."""
-        if self._said_by and self._raft.leader_id != NO_NODE:
-            self._said_by.clear()
+        """Discard peers' reports once a leader is known: they are stale, or from a former member."""
+        if self._reported_by and self._raft.leader_id != NO_NODE:
+            self._reported_by.clear()
 
     @property
     def known(self) -> bool:
-        """Return whether this node is out."""
+        """Return whether this node is known to have been removed."""
         if self._incarnation in self._raft.committed_membership.removed:
             return True
-        return bool(self._said_by) and self._raft.leader_id == NO_NODE
+        return bool(self._reported_by) and self._raft.leader_id == NO_NODE

@@ -1,13 +1,18 @@
-"""One turn of a node: input, consensus, disk, apply, output (architecture.md, "One picture").
+"""The core of a node: Raft, the lock table and the components that connect them.
 
-The replica owns raft and what joins it to the table, and no socket, thread, file or clock: input comes in by its methods,
-time with `turn`, and everything it wants done goes out as Effects. The wiring runs it under uvloop, the simulator in
-simulated time.
+A replica has no socket, thread, file or clock. The caller passes input to its methods, then calls
+`turn` with the current time and carries out the returned `Effects`. A *turn* is one such call: an
+iteration of the server's event loop, or a step of the simulator.
 
-The order within a turn is a rule: the clock is read after the last input; then what the disk has done, peers, timers,
-clients; then due leases, the proposal, the effects of consensus, apply, and the answers. The replica keeps that order and
-hands each thing to the part that owns it: `Front` the clients, `Writing` the disk, `Proposals` what a leader asks of
-raft, `Applying` the table, `Leading` the leases and answers, `Ticks` the time of the next turn.
+The order within a turn matters. The clock is read after the last input, and input is handled before
+the timers that it could reset, so that a heartbeat or renewal that has arrived wins against its
+timeout:
+
+1. completed disk jobs, then peer messages, then Raft's timers;
+2. client requests (`Admission`);
+3. expired leases (`Leadership`) and the next proposal (`Proposer`);
+4. Raft's output: log writes (`LogWriter`), messages and committed entries (`Applier`);
+5. background work, if the turn is a tick (`Ticks`), and the answers to clients.
 """
 
 from collections.abc import Callable
@@ -50,11 +55,14 @@ from raftlock_wire.membership import Membership
 from raftlock_wire.messages import Op
 
 CLOSED_AT_ONCE = 1_000
-"""Connections that a new access file ends in one turn: ten thousand take a third of a second, and a leader could be lost."""
+"""Connections closed per turn after an access file revokes their keys.
+
+Closing thousands at once could stall the node for longer than an election timeout.
+"""
 
 
 class Replica:
-    """A node's core: raft, the lock table, and what joins them."""
+    """The deterministic state machine of one node."""
 
     def __init__(
         self,
@@ -68,7 +76,7 @@ class Replica:
     ) -> None:
         self.config = config
         self.counters = counters
-        """None: nothing is counted."""
+        """None disables metrics."""
         self.raft = raft
         self.clock = LeaseClock()
         self._effects = Effects()
@@ -138,9 +146,13 @@ class Replica:
             trace=config.trace,
         )
         self._peer_input: list[tuple[NodeId, Message | peer_messages.Forwarded | None]] = []
-        """In the order of arrival. None is the end of a link: what came before it must not pass for a sign of life."""
+        """Peer messages in arrival order.
+
+        None marks a closed link; it is queued too, so that earlier messages are not taken as proof
+        that the peer is still alive.
+        """
         self._link_made = False
-        self._jobs_done = Completions(
+        self._completions = Completions(
             raft=raft,
             log_writer=self.log_writer,
             applier=self.applier,
@@ -150,15 +162,18 @@ class Replica:
         )
         self._audit_jobs_done: list[tuple[AuditJob, Any]] = []
         self._recovered_index = raft.last_index
-        """The end of the log at the start."""
+        """The last log index at startup."""
         self._commit_notes = CommitNotes(raft=raft, effects=self._effects)
         self._rolled_back: set[NodeId] = set()
         self._table_limit = TableLimit()
         self._memory_sizes = {config.node_id: config.memory_size}
-        """What each member has said last, in bytes."""
+        """The memory limit that each member last reported, in bytes."""
         self._round_confirmed = 0
         self._read_index = Index(0)
-        """What was committed when that round was confirmed: its reads wait until this is applied (thesis 6.4)."""
+        """The commit index when that ReadIndex round was confirmed.
+
+        Its reads wait until this index is applied (Raft thesis, section 6.4).
+        """
         self._leader_seen = (raft.term, NO_NODE)
         self.disk_guard = DiskGuard(
             raft=raft,
@@ -177,7 +192,7 @@ class Replica:
             clock=self.clock,
             effects=self._effects,
         )
-        beside = self.log_writer, self.recorder, self.snapshots, self._maintenance
+        background = self.log_writer, self.recorder, self.snapshots, self._maintenance
         self.ticks = Ticks(
             interval_us=config.tick_us,
             raft=raft,
@@ -186,40 +201,52 @@ class Replica:
             proposer=self.proposer,
             applier=self.applier,
             clock=self.clock,
-            timed=(*beside, self.admission.leaderless, self.refusals, self.applier, self._stalls),
+            timed=(
+                *background,
+                self.admission.leaderless,
+                self.refusals,
+                self.applier,
+                self._stalls,
+            ),
         )
         self._may_be_due = False
-        """Whether a tick has left deadlines to a turn that can propose."""
+        """Whether expired deadlines may be waiting for a turn in which the leader can propose."""
         self.removal = Removal(raft=raft, effects=self._effects, incarnation=config.incarnation)
         self.reaches: Callable[[NodeId], bool] = lambda _: True
-        """Whether a member can be asked, and answer: a leader may be heard and out of reach."""
+        """Whether links to a member work in both directions.
 
-    # input: kept until the turn
+        A leader can be heard and yet be unreachable.
+        """
+
+    # Input, buffered until the next turn
 
     def client_opened(self, conn_id: int, address: str, principal: str = "") -> None:
-        """Learn of a new client connection. Ids are never used again."""
+        """Register a new client connection. Connection ids are never reused."""
         self.clients.opened(conn_id, address, principal)
 
     def allow(self, access: Access) -> bool:
-        """Let clients do what an access file says from now on, and close those who came with a key that is gone from it.
+        """Apply a new access file, and close the connections whose key it no longer lists.
 
-        Return whether some of these are left, for the next call.
+        Return True if more remain to be closed, in which case the caller must call again.
         """
-        strangers = self.clients.allow(access)
-        for origin in strangers[:CLOSED_AT_ONCE]:
+        revoked = self.clients.allow(access)
+        for origin in revoked[:CLOSED_AT_ONCE]:
             self.admission.close(origin, "refused", UNKNOWN_KEY, "access_key")
-        return len(strangers) > CLOSED_AT_ONCE
+        return len(revoked) > CLOSED_AT_ONCE
 
     def client_closed(self, conn_id: int) -> None:
-        """Learn that a client connection is gone."""
+        """Handle the closing of a client connection."""
         self.admission.closed(conn_id)
 
     def client_frame(self, conn_id: int, payload: bytes) -> bool:
-        """Take a client's frame. Return whether more of the connection is welcome."""
+        """Queue a client's frame. Return False if the caller must pause reading the connection."""
         return self.admission.frame(conn_id, payload)
 
     def peer_frame(self, peer: NodeId, payload: bytes) -> bool:
-        """Take a frame of a member. Return whether it wants a turn. Raise BadFrame if it is none: the link is closed."""
+        """Queue a peer's frame, and return whether it needs a turn now.
+
+        Raise BadFrame if it is malformed; the caller then closes the link.
+        """
         message = peer_messages.decode(payload)
         self._peer_input.append((peer, message))
         return (
@@ -229,7 +256,7 @@ class Replica:
         )
 
     def link_made(self, peer: NodeId, version_max: int) -> None:
-        """Learn by a member's hello that a link with it stands, and which version of the state machine it knows."""
+        """Register a new peer link, and the newest state machine version that the peer supports."""
         self.versions.said(peer, version_max)
         self._link_made = True
         if self.config.memory_size and version_max >= peer_messages.EXTENDED_SINCE:
@@ -238,39 +265,49 @@ class Replica:
             )
 
     def link_lost(self, peer: NodeId) -> None:
-        """Learn that the link from a peer, or ours to it, is closed or reset (decision 18)."""
+        """Handle the close or reset of a link to or from a peer.
+
+        If the peer is the leader, this starts an election without waiting for the timeout.
+        """
         self.versions.lost(peer)
         self._peer_input.append((peer, None))
 
     def job_done(self, job: Job, result: Any) -> bool:
-        """Take a job back, done. Jobs come back in the order in which they were given. Return whether it wants a turn."""
+        """Queue the result of a disk job, and return whether it needs a turn now.
+
+        Jobs must complete in the order in which they were issued.
+        """
         if isinstance(job, NoteCommitJob):
             self._commit_notes.written()
             return False
-        self._jobs_done.add(job, result)
+        self._completions.add(job, result)
         if isinstance(job, WriteJob):
             return result.is_behind or self._waits_for_disk()
         self.ticks.hasten()
         return True
 
     def _waits_for_disk(self) -> bool:
-        """Return whether anything could go on now that the log is written; else the next turn is soon enough.
+        """Return whether any work is blocked on the log write that has just completed.
 
-        With few requests that is every other look at the disk: the members' answers come after it, and are what commits.
+        Under light load there is usually none. The entry commits only when a follower acknowledges
+        it, and that message triggers a turn anyway.
         """
         if self.raft.waits_for_own_disk or self.log_writer.is_waited_for or self.leadership.batcher:
             return True
         if self.table.ending or self.table.handing_on:
-            # The next entry takes the Sweeps with it: somebody may wait for what they hand on.
+            # Pending sweeps go into the next entry, and waiters may be blocked on them.
             return True
         return self._may_be_due and self.leadership.leases.has_due(self.clock.stamp_us)
 
     def audit_job_done(self, job: AuditJob, result: Any) -> None:
-        """Take a job of the audit back, done. They come back in the order in which they were given."""
+        """Queue the result of an audit job.
+
+        Jobs must complete in the order in which they were issued.
+        """
         self._audit_jobs_done.append((job, result))
         self.ticks.hasten()
 
-    # what others ask
+    # State
 
     @property
     def table(self) -> LockTable:
@@ -279,58 +316,61 @@ class Replica:
 
     @property
     def applied_index(self) -> Index:
-        """Return the index of the last entry that is applied."""
+        """Return the index of the last applied entry."""
         return self.applier.applied_index
 
     @property
     def wants_audit_jobs(self) -> bool:
-        """Return whether something waits for the audit: entries to apply, or a snapshot."""
+        """Return whether apply or a snapshot may be waiting for the audit thread."""
         return len(self.applier) > 0 or self.recorder.awaits_checkpoint
 
     @property
     def is_leader(self) -> bool:
-        """Return whether this node leads."""
+        """Return whether this node is the Raft leader."""
         return self.raft.role is Role.LEADER
 
     @property
     def serving(self) -> bool:
-        """Return whether this node leads and has applied an entry of its own term (L5)."""
+        """Return whether this node is the leader and has applied an entry of its own term (L5)."""
         return self.leadership.serving
 
     @property
     def ready(self) -> bool:
-        """Return whether this node serves, or follows a leader that it can pass requests to."""
+        """Return whether this node can serve requests, itself or by forwarding them to a leader."""
         follows = not self.is_leader and self.leader_id != NO_NODE and not self.removal.known
         return self.serving or follows
 
     @property
     def leader_id(self) -> NodeId:
-        """Return who leads, as far as this node's clients are concerned: nobody, if it could not be asked."""
+        """Return the leader as reported to clients: NO_NODE if it is unknown or unreachable."""
         leader = self.raft.leader_id
         return leader if leader == self.config.node_id or self.reaches(leader) else NO_NODE
 
-    # the turn
+    # The turn
 
     def turn(self, now_us: int, wall_us: int) -> Effects:
-        """Handle all input, as of `now_us`: monotonic time read after the last of it. Return what is to be done."""
+        """Process all buffered input and return the effects.
+
+        `now_us` is monotonic time, and must have been read after the last input arrived.
+        """
         stamp_us = self.clock.read(now_us)
         self._stalls.turn(now_us)
         if self.counters is not None:
             self.counters.now_us = now_us
-        # Most turns are for one thing: what has no input costs nothing but a look (bench: closed_1).
+        # Most turns have a single input, so each step is guarded by a cheap test.
         if self._audit_jobs_done:
             self._take_audit_jobs()
-        came = bool(self._peer_input or self._link_made)
-        if self._jobs_done.came:
-            self._jobs_done.turn(now_us)
-        if came:
+        has_peer_input = bool(self._peer_input or self._link_made)
+        if self._completions.came:
+            self._completions.turn(now_us)
+        if has_peer_input:
             self._take_peers(now_us)
         raft, applier = self.raft, self.applier
         applier.tick(now_us)
         raft.applied(applier.applied_index)
         if was_due := raft.tick(now_us):
             self.proposer.heartbeat_is_due(stamp_us)
-        if was_due or came or applier.entries or raft.has_ready:
+        if was_due or has_peer_input or applier.entries or raft.has_ready:
             self._consensus(now_us, wall_us)
             stamp_us = self.clock.stamp_us
         self.removal.turn()
@@ -345,11 +385,11 @@ class Replica:
             self._may_be_due |= is_tick
             self._propose(applier.table, stamp_us, wall_us)
         if leads and raft.has_ready:
-            # What is left to apply was too much for this turn.
+            # If entries are still unapplied, this turn has used up its apply budget.
             self._consensus(now_us, wall_us, applies=not applier.entries)
             leader_id = self.leader_id
         self.disk_guard.turn(now_us)
-        # Chores keep up with apply, however fast the machine is.
+        # Force a tick after a large apply, so that maintenance keeps up on a machine of any speed.
         if self._maintenance.follow_long_apply:
             is_tick = self._may_be_due = True
         if is_tick:
@@ -361,10 +401,11 @@ class Replica:
         return self._effects.take(wake_us)
 
     def _propose(self, table: LockTable, stamp_us: int, wall_us: int) -> None:
-        """Add the leader's own commands to what clients asked for, and propose it."""
+        """Add the leader's own commands to the clients' batch, and propose it."""
         has_own = self._may_be_due or bool(table.ending or table.handing_on)
         if has_own and self.leadership.serving and self.proposer.allowed:
-            # Only what the next entry takes with it: what is due while the log is written stays due, and can be renewed.
+            # Collect expiries only when they can be proposed at once. A lease that falls due during
+            # a log write can then still be renewed.
             self.leadership.propose_due(table, stamp_us, self.admission.handled_until_us(stamp_us))
             self._may_be_due = self.leadership.leases.has_due(stamp_us)
             if self.versions.version_max > table.version:
@@ -379,7 +420,7 @@ class Replica:
         for job, result in jobs:
             self._effects.notices += self.recorder.take_back(job, result)
 
-    # peers
+    # Peers
 
     def _take_peers(self, now_us: int) -> None:
         if self._link_made:
@@ -403,10 +444,10 @@ class Replica:
                     self.applier.heard(message.leader_commit, now_us, durable_index=durable_index)
                 self.raft.step(peer, message, now_us)
 
-    # consensus
+    # Consensus
 
     def _consensus(self, now_us: int, wall_us: int, *, applies: bool = True) -> None:
-        """Carry out what raft is ready for, and again while that makes it ready for more."""
+        """Process Raft's `Ready`, and again after an election, which appends the term's first entry."""
         while True:
             ready = self.raft.ready()
             if ready.stepped_down:
@@ -428,8 +469,8 @@ class Replica:
             self._round_confirmed, self._read_index = 0, Index(0)
 
     def _elected(self, wall_us: int) -> None:
-        # A new leader continues the lease clock from the highest stamp in its log, not the highest applied (L7), and
-        # counts leases from this moment: it has its majority now (L5).
+        # The lease clock continues from the highest stamp in the log, applied or not (L7). Leases
+        # are counted from this moment, at which the new leader has its majority (L5).
         stamp_us = self.clock.continue_from(self.raft.last_stamp_us)
         self.admission.elected(stamp_us)
         self.leadership.begin(stamp_us)
@@ -447,7 +488,7 @@ class Replica:
         self._effects.notice("elected", term=self.raft.term)
 
     def _raise_version(self) -> None:
-        """Propose the state machine's next version when every member has said that it supports it (decision 7)."""
+        """Propose a newer state machine version once every member has announced support for it."""
         members = (member.node_id for member in self.raft.membership.members)
         version = self.versions.to_raise(members, self.table.version)
         if version:
@@ -480,7 +521,8 @@ class Replica:
         seen = (self.raft.term, self.raft.leader_id)
         if seen == self._leader_seen:
             return
-        # Also where the same node leads again: it forgot all routes and requests when it stepped down.
+        # Needed even if the same node is re-elected: it dropped all routes and requests when it
+        # stepped down.
         self.clients.leader_lost()
         if seen[1] != NO_NODE:
             self._effects.notice("leader", term=seen[0], leader=seen[1])
@@ -502,17 +544,17 @@ class Replica:
             self._round_confirmed = max(self._round_confirmed, ready.round_confirmed)
             self._read_index = self.raft.commit_index
         for peer, meta, offset, size in ready.snapshot_wanted:
-            self._jobs_done.read(ReadChunkJob(peer, meta, offset, size))
+            self._completions.read(ReadChunkJob(peer, meta, offset, size))
         for meta, offset, data, done in ready.snapshot_chunks:
             self._effects.jobs.append(StoreChunkJob(meta, offset, data, done))
         self.applier.entries += ready.committed
 
-    # background
+    # Background work
 
     def _background(self, table: LockTable, now_us: int) -> None:
         applied_index = self.applier.applied_index
-        # The log may hold a change that the table does not have yet: by the setting before it, a node that starts would
-        # delete records that the cluster keeps.
+        # Until the recovered log is applied, the table may show an outdated `audit_full` policy.
+        # Acting on it could delete audit segments that the cluster has since chosen to keep.
         if applied_index >= self._recovered_index or applied_index >= self.raft.last_index:
             self.recorder.at_limit(table.settings.audit_full)
         self.log_writer.seal(now_us)
@@ -528,14 +570,14 @@ class Replica:
             self._effects.notice("member_rolled_back", member=member)
         self._rolled_back = found
 
-    # the end
+    # Shutdown
 
     def hand_over(self, now_us: int) -> bool:
-        """Begin to transfer leadership to the member that would serve soonest. Return whether there is one to try."""
+        """Start a leadership transfer to the best candidate. Return False if there is none."""
         return hand_over(self.raft, now_us)
 
     def stop(self) -> None:
-        """Tell every client that this node goes away."""
+        """Close all client connections, and flush the audit log and the commit index."""
         for origin in list(self.clients.local.values()):
             self.admission.close(origin, "stopping", "this node is being stopped")
         self.recorder.show()

@@ -1,6 +1,6 @@
-"""Time in which this node was not running, which is held against neither its peers nor its disk (decision 17).
+"""Stall detection: time in which this node did not run is not blamed on its peers or its disk.
 
-It owns when the last turn was. It must not know why a turn is late: a long turn, a busy core, a paused machine.
+The cause may be a long turn, a busy CPU or a paused machine.
 """
 
 from raftlock.raft import Raft
@@ -9,33 +9,39 @@ from raftlock_wire.ids import NO_NODE
 
 
 class Stalls:
-    """Counts at most a quarter of an election timeout between two turns.
+    """Counts at most a quarter of an election timeout between two turns towards any timeout.
 
-    Where a whole machine stood still, nobody on it could send, answer or write. A quarter does count, so that a node whose
-    every turn is late still comes to its timeouts.
+    If the whole machine was paused, nothing on it could send, answer or write. Some time must still
+    count, so that a node whose every turn is late eventually times out.
     """
 
     def __init__(self, *, raft: Raft, disk_guard: DiskGuard, election_min_us: int) -> None:
         self._raft = raft
         self._disk_guard = disk_guard
         self._counted_us = election_min_us // 4
-        # Less than what counts: a timer that is a little late is no stall.
+        # Shorter than the counted time, so that a slightly late timer is not taken for a stall.
         self._turn_every_us = election_min_us // 5
-        self._turned_us: int | None = None
+        self._last_turn_us: int | None = None
 
     def turn(self, now_us: int) -> None:
-        """Begin a turn, before any of its input: what that sets from `now_us` on must not be put off."""
-        turned_us, self._turned_us = self._turned_us, now_us
-        if turned_us is None:
+        """Account for a stall.
+
+        Call this before handling input, so that timers which the input resets are not extended too.
+        """
+        last_turn_us, self._last_turn_us = self._last_turn_us, now_us
+        if last_turn_us is None:
             return
-        missed_us = now_us - turned_us - self._counted_us
+        missed_us = now_us - last_turn_us - self._counted_us
         if missed_us > 0:
             self._raft.stalled(missed_us)
             self._disk_guard.stalled(missed_us)
 
     @property
     def wake_us(self) -> int | None:
-        """Return when a turn is due even if nothing comes: who sleeps until its timeout cannot tell a stall from silence."""
-        if self._turned_us is None or self._raft.leader_id == NO_NODE:
+        """Return when to run an idle turn.
+
+        Without those, a stall would look like a silent leader.
+        """
+        if self._last_turn_us is None or self._raft.leader_id == NO_NODE:
             return None
-        return self._turned_us + self._turn_every_us
+        return self._last_turn_us + self._turn_every_us

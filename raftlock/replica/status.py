@@ -1,33 +1,60 @@
-"""What a node tells people of itself: what it is, how it stands, and how much waits where. It decides nothing."""
+"""A read-only view of a replica for status requests and metrics: role, progress and queue lengths."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import Protocol
 
-from raftlock.raft import Role
+from raftlock.raft import Raft, Role
+from raftlock.replica.admission.admission import Admission
 from raftlock.replica.admission.classify import AUDIT_FULL
-from raftlock_wire.ids import NO_NODE
-
-if TYPE_CHECKING:
-    from raftlock.replica.replica import Replica
+from raftlock.replica.apply import Applier
+from raftlock.replica.audit.recorder import AuditRecorder
+from raftlock.replica.config import ReplicaConfig
+from raftlock.replica.disk.log_writer import LogWriter
+from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.leader.proposer import Proposer
+from raftlock.replica.leases.clock import LeaseClock
+from raftlock.replica.removal import Removal
+from raftlock_wire.ids import NO_NODE, NodeId
 
 ROLES = (*(role.name.lower() for role in Role), "learner", "removed")
-"""What a node is, in words: its role in consensus, or why it has none."""
+"""The roles that a node reports: its Raft role, or the reason why it has none."""
+
+
+class ReplicaView(Protocol):
+    """The parts of `Replica` that its status is read from."""
+
+    config: ReplicaConfig
+    raft: Raft
+    clock: LeaseClock
+    admission: Admission
+    leadership: Leadership
+    proposer: Proposer
+    log_writer: LogWriter
+    applier: Applier
+    recorder: AuditRecorder
+    removal: Removal
+    reaches: Callable[[NodeId], bool]
+
+    @property
+    def ready(self) -> bool:
+        """Return whether this node can serve requests."""
 
 
 class ReplicaStatus:
-    """The state of one replica, in words and numbers."""
+    """Reports the state of one replica."""
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: ReplicaView) -> None:
         self._replica = replica
         self.reload_failed: list[str] = []
-        """Which of `access` and `tls` have changed on disk and cannot be used."""
+        """Which of `access` and `tls` changed on disk but failed to load."""
 
     def status(self) -> dict[str, int | str | bool]:
         """Return the answer to NODE_STATUS."""
         replica = self._replica
-        raft, table, config = replica.raft, replica.table, replica.config
+        raft, table, config = replica.raft, replica.applier.table, replica.config
         member = raft.membership.get(config.node_id)
         oldest = replica.recorder.oldest
-        if_any: dict[str, int | str] = {
+        optional: dict[str, int | str] = {
             "full": self._full(),
             "refuses_ms": table.refuses_ms,
             "rolled_back": ",".join(map(str, sorted(raft.rolled_back))),
@@ -42,7 +69,7 @@ class ReplicaStatus:
             "term": raft.term,
             "leader": NO_NODE if replica.removal.known else raft.leader_id,
             "commit_index": raft.commit_index,
-            "applied_index": replica.applied_index,
+            "applied_index": replica.applier.applied_index,
             "address": member.client_address if member is not None else "",
             "healthy": replica.ready,
             "cluster_id": config.cluster_id,
@@ -54,20 +81,20 @@ class ReplicaStatus:
             "table_size_max": table.settings.size_limit,
             "voters": len(raft.membership.voters),
             "voters_up": self._voters_up(),
-            **{name: value for name, value in if_any.items() if value},
+            **{name: value for name, value in optional.items() if value},
         }
 
     def _full(self) -> str:
-        """Return what has no room, if anything has: while it leads, this node refuses acquires with that reason."""
+        """Return what is out of space, or "". A leader refuses acquires with this reason."""
         if not self._replica.log_writer.room:
             return "disk"
         return AUDIT_FULL if self._replica.recorder.full else ""
 
     def _voters_up(self) -> int:
-        """Return how many voters keep up with this leader, or have links with this follower, itself included."""
+        """Count this node and the voters that keep up with it (leader) or are reachable (follower)."""
         replica = self._replica
         raft = replica.raft
-        if replica.is_leader:
+        if raft.role is Role.LEADER:
             up = {view.node_id for view in raft.peer_views() if view.keeps_up}
         else:
             up = set(filter(replica.reaches, raft.membership.voters))
@@ -75,7 +102,7 @@ class ReplicaStatus:
 
     @property
     def role(self) -> str:
-        """Return what this node is, in a word."""
+        """Return one of ROLES."""
         if self._replica.removal.known:
             return "removed"
         raft = self._replica.raft
@@ -84,7 +111,7 @@ class ReplicaStatus:
         return raft.role.name.lower()
 
     def queue_lengths(self) -> dict[str, int]:
-        """Return how much waits where: every queue of the core by name."""
+        """Return the length of each of the replica's queues, by name."""
         replica = self._replica
         return {
             **replica.leadership.queue_lengths(),

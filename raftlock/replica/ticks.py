@@ -1,10 +1,9 @@
-"""Which turns are ticks: only those look at deadlines and do chores. The others take input through to its answers.
+"""Schedules turns, and decides which are *ticks*: turns that also check deadlines and do background work.
 
-It owns when the next turn is due, and the next tick. It must not know what a timer or a chore is for.
-
-With few requests at a time a node takes a thousand turns a second, and checking every timer would be much of
-each. What a tick has found is woken for on time. What a turn between two ticks has added is found by the next
-one, at most two intervals after the last. No promise rests on that but guarantee 4, which has 250 ms.
+Under light load a node runs a thousand turns a second, and checking every timer would dominate each
+of them. A deadline that a tick has seen wakes the node on time. One that is added between ticks is
+seen by the next tick, at most two intervals after the previous one. Only the protocol's guarantee 4
+depends on this delay, and it allows 250 ms.
 """
 
 from collections.abc import Sequence
@@ -19,21 +18,21 @@ from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leases.clock import LeaseClock
 
 TURN_EVERY_US = 30_000
-"""A leader's turns are never further apart by choice, so that a longer gap on the lease clock is a stall (L7)."""
+"""A leader never sleeps longer than this, so a longer gap on the lease clock means a stall (L7)."""
 PUT_OFF_SIZE = 16 << 10
-"""Frames that wait are worth a turn from so many bytes on, whatever they are."""
+"""Once this many bytes of frames are queued, they get a turn even if all are keep-alives."""
 
 
 class Timed(Protocol):
-    """A part of the replica with a timer."""
+    """A component with a timer."""
 
     @property
     def wake_us(self) -> int | None:
-        """Return when it wants a turn; None: it does not."""
+        """Return when it next needs a turn, or None."""
 
 
 class Ticks:
-    """The times of a replica's turns, on the node's own clock."""
+    """The schedule of a replica's turns, in the node's monotonic time."""
 
     def __init__(
         self,
@@ -56,19 +55,23 @@ class Ticks:
         self._clock = clock
         self._timed = timed
         self.due_us = 0
-        """A turn from this time on is a tick."""
+        """Any turn at or after this time is a tick."""
         self._latest_us = 0
-        """When the next tick has a turn of its own. Later than it is due: under load it comes with a turn for input."""
+        """When to wake up just for a tick.
+
+        This is later than `due_us`, so that under load the tick shares a turn with input.
+        """
 
     def hasten(self) -> None:
-        """Let a tick come at once, for something that should not wait."""
+        """Make the next tick due immediately."""
         self.due_us = self._latest_us = 0
 
     def is_worth_turn(self, payload: bytes) -> bool:
-        """Return whether a client's frame that has just come needs a turn now.
+        """Return whether a client frame that has just arrived needs a turn now.
 
-        A keep-alive that would only wait for a heartbeat does not. Its receipt is then up to TURN_EVERY_US later, which
-        ends nothing early: a turn handles its input before it looks at deadlines (L3).
+        A keep-alive that would wait for the next heartbeat anyway does not. It is then handled up
+        to TURN_EVERY_US later. That cannot expire a lease early, because a turn handles its input
+        before it checks deadlines (L3).
         """
         return not (
             payload.startswith(KEEP_ALIVE_HEAD)
@@ -77,14 +80,14 @@ class Ticks:
         )
 
     def after_tick(self, now_us: int) -> int:
-        """Plan the next tick. Return when the next turn is due if nothing comes before it."""
+        """Schedule the next tick, and return when to wake up if no input arrives."""
         wake_us = now_us if self._has_work() else self._first_timer_us(now_us)
         self.due_us = min(wake_us, now_us + self._interval_us)
         self._latest_us = min(wake_us, now_us + 2 * self._interval_us)
         return wake_us
 
     def after_turn(self, now_us: int) -> int:
-        """Return when the next turn is due if nothing comes before it, after one that was no tick."""
+        """Return when to wake up if no input arrives, after a turn that was not a tick."""
         if self._has_work():
             self.hasten()
         return max(now_us, min(self._latest_us, self._raft.next_deadline_us))
@@ -102,7 +105,8 @@ class Ticks:
         if self._leadership.serves_from is not None:
             wake_us = min(wake_us, now_us + TURN_EVERY_US)
             due_us, stamp_us = self._leadership.leases.next_us(), self._clock.stamp_us
-            # What is due already and was not proposed waits for the log, whose answer is what wakes the node.
+            # An overdue deadline that was not proposed is waiting for the log, whose progress wakes
+            # the node.
             if due_us is not None and due_us > stamp_us:
                 wake_us = min(wake_us, now_us + due_us - stamp_us)
         for part in self._timed:

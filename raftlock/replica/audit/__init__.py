@@ -1,1 +1,1 @@
-"""Applied entries and queries, as jobs for the audit threads."""
+"""The replica's side of the audit log: applied entries and queries become jobs for the audit threads."""

@@ -1,7 +1,7 @@
-"""What the replica wants of the audit, as data, and the one function that does it.
+"""Jobs that write the audit log, and the runner that executes them.
 
-Production runs the jobs on a thread of their own beside the log's; the simulator in simulated time. The order among
-them is kept; there is none between them and the jobs of the log, but what the replica waits for.
+The server runs them on a dedicated thread, and the simulator in simulated time. They run in order
+among themselves, but are ordered against disk jobs only where the replica waits for a result.
 """
 
 from collections.abc import Callable
@@ -18,40 +18,46 @@ class RecordJob(NamedTuple):
 
 
 class ShowJob(NamedTuple):
-    """Let readers see what was recorded last. Result: None."""
+    """Make the latest records visible to readers. Result: None."""
 
 
 class CheckpointJob(NamedTuple):
-    """Make everything up to an index durable. Result: the state that a snapshot at that index carries."""
+    """Make the audit log durable up to an index.
 
-    index: int  # type: ignore[assignment]  # the field's word; nobody calls tuple.index on it
+    Result: its state, for a snapshot at that index.
+    """
+
+    index: int  # type: ignore[assignment]  # shadows tuple.index, which is never used
 
 
 class InstallAuditJob(NamedTuple):
-    """Go on after an installed snapshot. Result: None."""
+    """Resume the audit log from a snapshot received from the leader. Result: None."""
 
-    index: int  # type: ignore[assignment]  # the field's word; nobody calls tuple.index on it
+    index: int  # type: ignore[assignment]  # shadows tuple.index, which is never used
     state: bytes | None
 
 
 class ShippedJob(NamedTuple):
-    """Learn what the store has, and look at the limits. Result: Held."""
+    """Record which index ranges have been shipped, and enforce retention. Result: Held."""
 
     spans: tuple[tuple[int, int], ...] | None
-    """None: it is not known yet."""
+    """None if they are not known yet."""
 
 
 class AtLimitJob(NamedTuple):
-    """Learn whether the cluster keeps unshipped segments at any cost, and look at the limits. Result: Held."""
+    """Set whether unshipped segments must be kept at any cost, and enforce retention.
+
+    Result: Held.
+    """
 
     refuse: bool
 
 
 class FitJob(NamedTuple):
-    """Measure the disk, and make room on it for the log. Result: Fitted."""
+    """Measure free disk space, and delete segments to leave room for the WAL. Result: Fitted."""
 
     spare_size: Callable[[], int]
-    """Returns how many more bytes the audit may use. It asks the disk, so it is called where the job runs."""
+    """Returns how many more bytes the audit log may use. It does I/O, so the runner calls it."""
 
 
 class Fitted(NamedTuple):
@@ -62,7 +68,7 @@ class Fitted(NamedTuple):
 
 
 class FillJob(NamedTuple):
-    """Put the segment that was fetched from another node in the place of a gap's end. Result: it, Finished, or None."""
+    """Fill the end of a gap with a segment fetched from a peer. Result: its Finished, or None."""
 
     gap_first: int
 
@@ -80,13 +86,13 @@ type AuditJob = (
 
 
 class AuditRunner:
-    """Does jobs on an AuditLog, one after the other. An error of the disk passes through: the process ends."""
+    """Runs jobs on an AuditLog, one at a time. A disk error propagates and ends the process."""
 
     def __init__(self, log: AuditLog) -> None:
         self._log = log
 
     def run(self, job: AuditJob) -> Any:
-        """Do one job and return its result."""
+        """Run one job and return its result."""
         match job:
             case RecordJob(records, _):
                 return self._log.append(records)

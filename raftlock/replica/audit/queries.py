@@ -1,7 +1,6 @@
-"""Who asked this node for records of its audit, and what waits to be read.
+"""The queue of clients' audit queries.
 
-It owns the line: one page is read at a time, and the line is bounded, in all and for each connection. It must not know
-files, nor what a record is.
+One page is read at a time. The queue is bounded, both in total and per connection.
 """
 
 from collections import deque
@@ -22,7 +21,7 @@ type Answer = tuple[Any, ...]
 
 
 class AuditQueries:
-    """The requests for records, and their answers."""
+    """Queues AUDIT_READ requests and sends their answers."""
 
     def __init__(
         self, *, clients: Clients, outbox: Outbox, effects: Effects, counters: Counters | None
@@ -31,48 +30,48 @@ class AuditQueries:
         self._outbox = outbox
         self._effects = effects
         self._counters = counters
-        self._line: deque[tuple[Origin, Request]] = deque()
+        self._queue: deque[tuple[Origin, Request]] = deque()
         self._waiting: dict[Origin, int] = {}
-        """How many of the line are of each connection."""
-        self._under_way: tuple[Origin, Request] | None = None
+        """The number of queued requests per connection."""
+        self._in_flight: tuple[Origin, Request] | None = None
         self._read: RecordsRead | None = None
         self.records = 0
-        """Records that were sent, since the start of the process."""
+        """Records sent since the process started."""
         self.scanned = 0
-        """Bytes of entries and results that were looked at for them."""
+        """Bytes of entries and results scanned to find them."""
 
     def __len__(self) -> int:
-        return len(self._line) + (self._under_way is not None)
+        return len(self._queue) + (self._in_flight is not None)
 
     def ask(self, origin: Origin, request: Request) -> Answer | None:
-        """Put a request in the line. Return why not."""
+        """Queue a request. Return an OVERLOADED answer if the queue is full."""
         own = self._waiting.get(origin, 0)
-        if len(self._line) >= AUDIT_READS_MAX or own >= AUDIT_READS_PER_CONNECTION_MAX:
+        if len(self._queue) >= AUDIT_READS_MAX or own >= AUDIT_READS_PER_CONNECTION_MAX:
             return overloaded(request, "queue")
         self._waiting[origin] = own + 1
-        self._line.append((origin, request))
+        self._queue.append((origin, request))
         return None
 
     def done(self, read: RecordsRead) -> None:
-        """Take the page that was asked for last."""
+        """Accept the result of the read in flight."""
         self._read = read
 
     def turn(self, applied_index: int) -> None:
-        """Answer what was read, and let the next page be read."""
+        """Send the page that was read, if any, and start the next read."""
         read, self._read = self._read, None
-        if read is not None and self._under_way is not None:
-            origin, request = self._under_way
-            self._under_way = None
+        if read is not None and self._in_flight is not None:
+            origin, request = self._in_flight
+            self._in_flight = None
             self.records += read.records
             self.scanned += read.scanned
             if self._counters is not None:
                 self._counters.operation(int(Op.AUDIT_READ), read.status)
             self._outbox.page(origin, read.encoded)
-        while self._line and self._under_way is None:
-            origin, request = self._line.popleft()
+        while self._queue and self._in_flight is None:
+            origin, request = self._queue.popleft()
             self._waiting[origin] -= 1
             if not self._waiting[origin]:
                 del self._waiting[origin]
             if origin.conn_id in self._clients.local:
-                self._under_way = (origin, request)
+                self._in_flight = (origin, request)
                 self._effects.record_jobs.append(RecordsJob(request, applied_index))

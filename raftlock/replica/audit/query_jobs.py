@@ -1,7 +1,7 @@
-"""A page of the audit that a client asked for, as data, and the one function that reads it.
+"""Jobs that read the audit log for a client or a peer, and the runner that executes them.
 
-Production runs it on a thread of its own. The loop and that thread share the interpreter, so it works in slices, and
-hands on what is encoded already: the loop only sends it.
+The server runs them on a dedicated thread. That thread shares the GIL with the event loop, so it
+works in slices, and returns encoded answers that the loop only has to send.
 """
 
 from collections.abc import Callable
@@ -18,14 +18,14 @@ from raftlock_wire.status import Status
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LATEST_US = 253_402_300_799_999_999
-"""The end of the year 9999: a later moment is as good as none."""
+"""The end of the year 9999, the latest time that datetime can represent."""
 
 
 class RecordsJob(NamedTuple):
     """Read a page. Result: a RecordsRead."""
 
     request: tuple[Any, ...]
-    """AUDIT_READ, checked."""
+    """A validated AUDIT_READ request."""
     applied_index: int
 
 
@@ -38,29 +38,29 @@ class PartJob(NamedTuple):
 
 
 class RecordsRead(NamedTuple):
-    """A page that was read, or why it was not."""
+    """An encoded page of records, or a refusal."""
 
     status: Status
     encoded: bytes
-    """An array of the one answer."""
+    """A msgpack array that holds the one answer."""
     records: int = 0
     scanned: int = 0
-    """Bytes of entries and results that were looked at."""
+    """Bytes of entries and results scanned."""
 
 
 class RecordsRunner:
-    """Reads pages of one directory. `files` None: this node keeps no audit."""
+    """Reads one audit directory. `files` is None if this node keeps no audit log."""
 
     def __init__(
         self, files: Files | None, *, pace: Callable[[], Callable[[], bool]] = lambda: lambda: True
     ) -> None:
-        """`pace` gives each page what is asked after each record: see Bounds."""
+        """`pace` is called once per page, and returns that page's `Bounds.goes_on` callback."""
         self._files = files
         self._reader = PageReader(files) if files is not None else None
         self._pace = pace
 
     def run(self, job: RecordsJob | PartJob) -> RecordsRead | Part:
-        """Read what was asked for."""
+        """Run one job and return its result."""
         return self._part(job) if isinstance(job, PartJob) else self._page(job)
 
     def _part(self, job: PartJob) -> Part:
@@ -69,11 +69,14 @@ class RecordsRunner:
         try:
             return read_part(self._files, *job)
         except OSError:
-            # As for a page: a file that cannot be read is no reason to stop.
+            # An unreadable audit file must not stop a node that serves locks.
             return Part()
 
     def _page(self, job: RecordsJob) -> RecordsRead:
-        """Read a page. What cannot be read is an answer: it must not end a node that serves locks."""
+        """Read a page.
+
+        A read error becomes a refusal: it must not stop a node that serves locks.
+        """
         _, request_id, index, position, *_, limit = job.request
         if self._reader is None:
             return refused(request_id, "no_audit", "this node keeps no audit")
@@ -98,13 +101,13 @@ class RecordsRunner:
 
 
 def refused(request_id: int, cause: str, why: str) -> RecordsRead:
-    """Return the answer to what cannot be read here."""
+    """Return a REFUSED answer to a query."""
     answer = (request_id, int(Status.REFUSED), True, cause, why)
     return RecordsRead(Status.REFUSED, pack([answer]))
 
 
 def question_of(request: tuple[Any, ...]) -> Question:
-    """Return what a request asks for."""
+    """Return the filter that an AUDIT_READ request describes."""
     _, _, _, _, resource, prefix, owner, token, operation, since_us, until_us, _ = request
     return Question(
         resource=resource,
@@ -112,10 +115,10 @@ def question_of(request: tuple[Any, ...]) -> Question:
         owner=owner,
         token=token,
         operation=operation,
-        since=_moment(since_us),
-        until=_moment(until_us),
+        since=_to_datetime(since_us),
+        until=_to_datetime(until_us),
     )
 
 
-def _moment(wall_us: int | None) -> datetime | None:
+def _to_datetime(wall_us: int | None) -> datetime | None:
     return None if wall_us is None else _EPOCH + timedelta(microseconds=min(wall_us, _LATEST_US))

@@ -1,6 +1,6 @@
-"""The replica's side of the audit: what was applied on its way to the audit thread, and what must wait for it.
+"""Batches applied entries into jobs for the audit thread, and tracks their progress.
 
-It owns the records of a turn and the bound on those under way. It must not know files or hashes.
+The backlog is bounded: apply pauses when the audit thread falls too far behind.
 """
 
 from typing import Any
@@ -22,35 +22,43 @@ from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.limits import AUDIT_UNDER_WAY_SIZE_MAX
 
 SHOW_AFTER_US = 500_000
-"""What was applied is on the disk for readers at the latest so long afterwards, and the time of one job."""
+"""An applied entry is visible to readers within this time, plus the duration of one job."""
 JOB_SIZE = 512 << 10
-"""Several turns make one job: to hand a job over and back costs more than what it does for a small batch."""
+"""Bytes per job.
+
+Batching across turns pays, because a thread handoff costs more than a small job.
+"""
 _BLOCK_SIZE = CutRule().block_size
 
 
 class AuditRecorder:
-    """Records what is applied, in order, without doing any of it itself."""
+    """Turns applied entries into audit jobs, in order."""
 
     def __init__(self, *, on: bool, ships: bool = False, at_limit: str = "") -> None:
-        """`ships`: finished segments go to a store, and what it lacks is kept for it. `at_limit`: what was chosen at the
-        bootstrap for the time when that runs out of room.
+        """Create a recorder, which does nothing unless `on` is set.
+
+        With `ships`, finished segments go to an object store and are kept until they are shipped.
+        `at_limit` is the `audit_full` policy chosen at bootstrap.
         """
         self.on = on
-        self._chosen = at_limit
+        self._bootstrap_policy = at_limit
         self._at_limit: str | None = None
-        """What the audit thread was told to do there; None: nothing yet, and it deletes nothing that the store lacks."""
+        """The policy last sent to the audit thread.
+
+        Until it has one, it deletes nothing unshipped.
+        """
         self._limit_known = False
-        """Whether it acts by that."""
+        """Whether the audit thread has applied a policy."""
         self._ships = on and ships
         self._shipped: tuple[tuple[int, int], ...] | None = None
-        """What the store has, as the shipper last said; None: it has not seen the store yet."""
+        """The index ranges that the shipper last reported; None until it has reached the store."""
         self.full = False
-        """Whether acquires are refused until the store has more of the audit (audit_full)."""
+        """Whether acquires are refused until more segments have been shipped (`audit_full`)."""
         self.oldest: Oldest | None = None
-        """How far back this node's records reach; None: it has none."""
+        """This node's oldest record, or None if it has none."""
         self._records: list[Recorded] = []
         self._size = 0
-        self._under_way_size = 0
+        self._in_flight_size = 0
         self._jobs: list[AuditJob] = []
         if self._ships:
             self._jobs.append(ShippedJob(None))
@@ -58,39 +66,42 @@ class AuditRecorder:
         self._state: bytes | None = None
         self._show_due_us: int | None = None
         self._tail_us = 0
-        """What was applied until then has a block's worth of records behind it when the job under way is full."""
+        """The last time at which the pending job still had room for a whole block.
+
+        Once the job is full, everything applied until then lies in complete blocks.
+        """
         self.recorded_index = 0
-        """Up to which index the audit thread has taken what was applied, since the start of the process."""
+        """The last index that the audit thread has recorded since the process started."""
         self.entries_recorded = 0
         self.commands_recorded = 0
         self.finished = {"segment": 0, "gap": 0, "dropped": 0}
-        """Segments that were finished, gaps that were noted, and segments that were deleted before they were shipped,
-        since the start of the process."""
+        """Counts since the process started: finished segments, gaps, and segments deleted unshipped."""
 
     @property
     def has_room(self) -> bool:
-        """Return whether more may be applied: what the audit thread has not done yet is bounded (decision 16)."""
-        return self._under_way_size + self._size < AUDIT_UNDER_WAY_SIZE_MAX
+        """Return whether the audit backlog is small enough to apply more entries."""
+        return self._in_flight_size + self._size < AUDIT_UNDER_WAY_SIZE_MAX
 
     @property
     def under_way_size(self) -> int:
-        """Return how many bytes were applied and are not recorded yet."""
-        return self._under_way_size + self._size
+        """Return the number of bytes applied but not yet recorded."""
+        return self._in_flight_size + self._size
 
     def applied(self, entry: Entry, applied: Applied, *, commands: int, version: int) -> None:
-        """Take an applied entry with its results."""
+        """Buffer an applied entry with its results."""
         if not self.on:
             return
         results = b""
         if entry.kind is EntryKind.BATCH:
-            # Here and now, while the answers are warm, and the audit thread needs no interpreter for them. What it goes
-            # on with is bytes, which no garbage collector looks at (decision 15).
+            # Encode on the event loop, while the results are in the CPU cache. The audit thread
+            # then hardly needs the GIL, and the backlog is bytes, which the garbage collector
+            # ignores.
             results = encode_results(applied)
         self._records.append(Recorded(entry, results, commands, version))
         self._size += len(entry.data) + len(results)
 
     def checkpoint(self, index: int) -> None:
-        """Ask for the state at an index, the last one applied: a snapshot of it must carry it."""
+        """Request the audit state at `index`, the last applied one, for a snapshot to include."""
         self._state = None
         if self.on:
             self._flush()
@@ -99,26 +110,26 @@ class AuditRecorder:
 
     @property
     def awaits_checkpoint(self) -> bool:
-        """Return whether the state that was asked for is not there yet."""
+        """Return whether a requested checkpoint is still pending."""
         return self._checkpoint is not None
 
     @property
     def state(self) -> bytes | None:
-        """Return the state that was asked for; None where there is no audit."""
+        """Return the state from the last checkpoint, or None if auditing is off."""
         return self._state
 
     def installed(self, index: int, state: bytes | None) -> None:
-        """Go on after a snapshot that the leader sent."""
+        """Resume from a snapshot received from the leader."""
         self._checkpoint = self._state = None
         if self.on:
             self._flush()
             self._jobs.append(InstallAuditJob(index, state))
 
     def job_done(self, job: AuditJob, result: Any) -> list[Finished]:
-        """Take a job back, done. Return the segments that it finished."""
+        """Handle a completed job, and return the segments that it finished or dropped."""
         match job:
             case RecordJob(records, size):
-                self._under_way_size -= size
+                self._in_flight_size -= size
                 self.recorded_index = records[-1].entry.index
                 self.entries_recorded += len(records)
                 self.commands_recorded += sum([recorded.commands for recorded in records])
@@ -144,7 +155,7 @@ class AuditRecorder:
         return self._count(held.dropped)
 
     def take_back(self, job: AuditJob, result: Any) -> list[Notice]:
-        """Take a job back, done. Return what an operator wants to know of it."""
+        """Handle a completed job, and return the events to log."""
         was_full = self.full
         finished = self.job_done(job, result)
         notices = []
@@ -167,30 +178,36 @@ class AuditRecorder:
         return finished
 
     def shipped(self, spans: tuple[tuple[int, int], ...] | None) -> None:
-        """Learn what the store has, as often as anybody likes. None: it is not known yet."""
+        """Record the shipped index ranges, or None if they are unknown.
+
+        Repeated calls are cheap.
+        """
         if self._ships and spans != self._shipped:
             self._shipped = spans
             self._jobs.append(ShippedJob(spans))
 
     def at_limit(self, audit_full: str) -> None:
-        """Learn what the cluster wants when unshipped segments run out of room; empty: nobody has changed that since the bootstrap."""
-        wanted = audit_full or self._chosen
+        """Set the cluster's `audit_full` policy.
+
+        An empty string means the one chosen at bootstrap.
+        """
+        wanted = audit_full or self._bootstrap_policy
         if self._ships and wanted != self._at_limit:
             self._at_limit = wanted
             self._jobs.append(AtLimitJob(refuse=wanted == "refuse_acquires"))
 
     def show(self) -> None:
-        """Let readers see everything now: the node is being stopped."""
+        """Make all records visible to readers now, before the node stops."""
         if self.on:
             self._flush()
             self._jobs.append(ShowJob())
 
     def take_jobs(self, now_us: int) -> list[AuditJob]:
-        """Return what this turn wants done."""
+        """Return the jobs that are due."""
         if self._size >= JOB_SIZE:
             self._flush()
-            # Readers find all but its tail in full blocks. Under load the next job comes before that must be shown, which
-            # takes a new file and a rename each time.
+            # Readers can see complete blocks, so only the tail needs a ShowJob, which costs a new
+            # file and a rename. Under load, the next job completes that tail before it is due.
             self._show_due_us = self._tail_us + SHOW_AFTER_US
         elif self._records and self._show_due_us is None:
             self._show_due_us = now_us + SHOW_AFTER_US
@@ -206,11 +223,11 @@ class AuditRecorder:
     def _flush(self) -> None:
         if self._records:
             self._jobs.append(RecordJob(tuple(self._records), self._size))
-            self._under_way_size += self._size
+            self._in_flight_size += self._size
             self._records.clear()
             self._size = 0
 
     @property
     def wake_us(self) -> int | None:
-        """Return when readers must be shown what is new; None if nothing is."""
+        """Return when new records must be made visible, or None if there are none."""
         return self._show_due_us

@@ -1,8 +1,8 @@
-"""What this node refused before the log, counted for the audit: by kind, principal and address.
+"""Counts requests that were refused before reaching the log, so that the audit log can include them.
 
-It owns the counts since the last report, with a bound, and a leader's reports on their way into the log. It must not
-know why anything is refused. No count is ever reported twice: a report that is lost with its link, its leadership or its
-node is not made again, so what the log says is a lower bound.
+Each node keeps a bounded set of counts by status, reason, principal and host, and periodically
+reports them to the leader, which logs them. A report that is lost with a link, a leader or a node
+is not resent. Nothing is counted twice, and the logged counts are lower bounds.
 """
 
 from collections.abc import Sequence
@@ -22,9 +22,12 @@ from raftlock_wire.status import Status
 
 EVERY_US = limits.REFUSALS_EVERY_MS * 1_000
 RETRY_US = 1_000_000
-"""Nobody leads, or there is no room for more than must be: a report waits so long, and goes on counting."""
+"""The delay before retrying a report when there is no leader or the disk is full.
+
+Counting continues.
+"""
 OTHERS = "other"
-"""Stands for the addresses, and so for the principals, beyond those that are named."""
+"""The placeholder for all hosts and principals beyond those reported by name."""
 
 _OVERLOADED, _QUOTA_EXCEEDED = int(Status.OVERLOADED), int(Status.QUOTA_EXCEEDED)
 _NO_QUORUM = int(Status.NO_QUORUM)
@@ -32,7 +35,7 @@ _Key = tuple[int, str, str, str]
 
 
 class RefusalCounts:
-    """The counts of one node."""
+    """One node's refusal counts and, on the leader, its followers' reports."""
 
     def __init__(
         self,
@@ -49,58 +52,58 @@ class RefusalCounts:
         self._log_writer = log_writer
         self._effects = effects
         self._counts: dict[_Key, int] = {}
-        """(status, reason, principal, host) to how often."""
+        """Counts by (status, reason, principal, host)."""
         self._since_us = 0
-        """Wall time of the turn in which the first of them was refused."""
+        """The wall-clock time of the turn in which the first of them was refused."""
         self.wake_us: int | None = None
-        """When a report of them is due, on the node's own clock; None: there is nothing to report."""
-        self._came: list[tuple[NodeId, int, Sequence[Refused]]] = []
-        """What followers reported, until the turn."""
+        """The monotonic time at which a report is due, or None if there is nothing to report."""
+        self._reports: list[tuple[NodeId, int, Sequence[Refused]]] = []
+        """Followers' reports that have not been logged yet."""
 
-    # counting
+    # Counting
 
     def refused(self, origin: Origin, answers: Sequence[tuple[Any, ...]]) -> None:
-        """Count attempts that were answered by this node and left no entry.
+        """Count requests that this node answered without logging them.
 
-        NO_QUORUM is not counted: it refuses nobody, it says that nobody could take the attempt.
+        NO_QUORUM is not counted: it reports that the cluster is unavailable, not a refusal.
         """
         for answer in answers:
             status = answer[1]
             if status != _NO_QUORUM:
-                # An OVERLOADED says its reason behind the time to wait; others begin with theirs: a field, a quota.
+                # OVERLOADED has its reason after the retry delay. Other answers have it first.
                 self.count(origin, status, str(answer[4 if status == _OVERLOADED else 3]))
 
     def count(self, origin: Origin, status: int, reason: str) -> None:
-        """Count one. `reason` is one of few."""
+        """Count one refusal. `reason` must come from a small set."""
         host = origin.address.rpartition(":")[0] or origin.address
-        most = limits.REFUSAL_NAME_MAX
-        key = (status, reason[:most], origin.principal[:most], host[:most])
+        length_max = limits.REFUSAL_NAME_MAX
+        key = (status, reason[:length_max], origin.principal[:length_max], host[:length_max])
         counts = self._counts
         if key not in counts and len(counts) >= limits.REFUSALS_COUNTED_MAX:
             key = (status, key[1], "", OTHERS)
         counts[key] = counts.get(key, 0) + 1
 
     def reported(self, peer: NodeId, since_us: int, items: Sequence[Refused]) -> None:
-        """Take what a follower refused."""
-        if len(self._came) < limits.MEMBERS_MAX:
-            self._came.append((peer, since_us, items))
+        """Queue a follower's report."""
+        if len(self._reports) < limits.MEMBERS_MAX:
+            self._reports.append((peer, since_us, items))
 
-    # the turn
+    # Reporting
 
     def turn(self, now_us: int, wall_us: int) -> None:
-        """Report what is due: into the log, or to the leader."""
+        """Log the reports that are due, or send this node's report to the leader."""
         forbidden = self._leadership.forbidden
-        if not (self._counts or self._came or forbidden):
+        if not (self._counts or self._reports or forbidden):
             return
         for origin, answer in forbidden:
             self.refused(origin, [answer])
         forbidden.clear()
         leads = self._raft.role is Role.LEADER
         may_log = self._leadership.serving and self._log_writer.room
-        if self._came and (may_log or not leads):
-            # A node that does not lead any more lets them go: it cannot say whether the one that does has them.
-            came, self._came = self._came, []
-            for node, since_us, items in came if may_log else ():
+        if self._reports and (may_log or not leads):
+            # A former leader drops the reports: it cannot tell whether the new leader has them.
+            reports, self._reports = self._reports, []
+            for node, since_us, items in reports if may_log else ():
                 self._log(node, since_us, items)
         if not self._counts:
             return
@@ -121,9 +124,9 @@ class RefusalCounts:
         self._leadership.batcher.command((int(Op.REFUSALS), 0, int(node), since_us, items))
 
     def _take(self) -> list[Refused]:
-        """Return the largest counts, the rest of each kind as one, and begin anew."""
+        """Return the largest counts, with the rest summed per status and reason, and reset them."""
         counts, self._counts, self.wake_us = self._counts, {}, None
-        # Equal counts in the order of their names: what a run reports does not hang on who came first.
+        # Break ties by key, so that the report does not depend on arrival order.
         largest = sorted(counts.items(), key=lambda item: (-item[1], item[0]))
         named = dict(largest[: limits.REFUSALS_NAMED_MAX])
         for (status, reason, _, _), count in largest[limits.REFUSALS_NAMED_MAX :]:

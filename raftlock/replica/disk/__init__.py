@@ -1,1 +1,1 @@
-"""Writes of the log and of snapshots, as jobs for the disk thread."""
+"""The replica's side of storage: log writes and snapshots become jobs for the disk thread."""

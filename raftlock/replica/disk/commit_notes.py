@@ -1,4 +1,4 @@
-"""Records the commit index on the disk, so that after a restart this node still refuses a leader that lacks those entries."""
+"""Persists the commit index, so that a restarted node still rejects a leader that lacks those entries."""
 
 from raftlock.raft import Raft
 from raftlock.replica.disk.jobs import NoteCommitJob
@@ -15,21 +15,25 @@ class CommitNotes:
         self._effects = effects
         self._noted = 0
         self._next_us = 0
-        self._under_way = False
+        self._in_flight = False
 
     def tick(self, now_us: int) -> None:
-        """Write it if that is due, one note at a time: on a slow disk they would pile up in front of the log's writes."""
-        if now_us >= self._next_us and not self._under_way:
+        """Write the commit index if it is due.
+
+        Only one write is in flight at a time, or on a slow disk they would pile up ahead of log
+        writes.
+        """
+        if now_us >= self._next_us and not self._in_flight:
             self._next_us = now_us + NOTE_EVERY_US
             self.write()
 
     def write(self) -> None:
-        """Write it now, if it has grown."""
+        """Write the commit index now, if it has advanced."""
         index = self._raft.durable_commit_index
         if index > self._noted:
-            self._noted, self._under_way = index, True
+            self._noted, self._in_flight = index, True
             self._effects.jobs.append(NoteCommitJob(index))
 
     def written(self) -> None:
-        """Learn that the note under way is written."""
-        self._under_way = False
+        """Handle the completion of the write in flight."""
+        self._in_flight = False

@@ -1,8 +1,4 @@
-"""What the disk has done for this node, and what follows from it for consensus, the table and its snapshots.
-
-It owns the jobs that came back and were not looked at yet, and the reads for peers that are under way. It must not know
-clients, nor who leads.
-"""
+"""Dispatches the results of disk jobs to Raft, the log writer, the applier and the snapshot policy."""
 
 from typing import Any
 
@@ -28,7 +24,7 @@ from raftlock_wire.ids import NodeId
 
 
 class Completions:
-    """Jobs on their way back into the turn, in the order in which they were given."""
+    """Buffers completed disk jobs, in order, until the next turn."""
 
     def __init__(
         self,
@@ -48,20 +44,23 @@ class Completions:
         self._effects = effects
         self.came: list[tuple[Job, Any]] = []
         self._wanted: dict[NodeId, ReadChunkJob] = {}
-        """For each peer that has a read under way, the last one that was asked for."""
+        """The most recently requested chunk of each peer that has a read in flight."""
 
     def read(self, job: ReadChunkJob) -> None:
-        """Read a part of a snapshot, one at a time for a peer: consensus asks again after a timeout, however slow the disk."""
+        """Read a snapshot chunk for a peer, with at most one read in flight per peer.
+
+        Raft repeats its request after a timeout, so reads would otherwise pile up on a slow disk.
+        """
         if job.peer not in self._wanted:
             self._effects.jobs.append(job)
         self._wanted[job.peer] = job
 
     def add(self, job: Job, result: Any) -> None:
-        """Take a job back, done."""
+        """Queue a completed job."""
         self.came.append((job, result))
 
     def turn(self, now_us: int) -> None:
-        """Go on with what was done."""
+        """Handle all queued results."""
         came, self.came = self.came, []
         for job, result in came:
             match job:
@@ -85,7 +84,7 @@ class Completions:
                     else:
                         self._raft.chunk_stored()
                 case ReadChunkJob():
-                    self._was_read(job, result)
+                    self._chunk_read(job, result)
                 case InstallJob(meta):
                     self._installed(meta, result)
                 case CompactJob():
@@ -94,7 +93,7 @@ class Completions:
                     self._part_saved(job, result)
         self._log_writer.let_go()
 
-    def _was_read(self, job: ReadChunkJob, data: bytes | None) -> None:
+    def _chunk_read(self, job: ReadChunkJob, data: bytes | None) -> None:
         peer, meta, offset, _ = job
         wanted = self._wanted.pop(peer)
         if wanted != job:

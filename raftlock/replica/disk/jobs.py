@@ -1,7 +1,7 @@
-"""What the replica wants done on the disk, as data, and the one function that does it.
+"""Disk jobs, and the runner that executes them.
 
-Production runs the jobs on the disk thread, in order; the simulator runs them in simulated time. The replica gets
-each job back with its result.
+The server runs them in order on the disk thread, and the simulator in simulated time. Each job is
+returned to the replica with its result.
 """
 
 from collections.abc import Iterable, Sequence
@@ -26,13 +26,13 @@ class WriteDone(NamedTuple):
     number: int
     """All writes up to this one are durable."""
     is_prepared: bool
-    """Whether no PrepareJob is wanted."""
+    """Whether no PrepareJob is needed."""
     is_behind: bool = False
-    """Whether one is wanted at once."""
+    """Whether a PrepareJob is needed urgently."""
 
 
 class SealJob(NamedTuple):
-    """Seal the log after 20 ms without writes (decision 10)."""
+    """Append an empty record to an idle log, which proves that the last write was not torn."""
 
 
 class NoteCommitJob(NamedTuple):
@@ -42,25 +42,28 @@ class NoteCommitJob(NamedTuple):
 
 
 class PrepareJob(NamedTuple):
-    """Preallocate a slice of the next segment, or free one of old files. Result: a Prepared (decision 12)."""
+    """Preallocate a slice of the next segment, or free a slice of old files. Result: a Prepared."""
 
 
 class SaveSnapshotJob(NamedTuple):
     """Write a snapshot's chunks. Result: None."""
 
     first: SnapshotMeta | None
-    """With the first chunks: what names the snapshot, size and hash not yet known."""
+    """Set in the first part: the snapshot's metadata, without its size and hash."""
     chunks: tuple[bytes, ...]
     last: bool
-    """Sync and rename. Result: the SnapshotMeta."""
+    """Whether to finish the snapshot with a sync and a rename.
+
+    The result is then its SnapshotMeta.
+    """
     audit_state: bytes | None = None
-    """With the last chunks: the audit at the snapshot's index, None where there is none."""
+    """Set in the last part: the audit state at the snapshot's index, if auditing is on."""
     base: SnapshotMeta | None = None
-    """The snapshot that this one is an increment to; None: it is whole."""
+    """The snapshot that this increment extends, or None for a full snapshot."""
 
 
 class CompactJob(NamedTuple):
-    """Delete what lies before a durable snapshot."""
+    """Delete the log and the snapshots that a durable snapshot supersedes."""
 
     meta: SnapshotMeta
 
@@ -103,23 +106,23 @@ type Job = (
 
 
 class Loaded(NamedTuple):
-    """What a snapshot holds."""
+    """The contents of a snapshot."""
 
     table: LockTable
     audit_state: bytes | None
 
 
 AUDIT_CHUNK = "audit"
-"""Begins the one chunk of a snapshot, and of each increment, that is not the table's; the table's begin with a number."""
+"""The tag of the audit chunk in a snapshot or increment. The table's chunks start with a number."""
 
 
 def load_snapshot(store: Store, meta: SnapshotMeta, versions: Versions = VERSIONS) -> Loaded:
-    """Read a snapshot's state. Raise UnknownVersion when it is of a version that is not among these."""
+    """Load a snapshot. Raise UnknownVersion if its version is not in `versions`."""
     return load_chunks(store.snapshot_chunks(meta), versions)
 
 
 def load_chunks(chunks: Iterable[bytes], versions: Versions = VERSIONS) -> Loaded:
-    """Return the state that the chunks of a snapshot's file hold. Raise UnknownVersion."""
+    """Load a snapshot from its chunks. Raise UnknownVersion as `load_snapshot` does."""
     loader = LockTable.loader(versions)
     audit_state: bytes | None = None
     head = pack(AUDIT_CHUNK)
@@ -134,7 +137,11 @@ def load_chunks(chunks: Iterable[bytes], versions: Versions = VERSIONS) -> Loade
 
 
 class JobRunner:
-    """Does jobs on a Store, one after the other. An error of the disk passes through: the process ends (decision 12)."""
+    """Runs jobs on a Store, one at a time.
+
+    A disk error propagates and ends the process, because a retried fsync can report success for
+    data that the kernel has discarded.
+    """
 
     def __init__(self, store: Store, versions: Versions = VERSIONS) -> None:
         self._store = store
@@ -142,7 +149,7 @@ class JobRunner:
         self._snapshot: SnapshotWriter | None = None
 
     def run(self, job: Job) -> Any:
-        """Do one job and return its result."""
+        """Run one job and return its result."""
         store = self._store
         match job:
             case WriteJob(writes):
@@ -159,8 +166,9 @@ class JobRunner:
                 try:
                     return self._save(first, base, chunks, last=last)
                 except NoRoom, SnapshotGone:
-                    # Not an error of the disk (decision 12): the next one begins when the log has grown or the room has changed.
-                    self._give_up()
+                    # Not fatal. Another snapshot starts when the log has grown or free space has
+                    # changed.
+                    self._abort_snapshot()
                     return None
             case CompactJob(meta):
                 return store.compact(meta)
@@ -173,19 +181,20 @@ class JobRunner:
                 try:
                     store.store_chunk(meta, offset, data)
                 except NoRoom:
-                    # As for one of our own: the leader sends it again, and this node goes on with what it has.
+                    # Not fatal. The node keeps its current state, and the leader sends the snapshot
+                    # again.
                     return False
                 return True
             case InstallJob(meta):
-                # An increment under way is written into the file that this one replaces.
-                self._give_up()
+                # An increment in progress appends to the file that this snapshot replaces.
+                self._abort_snapshot()
                 try:
                     store.install_snapshot(meta)
                 except BadSnapshot:
                     return None
                 return load_snapshot(store, meta, self._versions)
 
-    def _give_up(self) -> None:
+    def _abort_snapshot(self) -> None:
         snapshot, self._snapshot = self._snapshot, None
         if snapshot is not None:
             snapshot.abort()
@@ -199,7 +208,7 @@ class JobRunner:
         last: bool,
     ) -> SnapshotMeta | None:
         if first is not None:
-            self._give_up()
+            self._abort_snapshot()
             self._snapshot = self._store.begin_snapshot(
                 index=first.index,
                 term=first.term,

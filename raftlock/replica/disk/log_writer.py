@@ -1,7 +1,8 @@
-"""The log on its way to the disk: one write at a time, what waits for it, and the room ahead of it.
+"""Schedules WAL writes, and holds back the messages that depend on them.
 
-It owns the writes that wait and the one under way, the frames held until theirs is durable, when the log is sealed, and
-whether there is room for its next segment (decisions 10 to 12). It must not know what is written, nor who leads.
+Only one write is in flight at a time, so only the last record can be torn; writes that arrive
+meanwhile form the next record. Between writes, the log is sealed and its next segment is
+preallocated, which is also how a full disk is detected.
 """
 
 from collections import deque
@@ -13,66 +14,67 @@ from raftlock_wire.entry import Write
 
 SEAL_AFTER_US = 20_000
 SLICE_EVERY_US = 100_000
-"""While the log is being written, slices are so far apart, unless they fall behind it. With one between any two writes,
-preallocating a segment would occupy the disk for half a second, on all nodes at once."""
+"""The interval between preallocation slices while the log is busy, unless they fall behind.
+
+A slice after every write would slow the disks of all nodes at the same time.
+"""
 ROOM_EVERY_US = 1_000_000
-"""While the disk is full, whether it still is is tried so often."""
+"""How often to check whether a full disk has space again."""
 
 
 class LogWriter:
-    """The writes of the log, as the replica sees them: asked for, under way, durable."""
+    """Tracks log writes as they go from queued to in flight to durable."""
 
     def __init__(self, effects: Effects) -> None:
         self._effects = effects
         self._writes: list[Write] = []
         self._held: deque[tuple[int, PeerFrame]] = deque()
         self.since_us: int | None = None
-        """When the write began that is under way; None: none is."""
+        """When the write in flight began, or None if there is none."""
         self.durable = 0
         """All writes up to this number are durable."""
         self.room = True
-        """Whether the next segment of the log can be preallocated (decision 12)."""
+        """Whether there is disk space to preallocate the next segment."""
         self._room_tried_us = 0
-        self._found_none = False
+        self._out_of_space = False
         self._preparing = False
         self._sealed = True
         self._last_us = 0
 
-    # writes
+    # Writes
 
     def write(self, write: Write, now_us: int) -> None:
-        """Write this after what was asked for before."""
+        """Queue a write, and start it if none is in flight."""
         self._writes.append(write)
         if self.since_us is None:
             self._start(now_us)
 
     def _start(self, now_us: int) -> None:
-        # One write at a time (decision 10): what comes meanwhile is the next record.
         self._effects.jobs.append(WriteJob(tuple(self._writes)))
         self._writes.clear()
         self.since_us = now_us
 
     def written(self, done: WriteDone, now_us: int) -> None:
-        """Learn that the write under way is durable."""
+        """Handle the completion of the write in flight."""
         self.durable = done.number
         self.since_us = None
         self._last_us = now_us
         self._sealed = False
-        # At once, before anything that later jobs of this turn lead to: a snapshot of a newer term must not be
-        # installed before that term is durable.
+        # Start the next write before this turn issues any other job: a snapshot from a newer term
+        # must not be installed before that term is durable.
         if self._writes:
             self._start(now_us)
-        if done.is_prepared or self._found_none:
+        if done.is_prepared or self._out_of_space:
             return
         if done.is_behind or self._slice_is_due(now_us):
             self.prepare()
 
     @property
     def is_waited_for(self) -> bool:
-        """Return whether a write, or a frame, waits for the end of the write that is under way."""
+        """Return whether a queued write or a held frame is waiting for the write in flight."""
         return bool(self._writes or self._held)
 
-    # what must not leave before a write is durable
+    # Messages that wait for a write
 
     def send(self, frame: PeerFrame, after_write: int) -> None:
         """Send a frame as soon as the write with this number is durable."""
@@ -82,30 +84,30 @@ class LogWriter:
             self._held.append((after_write, frame))
 
     def let_go(self) -> None:
-        """Send the frames that waited for what is durable by now."""
+        """Send the held frames whose writes are now durable."""
         while self._held and self._held[0][0] <= self.durable:
             self._effects.peer_frames.append(self._held.popleft()[1])
 
-    # the next segment
+    # Preallocation
 
     def prepare(self) -> None:
-        """Let a slice of the next segment be preallocated, or one of old files be freed: one at a time between the writes."""
+        """Issue a PrepareJob, unless one is in flight."""
         if not self._preparing:
             self._preparing = True
             self._effects.jobs.append(PrepareJob())
 
     def _slice_is_due(self, now_us: int) -> bool:
-        # A sealed log rests: nobody waits for the disk.
+        # A sealed log is idle, so a slice delays no write.
         return self._sealed or not self.room or now_us - self._room_tried_us >= SLICE_EVERY_US
 
     def prepared(self, result: Prepared, now_us: int) -> None:
-        """Learn whether there was room for a slice of the next segment, and go on if the next one is due."""
+        """Handle the result of a PrepareJob, and issue the next one if it is due."""
         self._preparing = False
-        self._found_none = result is Prepared.NO_ROOM
+        self._out_of_space = result is Prepared.NO_ROOM
         self._room_tried_us = now_us
         if result in (Prepared.MORE, Prepared.BEHIND):
-            # Says nothing of a disk that was full: each try begins anew, and its first slices may only be the room that
-            # the try before has given back.
+            # This does not prove that a full disk has space again. Each attempt starts over, and
+            # its first slices may only reuse the space that the previous attempt released.
             if self.since_us is None and (result is Prepared.BEHIND or self._slice_is_due(now_us)):
                 self.prepare()
             return
@@ -115,14 +117,14 @@ class LogWriter:
             self._effects.notice("disk_has_room" if room else "disk_full")
 
     def try_room(self, now_us: int) -> None:
-        """Try a disk again that was full."""
-        if self._found_none and now_us - self._room_tried_us >= ROOM_EVERY_US:
+        """Retry preallocation on a full disk, if a retry is due."""
+        if self._out_of_space and now_us - self._room_tried_us >= ROOM_EVERY_US:
             self.prepare()
 
-    # the seal
+    # Sealing
 
     def seal(self, now_us: int) -> None:
-        """Seal the log when nothing was written for a while (decision 10)."""
+        """Seal the log if it has been idle, so that later damage is not mistaken for a torn write."""
         if not self._sealed and self.since_us is None and now_us - self._last_us >= SEAL_AFTER_US:
             self._sealed = True
             self._effects.jobs.append(SealJob())
@@ -130,13 +132,13 @@ class LogWriter:
 
     @property
     def wake_us(self) -> int | None:
-        """Return when the log is to be sealed; None if it is, or will be later by what comes first."""
-        # While a write is under way there is nothing to seal. The turn that learns of its end says when; this time may have
-        # passed.
+        """Return when to seal the log, or None if it is sealed or a write is in flight."""
+        # During a write the old deadline may have passed, and would make the loop spin. The write's
+        # completion sets a new one.
         if self._sealed or self.since_us is not None:
             return None
         return self._last_us + SEAL_AFTER_US
 
     def queue_lengths(self) -> dict[str, int]:
-        """Return how much waits where."""
+        """Return the length of each queue, by name."""
         return {"writes": len(self._writes), "messages_held_for_disk": len(self._held)}

@@ -1,7 +1,4 @@
-"""When this node saves a snapshot, whole or as an increment, and its parts on the way to the disk (decision 14).
-
-It owns the stream of the one snapshot being saved. It must not know files.
-"""
+"""Decides when to save a full or incremental snapshot, and feeds it to the disk in paced parts."""
 
 from collections.abc import Callable
 
@@ -18,41 +15,61 @@ from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 from raftlock_wire.membership import Membership
 
 PART_SIZE = 256 << 10
-"""Bytes of one part: what a turn may spend on the snapshot."""
+"""Bytes per part, which bounds the time that a turn spends on a snapshot."""
 LOG_SHARE = 4
-"""Before a whole snapshot the log may grow to a quarter of the last one. It stays in memory, and a start takes 40 times as long to apply a byte
-of it as to load one of a snapshot."""
+"""The log may grow to a quarter of the last snapshot's size before a full snapshot.
+
+It is kept in memory, and at startup a byte of log takes about 40 times as long as a byte of
+snapshot.
+"""
 LATE_FACTOR = 4
-"""For a member that catches up, a leader lets the log grow to so many times as much: beyond that a snapshot is less to send."""
+"""How many times longer a leader lets the log grow while a member catches up.
+
+Beyond that, a snapshot is cheaper to send.
+"""
 AWAY_US = 10_000_000
-"""A member that was not heard for so long does not catch up. One that loads a snapshot answers late."""
+"""A member that is silent for this long is not catching up.
+
+The limit is generous, because a member answers late while it loads a snapshot.
+"""
 SMALL_TABLE_FACTOR = 4
 EARLIEST_SHARE = 8
-"""A small table is saved when the log is four times its size, but not before an eighth of the log's bound. That costs a few
-percent of a busy node's time, and a node that starts has little to apply: two of three that did so for seconds
-left the cluster without service."""
+"""A small table is saved when the log is four times its size, but at least an eighth of the log's limit.
+
+This costs a busy node a few percent of its time and keeps restarts short: the cluster is
+unavailable while a majority replays its logs.
+"""
 CALM_US = 10_000_000
 CALM_SHARE = 16
 CALM_SIZE_MAX = 8 << 20
-"""A node is calm when its log needs so long to grow by a step: a sixteenth of its bound, and no more than so many bytes. It has time
-to spare then, and saves a large table as early as a small one: else what a burst has left would wait for hours, and each start would
-apply it again. Not sooner: a million locks take as long to save, and load that comes back meanwhile pays for it."""
+"""A node is *calm* if its log takes CALM_US to grow by one step (a sixteenth of its limit, at most
+CALM_SIZE_MAX).
+
+A calm node saves a large table as early as a small one; otherwise the log of a burst would remain
+for hours, and be replayed at every restart. CALM_US is about the time to save a million locks:
+starting sooner risks competing with load that returns.
+"""
 STAGGER = 16
-"""A node saves up to three sixteenths earlier, by its id: the same log would else have all nodes at it at the same moment."""
+"""Each node saves up to three sixteenths early, depending on its id.
+
+All have the same log, and would otherwise save at the same moment.
+"""
 PAUSE_US = 25_000
 PACED_SHARE = 4
-"""Parts have a pause between them, which shrinks to nothing while the log grows by a quarter of its bound. Made at once
-they take all that a busy node has to spare, and its clients wait until the last one is done."""
+"""The pause between parts shrinks to zero as the log grows by a quarter of its limit.
+
+Without pauses, a snapshot would take all of a busy node's spare time and delay its clients.
+"""
 
 
 def log_size_due(log_size_max: int, last_size: int, *, increment: bool, calm: bool) -> int:
-    """Return after how many bytes of log the next snapshot is saved, the last one having written `last_size` bytes."""
+    """Return the log size, in bytes, at which to save again after a snapshot of `last_size` bytes."""
     worth = 0 if calm else last_size * SMALL_TABLE_FACTOR
     due = min(max(log_size_max // EARLIEST_SHARE, worth, 1), log_size_max)
     return due if increment else max(due, last_size // LOG_SHARE)
 
 
-def _catches_up(peer: PeerView) -> bool:
+def _is_catching_up(peer: PeerView) -> bool:
     heard = peer.heard_us is not None and peer.heard_us < AWAY_US
     return heard and peer.behind > PROMOTE_BEHIND_MAX
 
@@ -71,13 +88,16 @@ class Snapshots:
         node_id: int = 0,
         peers: Callable[[], list[PeerView]] = list,
     ) -> None:
-        """`newest`: the snapshot that the node began with. `peers`: those whom it leads."""
+        """`newest` is the snapshot loaded at startup. `peers` returns a leader's followers."""
         self._effects = effects
         self._peers = peers
-        self._said_waits = False
-        """Of the next snapshot, that it waits for a member."""
+        self._wait_logged = False
+        """Whether `snapshot_waits` has been logged for the next snapshot."""
         self._room_changed = False
-        """Since the last snapshot began: the next one may be what frees the disk, and waits for nobody."""
+        """Whether free space changed since the last snapshot began.
+
+        If so, the next one may be what frees the disk, and does not wait for lagging members.
+        """
         self._sixteenths = STAGGER - node_id % 4
         self._recorder = recorder
         self._log_size_max = log_size_max
@@ -85,44 +105,47 @@ class Snapshots:
         self._step_size = min(max(log_size_max // CALM_SHARE, 1), CALM_SIZE_MAX)
         self._step: int | None = None
         self._step_us = 0
-        """How many steps the log has, and since when."""
+        """When the log grew to its current number of steps."""
         self._covered_size = self._uncut_size = 0
-        """Of the log that the last snapshot stands for, and of that which stays because there was no room for one."""
+        """Bytes of log that the last snapshot covers, and bytes kept because a snapshot ran out of space."""
         self._last_size = self._file_size = newest.size if newest is not None else 0
-        """Bytes that the last snapshot wrote, and those of its file: after an increment they differ."""
+        """Bytes that the last snapshot wrote, and the size of its file.
+
+        They differ after an increment.
+        """
         self._saved_index = newest.index if newest is not None else 0
         self._base = newest
-        """What the next snapshot, or the one under way, may be an increment to."""
-        self._overtaken = False
-        """Whether the leader's snapshot came after the last one of our own began."""
+        """The snapshot that the current or next one can extend as an increment."""
+        self._superseded = False
+        """Whether a snapshot from the leader was installed after our last one began."""
         self._saved_size = 0
         self._membership = membership.encode()
         self._last = (Term(0), 0, 0)
         self._stream: SnapshotStream | None = None
         self._first: SnapshotMeta | None = None
-        self._part_under_way = False
+        self._part_in_flight = False
         self._next_us = 0
         self._streamed = False
         self._no_room_for: SnapshotMeta | None = None
 
     @property
     def wake_us(self) -> int | None:
-        """Return when the next part is to be made; None: there is none, or it waits for something else."""
-        waits = self._part_under_way or (self._streamed and self._recorder.awaits_checkpoint)
+        """Return when the next part is due, or None if there is none or it is blocked."""
+        waits = self._part_in_flight or (self._streamed and self._recorder.awaits_checkpoint)
         return None if self._stream is None or waits else self._next_us
 
     def applied(self, entry: Entry) -> None:
-        """Count an applied entry, and remember what names a snapshot made after it."""
+        """Count an applied entry, and keep the metadata for a snapshot at its index."""
         self._log_size += len(entry.data) + ENTRY_OVERHEAD_SIZE
         self._last = (entry.term, entry.stamp_us, entry.wall_us)
         if entry.kind is EntryKind.MEMBERSHIP:
             self._membership = entry.data
 
     def installed(self, meta: SnapshotMeta) -> None:
-        """Begin anew after a snapshot that the leader sent."""
+        """Reset after installing a snapshot from the leader."""
         self._log_size = self._covered_size = self._uncut_size = 0
         self._last_size = self._file_size = meta.size
-        self._saved_index, self._base, self._overtaken = meta.index, meta, True
+        self._saved_index, self._base, self._superseded = meta.index, meta, True
         self._last = (meta.term, meta.stamp_us, meta.wall_us)
         self._membership = meta.membership
         self._stream = None
@@ -130,17 +153,24 @@ class Snapshots:
         self._streamed = False
 
     def no_room(self, meta: SnapshotMeta) -> bool:
-        """Learn that there was no room for one that the leader sends. Return whether that is new."""
+        """Record that a snapshot from the leader did not fit.
+
+        Return True the first time for each.
+        """
         known, self._no_room_for = self._no_room_for == meta, meta
         return not known
 
     def part_saved(self) -> None:
-        """Learn that the part under way is on its way to the disk no longer."""
-        self._part_under_way = False
+        """Handle the completion of the part in flight."""
+        self._part_in_flight = False
 
     def ended(self, meta: SnapshotMeta | None) -> None:
-        """Learn what names the last one; None: it was given up. The table forgot its changes then: the next is whole."""
-        self._base = None if self._overtaken else meta
+        """Handle the end of a snapshot. `meta` is None if it was aborted.
+
+        The table has already reset its record of changes, so the snapshot after an aborted one is
+        full.
+        """
+        self._base = None if self._superseded else meta
         if meta is None:
             self._uncut_size += self._covered_size
         else:
@@ -148,7 +178,11 @@ class Snapshots:
             self._saved_index = max(self._saved_index, meta.index)
 
     def room_changed(self) -> None:
-        """Try again what found no room: the log that it would cut may be what fills the disk, and a full one grows no log."""
+        """Retry a snapshot that ran out of space.
+
+        The log that it would truncate may be what fills the disk, and on a full disk the log does
+        not grow enough to trigger another.
+        """
         self._room_changed = True
         if self._uncut_size:
             self._log_size += self._uncut_size
@@ -161,11 +195,11 @@ class Snapshots:
         step = self._log_size // self._step_size
         if step != self._step:
             self._step, self._step_us = step, now_us
-        if self._part_under_way or now_us < self._next_us:
+        if self._part_in_flight or now_us < self._next_us:
             return None
         if self._stream is None:
-            # What found no room is tried again without a new entry. A second snapshot of an index would put other bytes
-            # under the name that consensus knows.
+            # A retry can be due without any new entry. Never save an index twice: Raft would know
+            # the snapshot by metadata that no longer matches its bytes.
             if applied_index <= self._saved_index or not self._is_due(table, now_us):
                 return None
             self._begin(table, applied_index)
@@ -174,7 +208,7 @@ class Snapshots:
         return self._part()
 
     def _is_due(self, table: LockTable, now_us: int) -> bool:
-        """Return whether to begin one now. Leave `_base` only if it is to be an increment."""
+        """Return whether to begin a snapshot now. Clear `_base` if it must be a full one."""
         sizes, calm = (self._log_size_max, self._last_size), now_us - self._step_us >= CALM_US
         due = log_size_due(*sizes, increment=True, calm=calm)
         if not self._has_grown(due) or self._waits_for_member():
@@ -187,23 +221,24 @@ class Snapshots:
         return self._log_size * STAGGER >= size * self._sixteenths
 
     def _waits_for_member(self) -> bool:
-        """Return whether a member is late. A new snapshot would take the old one and the log away from under it.
+        """Return whether to postpone the snapshot for a member that is catching up.
 
-        Under load it would then begin anew again and again. What it would be sent is the whole file, however small
-        the increments are, so that is the measure.
+        A new snapshot deletes the old one and the log that the member is receiving, so under load
+        it would have to start over indefinitely. The limit is based on the size of the whole file,
+        because that is what the member would be sent, however small the increments are.
         """
         due = log_size_due(self._log_size_max, self._file_size, increment=False, calm=False)
         if self._room_changed or self._log_size >= due * LATE_FACTOR:
             return False
         peers = self._peers()
         if not self._has_grown(due):
-            # Also for one that is silent: it may be loading its own snapshot, after a restart.
+            # Wait even for a silent member: it may be loading its own snapshot after a restart.
             return any(peer.behind > PROMOTE_BEHIND_MAX for peer in peers)
-        late = next(filter(_catches_up, peers), None)
+        late = next(filter(_is_catching_up, peers), None)
         if late is None:
             return False
-        if not self._said_waits:
-            self._said_waits = True
+        if not self._wait_logged:
+            self._wait_logged = True
             self._effects.notice("snapshot_waits", member=late.node_id, behind=late.behind)
         return True
 
@@ -218,12 +253,14 @@ class Snapshots:
                 self._streamed = True
                 break
             if not chunk:
-                # Enough for a turn: sessions are small, and 256 KiB of them took up to 60 ms.
+                # An empty chunk ends this turn's work: small items such as sessions are slow per
+                # byte.
                 break
             chunks.append(chunk)
             size += len(chunk)
         self._saved_size += size
-        # A snapshot lets the log be cut: it must not be durable before the audit of what it stands for is.
+        # A snapshot allows the log to be truncated, so the audit records of those entries must be
+        # durable first.
         last = self._streamed and not self._recorder.awaits_checkpoint
         if not chunks and not last:
             return None
@@ -232,7 +269,7 @@ class Snapshots:
             self._stream = None
             self._streamed = False
             self._last_size = self._saved_size
-        self._part_under_way = True
+        self._part_in_flight = True
         audit_state = self._recorder.state if last else None
         return SaveSnapshotJob(first, tuple(chunks), last, audit_state, self._base)
 
@@ -243,4 +280,4 @@ class Snapshots:
         self._recorder.checkpoint(applied_index)
         self._covered_size, self._log_size = self._log_size, 0
         self._saved_size = 0
-        self._room_changed = self._said_waits = self._overtaken = False
+        self._room_changed = self._wait_logged = self._superseded = False

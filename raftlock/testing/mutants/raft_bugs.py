@@ -225,7 +225,7 @@ BUGS: tuple[Mutant, ...] = (
                 "True",
             ),
             Edit(
-                "raftlock.replica.disk.completions:Completions._was_read",
+                "raftlock.replica.disk.completions:Completions._chunk_read",
                 "pop(peer)",
                 "pop(peer, job)",
             ),
