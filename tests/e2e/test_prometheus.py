@@ -15,6 +15,7 @@ import yaml
 from deploy import dashboard
 from raftlock.client import Client
 from tests.e2e.conftest import Cluster, free_ports
+from tests.e2e.node import wait_until
 from tests.tools import unavailable
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("prometheus"), pytest.mark.slow]
@@ -58,10 +59,15 @@ class Prometheus:
         while found != expected:
             assert time.monotonic() < until, f"{expression} is {found}"
             time.sleep(0.2)
-            try:
-                found = self.query(expression)
-            except httpx.TransportError:
-                found = None
+            found = self.query(expression)
+
+
+def is_ready(address: str) -> bool:
+    """Return whether Prometheus serves queries. It listens before it does, and answers 503."""
+    try:
+        return httpx.get(f"http://{address}/-/ready", timeout=10.0).is_success
+    except httpx.TransportError:
+        return False
 
 
 @pytest.fixture
@@ -84,6 +90,7 @@ def prometheus(cluster: Cluster, tmp_path: Path) -> Iterator[Prometheus]:
             stderr=log,
         )
     try:
+        wait_until(lambda: is_ready(address))
         with httpx.Client(base_url=f"http://{address}/api/v1", timeout=10.0) as api:
             yield Prometheus(api)
     finally:

@@ -307,7 +307,7 @@ def _with(name: str, run: Callable[[bytes], Any]) -> Any:
         (patch("raftlock.storage.wal.decode_segment_header", _unchecked_length), "wal-segment", CRASH, "struct.error"),
         (patch("raftlock.server.handshake.unpack", _no_except), "peer-first", CRASH, "ExtraData"),
         (patch.object(SnapshotFiles, "chunks", _quadratic), "snapshot-file", SLOW, "steps"),
-        (patch.object(FramedProtocol, "_parse", _all_at_once), "frames", LARGE, "at the peak"),
+        (patch.object(FramedProtocol, "_parse", _all_at_once), "frames", LARGE, "peak memory"),
         (_with("membership", _converted), "membership", CHANGED, "became"),
     ],
     ids=["length", "except", "quadratic", "memory", "round trip"],
