@@ -1,7 +1,7 @@
-"""The audit log: the committed log with its results, in segments that are the same bytes on every node (decision 15).
+"""The audit log: the committed log and its results, in segments that are identical on every node.
 
-FORMAT.md has the bytes. `format`, `results`, `chain`, `shelf`, `log` and `verify` are pure: they reach the system through ports, and run in
-the simulator. `reader` reads a directory beside a running node, `names` says what a record means.
+`segments` writes and verifies them on a node's disk, `shipping` copies them as Parquet to one of
+the `stores`, and `query` reads them back from any of these places. FORMAT.md has the byte layouts.
 """
 
 from raftlock.audit.segments.chain import CutRule

@@ -1,1 +1,1 @@
-"""The command `raftlock`."""
+"""The `raftlock` command line."""

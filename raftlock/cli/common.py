@@ -14,14 +14,14 @@ from click.core import ParameterSource
 EXIT_ERROR = 1
 EXIT_USAGE = 2
 EXIT_UNAVAILABLE = 69
-"""No node could be reached, or none leads (sysexits.h: EX_UNAVAILABLE)."""
+"""No node is reachable, or there is no leader (sysexits.h: EX_UNAVAILABLE)."""
 EXIT_NOT_HELD = 3
 """Nobody holds the lock, or not under that token."""
 EXIT_NOT_ACQUIRED = 75
 """The lock was not acquired in time (sysexits.h: EX_TEMPFAIL)."""
 EXIT_INTERRUPTED = 130
 EXIT_PIPE_CLOSED = 141
-"""Whoever read stdout went away: 128 and SIGPIPE, as of other commands before `head`."""
+"""The reader of stdout exited: 128 + SIGPIPE, as with other commands piped into `head`."""
 
 TOKEN_MAX = 2**53 - 1
 
@@ -41,7 +41,6 @@ class Duration(click.ParamType[float]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        """Parse it, or fail with what is allowed."""
         if isinstance(value, float | int):
             return float(value)
         seconds = _seconds(value)
@@ -66,10 +65,10 @@ def _seconds(text: str) -> float | None:
 
 
 class UserPath(click.Path):
-    """A path as people write it. `~` is expanded, which no shell does in `--flag=~/x` or in an environment file."""
+    """A path with `~` expanded, which shells do not do in `--flag=~/x` or environment files."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Expand and check it. An empty path, as from an unset variable, would mean the current directory."""
+        """Reject an empty path, as from an unset variable: it would mean the current directory."""
         if isinstance(value, str):
             # A variable keeps the line ending of the file that it was read from.
             value = os.path.expanduser(value.rstrip("\r\n"))  # noqa: PTH111 - Path raises for an unknown user
@@ -79,10 +78,9 @@ class UserPath(click.Path):
 
 
 class Whole(click.IntRange):
-    """A whole number within bounds; whatever is none is told them."""
+    """An integer within bounds, whose error message always states them."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Parse it, or fail with what is allowed."""
         try:
             return super().convert(value, param, ctx)
         except click.BadParameter:
@@ -93,12 +91,11 @@ class Whole(click.IntRange):
 
 
 class Text(click.ParamType[str]):
-    """A text that can be written as UTF-8, as every name is; bytes from the command line need not be."""
+    """Text that is valid UTF-8, which command-line arguments need not be."""
 
     name = "text"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Return it, or fail with what it is not."""
         text = str(value)
         try:
             text.encode()
@@ -113,9 +110,8 @@ class Token(click.ParamType[int]):
     name = "token"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Parse it, or fail with what a token is."""
         text = str(value).strip()
-        # Python refuses to read a number of thousands of digits.
+        # Check the length first, since `int` rejects strings of thousands of digits.
         fits = text.isascii() and text.isdigit() and len(text) <= len(str(TOKEN_MAX))
         if not (fits and 1 <= int(text) <= TOKEN_MAX):
             self.fail(
@@ -138,19 +134,19 @@ def json_option(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def origin(name: str, flag: str, variable: str) -> str:
-    """Return where a value came from, so that it is looked for there: the variable, or else the flag."""
+    """Return the variable if a value came from the environment, else the flag, for error messages."""
     context = click.get_current_context(silent=True)
     source = None if context is None else context.get_parameter_source(name)
     return variable if source is ParameterSource.ENVIRONMENT else flag
 
 
 def emit(as_json: bool, values: dict[str, Any], text: str) -> None:
-    """Print for programs or for people."""
+    """Print `values` as JSON, or else `text`."""
     click.echo(json.dumps(values) if as_json else text)
 
 
 def counted(count: int, one: str, many: str = "") -> str:
-    """Return a number of things in words: `many` is for those whose plural is not theirs with an s."""
+    """Return a count with its noun. `many` is the plural, if irregular."""
     return f"{count} {one if count == 1 else many or one + 's'}"
 
 
@@ -188,7 +184,10 @@ def die_of(number: int, *, whole_group: bool = False) -> NoReturn:
 def fail(
     message: str, code: int = EXIT_ERROR, *, answered: bool = False, **values: Any
 ) -> NoReturn:
-    """Say what went wrong, and end. With --json one object goes to stdout as well, unless the answer is there already."""
+    """Print an error and exit.
+
+    With --json, also print an error object to stdout, unless the command has already `answered`.
+    """
     context = click.get_current_context(silent=True)
     if not answered and context is not None and context.params.get("as_json"):
         click.echo(json.dumps({"status": "ERROR", "error": message, **values}))

@@ -1,4 +1,4 @@
-"""How commands ask the nodes: `--endpoints`, a client by it, and what its errors mean to whoever typed the command."""
+"""Creates a client from the connection options, and maps its errors to messages and exit codes."""
 
 import asyncio
 import contextlib
@@ -60,7 +60,7 @@ def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def parse_endpoints(text: str, where: str = "") -> list[str]:
-    """Split a list of addresses. Raise UsageError, which says where they stand, for one that is none."""
+    """Parse a list of addresses. Raise UsageError naming the flag or variable."""
     where = where or origin("endpoints", "--endpoints", "RAFTLOCK_ENDPOINTS")
     try:
         return arguments.endpoints(text)
@@ -70,7 +70,7 @@ def parse_endpoints(text: str, where: str = "") -> list[str]:
 
 
 def connect(endpoints: str, timeout: float, owner: str | None = None) -> AsyncClient:
-    """Return a client by the flags. Raise UsageError for addresses that are none."""
+    """Return a client for the connection options. Raise UsageError if they are invalid."""
     addresses = parse_endpoints(endpoints)
     return AsyncClient(
         addresses, owner=owner, request_timeout=timeout, tls=tls(), access_key=access_key()
@@ -78,14 +78,14 @@ def connect(endpoints: str, timeout: float, owner: str | None = None) -> AsyncCl
 
 
 def asking(timeout_s: float) -> Progress:
-    """Return what a person sees while the nodes take long to answer."""
+    """Return the progress line that is shown while the cluster is slow to respond."""
     return Progress("waiting for the cluster", of_s=timeout_s)
 
 
 def run[Value](main: Coroutine[Any, Any, Value], progress: Progress | None = None) -> Value:
-    """Run a coroutine; turn what the cluster refused into a message and an exit code.
+    """Run a coroutine, turning client errors into a message and an exit code.
 
-    The progress is gone before the message is written: both are lines on stderr.
+    The progress line is erased first, since both go to stderr.
     """
     try:
         with progress or contextlib.nullcontext():

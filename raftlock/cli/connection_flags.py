@@ -100,7 +100,7 @@ def tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def credential_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the TLS flags and --access-key-file, which `raftlock.cli.access_key.access_key` reads."""
+    """Add the TLS flags and --access-key-file, which `raftlock.cli.connect.access_key` reads."""
     return _file_options(command, _TLS_FILES | _KEY_FILE)
 
 

@@ -1,11 +1,11 @@
-"""Why a node could not be asked, in words. It must not know what was to be asked."""
+"""Explanations and hints for connection failures."""
 
 import asyncio
 
 from raftlock.client.net.connection import CLOSED, why_unreached
 
 NO_CLUSTER = "this node has no cluster yet"
-"""What a node says to a client before it is part of a cluster."""
+"""A node's message to clients before it has joined a cluster."""
 KEY_HINT = (
     "check --access-key-file or RAFTLOCK_ACCESS_KEY, and that every node has the same access file"
 )
@@ -19,7 +19,7 @@ UNREACHED_HINT = (
 
 
 def trouble_of(error: Exception, address: str, timeout_s: float) -> str:
-    """Return why one node did not say how it is. The address is left out: the reader has it already."""
+    """Explain a failed status request, without repeating the node's address."""
     if isinstance(error, TimeoutError) and not error.errno:
         return f"it did not answer within {timeout_s:g} s"
     if isinstance(error, OSError):
@@ -31,5 +31,5 @@ def trouble_of(error: Exception, address: str, timeout_s: float) -> str:
 
 
 def hint(text: str) -> str:
-    """Return what may help where no node served."""
+    """Return the hint for an error that says that no node could serve a request."""
     return BOOTSTRAP_HINT if NO_CLUSTER in text else MAJORITY_HINT

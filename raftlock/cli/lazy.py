@@ -1,6 +1,6 @@
-"""Groups of commands, whose modules are imported when they are called.
+"""Command groups that import each command on first use.
 
-`raftlock lock` in a shell script should not wait for what reads an audit: that alone was two thirds of its start.
+`raftlock lock` runs in shell loops, and must not pay for importing the server or the audit code.
 """
 
 from collections.abc import Iterator, Mapping, MutableMapping, Sequence
@@ -10,10 +10,10 @@ import click
 
 
 class Commands(MutableMapping[str, click.Command]):
-    """Commands by name, each imported when somebody asks for it."""
+    """A mapping of names to commands, each imported on first access."""
 
     def __init__(self, places: Mapping[str, str]) -> None:
-        """`places`: names of commands to MODULE:ATTRIBUTE, a module of `raftlock.cli`."""
+        """`places` maps each name to MODULE:ATTRIBUTE, relative to `raftlock.cli`."""
         self._found: dict[str, click.Command | str] = dict(places)
 
     def __getitem__(self, name: str) -> click.Command:
@@ -39,13 +39,13 @@ class Commands(MutableMapping[str, click.Command]):
 
 
 class Group(click.Group):
-    """Commands that are listed with the first sentence of their help, whole."""
+    """A group whose help lists each command with its untruncated summary."""
 
     sections: Mapping[str, Sequence[str]] = {}
-    """Titles and what stands below each; without any, all commands stand below one."""
+    """Command names by section title. If empty, all are listed under "Commands"."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write one list a section."""
+        """Write one list per section."""
         for title, names in (self.sections or {"Commands": self.list_commands(ctx)}).items():
             with formatter.section(title):
                 formatter.write_dl([(name, self._summary(name)) for name in names])
@@ -53,7 +53,7 @@ class Group(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command. One that is none, and like none, is told which there are."""
+        """Find a command. If the name is unknown and resembles none, list the available ones."""
         try:
             return super().resolve_command(ctx, args)
         except click.NoSuchCommand as error:
@@ -66,5 +66,5 @@ class Group(click.Group):
         try:
             return self.commands[name].get_short_help_str(limit=200)
         except ModuleNotFoundError as error:
-            # Where only the client is installed the others are listed all the same.
+            # Help must still work in a client-only installation.
             return f"Needs {error.name}, which is not installed."

@@ -48,7 +48,7 @@ SECTIONS = {
     },
     "Other": {"completion": "commands.about:completion", "version": "commands.about:version"},
 }
-"""Every command by what it is for, and where it is: MODULE:ATTRIBUTE in `raftlock.cli`."""
+"""All commands by help section, each as MODULE:ATTRIBUTE relative to `raftlock.cli`."""
 OF_THE_SERVER = (
     "uvloop",
     "crc32c",
@@ -60,11 +60,11 @@ OF_THE_SERVER = (
     "prometheus_client",
     "cryptography",
 )
-"""What a node needs and a client does not."""
+"""Packages of the `server` extra, which a client-only installation lacks."""
 
 
 class Sections(Group):
-    """Lists the commands by what they are for, and gives each the same end at Ctrl-C or a failed write."""
+    """The root group: help in sections, and uniform handling of Ctrl-C and failed writes."""
 
     sections = {title: tuple(places) for title, places in SECTIONS.items()}
 
@@ -74,9 +74,9 @@ class Sections(Group):
         return [name for names in SECTIONS.values() for name in names]
 
     def main(self, *args: Any, **kwargs: Any) -> Any:
-        """Run a command line, and end with its own exit code, also when stdout cannot be written."""
-        if sys.stderr is None:  # closed before this began, as some daemons do
-            # What is said to nobody must not keep a node or a command from running.
+        """Run a command line, keeping its exit code even if stdout cannot be written."""
+        if sys.stderr is None:  # closed by the parent, as some daemons do
+            # Writing a message must not crash a node or a command.
             sys.stderr = Path(os.devnull).open("w")  # noqa: SIM115 - open until the end
         try:
             return super().main(*args, **kwargs)
@@ -106,7 +106,7 @@ class Sections(Group):
 
 @contextlib.contextmanager
 def failures_in_words() -> Iterator[None]:
-    """End without a word when the reader of stdout went away; a full disk and the like get a line, no traceback."""
+    """Turn common failures into one-line messages, and exit silently on a broken pipe."""
     try:
         yield
     except click.ClickException as error:
@@ -130,16 +130,17 @@ def failures_in_words() -> Iterator[None]:
     except KeyboardInterrupt:
         reading = sys.modules.get("raftlock.audit.query.prefetch")
         if reading and any(t.name.startswith(reading.THREADS) for t in threading.enumerate()):
-            # The interpreter would wait for what they ask of a store that says nothing.
+            # A normal exit would join threads that may be blocked on an unresponsive store.
             leave_broken_stdout()
             os._exit(EXIT_INTERRUPTED)
         sys.exit(EXIT_INTERRUPTED)
 
 
 def leave_engine(end: SystemExit) -> None:
-    """End at once if DuckDB was used and the command is its process's own, without taking the interpreter down.
+    """Skip interpreter shutdown if DuckDB was used, unless running inside another program.
 
-    Its threads and pyarrow's cannot be joined, and one that wants the interpreter then aborts the process, after all was done well.
+    DuckDB's and pyarrow's threads cannot be joined, and abort the process if they call into Python
+    during shutdown.
     """
     if "duckdb" in sys.modules and sys.stdout is sys.__stdout__ and isinstance(end.code, int):
         leave_broken_stdout()
@@ -147,11 +148,11 @@ def leave_engine(end: SystemExit) -> None:
 
 
 def leave_broken_stdout() -> None:
-    """Let what stdout does not take go nowhere.
+    """Flush stdout, and redirect it to /dev/null if that fails.
 
-    The interpreter writes what is buffered once more at its end. Where that fails it says so, and ends with 120.
+    Otherwise the interpreter's final flush would fail too, print an error and exit with code 120.
     """
-    if sys.stdout is None:  # closed before this began
+    if sys.stdout is None:  # closed by the parent process
         return
     try:
         sys.stdout.flush()
@@ -161,7 +162,7 @@ def leave_broken_stdout() -> None:
 
 
 def name_variable(error: click.BadParameter) -> None:
-    """Let a wrong value that came from a variable be looked for there, not in a flag that nobody gave."""
+    """If an invalid value came from the environment, name the variable instead of the flag."""
     param, context = error.param, error.ctx
     if param is None or param.name is None or context is None:
         return

@@ -1,4 +1,4 @@
-"""What a person sees while something takes longer than a second: one line on stderr, only on a terminal."""
+"""A progress line on stderr, shown only on a terminal and only after one second."""
 
 import os
 import sys
@@ -13,17 +13,17 @@ DRAW_EVERY_S = 0.2
 
 
 class Progress:
-    """`with Progress("waiting for 'x'") as progress`: a line with the time so far, gone at the end.
+    """A context manager that shows the elapsed time, and erases the line on exit.
 
-    It draws in a thread, so that it serves code that blocks and code on an event loop alike.
+    It draws from a thread, so it works around both blocking and asyncio code.
     """
 
     def __init__(self, what: str, *, of_s: float | None = None) -> None:
-        """Say what is done, and how long it takes if that is known."""
+        """`what` describes the activity, and `of_s` is its expected duration, if known."""
         self._what = what
         self._of_s = of_s
         self.detail = ""
-        """Shown behind the time; may be set at any moment."""
+        """Shown after the time. May be set at any moment."""
         self._done = threading.Event()
         self._thread: threading.Thread | None = None
 
@@ -44,7 +44,7 @@ class Progress:
             self._thread.join()
 
     def line(self, took_s: float) -> str:
-        """Return the line at a moment. Beyond what it was to take, only the time is shown."""
+        """Return the line to show. The expected duration is omitted once it is exceeded."""
         open_end = self._of_s is None or took_s > self._of_s
         took = f"{took_s:.0f} s" if open_end else f"{took_s:.0f} of {self._of_s:g} s"
         return printable(f"{self._what} ({took}{'; ' if self.detail else ''}{self.detail})")

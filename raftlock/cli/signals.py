@@ -1,4 +1,4 @@
-"""Signals on a loop, and an acquire that one of them withdraws. It must not know what the lock is for."""
+"""Portable signal handlers for asyncio, and an acquire that a signal cancels cleanly."""
 
 import asyncio
 import signal
@@ -9,7 +9,7 @@ from raftlock.client import AcquireResult, Lock
 
 
 class Stopped(Exception):
-    """A signal came before the lock was there."""
+    """A signal arrived before the acquire completed."""
 
     def __init__(self, number: int) -> None:
         super().__init__(signal.Signals(number).name)
@@ -17,7 +17,7 @@ class Stopped(Exception):
 
 
 def on_signal(number: int, function: Callable[[], object]) -> None:
-    """Call a function on the running loop when a signal comes, on every system. One that is ignored stays so: nohup."""
+    """Call a function on the running loop at a signal, unless that is ignored, as under nohup."""
     if signal.getsignal(number) is signal.SIG_IGN:
         return
     loop = asyncio.get_running_loop()
@@ -30,7 +30,7 @@ def on_signal(number: int, function: Callable[[], object]) -> None:
 async def unless_stopped(
     acquire: Coroutine[Any, Any, Lock | AcquireResult],
 ) -> Lock | AcquireResult:
-    """Acquire. A signal that would end this process withdraws the acquire first: no waiter is left behind."""
+    """Run an acquire. At a terminating signal, cancel it or release its lock, and raise Stopped."""
     came: list[int] = []
     acquiring = asyncio.create_task(acquire)
     for number in (signal.SIGINT, signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)):

@@ -1,4 +1,4 @@
-"""Where the records of a source begin. An answer says nothing about the time before, and must not seem to."""
+"""The oldest record of a source, so that a query can warn that earlier activity is not shown."""
 
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -13,27 +13,27 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Beginning(NamedTuple):
-    """The oldest record of a source. The least of several is the oldest, and of equally old ones the most exact."""
+    """A source's oldest record. Orders by index, then by the precision of its time."""
 
     entry_index: int
     within: timedelta
-    """How much later than `time` it may be: of a shipped object only the hour is known without reading it."""
+    """Uncertainty of `time`: a shipped object's key gives only the hour."""
     time: datetime
 
     def cuts_off(self, since: datetime | None) -> bool:
-        """Return whether records from `since` on (None: all) may have existed before this one."""
+        """Return whether a query from `since` (None: all time) may reach back before this record."""
         return self.entry_index > 1 and (since is None or since < self.time + self.within)
 
 
 def beginning_at(index: int, wall_us: int) -> Beginning:
-    """Return the beginning at a record whose time is known."""
+    """Return the beginning at a record whose exact time is known."""
     return Beginning(index, timedelta(), _EPOCH + timedelta(microseconds=wall_us))
 
 
 def beginning_of_directory(directory: Directory) -> Beginning | None:
     """Return where a node's readable records begin; None if it has none."""
     for _, _, name in directory.segments():
-        # Deleted meanwhile, or damaged: whoever reads its records reports that.
+        # Skip a deleted or damaged segment. Reading its records reports the problem.
         with suppress(AuditDamaged, FileNotFoundError):
             header = decode_header(directory.head(name), file=name)
             return beginning_at(header.first, header.first_wall_us)
@@ -42,7 +42,10 @@ def beginning_of_directory(directory: Directory) -> Beginning | None:
 
 
 def beginning_of_tier(tier: Tier) -> Beginning | None:
-    """Return where the shipped records begin; None if there are none. No object is read: the oldest may be frozen."""
+    """Return where the shipped records begin; None if there are none.
+
+    Uses only the listing, because the oldest object may be archived and unreadable.
+    """
     first = next(filter(None, map(parse_key, tier.list(RECORDS))), None)
     if first is None:
         return None

@@ -1,7 +1,4 @@
-"""What was shipped as a pyarrow dataset: any engine that takes one (DuckDB, polars, pyarrow) reads through a Tier.
-
-It owns the way from a path to a part of an object. It must not know an engine, nor where a Tier keeps what.
-"""
+"""Shipped records as a pyarrow dataset, so that engines such as DuckDB read through a `Tier`."""
 
 import gc
 import time
@@ -22,33 +19,35 @@ from raftlock.audit.shipping.parquet import SCHEMA
 from raftlock.audit.stores.store import Tier
 
 LEAVE_S = 60.0
-"""Longer than a call to a store may take."""
+"""Longer than any single request to a store may take."""
 LOOK_S = 0.002
 
 
 class Readers:
-    """The Python objects that pyarrow's threads may be using.
+    """Tracks the Python objects that pyarrow's threads may still be using.
 
-    An engine that has enough rows leaves reads under way behind. A thread of pyarrow's that comes back to Python when
-    the interpreter ends is ended in the midst of C++, which aborts the process. So nobody leaves before they are done:
-    what a thread may still call, it holds, and what nobody holds is gone.
+    An engine that has enough rows abandons its outstanding reads. If one of those threads calls
+    into Python during interpreter shutdown, it is killed inside C++ code, which aborts the process.
+    A thread holds a reference to whatever it may still call, so it is safe to exit once all tracked
+    objects have been collected.
     """
 
     def __init__(self) -> None:
         self.over = False
-        """Whether the answer is complete: a read that begins now helps nobody, and fails."""
+        """Set when the result is complete, after which new reads fail."""
         self.failure: Exception | None = None
-        """What ended a scan. An engine is told only a text, with a traceback in it."""
+        """The exception that ended a scan. The engine only receives it as a formatted traceback."""
         self._used: list[weakref.ref[object]] = []
 
     def add(self, used: object) -> None:
-        """Note an object that is given to pyarrow."""
+        """Track an object that is passed to pyarrow."""
         self._used.append(weakref.ref(used))
 
     def leave(self, error: BaseException | None = None, limit_s: float = LEAVE_S) -> bool:
-        """Wait until pyarrow holds none of them. The engine must have been closed. Return whether that came.
+        """Wait until pyarrow has released every tracked object. Return False on timeout.
 
-        `error` is on its way out: the reads in its traceback have ended, and hold nothing any more.
+        The engine must already be closed. The frames of `error`, the exception being propagated,
+        are cleared so that its traceback does not keep the objects alive.
         """
         self.over, self.failure = True, None
         while error is not None:
@@ -64,7 +63,7 @@ class Readers:
 
 
 class PartFile(RangeFile):
-    """An object that pyarrow's threads read."""
+    """A stored object that pyarrow's threads read."""
 
     def __init__(self, tier: Tier, one: Shipped, cost: Cost, readers: Readers) -> None:
         super().__init__(tier, one, cost)
@@ -72,14 +71,13 @@ class PartFile(RangeFile):
         readers.add(self)
 
     def read(self, size: int | None = -1) -> bytes:
-        """See RangeFile."""
         if self._readers.over:
             raise OSError("the answer is complete")
         return super().read(size)
 
 
 class TierFiles(fs.FileSystemHandler):  # type: ignore[misc]  # pyarrow has no types
-    """A Tier as a file system of pyarrow's: to read the objects that it was given, and for nothing else."""
+    """A read-only pyarrow file system over the given objects of a `Tier`."""
 
     def __init__(
         self, tier: Tier, objects: Sequence[Shipped], cost: Cost, readers: Readers
@@ -89,15 +87,13 @@ class TierFiles(fs.FileSystemHandler):  # type: ignore[misc]  # pyarrow has no t
         self._objects = {one.key: one for one in objects}
 
     def get_type_name(self) -> str:
-        """See pyarrow."""
         return "raftlock-tier"
 
     def normalize_path(self, path: str) -> str:
-        """See pyarrow."""
         return path
 
     def get_file_info(self, paths: Sequence[str]) -> list[Any]:
-        """See pyarrow: known from the listing, so nothing is asked."""
+        """Answer from the listing, without a request to the store."""
         return [
             fs.FileInfo(path, fs.FileType.File, size=self._objects[path].size)
             if path in self._objects
@@ -106,13 +102,11 @@ class TierFiles(fs.FileSystemHandler):  # type: ignore[misc]  # pyarrow has no t
         ]
 
     def open_input_file(self, path: str) -> Any:
-        """See pyarrow."""
         self._cost.objects_opened += 1
         file = PartFile(self._tier, self._objects[path], self._cost, self._readers)
         return pa.PythonFile(file, mode="r")
 
     def open_input_stream(self, path: str) -> Any:
-        """See pyarrow."""
         return self.open_input_file(path)
 
     def _never(self, *_: Any, **__: Any) -> NoReturn:
@@ -124,18 +118,18 @@ class TierFiles(fs.FileSystemHandler):  # type: ignore[misc]  # pyarrow has no t
 
 
 class Scan:
-    """A scanner of pyarrow's whose reader is made without the GIL.
+    """A pyarrow scanner that creates its reader without holding the GIL.
 
-    pyarrow's own `to_reader` (26.0) keeps the GIL while it begins the scan, and takes the scan's mutex meanwhile. A thread
-    of the scan holds that mutex while it opens the next object, for which it needs the GIL. Where the two meet, the
-    process stands for good, deaf to Ctrl-C. `to_batches` begins the same scan, and lets go of the GIL first.
+    pyarrow 26's `to_reader` holds the GIL while it takes the scan's mutex. A scan thread holds that
+    mutex while it opens the next object, which needs the GIL. The resulting deadlock ignores
+    Ctrl-C. `to_batches` starts the same scan, but releases the GIL first.
     """
 
     def __init__(self, scanner: Any, readers: Readers) -> None:
         self._scanner, self._readers = scanner, readers
 
     def to_reader(self) -> Any:
-        """See pyarrow."""
+        """Start the scan and return a reader of its record batches."""
         batches = self._noting_failure(self._scanner.to_batches())
         return pa.RecordBatchReader.from_batches(self._scanner.projected_schema, batches)
 
@@ -148,12 +142,12 @@ class Scan:
             raise
 
     def __getattr__(self, name: str) -> Any:
-        # pyarrow's Scanner cannot be made as one of a subclass.
+        # Delegate, because pyarrow cannot construct a subclass of its Scanner.
         return getattr(self._scanner, name)
 
 
 class RecordsDataset(ds.FileSystemDataset):  # type: ignore[misc]  # pyarrow has no types
-    """Parquet files of records. To an engine it is pyarrow's own kind, so it is told the columns and conditions."""
+    """Parquet files of records. Subclasses pyarrow's dataset so that engines push filters down."""
 
     def __init__(self, paths: Sequence[str], files: Any, readers: Readers) -> None:
         form = ds.ParquetFileFormat()
@@ -161,12 +155,14 @@ class RecordsDataset(ds.FileSystemDataset):  # type: ignore[misc]  # pyarrow has
         self._readers = readers
 
     def scanner(self, *arguments: Any, **options: Any) -> Scan:
-        """See pyarrow."""
         return Scan(super().scanner(*arguments, **options), self._readers)
 
 
 def dataset_of(tier: Tier, archive: ShippedRecords, cost: Cost, readers: Readers) -> RecordsDataset:
-    """Return the objects whose hours fit, each index once, as a dataset. What is no Parquet fails when it is read."""
+    """Return the objects in the query's time range as a dataset, each index once.
+
+    An object that is not valid Parquet fails only when it is read.
+    """
     objects = list(_each_once(archive))
     cost.objects += len(objects)
     cost.size += sum(one.size for one in objects)
@@ -182,7 +178,8 @@ def dataset_of_file(path: Path, readers: Readers) -> RecordsDataset:
 def _each_once(archive: ShippedRecords) -> Iterator[Shipped]:
     behind = 0
     for one in archive.objects():
-        # Two objects of one range are what `verify` reports; an engine must not count their rows twice.
+        # Skip objects whose range is already covered, so that rows are not counted twice. `verify`
+        # reports such duplicates.
         if one.last > behind and archive.hour_fits(one):
             yield one
         behind = max(behind, one.last)

@@ -1,4 +1,4 @@
-"""What is asked of the records, and what an answer took. It must not know where records are."""
+"""The filter of an audit query, and the statistics collected while answering it."""
 
 import threading
 from dataclasses import dataclass, field
@@ -11,7 +11,7 @@ from raftlock.audit.segments.format import Header, Record
 
 @dataclass(frozen=True, kw_only=True)
 class Question:
-    """What a record must be. None: anything."""
+    """A filter on rows. A field that is None matches anything."""
 
     resource: str | None = None
     prefix: str | None = None
@@ -19,12 +19,12 @@ class Question:
     token: int | None = None
     operation: str | None = None
     since: datetime | None = None
-    """Records of this time and later."""
+    """Inclusive."""
     until: datetime | None = None
-    """Records before this time."""
+    """Exclusive."""
 
     def fits(self, row: Row) -> bool:
-        """Return whether a record is asked about."""
+        """Return whether a row matches."""
         for name, wanted in self._equal:
             if row.get(name) != wanted:
                 return False
@@ -34,12 +34,12 @@ class Question:
         return (not since or row["time"] >= since) and (not until or row["time"] < until)
 
     def may_fit(self, record: Record) -> bool:
-        """Return whether any row of a record may fit, without decoding it: names stand in it as they are."""
+        """Return whether a record may have a matching row, by searching its undecoded bytes."""
         data, results = record.entry.data, record.results
         return all(needle in data or needle in results for needle in self._needles)
 
     def may_fit_segment(self, header: Header) -> bool:
-        """Return whether a segment's times leave room for a row that fits."""
+        """Return whether a segment's time range overlaps the query's."""
         since, until = self.since, self.until
         if since is not None and header.last_wall_us < since.timestamp() * 1e6 - 1:
             return False
@@ -61,7 +61,7 @@ class Question:
 
 
 def _text(moment: datetime | None) -> str:
-    """Return a time in the form of a row's: such texts sort as their times do."""
+    """Format a time as rows do, so that string order is chronological order."""
     return "" if moment is None else f"{moment.astimezone(UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
 
 
@@ -70,29 +70,29 @@ _COUNTING = threading.Lock()
 
 @dataclass(slots=True)
 class Cost:
-    """What an answer took, and what it lacks."""
+    """How much a query has read so far, and which records it could not find."""
 
     objects: int = 0
     objects_opened: int = 0
     groups: int = 0
-    """Groups of rows in the objects that were opened."""
+    """Row groups in the objects that were opened."""
     groups_read: int = 0
     size: int = 0
-    """Bytes of the objects whose names fit the times."""
+    """Total size of the objects in the query's time range."""
     read_size: int = 0
-    """Bytes that were asked of the store."""
+    """Bytes read from the store."""
     requests: int = 0
     records: int = 0
-    """Entries of the log that were read from nodes."""
+    """Log entries read from nodes."""
     first: int = 0
-    """The first entry of the log that any source had; 0: none so far."""
+    """The first log index found in any source; 0 if none yet."""
     index: int = 0
-    """Up to which entry of the log was looked, so far."""
+    """The last log index scanned so far."""
     missing: list[tuple[int, int]] = field(default_factory=list)
-    """First and last index of what was found nowhere."""
+    """Inclusive index ranges that no source had."""
 
     def add_request(self, size: int) -> None:
-        """Count what a store was asked for. Any thread may."""
+        """Count a request to the store. Thread-safe."""
         with _COUNTING:
             self.requests += 1
             self.read_size += size

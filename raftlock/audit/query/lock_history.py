@@ -1,7 +1,7 @@
-"""The life of one lock: its records, in order, told as who held it, who waited, and why each of these ended.
+"""The history of one lock: who held it, who waited, and why each grant or wait ended.
 
-Pure: rows in, chapters out as soon as they are over. It keeps the lock's holder and its waiters and nothing else. What
-began before the first record has no beginning.
+Rows are consumed in log order, and each episode is yielded as soon as it ends, so only the current
+holder and waiters are kept in memory. An episode that began before the first row has no start time.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -19,11 +19,12 @@ TIMED_OUT = "timed_out"
 GIVEN_UP = "given_up"
 """A later acquire took the waiter's slot."""
 NOT_TAKEN_UP = "not_taken_up"
-"""An offer that nobody renewed in time."""
+"""The waiter did not accept the offer (by renewing it) in time."""
 UNKNOWN = "unknown"
-"""Another grant stands there, and the records between are missing (or the cluster was restored)."""
+"""A later grant appeared without this one's end: records are missing, or the cluster was recovered.
+"""
 OPEN = ""
-"""It is not over at the last record."""
+"""Still in progress at the last record."""
 
 _ENDS = {
     "its session ended": SESSION_ENDED,
@@ -36,7 +37,7 @@ _ENDS = {
 
 @dataclass(slots=True, kw_only=True)
 class Force:
-    """An administrator's word on a grant."""
+    """An administrator's forced release of a grant."""
 
     time: str
     by: str
@@ -58,26 +59,26 @@ class Holding:
     offered: str | None = None
     """When it was offered to a waiter."""
     since: str | None = None
-    """When it was held from; None: before the first record, or an offer that nobody has taken up."""
+    """When the hold began; None if before the first record, or for an unaccepted offer."""
     taken_up: bool = True
-    """False: offered, and nobody held it."""
+    """False for an offer that was never accepted."""
     until: str | None = None
     waited_ms: float | None = None
-    """Between its acquire and its offer; None: it did not wait, or since before the first record."""
+    """From acquire to offer; None if it did not wait, or was queued before the first record."""
     end: str = OPEN
     reason: str = ""
     ended_by: str | None = None
-    """The address of who released or forced it."""
+    """The address of the client that released or force-released it."""
     forced: Force | None = None
     renewals: int = 0
-    """Those that went through the log, and those that a leader counted: a lower bound."""
+    """A lower bound: logged renewals, plus those that a leader counted and reported."""
     refused: int = 0
-    """Acquires that were told HELD meanwhile."""
+    """Acquires refused with HELD during this grant."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Waiting:
-    """One wait that ended without an offer, or is not over."""
+    """A wait that ended without an offer, or is still in progress."""
 
     owner: str | None
     session: int
@@ -89,7 +90,7 @@ class Waiting:
     reason: str = ""
     address: str | None = None
     ttl_ms: int | None = None
-    """Of the grant that it asked for."""
+    """The requested TTL."""
 
 
 type Chapter = Holding | Waiting
@@ -98,21 +99,21 @@ _OF_ITS_HOLDER = frozenset({"renew", "change_ttl", "force_release", "release", "
 
 
 class LockHistory:
-    """Tells of one resource."""
+    """Turns the rows of one resource into episodes."""
 
     def __init__(self) -> None:
         self._now: Holding | None = None
         self._ended = 0
-        """The token of the last grant whose end was told."""
+        """The token of the last grant that ended."""
         self._waiting: dict[tuple[int, int, int], Waiting] = {}
 
     def tell(self, rows: Iterable[Row]) -> Iterator[Chapter]:
-        """Return what the rows of one resource tell: each chapter when it is over, at last those that are not."""
+        """Yield each episode when it ends, and finally those still in progress."""
         for row in rows:
             known = self._now is not None and self._now.token == row.get("token")
             of_holder = row["status"] == "OK" and row["operation"] in _OF_ITS_HOLDER
             if self._now is not None and not known and of_holder:
-                # The end of the one before and the beginning of this one are missing.
+                # The end of the previous grant and the start of this one are both missing.
                 self._now.end = UNKNOWN
                 yield self._now
                 self._now = None
@@ -140,9 +141,9 @@ class LockHistory:
 
     def _refuse(self, token: int, owner: str | None) -> Iterator[Chapter]:
         if token > (self._ended if self._now is None else self._now.token):
-            # Its grant is older than the first record, or missing.
+            # The holder's grant precedes the first record, or its record is missing.
             yield from self._begin(Holding(token=token, owner=owner))
-        # A retry is told who held it when it came first: that one may be long gone.
+        # A retried acquire repeats its original answer, which may name an earlier holder.
         if self._now is not None:
             self._now.refused += self._now.token == token
 
@@ -169,7 +170,7 @@ class LockHistory:
         self._now = grant
 
     def _of(self, row: Row) -> Holding:
-        """Return the grant that a row names, also one that began before the first record."""
+        """Return the grant that a row refers to, creating it if its start was not seen."""
         if self._now is None or self._now.token != row["token"]:
             self._now = Holding(token=row["token"], owner=row.get("owner"))
         return self._now
@@ -243,7 +244,7 @@ _TAKES: dict[str, Callable[[LockHistory, Row], Iterator[Chapter]]] = {
 
 
 def milliseconds(since: str, until: str) -> float:
-    """Return the time between two rows."""
+    """Return the milliseconds between two row timestamps."""
     delta = datetime.fromisoformat(until) - datetime.fromisoformat(since)
     return delta.total_seconds() * 1_000
 

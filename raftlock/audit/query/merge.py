@@ -1,7 +1,7 @@
-"""All records as one, in the log's order and each once: what was shipped, and what nodes still have.
+"""Merges shipped records and those still on nodes into one stream, in log order, each once.
 
-What was shipped is asked first, since it can be asked with little reading; nodes fill in what is not there, one what
-another lacks. It must not know Parquet, S3 or files.
+Shipped objects are preferred because they can be filtered with little reading. Nodes fill the
+remaining ranges, each node covering what the previous ones lack.
 """
 
 from collections.abc import Iterator, Sequence
@@ -14,53 +14,58 @@ from raftlock.audit.segments.reader import Directory, Follower
 from raftlock.audit.shipping.manifest import Shipped
 
 LOOKS_MAX = 3
-"""A segment that is finished while it is read is found under its new name by the next look."""
+"""Polls per read. A segment that is finished mid-read is found under its new name by the next poll.
+"""
 INDEX_MAX = (1 << 63) - 1
 
 
 class Span(NamedTuple):
-    """Some indexes that a node has: one record, a segment that was passed over, or what a node far away looked at."""
+    """A range of indexes that a node has: one record, a skipped segment, or part of a remote page."""
 
     first: int
     last: int
     record: Record | None
     rows: Sequence[Row] = ()
-    """Where somebody else decoded the records: the rows of these indexes that fit, and nothing else."""
+    """The matching rows of this range, if a remote node has already decoded and filtered it."""
 
 
 class Archive(Protocol):
-    """What was shipped."""
+    """The shipped records."""
 
     def objects(self) -> Iterator[Shipped]:
-        """Return the objects that may have a record that fits, and perhaps others, in the order of the log."""
+        """Yield, in log order, at least the objects that may have a matching row."""
 
     def rows(self, one: Shipped) -> Iterator[Row]:
-        """Return the rows of an object that fit, in the order of the log.
+        """Yield an object's matching rows in log order.
 
-        Raise FileNotFoundError before the first one if the object went away since it was listed.
+        Raise FileNotFoundError, before the first row, if the object was deleted since it was
+        listed.
         """
 
 
 class Hot(Protocol):
-    """What a node has."""
+    """The records that one node has."""
 
     @property
     def lacks(self) -> Sequence[tuple[int, int]]:
-        """First and last index of what it had and has lost, as far as `spans` has come; last 0: and all behind."""
+        """Index ranges that `spans` has found to be lost so far. An end of 0 means open-ended."""
 
     def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
-        """Return what it has between two indexes, in order. What cannot fit may be passed over. Raise AuditDamaged."""
+        """Yield the spans strictly between two indexes, in order. Raise AuditDamaged.
+
+        Ranges that cannot match may be yielded without their records.
+        """
 
 
 class Disk:
-    """A node's audit directory."""
+    """A node's records, read from its audit directory."""
 
     def __init__(self, directory: Directory) -> None:
         self._directory = directory
         self.lacks: Sequence[tuple[int, int]] = ()
 
     def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
-        """See Hot. Raise AuditDamaged for a finished segment that is not whole."""
+        """Yield the spans between two indexes. Raise AuditDamaged for a damaged segment."""
         passed: list[Header] = []
 
         def wanted(header: Header) -> bool:
@@ -93,9 +98,10 @@ def _passed(headers: list[Header], before: int) -> Iterator[Span]:
 def rows(
     question: Question, cost: Cost, *, archive: Archive | None, nodes: Sequence[Hot]
 ) -> Iterator[Row]:
-    """Return the records that fit, in the order of the log, each once. `cost` is counted as it goes.
+    """Yield the matching rows in log order, each once, updating `cost` along the way.
 
-    Memory is bounded by what fits of one object, and one segment of a node. Raise AuditDamaged, or what the sources do.
+    Memory is bounded by the matches of one object plus one segment. Raise AuditDamaged, or whatever
+    a source raises.
     """
     behind = 0
     for one in archive.objects() if archive is not None else ():
@@ -106,11 +112,12 @@ def rows(
         cost.first = cost.first or one.first
         try:
             for row in archive.rows(one) if archive is not None else ():
-                # Where two objects overlap, which `verify` reports, the seam is told once.
+                # Objects may overlap (`verify` reports that): skip rows already yielded.
                 if row["index"] > behind:
                     yield row
         except FileNotFoundError:
-            # It expired, or the place is not mounted any more: nobody may take that for no records.
+            # The object expired or the store was unmounted. Fall back to the nodes, and report the
+            # range as missing if they lack it too.
             after = max(behind, one.first - 1)
             yield from _hot_rows(nodes, question, cost, after, one.last + 1, were_there=True)
         behind = cost.index = one.last
@@ -118,9 +125,9 @@ def rows(
 
 
 def records(question: Question, nodes: Sequence[Hot], *, after: int, before: int) -> Iterator[Span]:
-    """Return what the nodes have between two indexes, each once: a later one fills in what those before it lack.
+    """Yield the spans between two indexes, each once. Later nodes fill the gaps of earlier ones.
 
-    Raise AuditDamaged for a segment that no other node has whole.
+    Raise AuditDamaged for a damaged segment that no other node has intact.
     """
     if not nodes:
         return
@@ -167,8 +174,8 @@ def _hot_rows(
 ) -> Iterator[Row]:
     position = after
     for span in records(question, nodes, after=after, before=before):
-        # What is gone before the first record that there is, is no hole: it is older than what is kept.
-        # But for what a node's first segment of all has lost.
+        # Indexes before the oldest available record have aged out and are not missing, unless a
+        # node knows that it lost them from its very first segment.
         lost = 0 if position else _lost_from(nodes, 0)
         if position or were_there or lost:
             _miss(cost, max(position + 1, lost), span.first - 1)
@@ -191,13 +198,13 @@ def _hot_rows(
 
 
 def _lost_from(nodes: Sequence[Hot], behind: int) -> int:
-    """Return the first index behind another one that a node has lost; 0: there is none."""
+    """Return the first later index that some node has lost, or 0."""
     lost = (first for node in nodes for first, _ in node.lacks)
     return min((first for first in lost if first > behind), default=0)
 
 
 def _miss(cost: Cost, first: int, last: int) -> None:
-    """Note indexes that were found nowhere, if there are any: those of neighbours as one."""
+    """Record a missing range, if not empty, merging it with an adjacent one."""
     if first <= last:
         if cost.missing and cost.missing[-1][1] + 1 == first:
             first = cost.missing.pop()[0]

@@ -1,7 +1,8 @@
-"""Pages of a node's records: what fits from a place in the log on, as much as one answer may hold.
+"""Reads a node's matching records in bounded pages, to answer clients' audit queries.
 
-A page ends anywhere, also within an entry, and says where the next one begins: whatever the bounds, the records of all
-pages together are the same. It reads a directory that a node writes to, through a port. It must not know the network.
+A page may end anywhere, even inside an entry, and says where the next one starts. The concatenation
+of all pages is therefore independent of the bounds. The node keeps writing to the directory while
+it is read.
 """
 
 from bisect import bisect_right
@@ -45,7 +46,7 @@ class Files(Protocol):
 
 
 class Place(NamedTuple):
-    """Where a page begins: at a record of an entry."""
+    """A cursor: a log index, and a row's position within that entry."""
 
     index: int  # type: ignore[assignment]  # the field's word; nobody calls tuple.index on it
     position: int = 0
@@ -53,33 +54,33 @@ class Place(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Bounds:
-    """Where a page ends at the latest; at least one record, or one entry, is always got over."""
+    """Limits on one page. A page always advances by at least one row or one entry."""
 
     records: int = limits.AUDIT_PAGE_MAX
     size: int = limits.AUDIT_PAGE_SIZE_MAX
     scan_size: int = limits.AUDIT_SCAN_SIZE_MAX
     files: int = limits.AUDIT_SCAN_FILES_MAX
     goes_on: Callable[[], bool] = lambda: True
-    """Asked after each entry and record: it may rest, and says whether there is time left."""
+    """Called after each entry and row. It may pause, and returns whether there is time left."""
 
 
 @dataclass(slots=True)
 class Page:
-    """What was found."""
+    """One page of results."""
 
     next: Place
     """Where the next page begins."""
     rows: list[bytes] = field(default_factory=list)
-    """The records that fit, encoded."""
+    """The matching rows, encoded."""
     spans: list[tuple[int, int]] = field(default_factory=list)
-    """First and last index of what the node has and this page looked at, whole entries only."""
+    """Inclusive ranges of the entries that this page scanned completely."""
     complete: bool = False
-    """Whether everything was looked at that the node shows."""
+    """Whether the page reached the end of the node's readable records."""
     scanned: int = 0
-    """Bytes of entries and results that were looked at."""
+    """Bytes of entries and results scanned."""
 
     def has(self, first: int, last: int) -> None:
-        """Note that some indexes are done."""
+        """Mark a range of indexes as scanned, and move the cursor past it."""
         if self.spans and self.spans[-1][1] + 1 >= first:
             first = self.spans.pop()[0]
         self.spans.append((first, last))
@@ -91,22 +92,23 @@ class _Full(Exception):
 
 
 class PageReader:
-    """Reads pages. One thread at a time may call it."""
+    """Reads pages. Not thread-safe."""
 
     def __init__(self, files: Files) -> None:
         self._files = files
         self._first = 0
         self._offsets: list[int] = []
-        """Where the blocks begin of the segment that begins at `_first`; they stay there when it is finished."""
+        """Block offsets of the segment that starts at `_first`. Finishing it does not move them."""
 
     def read(self, question: Question, start: Place, bounds: Bounds) -> Page:
-        """Return a page. Raise AuditDamaged for a finished segment that is damaged, BadFrame for an entry that is."""
+        """Return a page. Raise AuditDamaged for a damaged segment, BadFrame for a bad entry."""
         reading = _Reading(question, start, bounds)
         page = reading.page
         try:
             page.complete = self._finished(reading) and self._under_way(reading)
         except FileNotFoundError:
-            # Renamed or deleted meanwhile: what comes next is asked for again, and found under its other name.
+            # The file was renamed or deleted. The page is incomplete, so the caller asks again and
+            # finds the records under the new name.
             self._first = 0
         except AuditDamaged:
             self._first = 0
@@ -132,13 +134,14 @@ class PageReader:
 
     def _under_way(self, reading: _Reading) -> bool:
         files, page = self._files, reading.page
-        # The block that is not full is read before the others are looked at: nothing lies between them and it.
+        # Read the pending block before the full ones, so that a concurrent write cannot open a gap
+        # between them.
         pending = None
         if PENDING in files.list():
             pending = decode_pending(files.pread(PENDING, 0, BLOCK_SIZE_MAX))
         names = [name for name in files.list() if name.endswith(".open")]
         if self._segments(page.next.index - 1):
-            # One was finished since: what is under way now comes after it.
+            # A segment was finished meanwhile, and must be read before the open one.
             return False
         for name in names:
             first = int(name.removesuffix(".open").rpartition("-")[2])
@@ -146,14 +149,14 @@ class PageReader:
                 try:
                     self._blocks(reading, first, name)
                 except AuditDamaged:
-                    # It is being written.
+                    # The node is still writing this block.
                     self._first = 0
         if pending is not None:
             reading.block(pending[2], PENDING, 0)
         return True
 
     def _blocks(self, reading: _Reading, first: int, name: str) -> None:
-        """Read a segment's blocks, from the one on in which the next record is."""
+        """Read a segment's blocks, starting with the one that contains the cursor."""
         self._locate(first, name)
         offsets = self._offsets
         begin = bisect_right(
@@ -163,7 +166,7 @@ class PageReader:
             reading.block(self._block(name, offset), name, offset)
 
     def _locate(self, first: int, name: str) -> None:
-        """Learn where the blocks of a segment begin, as far as they are written."""
+        """Extend the cached block offsets to cover all complete blocks of a segment."""
         if self._first != first:
             self._first, self._offsets = first, []
         end, offset = self._files.size(name), HEADER_SIZE
@@ -174,9 +177,9 @@ class PageReader:
             size = block_size(self._files.pread(name, offset, BLOCK_HEADER_SIZE))
             if not size and name.endswith(".open"):
                 break
-            # A finished segment in which no block begins here is damaged: decoding it says so.
+            # In a finished segment a bad block header is damage, which decoding will report.
             if offset + size > end and name.endswith(".open"):
-                break  # it is being written
+                break  # still being written
             self._offsets.append(offset)
             if not size:
                 break
@@ -196,7 +199,7 @@ class PageReader:
 
 
 class _Reading:
-    """A page under way."""
+    """The state of one page while it is being filled."""
 
     def __init__(self, question: Question, start: Place, bounds: Bounds) -> None:
         self.question = question
@@ -206,13 +209,13 @@ class _Reading:
         self._size = 0
 
     def file(self) -> None:
-        """Begin another file."""
+        """Count another file against the bounds."""
         if self._files >= self._bounds.files:
             raise _Full
         self._files += 1
 
     def block(self, raw: bytes, name: str, offset: int) -> None:
-        """Take what fits of a block."""
+        """Add a block's matching rows to the page."""
         for record in decode_records(raw, file=name, offset=offset):
             if record.entry.index >= self.page.next.index:
                 self._record(record)

@@ -1,8 +1,8 @@
-"""Finds records in what was shipped, reading little: days and hours by name, then statistics, then columns.
+"""Scans shipped Parquet objects for matching rows, reading as little as possible.
 
-An object's footer is read first; a group of rows is passed over when its statistics exclude it, and all its columns are
-read only when those that are asked about have a match. Threads look so at the next objects, and keep no rows: memory is
-that of one object. It must not know where objects are kept.
+Objects are pruned by the day and hour in their keys, and row groups by their statistics. Then only
+the filtered columns are read, and the others only if a row matches. Threads do this filtering for
+the next few objects but keep no rows, so memory is bounded by one object.
 """
 
 import io
@@ -26,13 +26,14 @@ from raftlock.audit.shipping.parquet import rows_from_table
 from raftlock.audit.stores.store import Tier
 
 LOOKS = 8
-"""Objects that are looked at at one time: a store far away takes as long for eight as for one."""
+"""Objects scanned concurrently, to hide the store's latency."""
 TAIL_SIZE = 128 << 10
-"""Of an object, read in one request: the footer of a full one, and all of a small one."""
+"""Read from an object's end in one request: enough for any footer, and for all of a small object.
+"""
 
 
 class ShippedRecords:
-    """See union.Archive. Raise AuditDamaged, TierUnavailable or TierRefused."""
+    """A `merge.Archive` over a store. Raises AuditDamaged, TierUnavailable or TierRefused."""
 
     def __init__(self, tier: Tier, question: Question, cost: Cost) -> None:
         self._tier, self._question, self._cost = tier, question, cost
@@ -40,10 +41,10 @@ class ShippedRecords:
         self._found: list[Shipped] | None = None
 
     def objects(self) -> Iterator[Shipped]:
-        """See Archive: those of the days before are not even listed."""
+        """Yield the objects in log order, without listing days before the query's range."""
         after = f"{RECORDS}day={_day(self._question.since)}" if self._question.since else ""
         if self._found is None:
-            # Once: what is shipped while the answer is made is still the nodes' to tell.
+            # List only once. Records shipped during the query are read from the nodes.
             self._found = shipped(self._tier.list(RECORDS, after=after))
         found = self._found
         self._looks = Prefetch(self._look, self._to_look_at(found), width=LOOKS)
@@ -55,17 +56,17 @@ class ShippedRecords:
             self._looks.close()
 
     def _to_look_at(self, found: Iterable[Shipped]) -> Iterator[Shipped]:
-        """Return the objects that are looked at, and count the size of each before anything of it is read."""
+        """Yield the objects to scan, counting the size of each before it is read."""
         for one in filter(self.hour_fits, found):
             self._cost.size += one.size
             yield one
 
     def hour_fits(self, one: Shipped) -> bool:
-        """Return whether an object's hour has a moment that is asked about."""
+        """Return whether an object's hour overlaps the query's time range."""
         return _hour_fits(one, self._question)
 
     def rows(self, one: Shipped) -> Iterator[Row]:
-        """See Archive."""
+        """Yield an object's matching rows in log order."""
         if not self.hour_fits(one):
             return
         self._cost.objects_opened += 1
@@ -84,12 +85,12 @@ class ShippedRecords:
 
 
 def answer(tier: Tier, question: Question, cost: Cost) -> Iterator[Row]:
-    """Return the records in what was shipped that fit, in the order of the log, each once."""
+    """Yield the matching shipped rows in log order, each once."""
     return merge.rows(question, cost, archive=ShippedRecords(tier, question, cost), nodes=())
 
 
 class RangeFile(io.RawIOBase):
-    """An object as a file that is read in parts."""
+    """A stored object as a seekable file, read with range requests."""
 
     def __init__(self, tier: Tier, one: Shipped, cost: Cost) -> None:
         super().__init__()
@@ -98,37 +99,33 @@ class RangeFile(io.RawIOBase):
         self._ahead = (0, b"")
 
     def read_ahead(self, start: int, size: int) -> None:
-        """Read a part at once, in one request: what lies in it is then served from memory."""
+        """Fetch a range in one request, and serve later reads within it from memory."""
         at, ahead = self._ahead
         if not at <= start <= start + size <= at + len(ahead):
             self._at, self._ahead = start, (0, b"")
             self._ahead = (start, self.read(size))
 
     def read_tail(self, size: int) -> None:
-        """Read the end at once, in one request."""
+        """Prefetch the last `size` bytes."""
         size = min(size, self._one.size)
         self.read_ahead(self._one.size - size, size)
 
     def readable(self) -> bool:
-        """See io."""
         return True
 
     def seekable(self) -> bool:
-        """See io."""
         return True
 
     def tell(self) -> int:
-        """See io."""
         return self._at
 
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        """See io."""
         base = {io.SEEK_SET: 0, io.SEEK_CUR: self._at, io.SEEK_END: self._one.size}[whence]
         self._at = base + offset
         return self._at
 
     def read(self, size: int | None = -1) -> bytes:
-        """See io. One request to the store."""
+        """Read from the prefetched range, or else with one request to the store."""
         left = max(0, self._one.size - self._at)
         size = left if size is None or size < 0 else min(size, left)
         if not size:
@@ -144,7 +141,6 @@ class RangeFile(io.RawIOBase):
         return data
 
     def readinto(self, buffer: Any) -> int:
-        """See io."""
         view = memoryview(buffer)
         data = self.read(len(view))
         view[: len(data)] = data
@@ -153,7 +149,7 @@ class RangeFile(io.RawIOBase):
 
 @contextmanager
 def _naming(one: Shipped) -> Iterator[None]:
-    """Let what pyarrow says of an object be damage with its name."""
+    """Convert pyarrow's errors to AuditDamaged with the object's key."""
     try:
         yield
     except FileNotFoundError:
@@ -163,15 +159,16 @@ def _naming(one: Shipped) -> Iterator[None]:
 
 
 class _Look:
-    """An object with what was found in it."""
+    """The row groups of one object that contain matches."""
 
     def __init__(self, source: RangeFile, wanted: Sequence[_Condition]) -> None:
         source.read_tail(TAIL_SIZE)
-        # No reading ahead by pyarrow's threads: one that still holds a Python file when the process ends aborts it.
+        # Disable pre-buffering: a pyarrow thread that still holds a Python file at exit aborts the
+        # process.
         self.file = pq.ParquetFile(pa.PythonFile(source, mode="r"), pre_buffer=False)
         self._source = source
         self.found: list[tuple[int, Any]] = []
-        """Groups, each with the mask of its rows that fit; None: all."""
+        """Row groups with the mask of their matching rows, or None if all match."""
         for group in range(self.file.num_row_groups):
             if _may_match(self.file.metadata, group, wanted):
                 mask = self._mask(group, wanted)
@@ -179,7 +176,7 @@ class _Look:
                     self.found.append((group, mask))
 
     def _mask(self, group: int, wanted: Sequence[_Condition]) -> Any:
-        """Return which rows fit. A column is read only if those before it leave any."""
+        """Return the mask of matching rows, reading columns only until none is left."""
         mask = None
         for condition in wanted:
             name = condition.column
@@ -191,7 +188,7 @@ class _Look:
         return mask
 
     def rows(self) -> pa.Table:
-        """Read the rows that fit, in the order of the log."""
+        """Read the matching rows, in log order."""
         tables = [
             self._group(group) if mask is None else self._group(group).filter(mask)
             for group, mask in self.found
@@ -200,7 +197,7 @@ class _Look:
         return pa.concat_tables(tables).sort_by(order)
 
     def _group(self, group: int) -> pa.Table:
-        """Read a group in this thread: its columns lie side by side, and are one request."""
+        """Read a row group in this thread, with one request: its columns are contiguous."""
         row_group = self.file.metadata.row_group(group)
         chunks = [row_group.column(i) for i in range(row_group.num_columns)]
         starts = [
@@ -217,9 +214,9 @@ class _Look:
 class _Condition:
     column: str
     excludes: Callable[[Any, Any], bool]
-    """Whether a column whose values lie between these two has no match."""
+    """Given a column's minimum and maximum, whether no row can match."""
     holds: Callable[[Any], Any]
-    """The mask of a column."""
+    """Given a column, the mask of matching rows."""
 
 
 def _equal(column: str, value: Any) -> _Condition:
@@ -239,7 +236,7 @@ def _conditions(question: Question) -> list[_Condition]:
         found.append(
             _Condition(
                 "resource",
-                # Between two names that do not begin so, others may.
+                # Names with the prefix may lie between a minimum and maximum that lack it.
                 lambda low, high: high < prefix or low[: len(prefix)] > prefix,
                 lambda c: pc.starts_with(c, prefix),
             )
@@ -275,7 +272,7 @@ def _day(moment: datetime | None) -> str:
 
 
 def _hour_fits(one: Shipped, question: Question) -> bool:
-    """Return whether an object's hour has a moment that fits. A segment never goes over an hour's end."""
+    """Return whether an object's hour overlaps the query. A segment never spans two hours."""
     hour = f"{one.day}T{one.hour:02d}"
     if question.since and hour < f"{question.since.astimezone(UTC):%Y-%m-%dT%H}":
         return False

@@ -1,4 +1,4 @@
-"""A node's records over the network, as a source of the union, and the last of them. It must not know the protocol."""
+"""Reads a remote node's records page by page, for merged queries and for `audit tail`."""
 
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -10,7 +10,7 @@ from raftlock.audit.query.rows import Row
 
 
 class RemotePage(Protocol):
-    """What a node answers."""
+    """A node's answer to one audit query."""
 
     @property
     def applied_index(self) -> int:
@@ -18,36 +18,37 @@ class RemotePage(Protocol):
 
     @property
     def spans(self) -> Sequence[tuple[int, int]]:
-        """First and last index of what it has and looked at."""
+        """Inclusive index ranges that the page scanned."""
 
     @property
     def next_index(self) -> int:
-        """Where the next page begins, ..."""
+        """The log index at which the next page starts."""
 
     @property
     def next_position(self) -> int:
-        """... at which record of that entry."""
+        """The position within that entry at which the next page starts."""
 
     @property
     def complete(self) -> bool:
-        """Whether there is no more yet."""
+        """Whether the page reached the end of the node's readable records."""
 
     @property
     def records(self) -> Sequence[Row]:
-        """Those that fit."""
+        """The matching rows."""
 
 
 type Ask = Callable[[Question, int, int], RemotePage]
-"""Asks for a page: what fits, from which index and position on."""
+"""Fetches the page of matching rows that starts at an index and position."""
 
 
 LOOKS_MAX, LOOK_EVERY_S = 30, 0.1
 
 
 class Patience:
-    """Waits for what a node has applied and does not show yet: within a second, but for one that lost it.
+    """A bounded wait for a node's readable records to reach its applied index.
 
-    One that was just started shows finished segments alone, and so may lack the last hour for a moment.
+    Applied records become readable within a second, unless the node has lost them. Just after a
+    restart only finished segments are readable, so the last hour may briefly be absent.
     """
 
     def __init__(self, wait: Callable[[float], None]) -> None:
@@ -55,8 +56,8 @@ class Patience:
         self._looks = 0
 
     def goes_on(self, page: RemotePage, applied_index: int) -> bool:
-        """Return whether to ask once more behind a page with which the node ended, after a while."""
-        # It has applied nothing until somebody leads.
+        """After a final page, pause and return True if the node should be asked again."""
+        # A restarted node reports an applied index of 0 until there is a leader.
         if page.next_index > applied_index > 0 or self._looks == LOOKS_MAX:
             return False
         self._looks += 1
@@ -65,19 +66,19 @@ class Patience:
 
 
 class Remote:
-    """A node that is asked for pages."""
+    """A node's records, read over the network."""
 
     def __init__(self, ask: Ask, wait: Callable[[float], None] = time.sleep) -> None:
         self._ask, self._wait = ask, wait
         self.lacks: Sequence[tuple[int, int]] = ()
-        """See Hot: what the node had applied when it was asked first, and did not show."""
+        """What the node had applied at the first request, but never served."""
 
     def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
-        """See Hot. Raise what asking does."""
+        """Yield the spans between two indexes. Errors of `ask` propagate."""
         index, position, applied_index = after + 1, 0, 0
         patience = Patience(self._wait)
         begun: list[Row] = []
-        """Records of the entry within which the last page ended."""
+        """Rows of the entry in which the previous page ended."""
         while index < before:
             page = self._ask(question, index, position)
             rows = [*begun, *page.records]
@@ -102,9 +103,9 @@ def _spans(found: Sequence[tuple[int, int]], rows: Sequence[Row], before: int) -
 def last_rows(
     ask: Ask, question: Question, lines: int, wait: Callable[[float], None] = time.sleep
 ) -> tuple[list[Row], tuple[int, int], bool]:
-    """Return the last rows that fit, where the next page begins, and whether the node shows all that it had applied.
+    """Return the last matching rows, the next cursor, and whether the node served all it applied.
 
-    Read back as far as it takes, and no further.
+    Reads back in growing steps, only as far as needed.
     """
     patience = Patience(wait)
     end = ask(question, 1 << 52, 0).applied_index
@@ -120,7 +121,7 @@ def last_rows(
             index, position = page.next_index, page.next_position
             end = end or page.applied_index
             complete = page.complete and not patience.goes_on(page, end)
-        # Where the node lacks the beginning, it has nothing older, or a hole there.
+        # If the node lacks `start`, it has either nothing older or a gap there.
         if len(rows) >= lines or start == 1 or start < first == _first(ask(question, 1, 0)):
             return rows, (index, position), index > end > 0
         back *= 4

@@ -1,7 +1,7 @@
-"""What the records add up to: hot locks, long holds and waits, who let leases expire, what was forced and refused.
+"""Aggregates rows into a usage report: hot locks, long holds and waits, expiries and denials.
 
-Pure: rows in, numbers out. It keeps the grants and waits that are open, and tables of names with a bound: beyond it the
-names with the least are forgotten, and the tally says so.
+Memory is bounded by the open grants and waits, plus tables of limited size. When a table overflows,
+its least used names are dropped and the report says so.
 """
 
 import heapq
@@ -14,13 +14,13 @@ from typing import Any
 from raftlock.audit.query.rows import Row
 
 NAMES_MAX = 20_000
-"""Names in a table after it was cut; it is cut at twice that."""
+"""Names left in a table after pruning, which happens at twice this size."""
 LONGEST = 20
 FORCED_MAX = 100
 BINS_MAX = 240
 DENIED = frozenset({"FORBIDDEN", "QUOTA_EXCEEDED", "BAD_REQUEST", "OVERLOADED", "SESSION_EXPIRED"})
 COUNTED = "refusals"
-"""The operation of records that are counts of many requests, which are in no log: each is a denial."""
+"""The operation of rows that summarise many refused requests, which are not logged individually."""
 OPEN = "not over yet"
 SERIES = ("granted", "refused", "queued", "expired", "forced")
 
@@ -34,15 +34,15 @@ class Use:
     queued: int = 0
     expired: int = 0
     held_ms: float = 0.0
-    """Of what is not over, up to the last record."""
+    """Includes an unfinished hold, up to the last record."""
     held_max_ms: float = 0.0
     waited_ms: float = 0.0
-    """However the waits ended; of what is not over, up to the last record."""
+    """Includes waits of every outcome, and unfinished ones up to the last record."""
     waited_max_ms: float = 0.0
 
     @property
     def weight(self) -> int:
-        """Return what decides which locks are kept."""
+        """Return the number of acquires, by which locks are ranked."""
         return self.granted + self.refused + self.queued
 
 
@@ -58,7 +58,7 @@ class Long:
 
 
 class Names[Value]:
-    """A table of names with a bound."""
+    """A bounded `defaultdict` that drops the entries of least weight."""
 
     def __init__(
         self, make: Callable[[], Value], weight: Callable[[Value], float], *, size_max: int
@@ -66,10 +66,10 @@ class Names[Value]:
         self._make, self._weight, self._size_max = make, weight, size_max
         self._values: dict[Any, Value] = {}
         self.cut = False
-        """Names were forgotten: what is shown of the others may be too low."""
+        """Whether entries were dropped, so that the remaining counts may be too low."""
 
     def __getitem__(self, name: Any) -> Value:
-        """Return what stands under a name, made if it is new."""
+        """Return the value of a name, creating it if needed."""
         found = self._values.get(name)
         if found is None:
             if len(self._values) >= 2 * self._size_max:
@@ -81,26 +81,25 @@ class Names[Value]:
     def top(
         self, count: int, by: Callable[[Value], float] | None = None
     ) -> list[tuple[Any, Value]]:
-        """Return the names with the most, those with nothing left out."""
+        """Return the `count` entries of greatest weight, omitting those of weight 0."""
         key = by or self._weight
         found = heapq.nlargest(count, self._values.items(), key=lambda item: key(item[1]))
         return [(name, value) for name, value in found if key(value) > 0]
 
     def __len__(self) -> int:
-        """Return how many names it has."""
         return len(self._values)
 
 
 @dataclass(slots=True)
 class Timeline:
-    """Counts over time, in at most BINS_MAX bins: when they are full, two become one."""
+    """Counts over time in at most BINS_MAX bins, whose width doubles as needed."""
 
     start: float = 0.0
     width_s: float = 1.0
     bins: list[Counter[str]] = field(default_factory=list)
 
     def add(self, seconds: float, what: str) -> None:
-        """Count something. Times do not go back."""
+        """Count an event. Times must not decrease."""
         if not self.bins:
             self.start = seconds // self.width_s * self.width_s
         number = int((seconds - self.start) / self.width_s)
@@ -115,14 +114,14 @@ class Timeline:
 
 
 class Tally:
-    """Adds up rows."""
+    """Accumulates the report from rows."""
 
     def __init__(self, *, names_max: int = NAMES_MAX) -> None:
         self.rows = 0
         self.first = self.last = ""
         """Times of the first and the last row."""
         self.still_held = 0
-        """Grants that began in these records and did not end in them; known when it is finished."""
+        """Grants that began but did not end in these rows. Set by `finish`."""
         self.operations: Counter[tuple[str, str]] = Counter()
         """By (operation, status)."""
         self.uses: Names[Use] = Names(Use, lambda use: use.weight, size_max=names_max)
@@ -136,15 +135,17 @@ class Tally:
         self.holds: list[Long] = []
         self.waits: list[Long] = []
         self.hold_times: Counter[int] = Counter()
-        """By the power of two of milliseconds below which they were."""
+        """A histogram, keyed by the bit length of the duration in milliseconds."""
         self.wait_times: Counter[int] = Counter()
         self.timeline = Timeline()
         self._open: dict[str, tuple[int, str, str]] = {}
-        """Token, owner and beginning of each lock's grant: a later one takes its place, also where its end is missing."""
+        """Each lock's current token, owner and start. A later grant replaces one with no recorded
+        end.
+        """
         self._waiting: dict[tuple[int, int, int], tuple[str, str, str]] = {}
 
     def add(self, rows: Iterable[Row]) -> None:
-        """Take rows, in the order of the log."""
+        """Consume rows in log order."""
         for row in rows:
             self.rows += 1
             self.first = self.first or row["time"]
@@ -163,7 +164,7 @@ class Tally:
                 self.denied[operation, status, who, host][0] += 1
 
     def finish(self) -> None:
-        """Count what is not over up to the last record: what nobody gives back is what people look for."""
+        """Count unfinished holds and waits up to the last record, so that leaked locks show up."""
         self.still_held = len(self._open)
         for resource, (token, *_) in list(self._open.items()):
             self._ended({"resource": resource, "token": token, "time": self.last}, OPEN)
@@ -195,7 +196,7 @@ class Tally:
 
     def _offer(self, row: Row) -> None:
         self._waited(row, "offered")
-        # It is held from its first renewal on; what passes until then is part of the hold.
+        # The time until the offer is accepted counts as part of the hold.
         self._begin(row)
 
     def _waited(self, row: Row, end: str) -> None:
@@ -238,7 +239,7 @@ class Tally:
         if row["status"] == "OK":
             self.forced_count += 1
             token, owner, _ = self._open.get(row["resource"], (0, "", ""))
-            # The record says it itself from version 2 of the state machine on.
+            # From state machine version 2, the row has its own owner, which takes precedence.
             self.forced.append({"owner": owner if token == row["token"] else "", **row})
             del self.forced[:-FORCED_MAX]
             self._see(row, "forced")
@@ -262,7 +263,7 @@ def _ms(since: str, until: str) -> float:
 
 
 def _power(ms: float) -> int:
-    """Return the power of two below which a time is: 0 for less than a millisecond."""
+    """Return a duration's histogram bucket: the least n with ms < 2**n."""
     return max(0, int(ms).bit_length())
 
 

@@ -1,8 +1,8 @@
-"""Segments from other nodes, for the gaps of this one: what to ask for, and whether what came is what the cluster wrote.
+"""Chooses and verifies the segments that a node fetches from peers to fill its gaps.
 
-A gap's note has the digest of the segment that ends it, from the chain that this node went on with. So a gap is filled
-from its end: the last segment must have that digest, and names the digest of the one before. Nothing is believed that no
-hash on this node vouches for. It reads a directory through a port, and writes nothing.
+A gap marker holds the digest of the gap's last segment, taken from this node's own hash chain. Gaps
+are therefore filled backwards: the last segment must have that digest, and its header gives the
+digest of the one before. Peers need not be trusted. This module only reads.
 """
 
 from collections.abc import Callable, Iterator
@@ -29,24 +29,24 @@ from raftlock_wire.limits import AUDIT_PART_SIZE_MAX
 
 
 class Part(NamedTuple):
-    """A part of a finished segment's file."""
+    """A chunk of a finished segment's file."""
 
     first: int = 0
     size: int = 0
-    """Of the whole file; 0: it is not there."""
+    """The size of the whole file; 0 if the peer does not have it."""
     data: bytes = b""
 
 
 class Wanted(NamedTuple):
-    """A gap that can be filled, and what its first segment must follow."""
+    """A gap that can be filled, and the digest that its first segment must follow."""
 
     gap: Gap
     previous: bytes | None
-    """None: nothing that is kept here says it."""
+    """None if this node no longer has the preceding file."""
 
 
 def read_part(files: Files, first: int, last: int, offset: int) -> Part:
-    """Return the part at `offset` of the segment that ends at `last`. `first` 0: it is looked for."""
+    """Return the chunk at `offset` of the segment ending at `last`. `first` is 0 if unknown."""
     try:
         if not first:
             for name in files.list():
@@ -54,19 +54,20 @@ def read_part(files: Files, first: int, last: int, offset: int) -> Part:
                 if parsed is not None and parsed[1:] == (last, "seg"):
                     first = parsed[0]
         name = segment_name(first, last)
-        # A reader of the directory says 0 for a file that is gone.
+        # `Directory.size` returns 0 for a deleted file.
         return Part(first, files.size(name), files.pread(name, offset, AUDIT_PART_SIZE_MAX))
     except FileNotFoundError:
         return Part()
 
 
 def gaps_to_fill(files: Files) -> Iterator[Wanted]:
-    """Return the gaps that can be filled, the newest first. Raise AuditDamaged for a file that is not what was written."""
+    """Yield the gaps that can be filled, newest first. Raise AuditDamaged for a damaged file."""
     names = [name for name in files.list() if parse_name(name) is not None]
     for at in range(len(names) - 1, -1, -1):
         if names[at].endswith(".gap"):
             gap = decode_gap(files.pread(names[at], 0, GAP_SIZE_MAX), file=names[at])
-            # Zeros: the chain of this node begins behind it, and nothing says how it ends.
+            # A zero digest means that this node's chain starts after the gap, so nothing fetched
+            # could be verified.
             if gap.digest != ZERO_DIGEST:
                 yield Wanted(gap, _digest_before(files, names[at - 1] if at else None, gap))
 
@@ -83,7 +84,7 @@ def _digest_before(files: Files, name: str | None, gap: Gap) -> bytes | None:
 
 
 def check_head(part: Part, wanted: Wanted, *, cluster_id: str) -> Header:
-    """Return the header of a segment whose first part came. Raise AuditDamaged unless it is the one that ends the gap."""
+    """Return the header in a first chunk. Raise AuditDamaged unless that segment ends the gap."""
     header = decode_header(part.data, file=FETCHED)
     gap = wanted.gap
     if header.digest != gap.digest:
@@ -102,16 +103,16 @@ def check_head(part: Part, wanted: Wanted, *, cluster_id: str) -> Header:
 
 
 def file_size_max(header: Header) -> int:
-    """Return how large a segment's file can be: lz4 makes a block larger by 1 in 255 and 16 bytes at most."""
+    """Return the largest valid file size: LZ4 expands a block by at most 1/255 plus 16 bytes."""
     return HEADER_SIZE + header.size + header.size // 255 + header.blocks * (BLOCK_HEADER_SIZE + 16)
 
 
 def fits(files: Files, header: Header, size: int, *, held: int, keep: Keep) -> bool:
-    """Return whether the limits of this node would keep a segment: what would be deleted next is not fetched.
+    """Return whether retention would keep a segment, so that it is worth fetching.
 
-    `held`: see Kept.
+    `held` is `Kept.held`.
     """
-    # What is older goes before it does.
+    # Older segments would be deleted first, so only newer ones compete with it.
     behind = segment_name(header.last, header.last)
     newer = [name for name in files.list() if name.endswith(".seg") and name > behind]
     if max(held, sum(map(files.size, newer))) + size > keep.size:
@@ -125,10 +126,10 @@ def fits(files: Files, header: Header, size: int, *, held: int, keep: Keep) -> b
 def check_blocks(
     pread: Callable[[int, int], bytes], header: Header, size: int, *, rest: Callable[[int], None]
 ) -> None:
-    """Check a whole file against its header, a block at a time. Raise AuditDamaged; `rest` is told of each block's bytes.
+    """Check a file against its header, one block at a time. Raise AuditDamaged.
 
-    The header is the one that the gap's digest stands for. So the records are the cluster's if the content's hash is, and
-    need not be looked at.
+    The header was already verified against the gap's digest, so a matching content hash proves the
+    records without decoding them. `rest` is called with each block's size, for throttling.
     """
     content, content_size, offset = ZERO_DIGEST, 0, HEADER_SIZE
     for _ in range(header.blocks):

@@ -1,6 +1,6 @@
-"""Where segments and blocks are cut, and the hashes that chain them: a function of the log and of nothing else.
+"""Segment and block boundaries, and the hash chain. Both depend only on the log's content.
 
-It owns the state of the segment under way, small enough to travel in a snapshot. It must not know files.
+The state of the open segment is small enough to be stored in a snapshot.
 """
 
 from collections.abc import Iterator
@@ -14,23 +14,23 @@ from raftlock_wire.invariant import check
 
 HOUR_US = 3_600_000_000
 _STATE = (int, int, bytes, bytes, int, int, int, int, int, int, bytes)
-"""The types of what `Chain.encode` gives."""
+"""The field types of an encoded `Chain`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CutRule:
-    """Where to cut. Part of the format: every node of a cluster must cut alike, so this is no setting."""
+    """Where blocks and segments end. Not a setting, because all nodes must agree on it."""
 
     block_size: int = 256 << 10
     """A block ends after the record that fills it."""
     segment_size: int = 64 << 20
-    """A segment ends before the record that follows so many bytes of content, ..."""
+    """A segment ends before the next record once it has this much content."""
     span_us: int = HOUR_US
-    """... or that is of another hour than its first one."""
+    """A segment also ends before a record from a later interval of this length."""
 
 
 class Chain:
-    """The segment under way: what its header will say, and the content of its last block."""
+    """The open segment: its future header, and the content of its pending block."""
 
     def __init__(self, rule: CutRule, cluster_id: str, *, first: int, previous: bytes) -> None:
         self._rule = rule
@@ -57,7 +57,7 @@ class Chain:
 
     @property
     def pending(self) -> bytes:
-        """Return the content of the block that is not full yet."""
+        """Return the content of the pending block, which is not full yet."""
         if len(self._pending) > 1:
             self._pending = [b"".join(self._pending)]
         return self._pending[0] if self._pending else b""
@@ -74,7 +74,7 @@ class Chain:
         )
 
     def add(self, recorded: Recorded, encoded: bytes) -> bytes | None:
-        """Take the next record. Return the block that it fills, if it does."""
+        """Append the next record. Return the block if this fills it."""
         entry = recorded.entry
         check(entry.index == self.last + 1, "the audit log must receive each entry once, in order")
         if self.last < self.first:
@@ -87,7 +87,7 @@ class Chain:
         return self.take_block() if self._pending_size >= self._rule.block_size else None
 
     def take_block(self) -> bytes:
-        """End the block under way and return its content."""
+        """End the pending block and return its content."""
         raw = self.pending
         self._pending.clear()
         self._pending_size = 0
@@ -96,7 +96,7 @@ class Chain:
         return raw
 
     def cut(self) -> Header:
-        """End the segment, whose last block was taken, and begin the next. Return its header."""
+        """End the segment and return its header. The pending block must have been taken."""
         check(not self._pending and self.last >= self.first, "a segment ends with a whole block")
         header = Header(
             version=self._version,
@@ -125,7 +125,7 @@ class Chain:
 
     @classmethod
     def decode(cls, rule: CutRule, cluster_id: str, state: bytes) -> Chain:
-        """Return the chain that `encode` was called on. Raise BadFrame for a state that `encode` does not make."""
+        """Restore a chain from the result of `encode`. Raise BadFrame for anything else."""
         fields = unpack(state, array_count_max=len(_STATE))
         if type(fields) is not tuple or tuple(map(type, fields)) != _STATE:
             raise BadFrame("invalid state of the open audit segment")

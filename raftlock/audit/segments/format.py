@@ -1,7 +1,4 @@
-"""The bytes of audit segments: headers, blocks and records. FORMAT.md is the reference.
-
-Pure functions. They must not know files, nor what a command means.
-"""
+"""Encoding and decoding of audit segments, blocks, records and gap markers. See FORMAT.md."""
 
 import hashlib
 import struct
@@ -30,7 +27,7 @@ _BLOCK = struct.Struct(">4sII")
 _CRC = struct.Struct(">I")
 BLOCK_HEADER_SIZE = _BLOCK.size + _CRC.size
 BLOCK_SIZE_MAX = 1 << 27
-"""No block is larger: a block ends after the record that fills it, and a record holds one entry and its results."""
+"""An upper bound: a block ends after the record that fills it, and a record holds one entry."""
 
 _RECORD = struct.Struct(">QQBQQII")
 RECORD_HEADER_SIZE = _RECORD.size
@@ -41,7 +38,7 @@ _NAME = "audit-{first:020d}-{last:020d}.{suffix}"
 
 
 class AuditDamaged(Exception):
-    """An audit file is not what was written, or does not fit the chain. Nothing was changed."""
+    """An audit file is corrupt, or does not fit the hash chain. Nothing was changed."""
 
     def __init__(self, *, file: str, offset: int, problem: str) -> None:
         super().__init__(f"{file} at offset {offset}: {problem}")
@@ -49,14 +46,14 @@ class AuditDamaged(Exception):
 
 
 class Recorded(NamedTuple):
-    """One applied entry, as the audit takes it. Everything in it is immutable."""
+    """An applied entry to be recorded. Immutable, so that it can be passed to another thread."""
 
     entry: Entry
     results: bytes
-    """Of a batch: `results.encode_results`. Empty for any other entry."""
+    """For a batch, the output of `results.encode_results`. Otherwise empty."""
     commands: int
     version: int
-    """The state machine's version that interpreted the entry (decision 7)."""
+    """The state machine version under which the entry was applied."""
 
 
 class Record(NamedTuple):
@@ -67,7 +64,7 @@ class Record(NamedTuple):
 
 
 class Header(NamedTuple):
-    """What a finished segment begins with."""
+    """The header of a finished segment."""
 
     version: int
     cluster_id: str
@@ -82,7 +79,7 @@ class Header(NamedTuple):
     content: bytes
     """The hash of the uncompressed content: chained over its blocks."""
     previous: bytes
-    """The digest of the segment before; zeros for the first of a chain."""
+    """The digest of the previous segment; zeros for the first of a chain."""
 
     def encode(self) -> bytes:
         """Return the header's bytes, its own digest included."""
@@ -97,22 +94,22 @@ class Header(NamedTuple):
 
     @property
     def digest(self) -> bytes:
-        """Return the hash of the header, and through it of the content and of every segment before."""
+        """Return the header's hash, which covers the content and all earlier segments."""
         return self.encode()[-DIGEST_SIZE:]
 
 
 class Gap(NamedTuple):
-    """Says which indexes are not on this node, and why."""
+    """A gap marker: a range of indexes that this node lacks, and why."""
 
     first: int
     last: int
     digest: bytes
-    """Of the segment that ends at `last` on the nodes that have it: the chain goes on from it."""
+    """The digest of the segment that ends at `last`, from which the chain continues."""
     reason: str
 
 
 def decode_header(data: bytes, *, file: str) -> Header:
-    """Decode a finished segment's first bytes. Raise AuditDamaged for anything else."""
+    """Decode the header at the start of `data`. Raise AuditDamaged if it is invalid."""
     if len(data) < HEADER_SIZE or not data.startswith(SEGMENT_MAGIC):
         raise AuditDamaged(
             file=file, offset=0, problem="not an audit segment: the header is missing or truncated"
@@ -131,12 +128,12 @@ def segment_name(first: int, last: int) -> str:
 
 
 def gap_name(first: int, last: int) -> str:
-    """Return the name of a note of missing indexes."""
+    """Return the name of a gap marker."""
     return _NAME.format(first=first, last=last, suffix="gap")
 
 
 def open_name(first: int) -> str:
-    """Return the name of the segment under way."""
+    """Return the name of an open segment."""
     return f"audit-{first:020d}.open"
 
 
@@ -152,21 +149,22 @@ def parse_name(name: str) -> tuple[int, int, str] | None:
 
 
 def next_content(content: bytes, raw: bytes) -> bytes:
-    """Return the hash of a content that goes on with a block."""
+    """Return the content hash after appending one block."""
     return hashlib.sha256(content + hashlib.sha256(raw).digest()).digest()
 
 
 def encode_block(raw: bytes) -> bytes:
-    """Return a block of the file."""
+    """Compress and frame a block."""
     packed = lz4.block.compress(raw, mode="fast", acceleration=4, store_size=False)
     head = _BLOCK.pack(BLOCK_MAGIC, len(raw), len(packed))
-    # It takes microseconds; to get the interpreter back would interrupt the loop.
+    # Keep the GIL: the checksum takes microseconds, and retaking the GIL would interrupt the event
+    # loop.
     crc = crc32c(packed, crc32c(head), gil_release_mode=0)
     return b"".join((head, _CRC.pack(crc), packed))
 
 
 def block_size(head: bytes) -> int:
-    """Return how many bytes the block has that begins so; 0 if none begins so."""
+    """Return the encoded size of the block with this header, or 0 if the header is invalid."""
     if len(head) < BLOCK_HEADER_SIZE or not head.startswith(BLOCK_MAGIC):
         return 0
     _, _, packed_size = _BLOCK.unpack_from(head)
@@ -174,7 +172,7 @@ def block_size(head: bytes) -> int:
 
 
 def decode_block(data: bytes | memoryview, offset: int, *, file: str) -> tuple[bytes, int]:
-    """Return the content of the block at `offset`, and where the next one begins. Raise AuditDamaged if it is none."""
+    """Return the content of the block at `offset`, and the next offset. Raise AuditDamaged."""
     head = bytes(data[offset : offset + BLOCK_HEADER_SIZE])
     if len(head) < BLOCK_HEADER_SIZE or not head.startswith(BLOCK_MAGIC):
         raise AuditDamaged(
@@ -186,7 +184,7 @@ def decode_block(data: bytes | memoryview, offset: int, *, file: str) -> tuple[b
     (crc,) = _CRC.unpack_from(head, _BLOCK.size)
     if len(packed) != packed_size or crc != crc32c(packed, crc32c(head[: _BLOCK.size])):
         raise AuditDamaged(file=file, offset=offset, problem="block checksum mismatch")
-    # LZ4 makes at most 255 bytes of one: a size beyond that is not what stands there, and nothing is allocated for it.
+    # LZ4 expands data at most 255 times. Reject a larger claim before allocating for it.
     if raw_size > min(BLOCK_SIZE_MAX, 255 * packed_size):
         raise AuditDamaged(
             file=file, offset=offset, problem=f"invalid block size of {raw_size} bytes"
@@ -203,7 +201,7 @@ def decode_block(data: bytes | memoryview, offset: int, *, file: str) -> tuple[b
 
 
 def encode_record(recorded: Recorded) -> bytes:
-    """Return the record of an applied entry: its bytes as they stand in the log, and its results."""
+    """Encode an applied entry: its bytes as they are in the log, followed by its results."""
     index, term, kind, stamp_us, wall_us, data = recorded.entry
     results = recorded.results
     head = _RECORD.pack(index, term, kind, stamp_us, wall_us, len(data), len(results))
@@ -211,7 +209,7 @@ def encode_record(recorded: Recorded) -> bytes:
 
 
 def decode_records(raw: bytes, *, file: str, offset: int) -> Iterator[Record]:
-    """Decode a block's content. Raise AuditDamaged, for the block at `offset`, when it is none."""
+    """Decode a block's records. Raise AuditDamaged, naming the block's `offset`."""
     at = 0
     while at < len(raw):
         if len(raw) - at < _RECORD.size:
@@ -228,7 +226,7 @@ def decode_records(raw: bytes, *, file: str, offset: int) -> Iterator[Record]:
 
 
 def decode_groups(data: bytes) -> Sequence[Any]:
-    """Return the groups of a batch. Raise BadFrame if they are none."""
+    """Return the request groups of a batch. Raise BadFrame if it is malformed."""
     groups = unpack(data, array_count_max=_ARRAY_MAX)
     if type(groups) is not tuple:
         raise BadFrame("a batch is not an array of groups")
@@ -236,13 +234,13 @@ def decode_groups(data: bytes) -> Sequence[Any]:
 
 
 def encode_gap(gap: Gap) -> bytes:
-    """Return a gap's file."""
+    """Encode a gap marker."""
     data = GAP_MAGIC + pack(tuple(gap))
     return data + _CRC.pack(crc32c(data))
 
 
 def decode_gap(data: bytes, *, file: str) -> Gap:
-    """Decode a gap's file. Raise AuditDamaged for anything else."""
+    """Decode a gap marker. Raise AuditDamaged if it is invalid."""
     if not data.startswith(GAP_MAGIC) or _CRC.pack(crc32c(data[:-4])) != data[-4:]:
         raise AuditDamaged(file=file, offset=0, problem="checksum mismatch")
     try:
@@ -255,13 +253,13 @@ def decode_gap(data: bytes, *, file: str) -> Gap:
 
 
 def encode_pending(*, first: int, block: int, raw: bytes) -> bytes:
-    """Return the file that shows readers the content of the block that is not full yet."""
+    """Encode the file that exposes the pending block to readers."""
     head = _PENDING.pack(PENDING_MAGIC, first, block, len(raw), crc32c(raw))
     return head + raw
 
 
 def decode_pending(data: bytes) -> tuple[int, int, bytes] | None:
-    """Return (first, block, content); None if it is not whole: its writer was cut off."""
+    """Return (first, block, content) of a pending file, or None if it is torn."""
     if len(data) < _PENDING.size or not data.startswith(PENDING_MAGIC):
         return None
     _, first, block, size, crc = _PENDING.unpack_from(data)

@@ -1,16 +1,20 @@
-"""What stands at a path. Path's own `is_file` and `is_dir` answer no to every error: what may not be read would be missing."""
+"""File type checks that raise on errors.
+
+`Path.is_file` and `Path.is_dir` return False on any error, which would make unreadable data look
+absent.
+"""
 
 import stat
 from pathlib import Path
 
 
 def is_file(path: Path) -> bool:
-    """Return whether a regular file is there. Raise OSError if that cannot be told."""
+    """Return whether the path is a regular file. Raise OSError if that cannot be determined."""
     return stat.S_ISREG(_mode(path))
 
 
 def is_directory(path: Path) -> bool:
-    """Return whether a directory is there. Raise OSError if that cannot be told."""
+    """Return whether the path is a directory. Raise OSError if that cannot be determined."""
     return stat.S_ISDIR(_mode(path))
 
 

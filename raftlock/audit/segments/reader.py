@@ -1,6 +1,6 @@
-"""Reads a node's audit directory, also while the node runs: what is there, and what comes.
+"""Reads and follows a node's audit directory, even while the node is running.
 
-It reads and never writes. A node renames what is complete and deletes what is old: a file that is gone is passed over.
+The node renames segments when it finishes them and deletes old ones, so any file may vanish.
 """
 
 import os
@@ -30,11 +30,11 @@ class Directory:
         self.path = path
 
     def list(self) -> list[str]:
-        """See Source."""
+        """Return the names of all files, sorted."""
         return sorted(entry.name for entry in self.path.iterdir() if is_file(entry))
 
     def read(self, name: str) -> bytes:
-        """See Source."""
+        """Return a file's bytes. Raise FileNotFoundError if it is gone."""
         return (self.path / name).read_bytes()
 
     def pread(self, name: str, offset: int, size: int) -> bytes:
@@ -49,7 +49,7 @@ class Directory:
         return [(p[0], p[1], name) for p, name in found if p is not None and p[2] == "seg"]
 
     def head(self, name: str) -> bytes:
-        """Return the first bytes of a segment."""
+        """Return a segment's encoded header."""
         with (self.path / name).open("rb") as file:
             return file.read(HEADER_SIZE)
 
@@ -62,28 +62,29 @@ class Directory:
 
 
 def missing_text(first: int, last: int) -> str:
-    """Say that records are missing; `last` 0: up to where is not known."""
+    """Describe a missing range. A `last` of 0 means that its end is unknown."""
     return f"the records {f'{first} to {last}' if last else f'from {first} on'} are missing"
 
 
 class Follower:
-    """Gives each record once, in order, as they come."""
+    """Yields each record of a directory once, in order, like `tail -f`."""
 
     def __init__(self, directory: Directory, *, after: int = 0) -> None:
-        """`after`: begin behind this index."""
+        """Start after the index `after`."""
         self._directory = directory
         self.position = after
         self.missing: list[tuple[int, int]] = []
-        """First and last index of what was passed over because it is not there; last 0: everything from there on."""
+        """Inclusive index ranges that were found missing. An end of 0 means open-ended."""
         self._next = after + 1 if after else 0
-        """What must come next; 0: whichever is the first, as what is older than that is not kept."""
+        """The expected index, or 0 to accept any first record, since older ones may have aged out.
+        """
         self._open_at: tuple[str, int, int] = ("", HEADER_SIZE, 0)
-        """The segment under way, where its next full block will be, and how many were read."""
+        """The open segment's name, the offset of its next block, and the number of blocks read."""
 
     def poll(self, wanted: Callable[[Header], bool] = lambda _: True) -> Iterator[Record]:
-        """Return what is new. Raise AuditDamaged for a finished segment that is damaged.
+        """Yield the new records. Raise AuditDamaged for a damaged finished segment.
 
-        A finished segment whose header is not `wanted` is passed over.
+        Finished segments whose header is not `wanted` are skipped.
         """
         for _, last, name in self._directory.segments():
             if last > self.position:
@@ -124,28 +125,29 @@ class Follower:
             names = [name for name in self._directory.list() if name.endswith(".open")]
             finished = max((last for _, last, _ in self._directory.segments()), default=0)
             if finished > self.position:
-                # One was finished since: what is under way now comes after it.
+                # A segment was finished meanwhile, and must be read before the open one.
                 return
             for name in names:
                 yield from self._blocks(name)
         except FileNotFoundError:
-            # The next look finds it under its other name.
+            # The segment was renamed. The next poll finds it under its new name.
             return
         if found is None:
             self._miss_the_rest()
             return
         segment, blocks, raw = found
-        # It was read before the blocks were: nothing lies between them and it.
+        # The pending block was read before the full ones, so a concurrent write cannot have opened
+        # a gap between them.
         self._next = self._next or segment
         yield from self._new(raw, PENDING, 0)
         name, _, read = self._open_at
         lacks = blocks > (read if name == open_name(segment) else 0)
-        # It may be older than the segment under way, and say nothing of its blocks.
+        # A stale pending file from a finished segment says nothing about the open one.
         if not raw and lacks and segment > finished:
             self._miss_the_rest()
 
     def _pending(self) -> tuple[int, int, bytes] | None:
-        """Return what the block that is not full yet shows. A node that has just started has none."""
+        """Return the decoded pending file. A node that has just started has none."""
         try:
             return decode_pending(self._directory.read(PENDING))
         except FileNotFoundError:
@@ -165,7 +167,7 @@ class Follower:
             try:
                 raw, after = decode_block(data, offset, file=name)
             except AuditDamaged:
-                # It is being written.
+                # The node is still writing this block.
                 break
             yield from self._new(raw, name, offset)
             offset, blocks = after, blocks + 1

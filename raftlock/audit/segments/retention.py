@@ -1,7 +1,7 @@
-"""The finished segments of a node, and the notes of those that it lacks: kept, completed, and deleted when they are old.
+"""A node's finished segments and gap markers: recovery, backfill, and deletion by age and size.
 
-It owns these files, through a disk port. Between any two calls of the disk every index up to the newest file is in a
-segment or in a note, but for the oldest, which go together with all before them.
+Invariant, between any two disk operations: every index from the oldest file to the newest is
+covered by a segment or a gap marker. Files are removed without a marker only from the old end.
 """
 
 import errno
@@ -25,30 +25,31 @@ from raftlock.audit.segments.format import (
 
 TEMPORARY = "audit.tmp"
 FETCHED = "audit.fetched"
-"""A segment on its way from another node."""
+"""The temporary name of a segment that is being fetched from a peer."""
 GAP_SIZE_MAX = 1 << 16
 DROPPED = "deleted before it was shipped"
 DISK_FULL = "the disk was full"
 NOTES_MAX = 1_000
-"""So many notes of segments that were dropped stand before the first segment; then the oldest note goes."""
+"""Markers of dropped segments kept before the oldest segment. Beyond this the oldest is deleted."""
 UNSEEN_PART = 8
-"""This part of the size more may stay until it is known what the store has: several segments, for the shipper's first look."""
+"""Until the shipper has listed the store, the size limit is raised by 1/UNSEEN_PART."""
 STEP_US_MAX = 86_400_000_000
-"""A longer step of the log's time from one segment to the next counts as this much. A leader's clock that jumps ahead by
-years would else have all nodes delete what they recorded before."""
+"""The most that one step between segments adds to their age. Otherwise a leader whose clock jumps
+years ahead would make every node delete its older records.
+"""
 
 
 class AuditDisk(Protocol):
-    """What the audit needs of a directory; storage's Disk is one. Raises OSError for what fails."""
+    """The disk port of the audit log, which `storage.Disk` satisfies. Methods raise OSError."""
 
     def list(self) -> list[str]:
         """Return the names of all files, sorted."""
 
     def create(self, name: str) -> None:
-        """Make an empty file, or empty the one that is there."""
+        """Create an empty file, truncating any existing one."""
 
     def shrink(self, name: str, size: int) -> None:
-        """Make a file shorter: `size` bytes are left."""
+        """Truncate a file to `size` bytes."""
 
     def pwrite(self, name: str, offset: int, data: bytes) -> None:
         """Write all of `data` at `offset`."""
@@ -66,25 +67,25 @@ class AuditDisk(Protocol):
         """Make creations, renames and removals durable."""
 
     def rename(self, source: str, target: str) -> None:
-        """Give a file another name, over any file of that name."""
+        """Rename a file, replacing any existing target."""
 
     def unlink(self, name: str) -> None:
         """Remove a file."""
 
     def close(self) -> None:
-        """Let go of everything."""
+        """Close all open files."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keep:
-    """How much of finished segments stays on this node: both limits hold, the oldest go first."""
+    """The retention policy. Both limits apply, and the oldest segments are deleted first."""
 
     size: int = 10 << 30
     age_us: int = 7 * 86_400_000_000
     ships: bool = False
-    """Whether segments go to a store. Those that it lacks are never deleted for their age."""
+    """Whether segments are shipped. If so, unshipped ones are never deleted for their age."""
     refuse: bool = False
-    """Whether they are never deleted at all, and may fill the disk (audit_full = refuse_acquires)."""
+    """Whether unshipped segments are never deleted at all (`audit_full = refuse_acquires`)."""
 
     @property
     def protects(self) -> bool:
@@ -93,7 +94,7 @@ class Keep:
 
 
 class Finished(NamedTuple):
-    """A segment that is complete and durable; of a gap (`reason`), one that is not on this node."""
+    """A durable finished segment or, if `reason` is set, a gap."""
 
     first: int
     last: int
@@ -102,12 +103,12 @@ class Finished(NamedTuple):
 
 
 class Held(NamedTuple):
-    """What a look at the limits came to."""
+    """The outcome of applying the retention limits."""
 
     dropped: list[Finished]
-    """Segments that were deleted with a note in their place."""
+    """Segments that were deleted and replaced by gap markers."""
     full: bool
-    """Whether acquires must wait until the store has more segments, or the disk more room."""
+    """Whether acquires must be refused until segments are shipped or disk space is freed."""
 
 
 class Oldest(NamedTuple):
@@ -118,17 +119,17 @@ class Oldest(NamedTuple):
 
 
 class Kept(NamedTuple):
-    """What a node's audit directory holds. Made whole, so that another thread may look at it."""
+    """Totals of an audit directory. Immutable, so that other threads can read it."""
 
     segments: int = 0
     gaps: int = 0
     size: int = 0
     held: int = 0
-    """Those of the size that would not go for a segment from another node, as of the last look at the limits."""
+    """Bytes that could not be deleted to make room for a fetched segment, as last computed."""
 
 
 class FinishedSegments:
-    """The finished files of an audit directory. One thread at a time may call it."""
+    """The finished files of an audit directory. Not thread-safe."""
 
     def __init__(self, disk: AuditDisk, keep: Keep) -> None:
         self._disk = disk
@@ -137,20 +138,20 @@ class FinishedSegments:
         """Finished segments and gaps, the oldest first."""
         self._sizes: dict[str, int] = {}
         self._walls_us: dict[str, int] = {}
-        """When finished segments end, in the log's time; of those that were looked at."""
+        """A cache of each segment's last timestamp."""
         self._shipped: Sequence[tuple[int, int]] | None = None
-        """First and last indexes of what the store has, or never takes; None: nobody has looked since the start."""
+        """Index ranges that the store has or will never accept; None until the shipper reports."""
         self._dropped: list[Finished] = []
         self.kept = Kept()
         """Finished segments, gaps, and their bytes."""
         self.is_short = False
-        """Whether the disk had less room than the audit wants to leave, when it was last measured."""
+        """Whether free disk space was below the margin when it was last measured."""
         self._oldest: tuple[str, Oldest] | None = None
 
     def recover(self) -> None:
-        """Find what is there, and end what a crash cut off. The directory is not synced."""
+        """List the files, and complete a `fill` that a crash interrupted. Does not sync."""
         names = {name: parsed for name in self._disk.list() if (parsed := parse_name(name))}
-        # By their ends: a node that keeps a year has thousands of files.
+        # Index by last entry to avoid a quadratic search: a year's retention is thousands of files.
         segments = {last: name for name, (_, last, suffix) in names.items() if suffix == "seg"}
         for name, (_, last, suffix) in names.items():
             if suffix == "gap" and last in segments:
@@ -160,7 +161,7 @@ class FinishedSegments:
         self._count()
 
     def _end_filling(self, name: str, segment: str, names: Container[str]) -> None:
-        """Take a note away that a segment from another node has made wrong: see `fill`."""
+        """Replace a marker that overlaps a fetched segment with one for the remaining gap."""
         rest = rest_of(name, segment)
         if rest is None:
             return
@@ -169,7 +170,7 @@ class FinishedSegments:
             gap = decode_gap(self._disk.pread(name, 0, GAP_SIZE_MAX), file=name)
             header = decode_header(self._disk.pread(segment, 0, HEADER_SIZE), file=segment)
             self._write_gap(Gap(first, last, header.previous, gap.reason))
-        # Its note must be there before the wrong one is not.
+        # The new marker must be durable before the old one is removed.
         self._disk.fsync_dir()
         self._disk.unlink(name)
 
@@ -192,14 +193,14 @@ class FinishedSegments:
         return None
 
     def add(self, name: str, size: int) -> None:
-        """Take a file that is complete and durable."""
+        """Register a file that is complete and durable."""
         self._files.append(name)
         self._files.sort()
         self._sizes[name] = size
         self._count()
 
     def note_gap(self, gap: Gap) -> Finished:
-        """Note what is not on this node."""
+        """Durably write a gap marker."""
         size = self._write_gap(gap)
         self._disk.fsync_dir()
         self.add(gap_name(gap.first, gap.last), size)
@@ -217,10 +218,10 @@ class FinishedSegments:
         self._disk.fdatasync(TEMPORARY)
 
     def fill(self, gap_first: int) -> Finished | None:
-        """Take the segment that was fetched, which is whole and durable, in the place of the end of a gap.
+        """Install the fetched segment, already verified and durable, at the end of a gap.
 
-        Return it; None when there is no place for it any more: it is removed. The gap's note goes last: until then both
-        are there, and a start after a crash goes on from there.
+        Return None, and delete it, if it is no longer wanted or does not fit. The old marker is
+        removed last, so that `recover` can complete the operation after a crash.
         """
         disk = self._disk
         header = decode_header(disk.pread(FETCHED, 0, HEADER_SIZE), file=FETCHED)
@@ -235,7 +236,7 @@ class FinishedSegments:
         rest = Gap(gap.first, header.first - 1, header.previous, gap.reason)
         data = encode_gap(rest) if rest.first <= rest.last else b""
         try:
-            # Before anything has its new name: what needs room must be able to fail.
+            # Write before any rename, so that running out of space changes nothing.
             self._write_temporary(data)
         except OSError as error:
             if error.errno != errno.ENOSPC:
@@ -257,7 +258,10 @@ class FinishedSegments:
         return Finished(header.first, header.last, header.digest)
 
     def _held(self, note: str = "") -> int:
-        """Return the bytes that do not go for what fills a gap: from its note on, or from the first that the store lacks."""
+        """Return the bytes that cannot be deleted to make room for filling a gap.
+
+        These are the files from the gap's marker or the first unshipped segment onwards.
+        """
         held = self.kept.size
         for name in self._files:
             if name == note or (self.keep.ships and not self._goes(name)):
@@ -265,7 +269,7 @@ class FinishedSegments:
             held -= self._sizes[name] if name.endswith(".seg") else 0
         return held
 
-    # room
+    # Retention
 
     def _count(self) -> None:
         gaps = sum(name.endswith(".gap") for name in self._files)
@@ -273,12 +277,12 @@ class FinishedSegments:
         self.kept = Kept(len(self._files) - gaps, gaps, size, self.kept.held)
 
     def ship(self, spans: Sequence[tuple[int, int]] | None) -> None:
-        """Learn what the store has (None: it is not known yet), and delete what had to wait for that."""
+        """Set the ranges that the store has (None if unknown), and apply the limits."""
         self._shipped = spans
         self._look_at_limits()
 
     def at_limit(self, *, refuse: bool) -> None:
-        """Learn anew whether what the store lacks may go for its size."""
+        """Set whether unshipped segments are protected from the size limit, and apply the limits."""
         self.keep = replace(self.keep, refuse=refuse)
         self._look_at_limits()
 
@@ -287,7 +291,7 @@ class FinishedSegments:
         self.kept = self.kept._replace(held=self._held())
 
     def take_dropped(self) -> list[Finished]:
-        """Return what was deleted before it was shipped since the last call."""
+        """Return the segments dropped since the last call."""
         dropped, self._dropped = self._dropped, []
         return dropped
 
@@ -298,23 +302,27 @@ class FinishedSegments:
 
     @property
     def _size_max(self) -> int:
-        """Return how much stays where segments are shipped.
+        """Return the size limit for a node that ships.
 
-        A node that starts at its limit would else count as lost what the store has. It is bounded, since a
-        shipper may never see its store: beyond it, what is not known to be shipped counts as not shipped.
+        It is raised until the store has been listed, or a node that starts at its limit would
+        report shipped segments as lost. The allowance is bounded because the store may never be
+        reachable.
         """
         size = self.keep.size
         return size + size // UNSEEN_PART if self._shipped is None else size
 
     def _goes(self, name: str) -> bool:
-        """Return whether the store has a segment, so that it may go; a gap may always."""
+        """Return whether deleting a file loses nothing: it is a shipped segment or a gap marker."""
         parsed = parse_name(name)
         assert parsed is not None
         first, last, suffix = parsed
         return suffix == "gap" or any(a <= first and last <= b for a, b in self._shipped or ())
 
     def delete_old(self) -> None:
-        """Delete the oldest beyond the limits, never the newest. Age is in the log's time, as of the newest: see `age_us_of`."""
+        """Delete the oldest files beyond the limits, but never the newest.
+
+        Age is measured in the log's timestamps, back from the newest segment.
+        """
         old = self._old()
         if self.keep.ships:
             self._delete_shipped(old)
@@ -324,7 +332,7 @@ class FinishedSegments:
             total -= self._delete_oldest()
 
     def _old(self) -> Container[str]:
-        """Return the files that are older than the limit. A gap says nothing of its own time: it goes with what follows it."""
+        """Return the files beyond the age limit. A gap marker ages with the segment after it."""
         age_us, later_us = 0, None
         for place in reversed(range(len(self._files))):
             name = self._files[place]
@@ -339,7 +347,7 @@ class FinishedSegments:
         return ()
 
     def _delete_shipped(self, old: Container[str]) -> None:
-        """Delete beyond the limits what the store has; what it lacks only for its size, and leave a note."""
+        """Delete shipped segments beyond either limit, and drop unshipped ones only for size."""
         while (name := self._oldest_segment()) is not None:
             large = self.kept.size > self._size_max
             if (large or name in old) and self._goes(name):
@@ -350,7 +358,7 @@ class FinishedSegments:
                 break
 
     def _delete_to(self, name: str) -> None:
-        """Delete a segment with the notes before it: what is kept begins behind it."""
+        """Delete a segment and all files before it."""
         while self._files[0] != name:
             self._delete_oldest()
         self._delete_oldest()
@@ -360,12 +368,12 @@ class FinishedSegments:
         return next((name for name in self._files[:-1] if name.endswith(".seg")), None)
 
     def _drop(self, name: str, reason: str = DROPPED) -> None:
-        """Delete a segment, and leave a note with its digest in its place."""
+        """Replace a segment with a gap marker that keeps its digest."""
         header = decode_header(self._disk.pread(name, 0, HEADER_SIZE), file=name)
         note = Gap(header.first, header.last, header.digest, reason)
         self._dropped.append(Finished(note.first, note.last, note.digest, reason))
         try:
-            # Before the segment goes. A start that finds both takes the segment.
+            # Write the marker first. If a crash leaves both files, recovery keeps the segment.
             size = self._write_gap(note)
         except OSError as error:
             if error.errno != errno.ENOSPC:
@@ -384,9 +392,9 @@ class FinishedSegments:
             self._delete_oldest()
 
     def shrink_to(self, size: int, *, urgent: bool) -> None:
-        """Delete the oldest segments that may go, until at most `size` bytes are left.
+        """Delete the oldest deletable segments until at most `size` bytes are left.
 
-        Only if it is `urgent` does the newest go too, or one of which nobody knows yet whether it was shipped.
+        Only if `urgent` does that include the newest, or segments whose shipping status is unknown.
         """
         may_drop = not self.keep.refuse and (urgent or self._shipped is not None)
         while self.kept.size > size:
@@ -398,13 +406,13 @@ class FinishedSegments:
                     return
                 self._drop(name)
             elif name == self.newest:
-                # The chain continues from the newest file's digest, so a note must keep it.
+                # The chain continues from the newest file's digest, so a marker must keep it.
                 self._drop(name, DISK_FULL)
             else:
                 self._delete_to(name)
 
     def make_room(self) -> bool:
-        """Delete the oldest for a disk that is full. Return whether there was one."""
+        """Delete the oldest file after ENOSPC. Return False if none may be deleted."""
         if len(self._files) < 2:
             return False
         oldest = self._files[0]
@@ -414,7 +422,7 @@ class FinishedSegments:
         if self.keep.refuse:
             return False
         header = decode_header(self._disk.pread(oldest, 0, HEADER_SIZE), file=oldest)
-        # There is no room for a note of it either.
+        # There is no space for a gap marker either.
         self._delete_oldest()
         self._dropped.append(Finished(header.first, header.last, header.digest, DROPPED))
         return True
@@ -437,14 +445,15 @@ class FinishedSegments:
 
 
 def age_us_of(walls_us: Sequence[int]) -> int:
-    """Return how much older than the last of these segments the first is; `walls_us` are their ends, the oldest first."""
+    """Return the first segment's age relative to the last, given their end times in order."""
     return sum(min(later - earlier, STEP_US_MAX) for earlier, later in pairwise(walls_us))
 
 
 def rest_of(note: str, segment: str) -> tuple[int, int] | None:
-    """Return what a gap is left with, first and last index, where a segment has come in the place of its end.
+    """Return the index range that remains of a gap whose end a segment has filled.
 
-    None: these are not the names of such a pair. The first beyond the last: nothing is left.
+    The range is empty (first > last) if the gap is closed. Return None if the two file names are
+    not such a pair.
     """
     of_gap, of_segment = parse_name(note), parse_name(segment)
     if of_gap is None or of_segment is None or (of_gap[2], of_segment[2]) != ("gap", "seg"):

@@ -1,6 +1,6 @@
-"""Whether a directory of audit segments is whole: every hash, the chain, no gap that is not noted, nothing twice.
+"""Verifies an audit directory: hashes, the chain, and that no index is repeated or silently lost.
 
-It reads through a port of two calls, so that the simulator checks its nodes with the same code.
+It reads through a port, so that the simulator checks its nodes with the same code.
 """
 
 from collections.abc import Callable, Sequence
@@ -40,20 +40,20 @@ class Source(Protocol):
 
 @dataclass(slots=True)
 class Report:
-    """What was found."""
+    """The result of verifying a directory."""
 
     segments: int = 0
     entries: int = 0
     commands: int = 0
     first: int = 0
-    """Of the first segment; 0: there is none."""
+    """The first index of the oldest file; 0 if there is none."""
     last: int = 0
     digest: bytes = ZERO_DIGEST
-    """Of the last finished segment: the same on every node at the same `last`."""
+    """The digest of the last finished segment. All nodes agree on it for the same `last`."""
     open_last: int = 0
-    """The last index that the segment under way shows; 0: nothing."""
+    """The last readable index of the open segment; 0 if there is none."""
     open_missing: tuple[int, int] | None = None
-    """First and last index of what it should show, and does not; last 0: everything from there on."""
+    """The index range missing from the open segment. An end of 0 means open-ended."""
     gaps: list[tuple[int, int, str]] = field(default_factory=list)
     damages: list[AuditDamaged] = field(default_factory=list)
 
@@ -61,10 +61,10 @@ class Report:
 def verify(
     source: Source, *, after: int = 0, look: Callable[[int, int], None] = lambda *_: None
 ) -> Report:
-    """Verify everything, the oldest first; go on behind damage, so that all of it is named.
+    """Verify all files, oldest first, continuing after damage so that all of it is reported.
 
-    `after`: finished files up to this index are passed over; it must be before the newest one's end. `look` is
-    told how many finished files are done, and of how many, before each one and at their end.
+    Finished files up to the index `after` are skipped; it must precede the end of the newest one.
+    `progress(done, total)` is called before each finished file and after the last.
     """
     report = Report()
     names = source.list()
@@ -86,7 +86,7 @@ def verify(
             else:
                 continue
         except FileNotFoundError:
-            # The node deleted it, and all before it, as too old while this was read.
+            # Retention deleted this file, and all before it, during the check.
             beginning = True
             continue
         except AuditDamaged as damage:
@@ -99,14 +99,14 @@ def verify(
 
 
 def _left_of(note: str, names: Sequence[str]) -> tuple[int, int] | None:
-    """Return what is left of a gap whose end was filled a moment ago, or before a crash; None of any other gap."""
+    """Return what remains of a gap whose backfill is running or was interrupted, else None."""
     return next((rest for name in names if (rest := rest_of(note, name)) is not None), None)
 
 
 def _follows(
     report: Report, *, name: str, first: int, previous: bytes | None, beginning: bool
 ) -> None:
-    """Check that a file follows the one before. After damage its digest is not known, and nothing follows wrongly."""
+    """Check that a file continues the previous one, whose digest is unknown after damage."""
     if beginning:
         report.first = first
         return
@@ -177,22 +177,25 @@ def _gap(
 
 
 class _Shown(NamedTuple):
-    """What the block that is not full yet holds, as the node last showed it to readers. Zeros: there is nothing."""
+    """A summary of the pending file. All zeros if there is none."""
 
     segment: int = 0
     """The first index of its segment."""
     blocks: int = 0
-    """How many full blocks stand before it."""
+    """The number of full blocks before it."""
     first: int = 0
     last: int = 0
     is_cut: bool = False
-    """Whether the file is not what was written."""
+    """Whether the file is torn or corrupt."""
 
     def missing_from(self, index: int, *, segment: int, blocks: int) -> tuple[int, int] | None:
-        """Return what lies between it and so many full blocks, behind which `index` comes. See Report.open_missing."""
+        """Return the range missing between `blocks` full blocks and the pending block.
+
+        `index` is the index that follows the full blocks.
+        """
         if self.first:
             return (index, self.first - 1) if self.first > index else None
-        # It may be older than the segment: only then it counts blocks of another one.
+        # A stale pending file counts the blocks of an earlier segment.
         lacks = self.is_cut or (self.segment >= segment and self.blocks > blocks)
         return (index, 0) if lacks else None
 
@@ -210,13 +213,13 @@ def _shown(source: Source) -> _Shown:
 
 
 def _under_way(source: Source, report: Report) -> None:
-    """Look at the segment under way: its full blocks, and the next one, which they must reach to."""
-    # Before the blocks: whatever the node writes meanwhile, nothing lies between them and what it showed.
+    """Verify the open segment: its full blocks must reach the pending block."""
+    # Read the pending block first, so that a concurrent write cannot open a gap before it.
     shown = _shown(source)
     report.open_last = shown.last
     names = source.list()
     if any(parsed[1] > report.last for parsed in map(parse_name, names) if parsed is not None):
-        # One was finished since the others were read: what is under way now comes after it.
+        # A segment was finished meanwhile, so the open one no longer follows those verified.
         return
     segment = report.last + 1
     files = [name for name in names if name.endswith(".open")]
@@ -227,19 +230,21 @@ def _under_way(source: Source, report: Report) -> None:
             problem = f"the open segment should start at index {segment}"
             report.damages.append(AuditDamaged(file=name, offset=0, problem=problem))
     if not files:
-        # No damage: a node that got a snapshot, or had no room, keeps none of the blocks, and notes the gap at their end.
+        # This is not damage. After installing a snapshot or running out of space, a node keeps no
+        # blocks, and writes the gap marker only when the segment ends.
         report.open_missing = shown.missing_from(segment, segment=segment, blocks=0)
 
 
 def _open(source: Source, name: str, shown: _Shown, report: Report) -> None:
-    """Look at the full blocks: each must be whole and follow, and they must reach to what the node showed behind them.
+    """Check that the full blocks are intact and consecutive, and reach the pending block.
 
-    Beyond that the last one may be on its way, or torn by a crash until the node has started again: that is no damage.
+    A bad last block beyond that is not damage: it is still being written, or was torn by a crash
+    and will be truncated at the next start.
     """
     try:
         data = source.read(name)
     except FileNotFoundError:
-        # It was finished while this was read.
+        # The segment was finished meanwhile.
         return
     segment = index = report.last + 1
     offset, blocks = HEADER_SIZE, 0
@@ -266,7 +271,7 @@ def _open(source: Source, name: str, shown: _Shown, report: Report) -> None:
 
 
 def _block_follows(data: bytes, start: int, name: str) -> bool:
-    """Return whether a whole block stands somewhere behind."""
+    """Return whether an intact block starts at or after `start`."""
     at = data.find(BLOCK_MAGIC, start)
     while at >= 0:
         try:

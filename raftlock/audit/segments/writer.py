@@ -1,8 +1,7 @@
-"""The audit segments of one node: written, cut, found again after a crash, and deleted when they are old.
+"""Writes a node's audit segments, and recovers them after a crash.
 
-It owns the files of the audit directory, through a disk port. What it must hold at any moment: a snapshot at index S
-is durable only when everything up to S can be had from this directory and the state that travels in the snapshot, so
-that the log may be compacted and nothing of the audit is lost with it.
+Invariant: before a snapshot at index S becomes durable, every record up to S is durable in this
+directory or in the chain state stored in the snapshot. Log compaction thus loses no audit records.
 """
 
 import errno
@@ -43,19 +42,21 @@ from raftlock.audit.segments.retention import (
 )
 
 AUDIT_DIRECTORY = "audit"
-"""In a node's data directory."""
+"""Relative to a node's data directory."""
 PENDING = "audit.pending"
 SYNC_SIZE = 4 << 20
-"""Bytes after which the segment under way is synced, so that its end is no burst of writing beside the log's."""
+"""The open segment is synced at this interval, so that finishing it does not compete with the WAL.
+"""
 MARGIN_PART = 16
-"""The audit leaves this part of its own size unused on the disk, and at least one segment's size: room to record the
-renewals and releases that go on while acquires are refused."""
+"""The audit log leaves 1/MARGIN_PART of its own size free on the disk, and at least one segment.
+This is room to record renewals and releases while acquires are refused.
+"""
 FLOOR_PART = 4
-"""An audit of up to this part of one segment's size is not what fills a disk, and is not deleted to make room for the log."""
+"""An audit log under 1/FLOOR_PART of a segment is too small to be worth deleting for the WAL."""
 
 
 class AuditLog:
-    """The open audit directory of a node. One thread at a time may call it."""
+    """A node's audit directory, open for writing. Not thread-safe."""
 
     def __init__(
         self, disk: AuditDisk, *, cluster_id: str, rule: CutRule | None = None, keep: Keep | None
@@ -66,32 +67,32 @@ class AuditLog:
         self._shelf = FinishedSegments(disk, keep or Keep())
         self._chain = Chain(self._rule, cluster_id, first=1, previous=ZERO_DIGEST)
         self._missing: tuple[int, str] | None = None
-        """From which index on this node lacks what the segment under way holds, and why: only its hash is kept."""
+        """Set while the open segment is hashed but not stored: the gap's first index and reason."""
         self._offset = 0
-        """Where the next block goes; 0: the segment under way has no file yet."""
+        """The offset of the next block; 0 if the open segment has no file yet."""
         self._unsynced = 0
         self._name_synced = False
         self._left_size: int | None = None
-        """Since a start, until something is recorded: how many bytes of blocks the state knows of the segment under way."""
+        """From recovery until the first write: the size of the blocks that the snapshot covers."""
         self._finished: list[Finished] = []
         self._crowds_log = False
-        """Whether the audit occupied room that the log needs, when the disk was last measured."""
+        """Whether the audit log occupied space that the WAL needs, when last measured."""
         self._may_hold_grants = True
-        """False if this node has been full ever since the segment under way began."""
+        """False if this node has been full ever since the open segment began."""
 
     @property
     def keep(self) -> Keep:
-        """Return how much stays on this node."""
+        """Return the retention policy."""
         return self._shelf.keep
 
     @property
     def kept(self) -> Kept:
-        """Return what is finished, as another thread may see it."""
+        """Return the totals of the finished files. Safe to call from another thread."""
         return self._shelf.kept
 
     @property
     def last_index(self) -> int:
-        """Return the index of the last record taken."""
+        """Return the index of the last record appended."""
         return self._chain.last
 
     def oldest(self) -> Oldest | None:
@@ -101,13 +102,13 @@ class AuditLog:
             return Oldest(chain.first, chain.first_wall_us)
         return oldest
 
-    # life
+    # Recovery
 
     def recover(self, *, snapshot_index: int, state: bytes | None) -> None:
-        """Go on where the directory and the snapshot that the table starts from end.
+        """Resume from the directory and the snapshot that the lock table was loaded from.
 
-        `state` travelled in the snapshot; None: there is no snapshot, or it was saved without an audit. Raise
-        AuditDamaged if the newest finished segment is not what was written.
+        `state` is the snapshot's chain state, or None if there is no snapshot or it was saved with
+        auditing off. Raise AuditDamaged if the newest finished segment is corrupt.
         """
         disk = self._disk
         self._shelf.recover()
@@ -126,13 +127,13 @@ class AuditLog:
             self._leave_whole()
         else:
             self._go_back()
-        # What was read may be in the page cache only (decision 12).
+        # What was just read may exist only in the page cache, so sync it before relying on it.
         if self._shelf.newest is not None:
             disk.fdatasync(self._shelf.newest)
         disk.fsync_dir()
 
     def _leave_whole(self) -> None:
-        """Take away what a power cut has torn of the segment under way, and what was shown behind blocks that it took."""
+        """Truncate a torn tail of the open segment, and remove a pending file that follows it."""
         disk, name = self._disk, open_name(self._chain.first)
         names = disk.list()
         data = disk.pread(name, 0, disk.size(name)) if name in names else b""
@@ -149,17 +150,19 @@ class AuditLog:
             disk.shrink(name, offset)
 
     def _go_back(self) -> None:
-        """Let the segment under way end where the state does: what followed is recorded anew from the log.
+        """Cut the open segment back to the snapshot, so that the rest is recorded again from the
+        log.
 
-        Not before there is something to record. A node that nobody leads applies nothing, and what it shows may be all
-        that is left of the last hour (`raftlock recover`).
+        This is deferred until there is something to record. A node without a leader applies
+        nothing, and its open segment may be the only copy of the last hour for `raftlock recover`.
         """
         if self._left_size is None:
             return
         size, self._left_size = self._left_size, None
         disk, name = self._disk, open_name(self._chain.first)
         if PENDING in disk.list():
-            # Before the blocks: killed in between, the node would show records that follow blocks which are not there.
+            # Remove this before the blocks. Otherwise a crash in between would leave a pending file
+            # that follows missing blocks.
             disk.unlink(PENDING)
         if size:
             self._put_back(disk.pread(name, HEADER_SIZE, size))
@@ -167,7 +170,7 @@ class AuditLog:
             disk.unlink(name)
 
     def _newest(self) -> tuple[int, bytes]:
-        """Return the last index of what is finished, and its digest."""
+        """Return the last index and the digest of the newest finished file."""
         name = self._shelf.newest
         if name is None:
             return 0, ZERO_DIGEST
@@ -191,34 +194,35 @@ class AuditLog:
         return last, digest
 
     def _begin_without_state(self, end: int, digest: bytes, snapshot_index: int) -> None:
-        """Begin a segment after what is finished, or, where that ends before the snapshot, another chain."""
+        """Start a segment after the finished ones, or a new chain if they end before the snapshot."""
         if end < snapshot_index:
             self._note_if_room(Gap(end + 1, snapshot_index, ZERO_DIGEST, "the audit was off"))
             end, digest = snapshot_index, ZERO_DIGEST
         self._chain = Chain(self._rule, self._cluster_id, first=end + 1, previous=digest)
 
     def _begin_with_state(self, end: int, digest: bytes, state: bytes) -> bytes:
-        """Go on with the segment that the snapshot lies in. Return the blocks of its file, if they are here."""
+        """Continue the segment that contains the snapshot. Return its blocks, if they are on disk."""
         self._chain = chain = Chain.decode(self._rule, self._cluster_id, state)
         before = chain.first - 1
         if end > before or (end == before and digest != chain.previous):
-            # Made while some nodes had the audit off: the cluster's own chain is gone on with, and the seam is noted.
+            # The chains diverged while some nodes had auditing off. Adopt the cluster's chain, and
+            # mark the break as a gap.
             self._missing = (end + 1, "another chain")
             return b""
         blocks = self._read_blocks(chain) if end == before else None
         if blocks is not None:
             return blocks
-        # A crash between the arrival of a snapshot and the removal of this file leaves it behind the snapshot: that
-        # cannot be told from blocks that were lost.
+        # A crash after receiving a snapshot, but before removing this file, leaves a stale file
+        # that is indistinguishable from one that lost blocks.
         reason = "snapshot" if end < before or self._open_file() is None else "damage"
         self._go_on_without(end + 1, reason)
         return b""
 
     def _go_on_without(self, first_missing: int, reason: str) -> None:
-        """Go on with a segment whose beginning is not here: keep its hash, so that the next ones are whole again."""
+        """Continue a segment whose start is missing, hashing it so that later ones chain correctly."""
         chain = self._chain
         if not chain.blocks:
-            # All of the segment so far is in the state itself.
+            # The snapshot's state holds the whole segment so far.
             if first_missing < chain.first:
                 self._note_if_room(Gap(first_missing, chain.first - 1, chain.previous, reason))
             return
@@ -229,7 +233,7 @@ class AuditLog:
         return name if name in self._disk.list() else None
 
     def _read_blocks(self, chain: Chain) -> bytes | None:
-        """Return the blocks that the state counts, from the file; None unless they are what it says."""
+        """Read the blocks that the chain state covers. Return None if they do not match its hash."""
         if not chain.blocks:
             return b""
         name = self._open_file()
@@ -246,7 +250,7 @@ class AuditLog:
         return data[HEADER_SIZE:offset] if content == chain.content else None
 
     def _put_back(self, blocks: bytes) -> None:
-        """Write the segment under way anew: nothing may stand behind its last block that was ever written there."""
+        """Rewrite the open segment as exactly these blocks, with no stale bytes after them."""
         self._offset = 0
         if not blocks:
             return
@@ -259,8 +263,8 @@ class AuditLog:
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-            # A full disk has no room for another file. The blocks get the same bytes, so no crash loses what is durable of
-            # them, and what stands behind them is there or not, as before.
+            # There is no space for a copy, so rewrite in place. The blocks get identical bytes, so
+            # a crash cannot lose durable data, and at worst leaves the old tail.
             disk.pwrite(name, 0, data)
             disk.shrink(name, len(data))
             disk.fdatasync(name)
@@ -271,13 +275,13 @@ class AuditLog:
         self._name_synced = True
 
     def close(self) -> None:
-        """Let go of the directory."""
+        """Close the directory."""
         self._disk.close()
 
-    # recording
+    # Recording
 
     def append(self, records: Sequence[Recorded]) -> list[Finished]:
-        """Record applied entries; those that are recorded already are passed over. Return what was finished."""
+        """Record applied entries, skipping known ones. Return the new finished segments and gaps."""
         for recorded in records:
             if recorded.entry.index <= self._chain.last:
                 continue
@@ -291,14 +295,14 @@ class AuditLog:
         return finished
 
     def show(self) -> None:
-        """Let readers see the block that is not full yet. Nothing is synced: it is made again from the log."""
+        """Expose the pending block to readers. It is not synced, since the log can rebuild it."""
         chain = self._chain
         data = encode_pending(first=chain.first, block=chain.blocks, raw=chain.pending)
 
         def write() -> None:
             self._disk.create(TEMPORARY)
             self._disk.pwrite(TEMPORARY, 0, data)
-            # Renamed, so that a reader never meets one that is half written.
+            # Rename into place, so that readers never see a partial file.
             self._disk.rename(TEMPORARY, PENDING)
 
         try:
@@ -314,7 +318,7 @@ class AuditLog:
         return self._chain.encode()
 
     def install(self, *, snapshot_index: int, state: bytes | None) -> None:
-        """Go on after a snapshot that the leader sent: what lies between is not on this node, which is noted."""
+        """Continue after a snapshot from the leader, marking the skipped entries as a gap."""
         if snapshot_index <= self._chain.last:
             return
         self._go_back()
@@ -363,7 +367,7 @@ class AuditLog:
             self._name_synced = True
 
     def _finish(self) -> None:
-        """End the segment under way, and delete what is older than this node keeps."""
+        """Finish the open segment, and apply retention."""
         chain = self._chain
         if chain.pending:
             self._write_block(chain.take_block())
@@ -387,30 +391,32 @@ class AuditLog:
         self._shelf.delete_old()
 
     def _note_if_room(self, gap: Gap) -> None:
-        """Note what is not on this node. Where a full disk has no room even for that, the next segment is given up too."""
+        """Write a gap marker. If the disk is too full even for that, give up the next segment too."""
         try:
             self._finished.append(self._shelf.note_gap(gap))
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-            # One note will say both.
+            # A later marker will cover both ranges.
             self._missing = (gap.first, gap.reason)
 
     def ship(self, spans: Sequence[tuple[int, int]] | None) -> Held:
-        """Learn which indexes the store has (None: it is not known yet), and look at the limits again."""
+        """Set the ranges that the store has (None if unknown), and apply the limits."""
         self._shelf.ship(spans)
         return self._held()
 
     def at_limit(self, *, refuse: bool) -> Held:
-        """Learn anew whether what the store lacks may go for its size, and look at the limits again."""
+        """Set whether unshipped segments are protected from the size limit, and apply the limits."""
         self._shelf.at_limit(refuse=refuse)
         return self._held()
 
     def fit(self, spare_size: int) -> Held:
-        """Make room for the log, which leaves the audit `spare_size` more bytes of the disk (negative: fewer).
+        """Make room for the WAL, given that the audit log may grow by `spare_size` (or must
+        shrink).
 
-        Old segments go early, by a margin. If they may not, the node is full. Only when the margin is used up as well
-        are the newest records given up: a node whose log has no room could not even renew a lease.
+        Old segments are deleted early, to keep a margin. If they are protected, the node is full.
+        The newest records are given up only when the margin is gone too, because a node without WAL
+        space could not even renew a lease.
         """
         shelf, segment_size = self._shelf, self._rule.segment_size
         margin = max(segment_size, shelf.kept.size // MARGIN_PART)
@@ -426,7 +432,7 @@ class AuditLog:
 
     @property
     def _size(self) -> int:
-        """Return the bytes of all segments, the one under way included."""
+        """Return the size of all segments, including the open one."""
         return self._shelf.kept.size + self._offset
 
     def _is_full(self) -> bool:
@@ -442,14 +448,14 @@ class AuditLog:
         return Held(self._shelf.take_dropped(), full)
 
     def fill(self, gap_first: int) -> Finished | None:
-        """See Shelf: a segment came from another node."""
+        """Install a segment fetched from a peer. See `FinishedSegments.fill`."""
         return self._shelf.fill(gap_first)
 
     def _with_room(self, action: Callable[[], None]) -> bool:
-        """Do something that needs room. On a full disk delete the oldest segments, and then give up this one.
+        """Run a write, deleting old segments on ENOSPC. Return whether it succeeded.
 
-        Locks go on without their audit rather than not at all; the gap is noted, with its reason. Return whether it
-        was done.
+        If nothing more can be deleted, the open segment is given up and becomes a gap: serving
+        locks takes priority over recording them.
         """
         while True:
             try:
@@ -464,6 +470,6 @@ class AuditLog:
             return True
 
     def _give_up_segment(self) -> None:
-        """Delete the segment under way, and keep only its hash until it ends."""
+        """Delete the open segment, and only hash its records until it ends."""
         self._drop_open()
         self._missing = self._missing or (self._chain.first, DISK_FULL)

@@ -1,4 +1,4 @@
-"""How long to wait after failures in a row."""
+"""Retry delays for the shipper."""
 
 import random
 
@@ -7,7 +7,7 @@ BACKOFF_MAX_S = 15.0
 
 
 class Backoff:
-    """A random time up to a limit that doubles."""
+    """Exponential backoff with full jitter."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -20,5 +20,5 @@ class Backoff:
         return self._rng.uniform(0, limit)
 
     def reset(self) -> None:
-        """Count from nothing: it worked."""
+        """Forget the failures after a success."""
         self.failures = 0

@@ -1,6 +1,7 @@
-"""Whether a shipped object holds the records that this build makes of the same segment.
+"""Compares a shipped object with the one that this build makes from the same segment.
 
-Two versions of pyarrow encode the same rows differently, so objects from different writers are compared row by row.
+Versions of pyarrow encode the same rows differently, so objects from different writers are compared
+row by row.
 """
 
 import pyarrow as pa

@@ -1,7 +1,4 @@
-"""What the audit takes and costs a month in each tier, from bytes that were measured and prices that can be changed.
-
-Arithmetic alone. `measured.toml` and `prices.toml` beside this file have the numbers.
-"""
+"""Estimates the audit log's size and monthly cost from `measured.toml` and `prices.toml`."""
 
 import math
 import tomllib
@@ -17,28 +14,28 @@ SEGMENT_SIZE = 64 << 20
 
 
 class BadPrices(ValueError):
-    """A file of prices that is none, with what is wrong."""
+    """A price file is invalid."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measured:
-    """Bytes an operation, when so many operations share an entry of the log."""
+    """Measured bytes per operation, with `batch` operations per log entry."""
 
     batch: int
     raw_bytes: float
-    """Content before lz4: 64 MiB of it end a segment."""
+    """Uncompressed, which is what decides where segments end."""
     node_bytes: float
     parquet_bytes: float
 
     def as_toml(self) -> str:
-        """Return it as `measured.toml` has it."""
+        """Return this measurement as a table of `measured.toml`."""
         lines = [f"{f.name} = {getattr(self, f.name)}" for f in fields(self)]
         return "\n[[batch]]\n" + "\n".join(lines) + "\n"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Prices:
-    """Dollars."""
+    """Prices in US dollars."""
 
     node_gb_month: float
     warm_gb_month: float
@@ -48,7 +45,7 @@ class Prices:
 
     @classmethod
     def of(cls, path: Path) -> Self:
-        """Read a file. Raise BadPrices with what is wrong, and OSError."""
+        """Read a price file. Raise BadPrices or OSError."""
         try:
             values: dict[str, Any] = tomllib.loads(path.read_text(encoding="utf-8-sig"))
         except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
@@ -72,7 +69,7 @@ class Prices:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Retention:
-    """How many days records are kept in each tier; a day in the cold tier comes after the warm ones."""
+    """Days that records spend in each tier. The cold days follow the warm ones."""
 
     node_days: float = 7
     warm_days: float = 90
@@ -81,7 +78,7 @@ class Retention:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TierCost:
-    """What a tier holds when it is full, and what that costs a month."""
+    """The steady-state size and monthly cost of one tier."""
 
     tier: str
     days: float
@@ -92,36 +89,36 @@ class TierCost:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Estimate:
-    """The whole of it."""
+    """Sizes and costs of all tiers."""
 
     operations_a_day: float
     batch: int
     size_a_day: float
-    """Bytes that are shipped a day."""
+    """Bytes shipped per day."""
     tiers: tuple[TierCost, ...]
     requests_dollars: float
 
     @property
     def dollars(self) -> float:
-        """Return the sum a month."""
+        """Return the total monthly cost."""
         return sum(tier.dollars for tier in self.tiers) + self.requests_dollars
 
 
 def read_measured(path: Path = MEASURED) -> list[Measured]:
-    """Return what was measured, by the operations an entry."""
+    """Return the measurements, one per batch size."""
     values = tomllib.loads(path.read_text(encoding="utf-8"))
     return [Measured(**one) for one in values["batch"]]
 
 
 def batch_at(rate: float, found: list[Measured]) -> Measured:
-    """Return what is nearest to a millisecond's operations in an entry: a turn under load takes about that."""
+    """Return the measurement for a rate, assuming one log entry per millisecond."""
     return min(found, key=lambda one: abs(one.batch - rate / 1_000))
 
 
 def estimate(
     *, rate: float, measured: Measured, prices: Prices, retention: Retention, nodes: int
 ) -> Estimate:
-    """Return sizes and dollars of a mean rate of operations a second."""
+    """Return the sizes and costs for a mean rate in operations per second."""
     a_day = rate * DAY_S
     node = measured.node_bytes * a_day * retention.node_days * nodes
     warm = measured.parquet_bytes * a_day * retention.warm_days

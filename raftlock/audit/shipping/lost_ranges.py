@@ -1,6 +1,6 @@
-"""Notes in a store of indexes that are lost: no node has them any more, and somebody said so.
+"""Gap declarations: objects in the store by which an operator declares records lost.
 
-Without one a hole keeps its day, and all that follow, without a manifest. Pure but for the Tier. It must not know nodes.
+An undeclared gap blocks the manifest of its day and of all later days.
 """
 
 import json
@@ -27,11 +27,11 @@ _KEY = re.compile(r"gaps/(\d{20})-(\d{20})\.json")
 
 
 class NotMissing(Exception):
-    """These indexes are no hole of the store, or one that nobody may give up."""
+    """The range is not a gap in the store, or may not be declared lost."""
 
 
 class Gap(NamedTuple):
-    """What was given up, by whom, and why."""
+    """A gap declaration: which records were given up, by whom, and why."""
 
     cluster: str
     first: int
@@ -43,17 +43,17 @@ class Gap(NamedTuple):
 
 
 def gap_key(first: int, last: int) -> str:
-    """Return the name of a note."""
+    """Return the key of a declaration."""
     return f"{GAPS}{first:020d}-{last:020d}.json"
 
 
 def encode_gap(gap: Gap) -> bytes:
-    """Return a note's bytes: one form only."""
+    """Encode a declaration in its canonical form."""
     return encode_json(gap._asdict())
 
 
 def decode_gap(data: bytes, *, file: str) -> Gap:
-    """Decode a note. Raise AuditDamaged for anything but the bytes that `encode_gap` makes."""
+    """Decode a declaration. Raise AuditDamaged unless it is in canonical form."""
     try:
         gap = Gap(**json.loads(data))
         same = encode_gap(gap) == data and gap_key(gap.first, gap.last) == file
@@ -71,20 +71,20 @@ def decode_gap(data: bytes, *, file: str) -> Gap:
 
 
 def parse_gap_key(listed: Listed) -> Noted | None:
-    """Return what a note's name says; None if it is none."""
+    """Parse a listed key, or return None if it is not that of a declaration."""
     match = _KEY.fullmatch(listed.key)
     return None if match is None else Noted(int(match[1]), int(match[2]), listed.key, listed.size)
 
 
 def noted_gaps(tier: Tier) -> list[Noted]:
-    """Return the notes of a store, by their names."""
+    """List a store's declarations without reading them."""
     return [one for one in map(parse_gap_key, tier.list(GAPS)) if one is not None]
 
 
 def holes(objects: Iterable[Shipped], *, after: int | None = None) -> Iterator[Missing]:
-    """Return what is missing between objects, which are in the order of the log, each with the day behind it.
+    """Yield the gaps between objects in log order, each with the day of the object after it.
 
-    `after`: the last index before them; None: they are the first.
+    `after` is the last index before the objects, or None if they are the first.
     """
     for one in objects:
         if after is not None and one.first > after + 1:
@@ -93,12 +93,14 @@ def holes(objects: Iterable[Shipped], *, after: int | None = None) -> Iterator[M
 
 
 def give_up(tier: Tier, gap: Gap) -> None:
-    """Note that these indexes are lost.
+    """Declare a range lost.
 
-    Raise NotMissing if they are no hole, or one that a manifest stands against; AuditDamaged if that is none.
+    Raise NotMissing if it is not exactly a gap, or if a manifest already covers it. Raise
+    AuditDamaged if the newest manifest is invalid.
     """
     key = gap_key(gap.first, gap.last)
-    # A bucket with versions takes a second put of a name: who repeats this, since an answer was lost, must not reach it.
+    # Check first: a versioned bucket may accept a second put, so a retry after a lost response
+    # would add a version.
     if tier.hashes(key):
         raise NotMissing(f"{gap.first}-{gap.last} was already declared lost: {tier.url}{key}")
     closed = [one.key for one in tier.list(MANIFESTS) if manifest_day(one.key) is not None]
@@ -108,7 +110,7 @@ def give_up(tier: Tier, gap: Gap) -> None:
         if gap.first <= newest.last:
             problem = f"{newest.day} already has a manifest; records missing up to that day were deleted after shipping"
             raise NotMissing(f"{gap.first}-{gap.last}: {problem}")
-        # Not from the objects of closed days: they expire.
+        # Start from the manifest, because the objects of closed days may have expired.
         after, behind = newest.last, f"{RECORDS}day={newest.day}~"
     found = list(holes(shipped(tier.list(RECORDS, after=behind)), after=after))
     if all(one[:2] != (gap.first, gap.last) for one in found):

@@ -1,7 +1,7 @@
-"""Names of shipped objects, and the manifests that list them: one for each day, each with the hash of the one before.
+"""Object keys, and the hash-chained daily manifests that list the objects.
 
-Pure functions: a manifest is a function of the objects of its day, so that every shipper writes the same bytes. It must
-not know stores.
+A manifest is a pure function of its day's objects, so every shipper writes the same bytes. A day
+that has a manifest is called closed.
 """
 
 import json
@@ -19,7 +19,7 @@ CLUSTER_KEY = "cluster.json"
 FORMAT = 1
 _ITEM = (str, int, int, int, str)
 NO_MANIFEST = ZERO_DIGEST.hex()
-"""What the first manifest follows."""
+"""The `previous` hash of the first manifest."""
 _KEY = re.compile(
     r"records/day=(\d{4}-\d\d-\d\d)/hour=(\d\d)/(\d{20})-(\d{20})-([0-9a-f]{64})\.parquet"
 )
@@ -27,7 +27,7 @@ _MANIFEST = re.compile(r"manifests/day=(\d{4}-\d\d-\d\d)\.json")
 
 
 class Shipped(NamedTuple):
-    """An object of records, by its name."""
+    """A shipped object, as described by its key and listing."""
 
     first: int
     last: int
@@ -42,7 +42,7 @@ class Shipped(NamedTuple):
 
 
 class Item(NamedTuple):
-    """An object as a manifest names it."""
+    """A manifest's entry for one object."""
 
     key: str
     first: int
@@ -52,7 +52,7 @@ class Item(NamedTuple):
 
 
 class Noted(NamedTuple):
-    """A note of indexes that are lost (`store_gaps`), by its name."""
+    """A gap declaration (see `lost_ranges`), as described by its key and listing."""
 
     first: int
     last: int
@@ -61,15 +61,15 @@ class Noted(NamedTuple):
 
 
 class Manifest(NamedTuple):
-    """What a day holds, said when it was over."""
+    """The contents of one completed day."""
 
     cluster: str
     day: str
     previous: str
-    """The SHA-256 of the manifest before, as stored."""
+    """The SHA-256 of the previous manifest's bytes."""
     objects: tuple[Item, ...]
     gaps: tuple[Item, ...] = ()
-    """Notes of what is lost before or between the objects. `first` and `last` are those of the hole."""
+    """Declarations of gaps before or between the objects, each with its actual gap's range."""
 
     @property
     def first(self) -> int:
@@ -83,7 +83,7 @@ class Manifest(NamedTuple):
 
 
 class Missing(NamedTuple):
-    """Indexes that the store lacks between two objects: the day cannot be closed."""
+    """An undeclared gap between two objects, which prevents closing the day."""
 
     first: int
     last: int
@@ -91,12 +91,12 @@ class Missing(NamedTuple):
 
 
 class Day(NamedTuple):
-    """A day that is over."""
+    """A completed day, ready for its manifest."""
 
     name: str
     objects: list[Shipped]
     gaps: list[Noted]
-    """What is lost of it, each with the indexes of its hole."""
+    """The day's gap declarations, each with its actual gap's range."""
 
 
 def day_of(wall_us: int) -> str:
@@ -105,12 +105,12 @@ def day_of(wall_us: int) -> str:
 
 
 def day_prefix(day: str) -> str:
-    """Return what the keys of a day's objects begin with."""
+    """Return the key prefix of a day's objects."""
     return f"{RECORDS}day={day}/"
 
 
 def key_of(header: Header) -> str:
-    """Return the name of the object of a segment: no two segments share one, and every node finds the same."""
+    """Return a segment's object key, which is unique and the same on every node."""
     hour = header.first_wall_us // 3_600_000_000 % 24
     digest = header.digest.hex()
     name = f"{header.first:020d}-{header.last:020d}-{digest}.parquet"
@@ -118,7 +118,7 @@ def key_of(header: Header) -> str:
 
 
 def parse_key(listed: Listed) -> Shipped | None:
-    """Return what an object's name says; None if it is not of the audit."""
+    """Parse a listed key, or return None if it is not that of a record object."""
     match = _KEY.fullmatch(listed.key)
     if match is None:
         return None
@@ -127,28 +127,28 @@ def parse_key(listed: Listed) -> Shipped | None:
 
 
 def shipped(listing: Iterable[Listed]) -> list[Shipped]:
-    """Return the objects of records in a listing, in the order of the log."""
+    """Return the record objects of a listing, in log order."""
     return sorted(one for one in map(parse_key, listing) if one is not None)
 
 
 def manifest_key(day: str) -> str:
-    """Return the name of a day's manifest."""
+    """Return the key of a day's manifest."""
     return f"{MANIFESTS}day={day}.json"
 
 
 def manifest_day(key: str) -> str | None:
-    """Return the day that a manifest's name says; None if it is no manifest."""
+    """Return the day in a manifest's key, or None for any other key."""
     match = _MANIFEST.fullmatch(key)
     return None if match is None else match[1]
 
 
 def encode_cluster(cluster: str) -> bytes:
-    """Return the object that says whose records a place holds."""
+    """Encode the object that says which cluster a store belongs to."""
     return encode_json({"cluster": cluster, "format": FORMAT})
 
 
 def encode_manifest(manifest: Manifest) -> bytes:
-    """Return a manifest's bytes: one form only."""
+    """Encode a manifest in its canonical form."""
     values = manifest._asdict() | {
         "format": FORMAT,
         "first": manifest.first,
@@ -162,7 +162,7 @@ def encode_manifest(manifest: Manifest) -> bytes:
 
 
 def decode_manifest(data: bytes, *, file: str) -> Manifest:
-    """Decode a manifest. Raise AuditDamaged for anything but the bytes that `encode_manifest` makes."""
+    """Decode a manifest. Raise AuditDamaged unless it is in canonical form."""
     try:
         values: Mapping[str, Any] = json.loads(data)
         items = tuple(Item(**one) for one in values["objects"])
@@ -181,7 +181,7 @@ def decode_manifest(data: bytes, *, file: str) -> Manifest:
 
 
 def _fits(manifest: Manifest) -> bool:
-    """Return whether every field is of its type: those who verify count with them."""
+    """Return whether every field has the type that verification relies on."""
     texts = all(type(text) is str for text in manifest[:3])
     items = (*manifest.objects, *manifest.gaps)
     return texts and all(tuple(map(type, one)) == _ITEM for one in items)
@@ -190,11 +190,12 @@ def _fits(manifest: Manifest) -> bool:
 def whole_days(
     objects: Iterable[Shipped], *, after: int | None, noted: Sequence[Noted] = ()
 ) -> Iterator[Day | Missing]:
-    """Return the days that are over and hold all their indexes, the oldest first, and what stops the next.
+    """Yield the days that can be closed, oldest first, and then any gap that blocks the next.
 
-    `objects` are those of days without a manifest, in the order of the log; none is taken behind what stops. `after` is the
-    last index that has a manifest. A hole stops nothing if one of `noted` covers it: it is told with the day of the object
-    behind it. The newest day is never over: a day is when a later one has an object that goes on where it ends.
+    `objects` are those of the open days in log order, and are consumed lazily. `after` is the last
+    index that a manifest covers. A gap that one of `noted` covers does not block, and belongs to
+    the day of the object after it. A day is complete only when a later day's object continues it,
+    so the newest never is.
     """
     day, last = Day("", [], []), after
     missing: Missing | None = None
@@ -224,5 +225,5 @@ def _covers(note: Noted, first: int, last: int) -> bool:
 
 
 def encode_json(values: Mapping[str, Any]) -> bytes:
-    """Return the one form of an object of plain values."""
+    """Encode JSON in canonical form."""
     return (json.dumps(values, sort_keys=True, indent=1) + "\n").encode()

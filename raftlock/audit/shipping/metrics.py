@@ -9,25 +9,25 @@ from raftlock.audit.stores.whole_file import whole_file
 
 @dataclass(slots=True)
 class ShipMetrics:
-    """What a shipper has counted since it started."""
+    """A shipper's counters since it started."""
 
     shipped: int = 0
     failures: int = 0
     conflicts: int = 0
     passed_s: float = 0.0
-    """When the last whole pass ended; 0: none has."""
+    """When the last complete pass ended; 0 if none has."""
     lag: Lag | None = None
-    """As last seen: an outage does not take it away."""
+    """The last known lag, which is kept during an outage."""
 
     def write(self, path: Path, lag: Lag | None, *, now_s: float) -> None:
-        """Replace the file. A scrape sees the old one or the new one, whole."""
+        """Replace the metrics file atomically."""
         self.lag = lag or self.lag
-        # node_exporter runs as another user, and counts are no secret.
+        # World-readable, because node_exporter runs as another user.
         with whole_file(path, mode=0o666) as file:
             file.write(self.text(now_s).encode())
 
     def text(self, now_s: float) -> str:
-        """Return the exposition."""
+        """Return the metrics in Prometheus text format."""
         values = [
             ("shipped_total", "counter", "Segments that this process shipped.", self.shipped),
             ("failures_total", "counter", "Passes that failed because the object store was unavailable.", self.failures),

@@ -1,6 +1,6 @@
-"""Parquet of a finished segment: one row for each record, the same bytes on every node with the same writer.
+"""The Parquet schema of shipped records, and the conversion of a segment to it.
 
-It owns the columns. Pure but for pyarrow: bytes in, bytes out. It must not know where they are kept.
+The conversion is deterministic: the same writer version produces the same bytes on every node.
 """
 
 import json
@@ -28,12 +28,12 @@ SCHEMA_VERSION = 5
 """Part of the writer's label. The rows of an existing segment must never change: objects that earlier builds shipped
 are compared with them. New operations, and entries of a new state machine version, may bring new fields."""
 WRITER = f"raftlock-audit-{SCHEMA_VERSION} pyarrow-{pa.__version__}"
-"""Who made a file. Another version of pyarrow may make other bytes of the same records."""
+"""Identifies the writer, since another pyarrow version may encode the same rows differently."""
 META_PREFIX = "raftlock."
 ROW_GROUP_ROWS = 32_768
-"""Rows in a row group: what a query for one lock reads at least, and the unit of the statistics."""
+"""The unit of column statistics, and so the least that a query for one lock reads."""
 BATCH_ROWS = 8_192
-"""Rows that are Python objects at one time; beyond it they are columns."""
+"""The most rows held as Python objects at once."""
 ZSTD_LEVEL = 6
 
 SCHEMA = pa.schema(
@@ -56,14 +56,14 @@ SCHEMA = pa.schema(
         pa.field("detail", pa.string()),
     ]
 )
-"""`position` is the row's place in its entry. `detail` is JSON of what has no column of its own."""
+"""`position` is the row's place in its entry. `detail` is JSON of the fields without a column."""
 _NAMES = frozenset(SCHEMA.names)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SORT = [("resource", "ascending"), ("index", "ascending"), ("position", "ascending")]
 
 
 class Origin(NamedTuple):
-    """What a file says of the segment that it was made from."""
+    """An object's metadata about the segment that it was made from."""
 
     cluster: str
     first: int
@@ -72,12 +72,12 @@ class Origin(NamedTuple):
     segment: str
     """The segment's digest, in hex."""
     previous: str
-    """The digest of the segment before."""
+    """The digest of the previous segment."""
     writer: str
 
 
 def encode_segment(data: bytes, *, file: str) -> tuple[Header, bytes]:
-    """Return a finished segment's header, and its Parquet. Raise AuditDamaged, and make nothing, if it is not whole."""
+    """Return a finished segment's header and its Parquet. Raise AuditDamaged if it is corrupt."""
     header = decode_header(data[:HEADER_SIZE], file=file)
     check_content(data, header, file)
     table = pa.Table.from_batches(_batches(data, header, file), SCHEMA)
@@ -101,7 +101,7 @@ def encode_table(table: pa.Table, origin: Origin) -> bytes:
 
 
 def read_schema(data: bytes, *, file: str) -> pa.Schema:
-    """Return a file's schema with its metadata. Raise AuditDamaged if it is no Parquet."""
+    """Return a file's schema with its metadata. Raise AuditDamaged if it is not Parquet."""
     try:
         return pq.read_schema(pa.BufferReader(data))
     except (pa.ArrowException, OSError, ValueError) as error:
@@ -109,7 +109,7 @@ def read_schema(data: bytes, *, file: str) -> pa.Schema:
 
 
 def origin_of(schema: pa.Schema, *, file: str) -> Origin:
-    """Return what a file's metadata says. Raise AuditDamaged for a file that is not of the audit."""
+    """Return a file's audit metadata. Raise AuditDamaged if it is missing or invalid."""
     said = {
         key.decode(errors="replace"): value.decode(errors="replace")
         for key, value in (schema.metadata or {}).items()
@@ -124,7 +124,7 @@ def origin_of(schema: pa.Schema, *, file: str) -> Origin:
 
 
 def hours_of(data: bytes, *, file: str) -> set[str]:
-    """Return the hours, as 2026-11-25T13, of the first and the last record of each group of rows. Raise AuditDamaged."""
+    """Return the hours (as 2026-11-25T13) of each row group's time range. Raise AuditDamaged."""
     column, hours = SCHEMA.names.index("time"), set()
     try:
         metadata = pq.read_metadata(pa.BufferReader(data))
@@ -138,8 +138,8 @@ def hours_of(data: bytes, *, file: str) -> set[str]:
 
 
 def rows_from_table(table: pa.Table) -> Iterator[Row]:
-    """Return the rows as `names.rows_of` made them, without the fields that say nothing, and with `position`."""
-    # A full segment has half a million rows: as Python objects there are only so many at one time.
+    """Yield rows as `rows_of` makes them, but with `position` and without null fields."""
+    # A full segment has half a million rows, so convert them in batches.
     batches = table.to_batches(max_chunksize=BATCH_ROWS)
     for values in (values for batch in batches for values in batch.to_pylist()):
         row = {name: value for name, value in values.items() if value is not None}
@@ -197,7 +197,7 @@ def _columns(row: Row, position: int, time: datetime) -> Row:
     found: dict[str, Any] = {**row, "position": position, "time": time}
     if "metadata" in found:
         found["metadata"] = list(found["metadata"].items())
-    # Most rows have nothing else.
+    # Most rows have no extra fields.
     if not _NAMES.issuperset(found):
         others = [name for name in found if name not in _NAMES]
         rest = {name: value for name in others if (value := found.pop(name)) is not None}

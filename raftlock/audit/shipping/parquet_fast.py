@@ -1,7 +1,7 @@
-"""Columns of the entries that hold nothing but acquires that were granted at once, and releases: nearly all entries.
+"""Fast conversion of entries that hold only immediate grants and releases, as nearly all do.
 
-Row by row, as `names.rows_of` makes them, a full segment takes more than twice as long on its way into Parquet. It owns no
-names of its own: what it says is what `rows_of` says, and a test holds the two together.
+Going through `rows_of` takes more than twice as long. The result must be identical, which a test
+checks.
 """
 
 from collections.abc import Iterator, Sequence
@@ -25,7 +25,7 @@ _RELEASED = ("index", "position", "time", "principal", "address", "resource", "t
 
 
 class PlainRows:
-    """Rows of such entries that are no columns yet."""
+    """Buffers the rows of such entries as tuples until they are taken as columns."""
 
     def __init__(self, schema: pa.Schema) -> None:
         self._schema = schema
@@ -36,7 +36,7 @@ class PlainRows:
         return len(self._acquired) + len(self._released)
 
     def add(self, record: Record) -> bool:
-        """Take an entry's rows. Return False, and take nothing, if it holds anything else."""
+        """Buffer an entry's rows. Return False, and buffer nothing, if it needs the general path."""
         entry = record.entry
         if entry.kind is not EntryKind.BATCH:
             return False
@@ -46,7 +46,7 @@ class PlainRows:
                 return False
             acquired, released = _rows(entry.index, entry.wall_us, decode_groups(entry.data), *told)
         except BadFrame, LookupError, StopIteration, TypeError, ValueError:
-            # What is no entry is for `rows_of` to say.
+            # Leave malformed entries to `rows_of`, which reports them.
             return False
         self._acquired += acquired
         self._released += released
@@ -78,7 +78,7 @@ def _rows(
 ) -> tuple[list[tuple[Any, ...]], list[tuple[Any, ...]]]:
     acquired, released = [], []
     position = 0
-    # A record of version 1 has none.
+    # Records of state machine version 1 have no owners.
     whose = iter(owners) if owners else repeat(None)
     for (principal, address, *requests), (token, _) in zip(groups, told, strict=True):
         for request in requests:

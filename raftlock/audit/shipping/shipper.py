@@ -1,7 +1,7 @@
-"""Ships a node's finished segments to a tier, each once, and closes days with manifests.
+"""Ships a node's finished segments to a store, and closes completed days with manifests.
 
-It keeps nothing: what is there is seen by listing, so it may be killed at any moment, and several may run at once. It
-reads the node's files and never writes or deletes one.
+The shipper has no durable state: it finds out what remains by listing the store. It can therefore
+be killed at any time, and several can run at once. It only reads the node's files.
 """
 
 import time
@@ -42,13 +42,13 @@ from raftlock.audit.shipping.parquet import encode_segment
 from raftlock.audit.stores.store import Listed, Tier, TierUnavailable, sha256_of
 
 SPANS_MAX = 256
-"""They are one, but for holes."""
+"""Bounds the report to the node. Without gaps there is a single span."""
 
 
 class AuditConflict(Exception):
-    """The store holds something else under a name of ours, or records of these indexes with another digest.
+    """The store has different content for one of this node's keys or index ranges.
 
-    Nothing was overwritten. Somebody has to look: one of the two is not what the cluster recorded.
+    Nothing was overwritten. An operator must find out which copy is wrong.
     """
 
 
@@ -58,12 +58,12 @@ class Lag(NamedTuple):
     segments: int = 0
     size: int = 0
     since_us: int = 0
-    """The last record's time in the oldest of them; 0: there is none."""
+    """The end time of the oldest of them; 0 if there is none."""
 
 
 @dataclass(slots=True)
 class Found:
-    """What a pass found and did."""
+    """The result of one shipping pass."""
 
     shipped: list[str] = field(default_factory=list)
     """Keys of objects that this pass wrote."""
@@ -72,40 +72,41 @@ class Found:
     closed: list[str] = field(default_factory=list)
     """Days whose manifests this pass wrote."""
     damages: list[AuditDamaged] = field(default_factory=list)
-    """Segments that are not whole on this node: not shipped."""
+    """Segments not shipped because they are damaged on this node."""
     older: int = 0
-    """Segments from before the store's first object, whose day is closed: not shipped."""
+    """Segments not shipped because they precede the store's first manifest."""
     given_up: int = 0
-    """Segments that were given up as lost, and whose days are closed: not shipped."""
+    """Segments not shipped because their day was closed with them declared lost."""
     missing: list[Missing] = field(default_factory=list)
-    """Indexes that keep a day open."""
+    """Gaps that prevent closing a day."""
 
 
 class Shipper:
-    """One node's shipper. One thread at a time may call it."""
+    """One node's shipper. Not thread-safe."""
 
     def __init__(self, directory: Directory, tier: Tier) -> None:
         self._directory = directory
         self._tier = tier
         self._headers: dict[str, Header] = {}
         self._keys: dict[str, str] = {}
-        """Of local segments, by file name."""
+        """The object key of each local segment, by file name."""
         self._there: set[str] = set()
-        """Those of `_keys` that were seen in the store. What is removed there later, `verify` notices."""
+        """Local segments' keys seen in the store. Later deletions are left for `verify` to find."""
         self._days: set[str] = set()
-        """Days of which the store was seen to have something, but for closed ones."""
+        """Open days that are known to have objects in the store."""
         self._newest = 0
         """The last index that was seen in the store."""
         self._has_seen = False
-        """Whether the store has said what it has."""
+        """Whether the store has been listed successfully."""
         self._manifests: dict[str, tuple[Manifest, str]] = {}
-        """Those that were read in this pass, and the first and the last one, by key, with the hash of their bytes."""
+        """Manifests with their hashes, by key. Only the first and last are kept between passes."""
         self._closed: list[str] = []
         """Keys of all manifests, the oldest first."""
         self._looked_behind: str | None = None
-        """The closed day behind which the store was asked for its first object."""
+        """The last closed day after which the store's first object has been looked up."""
         self._left_out: set[str] = set()
-        """Those of `_keys` that no manifest will ever name: never shipped."""
+        """Local segments' keys that no manifest can ever list, and that are therefore not shipped.
+        """
         self._cluster = ""
 
     def run_once(
@@ -115,10 +116,11 @@ class Shipper:
         goes_on: Callable[[], bool] = lambda: True,
         told: Callable[[str], None] = lambda _: None,
     ) -> Found:
-        """Ship what is missing and close what is over. Raise AuditConflict, TierUnavailable or TierRefused.
+        """Ship missing segments and close completed days.
 
-        `holes_only`: ship only what the store has gone past, which whoever ships lacks, and close nothing. `goes_on` is
-        asked before each segment, `told` gets the key of each that this wrote.
+        With `holes_only`, as on a follower, ship only what the leader's shipper has skipped, and
+        close nothing. `goes_on` is checked before each segment, and `told` receives the key of each
+        object written. Raise AuditConflict, TierUnavailable or TierRefused.
         """
         found = Found()
         names = self._look(found)
@@ -132,14 +134,14 @@ class Shipper:
         newest = self._newest if holes_only else None
         for name in names:
             if name not in self._keys:
-                # The node deleted it since: `told` may have looked again at what there is.
+                # The node deleted the segment, and the callback refreshed `_keys` since.
                 continue
             if self._keys[name] in self._there:
                 found.there += 1
             elif self._is_left_out(name, found):
                 continue
             elif newest is not None and self._headers[name].first > newest:
-                # Whoever leads is about to ship it.
+                # The leader's shipper has not got this far yet.
                 break
             elif not goes_on():
                 return found
@@ -150,7 +152,7 @@ class Shipper:
         return found
 
     def lag(self) -> Lag:
-        """Return what the store lacks now, by listing. Raise TierUnavailable or TierRefused."""
+        """List the store and return the current lag. Raise TierUnavailable or TierRefused."""
         names = self._look(Found())
         self._list_manifests()
         self._list_days(names)
@@ -160,7 +162,7 @@ class Shipper:
         return self.waiting()[0]
 
     def waiting(self) -> tuple[Lag, int]:
-        """Return what the store lacks and how many segments it has, as far as passes have seen: it is not asked."""
+        """Return the lag and the number of shipped segments, without contacting the store."""
         names = self._look(Found())
         there = sum(self._keys[name] in self._there for name in names)
         waiting = [
@@ -174,9 +176,9 @@ class Shipper:
         return Lag(len(waiting), size, self._headers[waiting[0]].last_wall_us), there
 
     def spans(self) -> list[tuple[int, int]] | None:
-        """Return first and last indexes of what this node need not keep for the store, as far as passes have seen.
+        """Return the oldest index ranges that the node need not keep for shipping.
 
-        The store has it, or it never comes there. The oldest spans, bounded. None: no pass has seen the store.
+        These are already shipped, or never will be. Return None until the store has been listed.
         """
         if not self._has_seen:
             return None
@@ -191,7 +193,7 @@ class Shipper:
         return spans[:SPANS_MAX]
 
     def _look(self, found: Found) -> list[str]:
-        """Return the names of the finished segments, the oldest first, with their headers known."""
+        """Refresh the cached headers, and return the finished segments' names, oldest first."""
         names = [name for _, _, name in self._directory.segments()]
         for name in set(self._headers) - set(names):
             del self._headers[name]
@@ -203,7 +205,7 @@ class Shipper:
                 try:
                     header = decode_header(self._directory.head(name), file=name)
                 except FileNotFoundError:
-                    # The node deleted it at its limits, between the list and this.
+                    # Retention deleted it since the listing.
                     continue
                 except AuditDamaged as damage:
                     found.damages.append(damage)
@@ -212,14 +214,15 @@ class Shipper:
         return [name for name in names if name in self._headers]
 
     def _claim(self, cluster: str) -> None:
-        """Note whose records the place holds. Raise AuditConflict if it is another cluster's.
+        """Claim the store for this cluster. Raise AuditConflict if it belongs to another.
 
-        Raise TierUnavailable if the note is gone: what is written to a mount point with nothing mounted is not shipped.
+        Raise TierUnavailable if an earlier claim has vanished, because writing to an empty mount
+        point must not count as shipping.
         """
         data = encode_cluster(cluster)
         where = f"{self._tier.url}{CLUSTER_KEY}"
         try:
-            # Before any put: a bucket with versions would take another cluster's note over the one that is there.
+            # Read first: a versioned bucket may let a put replace another cluster's claim.
             there = self._tier.read(CLUSTER_KEY)
         except FileNotFoundError as error:
             if self._cluster == cluster:
@@ -237,7 +240,7 @@ class Shipper:
         self._closed = [key for key in keys if manifest_day(key) is not None]
 
     def _manifest(self, key: str) -> tuple[Manifest, str]:
-        """Return a manifest and the hash of its bytes. Raise AuditConflict if it is none."""
+        """Return a manifest and the hash of its bytes. Raise AuditConflict if it is invalid."""
         if key not in self._manifests:
             data = self._tier.read(key)
             try:
@@ -256,13 +259,13 @@ class Shipper:
         self._has_seen = True
 
     def _saw(self, objects: Iterable[Shipped]) -> None:
-        # Not their keys: a store has a hundred thousand after some months.
+        # Keep no keys: a store has a hundred thousand after a few months.
         for one in objects:
             self._days.add(one.day)
             self._newest = max(self._newest, one.last)
 
     def _is_left_out(self, name: str, found: Found) -> bool:
-        """Return whether no manifest will ever name this segment, and count it."""
+        """Return whether no manifest can ever list this segment, and count it if so."""
         if self._is_older(name):
             found.older += 1
         elif self._is_given_up(name):
@@ -272,7 +275,7 @@ class Shipper:
         return True
 
     def _is_older(self, name: str) -> bool:
-        """Return whether the store begins behind this segment, in a day that is closed."""
+        """Return whether this segment precedes the store's first manifest."""
         older = (
             bool(self._closed)
             and self._headers[name].last < self._manifest(self._closed[0])[0].first
@@ -282,7 +285,7 @@ class Shipper:
         return older
 
     def _is_given_up(self, name: str) -> bool:
-        """Return whether these records were given up as lost: a node that has them after all comes too late."""
+        """Return whether this segment was declared lost and its day closed without it."""
         header, key = self._headers[name], self._keys[name]
         if key in self._left_out:
             return True
@@ -290,13 +293,13 @@ class Shipper:
         since = self._closed[bisect_left(self._closed, own) :]
         gaps: Sequence[Item | Noted] = ()
         for manifest, _ in map(self._manifest, since):
-            # The gap stands in the manifest of the day behind it, which may be a later one than the segment's.
+            # A gap is listed under the day of the object after it, which may be a later day.
             if header.first <= manifest.last:
                 gaps = manifest.gaps
                 break
         else:
             if own in since:
-                # The day ended before the hole, and the one behind it is still open: only the note says it.
+                # The gap follows a closed day but precedes an open one, so no manifest has it yet.
                 gaps = noted_gaps(self._tier)
         lost = any(gap.first <= header.first and header.last <= gap.last for gap in gaps)
         if lost:
@@ -314,13 +317,13 @@ class Shipper:
         except AuditDamaged as damage:
             found.damages.append(damage)
             return
-        # That took seconds. Whoever leads may have closed the day without this segment meanwhile.
+        # Encoding took seconds, in which another shipper may have closed the day.
         self._list_manifests()
         if self._is_left_out(name, found):
             return
         self._check_closed_day(header, key)
         created = put(self._tier, key, data)
-        # Only now is it sure that this went where the rest is, and not beside it.
+        # Check that the store was not unmounted during the put.
         self._claim(self._cluster)
         self._there.add(key)
         self._saw(shipped([Listed(key, len(data))]))
@@ -329,11 +332,11 @@ class Shipper:
             told(key)
         else:
             found.there += 1
-        # Once more: another node may have shipped something else of these indexes meanwhile.
+        # Check again, since another node may have shipped an overlapping object meanwhile.
         self._check_alone(key)
 
     def _check_closed_day(self, header: Header, key: str) -> None:
-        """Raise AuditConflict if the day's manifest has other objects for these indexes."""
+        """Raise AuditConflict if the segment's day was closed without this object."""
         closed = manifest_key(day_of(header.first_wall_us))
         if closed not in self._closed:
             return
@@ -341,7 +344,7 @@ class Shipper:
             raise AuditConflict(f"{self._tier.url}{closed} already exists and does not list {key}")
 
     def _check_alone(self, key: str) -> None:
-        """Raise AuditConflict if the store has another object of some of the same indexes, in the same hour."""
+        """Raise AuditConflict if another object of the same hour overlaps this one's indexes."""
         ours = parse_key(Listed(key, 0))
         assert ours is not None
         for one in shipped(self._tier.list(key.rpartition("/")[0] + "/")):
@@ -355,14 +358,15 @@ class Shipper:
             after, closed_until = manifest.last, manifest.day
         behind = f"{RECORDS}day={closed_until}~" if closed_until else ""
         if self._looked_behind != closed_until:
-            # Its day may be one of which this node has nothing any more: a shipper that was just started has not seen it.
+            # The oldest open day may predate this node's segments, so a new shipper must look it
+            # up.
             self._saw(islice(self._objects(behind), 1))
             self._looked_behind = closed_until
         self._days = {day for day in self._days if day > closed_until}
         if len(self._days) < 2:
-            # The newest day is never over.
+            # The newest day is never complete.
             return
-        # As far as the first hole and no further: one that nobody can fill is met by every pass.
+        # List lazily and stop at the first gap, since every pass meets a gap that nobody can fill.
         objects = self._each_once(self._objects(behind), after=after)
         for day in whole_days(objects, after=after, noted=noted_gaps(self._tier)):
             if isinstance(day, Missing):
@@ -380,17 +384,17 @@ class Shipper:
         return filter(None, map(parse_key, self._tier.list(RECORDS, after=behind)))
 
     def _each_once(self, objects: Iterable[Shipped], *, after: int | None) -> Iterator[Shipped]:
-        """Pass objects on. Raise AuditConflict for one with indexes that the one before it, or a manifest, has too."""
+        """Yield the objects. Raise AuditConflict if one overlaps its predecessor or a manifest."""
         for one in objects:
             if after is not None and one.first <= after:
-                # `_check_alone` looks at one hour only.
+                # `_check_alone` covers only one hour.
                 problem = f"records {one.first} to {min(one.last, after)} are duplicated"
                 raise AuditConflict(f"{self._tier.url}{one.key}: {problem}")
             after = one.last
             yield one
 
     def _note(self, one: Noted) -> Item:
-        # The newest version, which `verify` reads too: two people may have given up the same hole at the same moment.
+        # Hash the newest version, as `verify` does: two operators may have declared the same gap.
         data = self._tier.read(one.key)
         return Item(one.key, one.first, one.last, len(data), sha256_of(data))
 
@@ -403,10 +407,13 @@ class Shipper:
 
 
 def put(tier: Tier, key: str, data: bytes) -> bool:
-    """Write an object unless it is there. Return whether this wrote it. Raise AuditConflict if what is there differs."""
+    """Write an object unless it exists, and return whether this call created it.
+
+    Raise AuditConflict if the existing object differs.
+    """
     sha256 = sha256_of(data)
     created = tier.put_new(key, data)
-    # After a put that worked, too: a bucket with versions takes a second object of a name.
+    # Check even after a successful put: a versioned bucket may have accepted a second version.
     hashes = tier.hashes(key)
     if not hashes:
         raise TierUnavailable(f"{tier.url}{key} is missing right after its upload")
@@ -415,7 +422,7 @@ def put(tier: Tier, key: str, data: bytes) -> bool:
     if len(hashes) > 1:
         problem: str | None = "its versions differ"
     elif key.startswith(RECORDS):
-        # It may be ours without its hash in the metadata, or the same records from another writer.
+        # The object may lack its hash metadata, or hold the same records from another writer.
         problem = difference(tier.read(key), data, key=key)
     else:
         problem = None if tier.read(key) == data else "its bytes differ"
@@ -434,7 +441,7 @@ def run_with_patience(
     complain: Callable[[TierUnavailable, float], None],
     sleep: Callable[[float], None] = time.sleep,
 ) -> Found:
-    """Do one whole pass, over outages of the store. Raise TierUnavailable after so many attempts."""
+    """Complete one pass, retrying outages. Raise TierUnavailable after `attempts_max` failures."""
     while True:
         try:
             found = shipper.run_once()

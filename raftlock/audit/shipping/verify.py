@@ -1,6 +1,6 @@
-"""Whether what was shipped is whole: each object's hash, each manifest, the chain of both, nothing missing or added.
+"""Verifies a store: object hashes, the segment and manifest chains, and missing or extra objects.
 
-It reads through a Tier, and reports what it left unread. It must not write.
+It never writes, and reports what it could not check.
 """
 
 from bisect import bisect_right
@@ -34,21 +34,22 @@ from raftlock.audit.stores.store import HIDDEN, NO_CHANGES, Frozen, Listed, Tier
 
 @dataclass(slots=True)
 class ArchiveReport:
-    """What was found."""
+    """The result of verifying a store."""
 
     objects: int = 0
     size: int = 0
     first: int = 0
-    """Of the first object; 0: there is none."""
+    """The first index of the oldest object; 0 if there is none."""
     last: int = 0
     manifests: int = 0
     digest: str = NO_MANIFEST
-    """Of the newest manifest: it stands for every day up to that one."""
+    """The hash of the newest manifest, which covers all days up to it."""
     closed_until: str = ""
     open_objects: int = 0
-    """Objects of days without a manifest: checked against their own notes, and by the chain of segments, only."""
+    """Objects without a manifest, checked only against their metadata and the segment chain."""
     late: int = 0
-    """Objects of what a manifest says is lost, or from before the first: they came while it was written. No damage."""
+    """Objects that arrived just as a manifest declared them lost or began after them. Not damage.
+    """
     compared: int = 0
     """Segments of a node whose objects hold the same records."""
     not_compared: int = 0
@@ -61,9 +62,9 @@ class ArchiveReport:
     versions_listed: bool = True
     """False if the store denied that: objects behind delete markers may have gone unnoticed."""
     gaps: list[Gap] = field(default_factory=list)
-    """What is missing and was given up, each with the indexes of its hole: no damage."""
+    """Declared gaps, each with its actual range. Not damage."""
     problems: list[tuple[str, str]] = field(default_factory=list)
-    """(key, what is wrong)."""
+    """Pairs of key and description."""
 
 
 def verify_archive(
@@ -74,10 +75,11 @@ def verify_archive(
     cold: bool = False,
     look: Callable[[str], None] = lambda _: None,
 ) -> ArchiveReport:
-    """Verify everything, the oldest first; go on behind damage, so that all of it is named.
+    """Verify a store, oldest first, continuing after damage so that all of it is reported.
 
-    `since`: objects of days before it are not looked for (they expired). `anchor`: a digest noted earlier, which must
-    be one of the chain's. `cold`: download objects in cold storage classes too. `look` is told each key. Raise TierUnavailable or TierRefused.
+    Objects of days before `since` are ignored, as they may have expired. `anchor` is an earlier
+    digest that must be in the manifest chain. `cold` also downloads objects in cold storage
+    classes. `progress` receives each key. Raise TierUnavailable or TierRefused.
     """
     report = ArchiveReport()
     after = f"{RECORDS}day={since}" if since else ""
@@ -119,7 +121,7 @@ def compare_with_node(tier: Tier, directory: Directory, report: ArchiveReport) -
             data = directory.read(name)
             key = key_of(decode_header(data[:HEADER_SIZE], file=name))
             if key not in keys:
-                # Not shipped yet, or another object stands for these indexes: one with a digest or an hour of its own.
+                # Either it is not shipped yet, or an object with another key covers its indexes.
                 at = bisect_right(there, last, key=lambda one: one.first)
                 if at and there[at - 1].last >= first:
                     problem = f"this node has a different segment for these indexes: {key}"
@@ -133,13 +135,13 @@ def compare_with_node(tier: Tier, directory: Directory, report: ArchiveReport) -
             report.not_compared += 1
             continue
         except FileNotFoundError:
-            # Deleted meanwhile: on the node by its limits, or in the store by its rules.
+            # Deleted meanwhile, by the node's retention or the store's lifecycle rules.
             continue
         except AuditDamaged as damage:
             report.problems.append((key or name, damage.problem))
             continue
         if key in wrong and theirs != ours:
-            # Reported already, and not parsed: pyarrow ends the process on some damaged footers.
+            # Already reported. Do not parse it: pyarrow aborts on some damaged footers.
             continue
         if differs := difference(theirs, ours, key=key):
             report.problems.append((key, f"does not match this node's segment: {differs}"))
@@ -172,7 +174,7 @@ def _versions(tier: Tier, after: str, report: ArchiveReport) -> tuple[set[str], 
 
 
 def _read_json(tier: Tier, key: str, report: ArchiveReport) -> bytes | None:
-    """Read a manifest or a note. A frozen one is a problem: other objects cannot be checked without it."""
+    """Read a manifest or declaration. An archived one is a problem, as other checks need it."""
     try:
         return tier.read(key)
     except Frozen:
@@ -182,7 +184,7 @@ def _read_json(tier: Tier, key: str, report: ArchiveReport) -> bytes | None:
 
 
 def _manifests(tier: Tier, report: ArchiveReport, anchor: str) -> tuple[list[Manifest], set[str]]:
-    """Return the manifests, having checked that each follows the one before, and the keys of frozen ones."""
+    """Check the manifest chain. Return the manifests, and the keys of archived ones."""
     found: list[Manifest] = []
     unread: set[str] = set()
     digests: set[str] = set()
@@ -227,7 +229,7 @@ def _compare_names(
     manifests: Sequence[Manifest],
     unread: set[str],
 ) -> set[str]:
-    """Compare what is there with what manifests name. Return the keys that came too late for theirs."""
+    """Compare the listing with the manifests. Return the keys of objects that arrived late."""
     late = set()
     keys = {one.key for one in objects}
     days = {manifest.day for manifest in manifests}
@@ -258,9 +260,9 @@ def _compare_names(
 
 
 def _is_late(one: Shipped, manifests: Sequence[Manifest]) -> bool:
-    """Return whether no manifest can name an object, since one said before that the records are lost, or began behind them.
+    """Return whether a manifest declared an object's records lost, or started after them.
 
-    Two nodes ship: one may close the day while the other one's object is on its way.
+    This happens when one shipper closes a day while another's upload is in flight.
     """
     if manifests and manifests[0].previous == NO_MANIFEST and one.last < manifests[0].first:
         return True
@@ -269,7 +271,7 @@ def _is_late(one: Shipped, manifests: Sequence[Manifest]) -> bool:
 
 
 def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> list[Gap]:
-    """Read the notes of what was given up, and check those that manifests name. Return all notes."""
+    """Return all gap declarations, checking those that manifests list."""
     notes: list[Gap] = []
     named = [item for manifest in manifests for item in manifest.gaps]
     there = {one.key for one in noted_gaps(tier)}
@@ -279,7 +281,7 @@ def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> l
         data = _read_json(tier, key, report)
         if data is None:
             continue
-        # One note may stand for several holes: some of what was given up may have turned up in time.
+        # One declaration may cover several gaps, if part of its range was shipped after all.
         items = [item for item in named if item.key == key]
         if any(item.sha256 != sha256_of(data) for item in items):
             report.problems.append((key, "the content does not match the hash in its manifest"))
@@ -293,7 +295,7 @@ def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> l
 
 
 def _object(tier: Tier, one: Shipped, item: Item | None, report: ArchiveReport) -> Origin | None:
-    """Check one object. Return what it says of itself, if its content is what was written."""
+    """Check one object. Return its metadata if its content is intact."""
     try:
         data = tier.read(one.key)
     except Frozen:
@@ -306,7 +308,7 @@ def _object(tier: Tier, one: Shipped, item: Item | None, report: ArchiveReport) 
     if noted and noted != {sha256_of(data)}:
         who = "its manifest" if item is not None else "its metadata"
         report.problems.append((one.key, f"the content does not match the hash in {who}"))
-        # Not parsed: pyarrow ends the process on some damaged footers.
+        # Do not parse it: pyarrow aborts on some damaged footers.
         return None
     try:
         origin = origin_of(read_schema(data, file=one.key), file=one.key)
@@ -317,13 +319,13 @@ def _object(tier: Tier, one: Shipped, item: Item | None, report: ArchiveReport) 
     if (origin.first, origin.last, origin.segment) != (one.first, one.last, one.segment):
         report.problems.append((one.key, "its metadata does not match its name"))
     if others:
-        # A question with times leaves out objects by the hour in their names: these would not be found.
+        # Queries prune objects by the hour in their keys, and would miss these records.
         report.problems.append((one.key, f"contains records from another hour, {min(others)}"))
     return origin
 
 
 def _one_cluster(tier: Tier, clusters: set[str], report: ArchiveReport) -> None:
-    """Check that all is of the cluster whose place it is."""
+    """Check that everything belongs to the cluster that claimed the store."""
     try:
         claim = tier.read(CLUSTER_KEY)
     except FileNotFoundError:
@@ -338,7 +340,7 @@ def _one_cluster(tier: Tier, clusters: set[str], report: ArchiveReport) -> None:
 def _chain(
     objects: list[Shipped], origins: dict[str, Origin], notes: list[Gap], report: ArchiveReport
 ) -> None:
-    """Check that each object's segment follows the one before: by their names, and by what they say of themselves."""
+    """Check that each object continues the previous one, by its key and its metadata."""
     if objects:
         report.first, report.last = objects[0].first, objects[-1].last
     for before, one in pairwise(objects):
@@ -357,7 +359,7 @@ def _chain(
 
 
 def _is_given_up(before: Shipped, one: Shipped, notes: list[Gap], report: ArchiveReport) -> bool:
-    """Return whether what is missing between two objects was given up. In a closed day only its manifest can say so."""
+    """Return whether the gap between two objects was declared, by the manifest if there is one."""
     first, last = before.last + 1, one.first - 1
     if one.day <= report.closed_until:
         return any((gap.first, gap.last) == (first, last) for gap in report.gaps)

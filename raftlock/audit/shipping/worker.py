@@ -1,7 +1,8 @@
-"""The shipper as a node runs it: `python -m raftlock.audit.shipping.worker ORDER`, told by lines on stdin whether the node leads.
+"""The shipper as a node's child process: `python -m raftlock.audit.shipping.worker ORDER`.
 
-It says what it does by lines of JSON on stdout. It ends when stdin does, so never outlives its node, and may be killed
-at any moment. What reads Parquet and S3 is imported at its first pass.
+The node writes a line to stdin whenever it gains or loses leadership, and the worker reports JSON
+lines on stdout. It exits when stdin closes, so it never outlives its node. pyarrow and boto3 are
+imported only at the first pass.
 """
 
 import json
@@ -25,15 +26,15 @@ if TYPE_CHECKING:
 NICE = 10
 LEAD, STAND_BY = "lead", "stand by"
 STANDBY_EVERY_S = 60.0
-"""How often a node that does not lead looks for holes that it can fill."""
+"""How often a follower's worker looks for gaps that it can fill."""
 FAILURES = ("unavailable", "refused", "conflict", "damaged")
-"""Why a pass does not end well."""
+"""The kinds of failure that a pass can report."""
 
 type Say = Callable[[dict[str, Any]], None]
 
 
 class Order(NamedTuple):
-    """What to ship, where to, how often, and how it is written."""
+    """The worker's configuration: what to ship, where, how often and with which options."""
 
     directory: str
     url: str
@@ -43,12 +44,12 @@ class Order(NamedTuple):
     put: PutOptions = PutOptions()
 
     def encode(self) -> str:
-        """Return it as an argument of this program."""
+        """Encode it as the worker's command-line argument."""
         return json.dumps(self._asdict())
 
 
 def decode_order(text: str) -> Order:
-    """Return what `encode` made."""
+    """Decode the result of `Order.encode`."""
     said = json.loads(text)
     return Order(**{**said, "put": PutOptions(*said["put"])})
 
@@ -66,14 +67,14 @@ class Ships(Protocol):
         """Do one pass."""
 
     def waiting(self) -> tuple[Lag, int]:
-        """Return what the store lacks and how many segments it has, as far as is known."""
+        """Return the last known lag and number of shipped segments."""
 
     def spans(self) -> list[tuple[int, int]] | None:
-        """Return first and last indexes of what this node need not keep for the store; None: it was not seen yet."""
+        """Return the ranges that the node need not keep for shipping, or None if unknown."""
 
 
 class Orders:
-    """What the node said last."""
+    """Whether the node is the leader, as it last reported. Thread-safe."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
@@ -81,28 +82,28 @@ class Orders:
 
     @property
     def leads(self) -> bool:
-        """Return whether this node's shipper is the one that ships."""
+        """Return whether the node is the leader."""
         return bool(self._leads)
 
     def take(self, line: str) -> None:
-        """Take a line."""
+        """Handle a line from the node."""
         with self._changed:
             self._leads = line.strip() == LEAD
             self._changed.notify_all()
 
     def wait(self, timeout_s: float, *, unless: bool) -> None:
-        """Wait so long, or until the node leads if it did not (`unless` is what was so), or the other way round."""
+        """Wait for the timeout, or until `leads` differs from `unless`."""
         with self._changed:
             self._changed.wait_for(lambda: self.leads != unless, timeout_s)
 
     def wait_for_first(self) -> None:
-        """Wait until the node has said something."""
+        """Wait for the node's first report."""
         with self._changed:
             self._changed.wait_for(lambda: self._leads is not None)
 
 
 class Worker:
-    """One shipper and its passes."""
+    """Runs a shipper's passes and reports their results to the node."""
 
     def __init__(
         self,
@@ -113,7 +114,7 @@ class Worker:
         every_s: float,
         backoff: Backoff,
     ) -> None:
-        """`make` opens the store: it may raise TierRefused, and is called again then."""
+        """`make` opens the store. If it raises TierRefused, the next pass calls it again."""
         self._make = make
         self._orders = orders
         self._say = say
@@ -122,10 +123,10 @@ class Worker:
         self._shipper: Ships | None = None
 
     def run(self) -> None:
-        """Pass for ever."""
+        """Run passes forever."""
         self._orders.wait_for_first()
         if not self._orders.leads:
-            # The libraries are a hundred megabytes: they are not needed yet.
+            # Delay a follower's first pass, which loads a hundred megabytes of libraries.
             self._orders.wait(STANDBY_EVERY_S, unless=False)
         while True:
             leads = self._orders.leads
@@ -144,7 +145,7 @@ class Worker:
         return self._every_s if leads else max(self._every_s, STANDBY_EVERY_S)
 
     def _pass(self, *, leads: bool) -> tuple[str, str, int | None]:
-        """Return the kind of a failure, why, and how many entries keep days open; None: this pass has not seen it."""
+        """Return the failure's kind and message, and the count of missing entries if known."""
         from raftlock.audit.shipping.shipper import AuditConflict
 
         def told(key: str) -> None:
@@ -177,13 +178,13 @@ class Worker:
 
 
 def say(line: dict[str, Any]) -> None:
-    """Tell the node."""
+    """Send a report to the node."""
     sys.stdout.write(json.dumps(line) + "\n")
     sys.stdout.flush()
 
 
 def listen(orders: Orders) -> None:
-    """Take what the node says, and end this process when the node has."""
+    """Read the node's messages, and exit the process when stdin closes."""
     for line in sys.stdin:
         orders.take(line)
     os._exit(0)
@@ -205,7 +206,7 @@ def main() -> None:
             endpoint=order.endpoint or None,
             region=order.region or None,
             put=order.put,
-            # The shipper tries again by itself, so that it can say so.
+            # The worker retries by itself, so that it can report each failure.
             attempts_max=1,
         )
         return Shipper(Directory(Path(order.directory)), tier)

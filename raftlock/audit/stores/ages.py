@@ -1,7 +1,4 @@
-"""How long shipped records are kept, and in which storage class from which age on, as an operator writes it.
-
-It must not know how a store is asked.
-"""
+"""Parses and validates lifecycle settings: storage class transitions, expiry and Object Lock."""
 
 import re
 from collections.abc import Sequence
@@ -14,7 +11,7 @@ DEFAULT_MOVES = ("90:GLACIER_IR",)
 
 
 class BadAge(ValueError):
-    """One of the three is not allowed, or not together with the others."""
+    """A lifecycle setting is invalid, or conflicts with another."""
 
     def __init__(self, option: str, problem: str) -> None:
         super().__init__(f"{option}: {problem}")
@@ -22,19 +19,19 @@ class BadAge(ValueError):
 
 
 class Step(NamedTuple):
-    """Objects move to a storage class when they are so old."""
+    """A transition to a storage class at an age in days."""
 
     days: int
     storage_class: str
 
 
 class Retention(NamedTuple):
-    """For how long nobody can delete a new object."""
+    """An Object Lock retention period for new objects."""
 
     mode: str
     days: int
     years: int = 0
-    """Instead of days, as somebody else may have set it."""
+    """An alternative to `days`, found only on buckets that were configured elsewhere."""
 
     def __str__(self) -> str:
         length = f"{self.years} years" if self.years else f"{self.days} days"
@@ -46,16 +43,16 @@ class Ages(NamedTuple):
 
     steps: tuple[Step, ...] = ()
     expire_days: int = 0
-    """When it is deleted; 0: never."""
+    """The age at which it is deleted; 0 means never."""
     retention: Retention | None = None
 
 
 def parse_ages(moves: Sequence[str], expire_days: int, object_lock: str) -> Ages:
-    """Return what DAYS:CLASS, …, a number of days and MODE:DAYS say. Raise BadAge for what no store takes."""
+    """Parse DAYS:CLASS transitions, an expiry and a MODE:DAYS lock. Raise BadAge."""
     moves = [text for several in moves for text in several.replace(",", " ").split()]
     steps = tuple(map(_step, moves))
     if tuple(moves) == DEFAULT_MOVES and 0 < expire_days <= steps[0].days:
-        # Nobody asked for it: what is gone by then moves nowhere.
+        # Drop the default transition if objects would expire before it.
         steps = ()
     days = [step.days for step in steps]
     if days != sorted(set(days)):
@@ -92,6 +89,6 @@ def _retention(text: str) -> Retention:
 
 
 def _days(text: str) -> int | None:
-    """Return the days in 90 or 90d; None if it is neither, or out of range."""
+    """Parse "90" or "90d". Return None if it is malformed or out of range."""
     match = re.fullmatch(r"([0-9]{1,5})[dD]?", text.strip())
     return int(match[1]) if match and 1 <= int(match[1]) <= DAYS_MAX else None

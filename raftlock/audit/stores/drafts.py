@@ -1,6 +1,6 @@
-"""Objects of a directory on their way to their names, and what is left of those whose writer was killed.
+"""Create-only, atomic writes for a directory store, and cleanup after killed writers.
 
-A draft is locked as long as its writer lives, on this host or, over NFS, on another one.
+A draft is a temporary file that stays locked while its writer lives, even on another NFS client.
 """
 
 import errno
@@ -19,12 +19,12 @@ from raftlock.audit.segments.paths import is_file
 _NO_HARD_LINKS = frozenset(
     {errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK, errno.EXDEV}
 )
-"""What link(2) says on exFAT, on SMB shares and on FUSE mounts that have none."""
+"""Errors of link(2) on exFAT, SMB shares and FUSE mounts without hard links."""
 
 
 @contextmanager
 def draft(folder: Path, mode: int) -> Iterator[tuple[Path, BinaryIO]]:
-    """Give a new file and its name, which is gone at the end. Raise OSError."""
+    """Yield a new draft's path and file, and remove the path on exit. Raise OSError."""
     path, file = _claimed(folder, mode)
     with file:
         try:
@@ -34,7 +34,7 @@ def draft(folder: Path, mode: int) -> Iterator[tuple[Path, BinaryIO]]:
 
 
 def publish(temporary: Path, target: Path, mode: int) -> bool:
-    """Give a draft its name atomically. Return False, and change nothing, if the name is taken. Raise OSError."""
+    """Atomically give a draft its final name. Return False if that is taken. Raise OSError."""
     try:
         os.link(temporary, target)
     except FileExistsError:
@@ -47,8 +47,8 @@ def publish(temporary: Path, target: Path, mode: int) -> bool:
 
 
 def _rename_if_absent(temporary: Path, target: Path, mode: int) -> bool:
-    """A rename replaces its target, so writers take turns under a lock, which the kernel releases if one is killed."""
-    # Never removed: two writers could then each lock a file of this name.
+    """Publish without hard links. A rename replaces its target, so writers take a file lock."""
+    # The lock file is never removed, or two writers could lock different files of this name.
     with open(target.with_name(".lock"), "ab", opener=partial(os.open, mode=mode)) as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX)
@@ -67,21 +67,21 @@ def _claimed(folder: Path, mode: int) -> tuple[Path, BinaryIO]:
     while True:
         path = folder / f".{secrets.token_hex(8)}.tmp"
         file = open(path, "xb", opener=partial(os.open, mode=mode))  # noqa: SIM115 - the caller closes it
-        # A file system without locks keeps what is left, too: nobody can tell there that it is abandoned.
+        # Without file locks, abandoned drafts cannot be recognised and are never removed.
         with suppress(OSError):
             fcntl.flock(file, fcntl.LOCK_EX)
         if is_file(path):
             return path, file
-        # Between the two lines above somebody took it for abandoned.
+        # Another writer removed it as abandoned before it was locked.
         file.close()
 
 
 def remove_abandoned(folder: Path) -> None:
-    """Remove the drafts of a folder that nobody writes any more."""
+    """Remove the drafts whose writers have died."""
     with os.scandir(folder) as found:
         names = [one.name for one in found if re.fullmatch(r"\.[0-9a-f]{16}\.tmp", one.name)]
     for name in names:
-        # It is locked, gone already, or another user's.
+        # Skip a draft that is locked, already gone, or another user's.
         with suppress(OSError), (folder / name).open("r+b") as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             (folder / name).unlink()

@@ -1,7 +1,6 @@
-"""The rules that a bucket keeps for the audit: when records move to a colder class, when they go, and until when nobody
-can delete them.
+"""Plans and applies a bucket's lifecycle rule and Object Lock configuration.
 
-Only the rules of our names are ours: others in the bucket stay as they are.
+Only the rule with raftlock's ID is changed. The bucket's other rules are preserved.
 """
 
 from collections.abc import Mapping, Sequence
@@ -21,15 +20,15 @@ _MINIMUM_SIZE = "TransitionDefaultMinimumObjectSize"
 
 
 class Plan(NamedTuple):
-    """What a bucket has, and what it should have."""
+    """A bucket's current and desired configuration."""
 
     exists: bool
     before: Sequence[Rule]
     after: Sequence[Rule]
     locked: Retention | None = None
-    """How long the bucket keeps new objects now."""
+    """The current default retention."""
     lock: Retention | None = None
-    """How long it should; None: as it is."""
+    """The desired default retention, or None to leave it unchanged."""
     minimum_size: str = ""
     """The bucket's TransitionDefaultMinimumObjectSize. It applies to all rules, and a put without it resets it."""
 
@@ -45,12 +44,12 @@ class Plan(NamedTuple):
 
 
 def rule_for(prefix: str, ages: Ages) -> dict[str, Any]:
-    """Return the rule of a prefix. Manifests stay where they are: they are small, and `verify` reads them all."""
+    """Return the rule for a prefix. It excludes manifests, which `verify` must be able to read."""
     rule: dict[str, Any] = {
         "ID": f"{RULE_PREFIX}{prefix}{RECORDS}",
         "Status": "Enabled",
         "Filter": {"Prefix": f"{prefix}{RECORDS}"},
-        # What a killed shipper left of an object in parts.
+        # Cleans up the multipart uploads of killed shippers.
         "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": ABORT_DAYS},
     }
     if ages.steps:
@@ -63,7 +62,10 @@ def rule_for(prefix: str, ages: Ages) -> dict[str, Any]:
 
 
 def plan(client: Any, bucket: str, rule: Rule, lock: Retention | None = None) -> Plan:
-    """Look at a bucket. Raise TierUnavailable, or TierRefused, also where it cannot have the lock."""
+    """Inspect a bucket and return the changes it needs.
+
+    Raise TierUnavailable, or TierRefused, also if the bucket does not support the requested lock.
+    """
     exists, current, locked = True, {}, None
     try:
         current = client.get_bucket_lifecycle_configuration(Bucket=bucket)
@@ -82,7 +84,7 @@ def plan(client: Any, bucket: str, rule: Rule, lock: Retention | None = None) ->
 
 
 def merged(before: Sequence[Rule], rule: Rule) -> list[Rule]:
-    """Return the rules with ours in its place."""
+    """Return the rules with raftlock's replaced or appended."""
     others = [_plain(one) for one in before if one.get("ID") != rule["ID"]]
     at = next((i for i, one in enumerate(before) if one.get("ID") == rule["ID"]), len(others))
     return [*others[:at], _plain(rule), *others[at:]]
@@ -92,7 +94,8 @@ def apply(client: Any, bucket: str, found: Plan) -> None:
     """Carry a plan out. Raise TierUnavailable or TierRefused."""
     try:
         if not found.exists:
-            # It may come from the environment or a profile. S3 refuses to be told of us-east-1, its default.
+            # The region may come from the environment or a profile. S3 rejects an explicit
+            # us-east-1.
             region = client.meta.region_name
             where = {"CreateBucketConfiguration": {"LocationConstraint": region}}
             default = region in ("us-east-1", "aws-global")
@@ -111,10 +114,10 @@ def apply(client: Any, bucket: str, found: Plan) -> None:
 
 
 def _plain(rule: Rule) -> dict[str, Any]:
-    """Return a rule in one form: stores add fields that say nothing, and keep transitions in their own order."""
+    """Normalise a rule, since stores add empty fields and reorder transitions."""
     found = {name: value for name, value in rule.items() if value not in (None, "", [])}
     if "Filter" not in found:
-        # The old form, with the prefix in the rule itself: S3 refuses it beside rules that have a filter.
+        # S3 rejects the legacy top-level Prefix alongside rules that have a Filter.
         found["Filter"] = {"Prefix": found.pop("Prefix", "")}
     if "Transitions" in found:
         found["Transitions"] = sorted(found["Transitions"], key=lambda step: step.get("Days", 0))

@@ -13,9 +13,9 @@ _NO_LOCK = "ObjectLockConfigurationNotFoundError"
 
 
 def look(client: Any, bucket: str) -> Retention | None:
-    """Return what a bucket with Object Lock is set to; None: to nothing.
+    """Return a bucket's default retention, or None if it has none.
 
-    Raise TierUnavailable, or TierRefused, which says what to do where the bucket has no Object Lock.
+    Raise TierUnavailable, or TierRefused with advice if Object Lock is not enabled.
     """
     try:
         found = client.get_object_lock_configuration(Bucket=bucket)["ObjectLockConfiguration"]
@@ -36,7 +36,7 @@ def look(client: Any, bucket: str) -> Retention | None:
 
 
 def put(client: Any, bucket: str, retention: Retention) -> None:
-    """Set it for new objects; those that are there keep theirs. Raise ClientError or BotoCoreError."""
+    """Set the default retention of new objects. Raise ClientError or BotoCoreError."""
     rule = {"Mode": retention.mode.upper(), "Days": retention.days}
     client.put_object_lock_configuration(
         Bucket=bucket,

@@ -1,7 +1,4 @@
-"""How objects are written: encryption, class, pace and parts, and what of it a place takes.
-
-It must not know how a store is asked.
-"""
+"""Upload options: encryption, storage class, bandwidth limit and part size."""
 
 from typing import NamedTuple
 
@@ -9,16 +6,16 @@ DEFAULT = "default"
 ENCRYPTIONS = (DEFAULT, "AES256", "aws:kms", "aws:kms:dsse")
 STANDARD = "STANDARD"
 READABLE_CLASSES = (STANDARD, "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR")
-"""Those whose objects can be read at once: what was shipped must be, to be compared and verified."""
+"""Classes that need no restore. New objects must be readable to be compared and verified."""
 BANDWIDTH_MIN = 16 << 10
-"""One block of an HTTP client a second: slower than that a store takes the connection for dead."""
+"""One send block per second. A store may treat a slower connection as dead."""
 PART_SIZE_MIN = 5 << 20
 PART_SIZE_MAX = 5 << 30
-"""What S3 takes as a part."""
+"""S3's limits on the size of a part."""
 
 
 class BadPutOption(ValueError):
-    """An option that is not allowed, or not together with the others."""
+    """An upload option is invalid, or conflicts with another."""
 
     def __init__(self, option: str, problem: str) -> None:
         super().__init__(f"{option}: {problem}")
@@ -26,20 +23,20 @@ class BadPutOption(ValueError):
 
 
 class PutOptions(NamedTuple):
-    """How a shipper writes. Without any, as the bucket has it."""
+    """Upload options. The defaults use the bucket's own settings."""
 
     encryption: str = DEFAULT
     kms_key: str = ""
-    """Of KMS; empty: the account's own for S3."""
+    """Empty for the account's AWS managed key."""
     storage_class: str = STANDARD
-    """Of records. What the other objects are is small and read often."""
+    """Applies to record objects only. The others are small and read often."""
     bandwidth: int = 0
-    """Bytes a second; 0: no limit."""
+    """Bytes per second; 0 means no limit."""
     part_size: int = 0
-    """Objects larger than this go in parts; 0: none does."""
+    """Larger objects use multipart uploads; 0 disables them."""
 
     def check(self, scheme: str) -> None:
-        """Raise BadPutOption for what a place of this scheme does not take."""
+        """Raise BadPutOption unless the options are valid for a store with this URL scheme."""
         for option, value in self._asdict().items():
             if scheme != "s3" and value != PutOptions._field_defaults[option]:
                 raise BadPutOption(option, "applies only to an S3 bucket, not to a directory")
@@ -64,7 +61,7 @@ class PutOptions(NamedTuple):
 
     @property
     def asked(self) -> str:
-        """Return what a store may refuse of an object's writing, in words; empty: nothing."""
+        """Describe the options that a store might reject, for error messages. Empty if none."""
         found = []
         if self.encryption != DEFAULT:
             key = f" with kms_key {self.kms_key}" if self.kms_key else ""

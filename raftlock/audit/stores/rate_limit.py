@@ -1,4 +1,4 @@
-"""A limit of bytes a second, over all bodies that are sent. It must not know what they are."""
+"""Limits the bandwidth of uploads."""
 
 import io
 import time
@@ -6,11 +6,11 @@ from collections.abc import Callable
 from typing import Any
 
 BLOCK_SIZE = 16 << 10
-"""What is sent at once at most."""
+"""The most bytes sent at once."""
 
 
 class Pacer:
-    """Says how long to wait. A time without sending is not made up for by a burst."""
+    """Spaces out sends to a fixed rate. Idle time earns no credit for a later burst."""
 
     def __init__(
         self,
@@ -24,7 +24,7 @@ class Pacer:
         self._free_at_s = 0.0
 
     def wait(self, size: int) -> None:
-        """Wait until what was sent before has had its time, and count `size` bytes as sent."""
+        """Wait until earlier sends have used up their time, then account for `size` bytes."""
         now_s = self._clock()
         if self._free_at_s > now_s:
             self._sleep(self._free_at_s - now_s)
@@ -32,7 +32,7 @@ class Pacer:
 
 
 class PacedBody(io.BytesIO):
-    """A body whose reads wait, from the moment when its request is sent."""
+    """A request body whose reads are throttled once the request is being sent."""
 
     def __init__(self, data: bytes, pacer: Pacer) -> None:
         super().__init__(data)
@@ -40,7 +40,7 @@ class PacedBody(io.BytesIO):
         self._sent = False
 
     def read(self, size: int | None = -1) -> bytes:
-        """Return the next bytes: of a large read only a block, or a slow limit would send in bursts, with long silences."""
+        """Read at most one block, so that a low limit does not cause bursts and long silences."""
         if not self._sent:
             return super().read(size)
         data = super().read(BLOCK_SIZE if size is None or size < 0 else min(size, BLOCK_SIZE))
@@ -49,11 +49,11 @@ class PacedBody(io.BytesIO):
         return data
 
     def begin(self) -> None:
-        """Wait from now on. What reads before that makes the signature."""
+        """Start throttling. Earlier reads only compute the request's signature."""
         self._sent = True
 
 
 def begin_pacing(request: Any, **_: object) -> None:
-    """Tell the body of a request, if it is a paced one, that it is being sent: a handler of boto3's `before-send`."""
+    """Handle boto3's `before-send` event: start throttling the body if it is paced."""
     if isinstance(request.body, PacedBody):
         request.body.begin()

@@ -1,7 +1,4 @@
-"""Objects that their class keeps from being read: a store brings them back for some days, when it is asked.
-
-It must not know what is in them.
-"""
+"""Requests temporary restores of archived S3 objects."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -18,13 +15,13 @@ FROZEN = frozenset({"GLACIER", "DEEP_ARCHIVE"})
 
 @dataclass(slots=True)
 class Thawing:
-    """How many objects there are of each kind."""
+    """Counts of objects by restore status."""
 
     readable: int = 0
     under_way: int = 0
-    """Asked for earlier, and not there yet."""
+    """Requested earlier and not yet restored."""
     frozen: int = 0
-    """Nobody has asked for them; or this did."""
+    """Not requested before this call."""
     frozen_size: int = 0
 
 
@@ -39,7 +36,10 @@ def thaw(
     ask: bool,
     look: Callable[[str], None] = lambda _: None,
 ) -> Thawing:
-    """Look at each object, and ask for those that are frozen if `ask`. Raise TierUnavailable or TierRefused."""
+    """Count objects by status and, if `ask`, request restores of the archived ones.
+
+    Raise TierUnavailable or TierRefused.
+    """
     found = Thawing()
     for one in objects:
         look(one.key)
@@ -67,7 +67,7 @@ def thaw(
                 found.frozen_size += one.size
         except ClientError as error:
             if code_of(error) == "RestoreAlreadyInProgress":
-                # Somebody else asked, between the look and this.
+                # Someone else requested it since the HEAD.
                 found.under_way += 1
             elif code_of(error) not in ("404", "NoSuchKey"):
                 raise failure_of(error, f"s3://{bucket}/{prefix}{one.key}") from error

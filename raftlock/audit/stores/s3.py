@@ -1,4 +1,4 @@
-"""An S3 bucket as a tier, by boto3. Credentials are found as boto3 finds them."""
+"""An S3 bucket as a `Tier`, using boto3 and its default credential chain."""
 
 import os
 from collections.abc import Callable, Iterator
@@ -41,7 +41,7 @@ from raftlock.audit.stores.store import (
 CONNECT_TIMEOUT_S = 5
 READ_TIMEOUT_S = 30
 ATTEMPTS_MAX = 5
-"""One request that failed must not end a command that asks for thousands of objects."""
+"""One failed request must not end a command that reads thousands of objects."""
 _AGAIN = frozenset(
     {
         "SlowDown",
@@ -55,7 +55,7 @@ _AGAIN = frozenset(
         "ConditionalRequestConflict",
     }
 )
-"""Answers after which the same request may work."""
+"""Retryable error codes."""
 _MISSING = frozenset({"404", "NoSuchKey", "NotFound"})
 _NO_VERSIONS = frozenset({"NotImplemented", "MethodNotAllowed"})
 _WARM = frozenset({"STANDARD", "REDUCED_REDUNDANCY", "EXPRESS_ONEZONE", "OUTPOSTS", "SNOW"})
@@ -73,10 +73,10 @@ def open_tier(
     put: PutOptions = _NO_OPTIONS,
     attempts_max: int = ATTEMPTS_MAX,
 ) -> Tier:
-    """Return the tier of an address, written to as `put` says. `attempts_max`: of each request, where there are any.
+    """Open the store at a URL. `attempts_max` applies to each S3 request.
 
-    Raise BadTier for an address that is none, BadPutOption for what it does not take, TierRefused where boto3 cannot
-    begin.
+    Raise BadTier for an invalid URL, BadPutOption for invalid options, or TierRefused if boto3
+    cannot create a client.
     """
     place = parse_place(url)
     put.check(place.scheme)
@@ -87,7 +87,7 @@ def open_tier(
 
 
 def connect(*, endpoint: str | None, region: str | None, attempts_max: int = ATTEMPTS_MAX) -> Any:
-    """Return boto3's client. Raise BadTier for a bad endpoint or region, TierRefused for what boto3 does not take."""
+    """Return an S3 client. Raise BadTier for a bad endpoint or region, or TierRefused."""
     endpoint = parse_endpoint(endpoint or "")
     # The AWS CLI and the other SDKs read AWS_REGION. boto3 knows only AWS_DEFAULT_REGION and the profile.
     region = parse_region(region or "") or parse_region(os.environ.get("AWS_REGION", ""))
@@ -114,12 +114,12 @@ def connect(*, endpoint: str | None, region: str | None, attempts_max: int = ATT
 
 
 def _add_content_md5(params: dict[str, Any], **_: object) -> None:
-    """These requests need a checksum. botocore sends only a CRC32, which many S3-compatible stores do not know."""
+    """Add the checksum that these requests need. Many stores do not know botocore's CRC32."""
     params["headers"]["Content-MD5"] = content_md5(params["body"])
 
 
 class S3Tier:
-    """A prefix of a bucket."""
+    """A `Tier` under a prefix of a bucket."""
 
     def __init__(
         self, client: Any, bucket: str, prefix: str, put: PutOptions = _NO_OPTIONS
@@ -132,20 +132,20 @@ class S3Tier:
         self.url = f"s3://{bucket}/{prefix}"
 
     def put_new(self, key: str, data: bytes) -> bool:
-        """See Tier."""
+        """Upload an object with its hash as metadata, unless it exists."""
         note = {_HASH: sha256_of(data)}
         try:
             return self._writer.write(
                 self._prefix + key, data, note, record=key.startswith(RECORDS)
             )
         except TierRefused as refusal:
-            # `_call` puts the tier's address before the reason, the writer the object's key or nothing.
+            # Strip the prefix that `_call` or the writer added, to name the object exactly once.
             reason = str(refusal).removeprefix(f"{self.url}: ")
             reason = reason.removeprefix(f"{self._prefix}{key}: ")
             raise TierRefused(f"{self.url}{key}: {reason}") from refusal
 
     def hashes(self, key: str) -> frozenset[str]:
-        """See Tier: the note is the object's metadata. An object without one has the hash ""."""
+        """Return the hash in each version's metadata, or "" for a version without one."""
         found = set()
         for version in self._version_ids(key):
             which = {} if version is None else {"VersionId": version}
@@ -159,7 +159,7 @@ class S3Tier:
         return frozenset(found)
 
     def _version_ids(self, key: str) -> list[str | None]:
-        """Return the versions of an object; [None], the current one, where the store keeps or tells of none."""
+        """Return an object's version IDs, or [None] if versions are not kept or cannot be listed."""
         if not self._versions:
             return [None]
         try:
@@ -173,7 +173,7 @@ class S3Tier:
         return [None if v["VersionId"] == "null" else v["VersionId"] for v in versions]
 
     def list(self, prefix: str, *, after: str = "") -> Iterator[Listed]:
-        """See Tier."""
+        """Yield the objects under a prefix, fetching pages lazily."""
         arguments: dict[str, Any] = {"Prefix": self._prefix + prefix}
         if after:
             arguments["StartAfter"] = self._prefix + after
@@ -190,12 +190,16 @@ class S3Tier:
             arguments["ContinuationToken"] = page["NextContinuationToken"]
 
     def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
-        """See Tier."""
+        """Return an object, or a range of it."""
         part = {} if size is None else {"Range": f"bytes={start}-{start + size - 1}"}
         return self._get(key, **part)
 
     def changes(self, prefix: str, *, after: str = "") -> Changes | None:
-        """See Tier. Equal ETags mean equal content; different ones prove nothing, as with KMS they always differ."""
+        """Return the hidden and overwritten objects.
+
+        Equal ETags mean equal content. Different ones prove nothing, as with KMS they always
+        differ.
+        """
         hidden: set[str] = set()
         overwritten: dict[str, Callable[[], bytes]] = {}
         newest: dict[str, Any] = {}
@@ -244,7 +248,7 @@ class S3Tier:
         return data
 
     def _call(self, operation: str, **arguments: Any) -> Any:
-        """Ask once. Raise TierUnavailable when no answer came or it was "later"; ClientError for any other refusal."""
+        """Make a request. Raise TierUnavailable if it is retryable, ClientError if it was refused."""
         try:
             return getattr(self._client, operation)(Bucket=self._bucket, **arguments)
         except (ClientError, BotoCoreError) as error:
@@ -262,10 +266,10 @@ class S3Tier:
 
 
 def failure_of(error: Exception, what: str) -> TierRefused | TierUnavailable:
-    """Return which of the two a failure of boto3 is: whether the same call may work another time."""
+    """Classify a boto3 error as retryable (TierUnavailable) or permanent (TierRefused)."""
     again = isinstance(error, BotoConnectionError | HTTPClientError)
     if isinstance(error, ClientError):
         status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
         again = code_of(error) in _AGAIN or (status >= 500 and status != 501)
-    # Else there are no credentials, or the bucket's name cannot be one, or the region.
+    # Other errors include missing credentials and invalid bucket or region names.
     return (TierUnavailable if again else TierRefused)(f"{what}: {error}")

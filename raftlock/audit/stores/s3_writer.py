@@ -1,4 +1,4 @@
-"""Writes objects to a bucket, each only where there is none of its name: in one piece or in parts."""
+"""Create-only uploads to a bucket, in one request or in parts."""
 
 import base64
 import hashlib
@@ -20,10 +20,10 @@ type Call = Callable[..., Any]
 
 
 class Writer:
-    """Writes to one bucket. `call` asks it: it raises ClientError, TierUnavailable or TierRefused."""
+    """Uploads through `call`, which raises ClientError, TierUnavailable or TierRefused."""
 
     def __init__(self, call: Call, options: PutOptions, *, prefix: str) -> None:
-        """`prefix`: of its own objects, which it puts to see what the store does."""
+        """`prefix` is where the probe objects that test the store's behaviour are written."""
         self._call = call
         self._options = options
         self._pacer = Pacer(options.bandwidth) if options.bandwidth else None
@@ -32,9 +32,9 @@ class Writer:
         self._encrypts = options.encryption == DEFAULT
 
     def write(self, key: str, data: bytes, metadata: Mapping[str, str], *, record: bool) -> bool:
-        """Write an object. Return False, and change nothing, if there is one of that name.
+        """Upload an object. Return False, and change nothing, if the key exists.
 
-        Raise TierUnavailable, or TierRefused that names the options that the store may have refused.
+        Raise TierUnavailable, or TierRefused naming the options that the store may have rejected.
         """
         options = self._options if record else self._options._replace(storage_class=STANDARD)
         arguments: dict[str, Any] = {"Key": key, "Metadata": dict(metadata), **_asks(options)}
@@ -73,29 +73,29 @@ class Writer:
                 **upload,
             )
         except ClientError, TierUnavailable, TierRefused:
-            # Its parts cost something until then. What stays after all, the bucket's rule removes.
+            # Uploaded parts are billed. If the abort fails, the lifecycle rule removes them.
             with suppress(ClientError, TierUnavailable, TierRefused):
                 self._call("abort_multipart_upload", **upload)
             raise
 
     def _probe_encryption(self) -> None:
-        """Raise TierRefused if the store passes over the encryption: a record would be there in plain before it says so."""
+        """Raise TierRefused if the store ignores encryption, before any record is stored in clear."""
         if self._encrypts:
             return
         options = self._options._replace(storage_class=STANDARD)
-        # Over the one of an earlier process: what the store did with that says nothing of today.
+        # Overwrite any earlier probe, because the store's configuration may have changed.
         arguments = {"Key": self._prefix + "encryption.probe", **_asks(options)}
         self._see(self._call("put_object", **arguments, **self._body(ENCRYPTION_PROBE)))
         self._encrypts = True
 
     def _probe(self) -> None:
-        """Raise TierRefused if the store ends a multipart upload over an object that is there: some do."""
+        """Raise TierRefused if the store lets a multipart upload overwrite an object, as some do."""
         if self._probed:
             return
         key = self._prefix + "multipart.probe"
         arguments = {"Key": key, "Metadata": {}, **_asks(self._options)}
         with suppress(ClientError):
-            # That it is there already is what is wanted, and any other refusal comes again below.
+            # The probe may already exist, and any other refusal recurs below.
             self._call("put_object", IfNoneMatch="*", **arguments, **self._body(PROBE))
         try:
             self._write_parts(arguments, PROBE)
@@ -110,7 +110,7 @@ class Writer:
             raise TierRefused(f"part_size: {problem}")
 
     def _see(self, answer: Mapping[str, Any]) -> None:
-        """Raise TierRefused if the store passed over the encryption."""
+        """Raise TierRefused unless the response confirms the requested encryption."""
         asked = self._options.encryption
         if asked != DEFAULT and answer.get("ServerSideEncryption") != asked:
             raise TierRefused(
@@ -139,5 +139,5 @@ def _asks(options: PutOptions) -> dict[str, str]:
 
 
 def code_of(error: ClientError) -> str:
-    """Return the store's word for a refusal."""
+    """Return the S3 error code."""
     return str(error.response.get("Error", {}).get("Code", ""))

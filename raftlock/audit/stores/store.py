@@ -1,7 +1,4 @@
-"""Where shipped objects are: what the audit needs of a store, and a directory that is one.
-
-An object is written once and never changed. It must not know what is in it.
-"""
+"""`Tier`, the interface of a write-once object store, with URL parsing and a directory store."""
 
 import errno
 import hashlib
@@ -22,11 +19,11 @@ _AWS_REGION = re.compile(r"[a-z]{2}(-[a-z]+)+-[0-9]+")
 
 
 class TierUnavailable(Exception):
-    """The store did not answer, or asked to come back later: the same call may work another time."""
+    """The store did not respond, or asked for a retry. The same call may succeed later."""
 
 
 class TierRefused(Exception):
-    """The store answered, and will answer the same again: no such bucket, no permission, a request it does not know."""
+    """The store refused permanently: no such bucket, no permission, or an unsupported request."""
 
 
 class Frozen(TierRefused):
@@ -34,7 +31,7 @@ class Frozen(TierRefused):
 
 
 class BadTier(ValueError):
-    """An address, endpoint or region that names no tier."""
+    """A store's URL, endpoint or region is invalid."""
 
 
 class Listed(NamedTuple):
@@ -47,7 +44,7 @@ class Listed(NamedTuple):
 
 
 class Changes(NamedTuple):
-    """What was done to objects after they were written, as the versions of a bucket show it."""
+    """Changes to objects since they were written, as shown by a bucket's versions."""
 
     hidden: frozenset[str]
     """Keys whose current version is a delete marker."""
@@ -60,30 +57,30 @@ HIDDEN = "hidden by a delete marker: remove the marker to restore it"
 
 
 class Place(NamedTuple):
-    """An address of a tier."""
+    """A parsed store URL."""
 
     scheme: str
     bucket: str
     prefix: str
-    """Ends with a slash unless it is empty; of a directory, its path."""
+    """For S3, empty or ending with a slash. For a directory, its path."""
 
 
 class Tier(Protocol):
-    """A store of objects. Each call may raise TierUnavailable and TierRefused."""
+    """An object store. Any method may raise TierUnavailable or TierRefused."""
 
     url: str
 
     def put_new(self, key: str, data: bytes) -> bool:
-        """Write an object, durable when this returns. Return False, and change nothing, if there is one of that name.
+        """Durably write an object. Return False, and change nothing, if the key exists.
 
-        A store with versions may return True for a second object of a name: `hashes` then has both.
+        A versioned store may instead add a version and return True. `hashes` then returns both.
         """
 
     def hashes(self, key: str) -> frozenset[str]:
-        """Return the SHA-256 of each version of an object, in hex, as noted at its writing; empty if there is none."""
+        """Return the hex SHA-256 recorded for each version of an object; empty if it is absent."""
 
     def list(self, prefix: str, *, after: str = "") -> Iterator[Listed]:
-        """Return the objects whose keys begin with `prefix` and come behind `after`, in the order of their keys."""
+        """Yield, in key order, the objects under `prefix` whose keys sort after `after`."""
 
     def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
         """Return an object's bytes, or a part of them. Raise FileNotFoundError if there is none, or Frozen."""
@@ -93,12 +90,12 @@ class Tier(Protocol):
 
 
 def sha256_of(data: bytes) -> str:
-    """Return the hash that goes with an object."""
+    """Return the hex SHA-256 of an object."""
     return hashlib.sha256(data).hexdigest()
 
 
 def parse_place(url: str) -> Place:
-    """Return what an address names; a plain absolute path is a directory. Raise BadTier for one that is none."""
+    """Parse a store URL, or an absolute path as a directory. Raise BadTier."""
     url = url.strip()
     if not url.isprintable():
         raise BadTier(f"{url!r} has an invisible character")
@@ -151,7 +148,7 @@ def parse_region(text: str) -> str | None:
 
 def _split(url: str) -> SplitResult:
     if re.match(r"(?i)(s3|https?)://([^/]*|[^/:]*:[^/\d].*)@", url):
-        # The address is not repeated: it would put the secret into logs.
+        # Do not echo the URL, which would put the secret into logs.
         raise BadTier(
             "the URL must not contain credentials: use AWS_ variables, a profile or a role"
         )
@@ -162,10 +159,10 @@ def _split(url: str) -> SplitResult:
 
 
 class FileTier:
-    """A directory as a tier.
+    """A `Tier` in a directory.
 
-    What it creates is private to the user, as segments are. A directory with the setgid bit is one that its owner shares
-    with a group: there the group gets the access that it has to the directory itself.
+    New files are private to the user, as segments are. If the root has the setgid bit, its group
+    gets the same access to them as it has to the root.
     """
 
     def __init__(self, root: Path) -> None:
@@ -173,15 +170,15 @@ class FileTier:
         self.url = root.as_uri().removesuffix("/") + "/"
 
     def put_new(self, key: str, data: bytes) -> bool:
-        """See Tier. A synced temporary file gets the name: the object appears whole, or not at all."""
-        # Here, since Windows, where the commands that read work, has no locks of this kind.
+        """Write and sync a temporary file, then give it the key's name atomically."""
+        # Imported here because Windows, where the read-only commands work, has no fcntl.
         from raftlock.audit.stores.drafts import draft, publish, remove_abandoned
 
         target = self.root / key
         try:
             group = self._group_bits()
             _make_directory(target.parent, 0o700 | group)
-            # Whoever takes over from a shipper that was killed writes the same object again, and so comes by here.
+            # The successor of a killed shipper writes the same object, and so cleans up here.
             remove_abandoned(target.parent)
             mode = 0o600 | group & 0o060
             with draft(target.parent, mode) as (temporary, file):
@@ -196,19 +193,19 @@ class FileTier:
         return True
 
     def hashes(self, key: str) -> frozenset[str]:
-        """See Tier. A directory has no notes: the file is read."""
+        """Read and hash the file, since a directory stores no metadata."""
         with suppress(FileNotFoundError):
             return frozenset((sha256_of(self.read(key)),))
         return frozenset()
 
     def list(self, prefix: str, *, after: str = "") -> Iterator[Listed]:
-        """See Tier."""
-        # Only the directory that the prefix names is walked, not all days.
+        """Yield the files under a prefix, except hidden ones."""
+        # Walk only the prefix's directory, not every day.
         below = self.root / prefix.rpartition("/")[0]
         found = []
         try:
             for path in _files(below) if is_directory(below) else ():
-                # One that somebody deletes meanwhile must not take the others along.
+                # A concurrent deletion must not end the listing.
                 with suppress(FileNotFoundError):
                     if is_file(path) and not path.name.startswith("."):
                         key = path.relative_to(self.root).as_posix()
@@ -220,7 +217,7 @@ class FileTier:
         yield from (one for one in sorted(found) if one.key.startswith(prefix) and one.key > after)
 
     def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
-        """See Tier."""
+        """Return a file, or a range of it."""
         try:
             with (self.root / key).open("rb") as file:
                 file.seek(start)
@@ -231,7 +228,7 @@ class FileTier:
             raise TierUnavailable(f"{self.root / key}: {error.strerror or error}") from error
 
     def changes(self, prefix: str, *, after: str = "") -> Changes:  # noqa: ARG002 - the protocol's
-        """See Tier. A directory keeps no versions."""
+        """Report no changes, since a directory keeps no versions."""
         return NO_CHANGES
 
     def _group_bits(self) -> int:
@@ -247,7 +244,7 @@ def _make_directory(path: Path, mode: int) -> None:
 
 
 def _files(folder: Path) -> Iterator[Path]:
-    """Return the files below a directory. Raise OSError for one that may not be read: it is not empty (rglob says so)."""
+    """Yield the files below a directory. Unlike `rglob`, raise OSError if one is unreadable."""
 
     def fail(error: OSError) -> None:
         if not isinstance(error, FileNotFoundError):

@@ -1,4 +1,4 @@
-"""A file that is written whole or not at all: whoever reads meanwhile sees the old one or the new one."""
+"""Atomic file replacement: a concurrent reader sees either the old content or the new."""
 
 import os
 import stat
@@ -11,11 +11,11 @@ from typing import BinaryIO
 
 @contextmanager
 def whole_file(path: Path, *, mode: int = 0o600) -> Iterator[BinaryIO]:
-    """Give what is to be written to, and put it in its place at the end. Raise OSError; then nothing is left of it.
+    """Yield a temporary file that replaces `path` on success and is removed on failure.
 
-    A new file gets `mode` less the umask; the default is for audit and lock data. A file that is replaced keeps its mode
-    and group. Where a link stands, what it points at is replaced. A device or a pipe is written as it is: a file put in
-    the place of /dev/null would take it from every process.
+    A new file gets `mode` less the umask; the default suits audit and lock data. A replaced file
+    keeps its mode and group, and symbolic links are followed. A device or pipe is written directly,
+    since replacing /dev/null would break other processes. Raise OSError.
     """
     if path.exists() and not path.is_file():
         with path.open("wb") as file:

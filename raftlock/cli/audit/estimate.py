@@ -1,4 +1,4 @@
-"""`raftlock audit estimate`: bytes and dollars a month, before there is a cluster."""
+"""`raftlock audit estimate`: the audit log's size and monthly cost, computed offline."""
 
 import re
 from collections.abc import Sequence
@@ -26,18 +26,17 @@ _FORM = "nodes=7d,warm=90d,cold=275d"
 
 
 class Rate(click.ParamType[float]):
-    """Operations a second."""
+    """A rate in operations per second."""
 
     name = "number"
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        """Parse it, or fail with what is allowed."""
         rate = 0.0
         with suppress(ValueError):
             rate = float(value)
-        # No comparison holds for nan.
+        # Written this way round to reject NaN.
         if not 0 < rate <= RATE_MAX:
             self.fail(f"{value!r} is not a number above 0 and at most {RATE_MAX}", param, ctx)
         return rate
@@ -51,7 +50,6 @@ class Kept(click.ParamType[Retention]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> Retention:
-        """Parse it, or fail with what is allowed."""
         if isinstance(value, Retention):
             return value
         days: dict[str, float] = {}
@@ -128,7 +126,7 @@ def estimate_command(
 
 
 def as_text(found: Estimate, nodes: int) -> str:
-    """Return the estimate for people."""
+    """Format the estimate as text."""
     lines = [
         f"{found.operations_a_day:,.0f} operations per day ({found.batch} per log entry): "
         f"{size(found.size_a_day)} shipped per day",
@@ -162,7 +160,7 @@ def _dollars(value: float) -> str:
 
 
 def size(value: float) -> str:
-    """Return bytes for people, in powers of a thousand as they are sold."""
+    """Format a size in decimal units, as storage is priced."""
     for unit in ("B", "kB", "MB", "GB", "TB"):
         if value < 1_000:
             return f"{value:.3g} {unit}"

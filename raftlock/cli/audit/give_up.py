@@ -1,4 +1,4 @@
-"""`raftlock audit give-up`: say that records are lost, so that the days behind them can be closed."""
+"""`raftlock audit give-up`: declares records lost, so that later days can be closed."""
 
 import re
 from datetime import UTC, datetime
@@ -14,14 +14,13 @@ from raftlock.client.owners import default_owner
 
 
 class Indexes(click.ParamType[tuple[int, int]]):
-    """FIRST-LAST or "FIRST to LAST", as `ship` and `verify` print a hole."""
+    """FIRST-LAST or "FIRST to LAST", as `ship` and `verify` print a gap."""
 
     name = "indexes"
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[int, int]:
-        """Parse it, or fail with what is allowed."""
         match = re.fullmatch(r"([0-9]{1,19})\s*(?:-|to)\s*([0-9]{1,19})", str(value).strip())
         if match is None or not 1 <= int(match[1]) <= int(match[2]):
             self.fail(f"{value!r} is not a range: use FIRST-LAST, as printed by `ship`", param, ctx)

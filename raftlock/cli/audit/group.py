@@ -1,4 +1,4 @@
-"""`raftlock audit`: the commands about the audit, and where each is."""
+"""The `raftlock audit` group, whose commands are imported lazily."""
 
 import click
 

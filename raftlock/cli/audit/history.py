@@ -1,4 +1,4 @@
-"""`raftlock history`: the life of one lock in words."""
+"""`raftlock history`: the grants and waits of one lock."""
 
 from dataclasses import asdict
 from datetime import datetime
@@ -113,7 +113,7 @@ def history(
         if beginning is not None and sources.tier is None:
             said += "; if older ones were shipped, add --from"
         elif began is not None:
-            # Who holds a lock for hours does nothing that is recorded.
+            # A lock can be held for hours without producing a record.
             said += "; it may have been acquired earlier and held throughout: try without --since"
         if not sources.nodes:
             said += "; to include records that are not shipped yet, add --endpoints"
@@ -122,7 +122,7 @@ def history(
 
 
 def as_values(chapter: Chapter) -> dict[str, object]:
-    """Return a chapter in plain values, without what says nothing."""
+    """Return an episode's JSON form, without empty fields."""
     kind = "held" if isinstance(chapter, Holding) else "waited"
     values = asdict(chapter)
     if isinstance(chapter, Holding):
@@ -133,7 +133,7 @@ def as_values(chapter: Chapter) -> dict[str, object]:
 
 
 def in_words(chapter: Chapter) -> str:
-    """Return a chapter as a line for people."""
+    """Format an episode as one line."""
     return printable(_holding(chapter) if isinstance(chapter, Holding) else _waiting(chapter))
 
 
@@ -159,7 +159,7 @@ def _holding(holding: Holding) -> str:
 
 
 def _from_elsewhere(holding: Holding) -> str:
-    """Return from where a lock was released, if not from where it was acquired: whoever knows a token may."""
+    """Mention a release from another host than the acquire's: anyone with the token may release."""
     if holding.end != RELEASED or holding.ended_by is None or holding.address is None:
         return ""
     hosts = {address.rpartition(":")[0] for address in (holding.ended_by, holding.address)}
@@ -196,7 +196,7 @@ def _clock(time: str | None) -> str:
 
 
 def duration(ms: float) -> str:
-    """Return a time for people."""
+    """Format a duration in a suitable unit."""
     steps: tuple[tuple[float, float, str], ...] = (
         (1_000, 1, "ms"), (120_000, 1_000, "s"), (7_200_000, 60_000, "min"), (172_800_000, 3_600_000, "h"),
     )  # fmt: skip

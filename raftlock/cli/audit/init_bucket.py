@@ -1,4 +1,4 @@
-"""`raftlock audit init-bucket`: the rules by which a bucket moves old records to colder classes."""
+"""`raftlock audit init-bucket`: sets a bucket's lifecycle rule and Object Lock."""
 
 import json
 from datetime import datetime
@@ -23,10 +23,10 @@ from raftlock.cli.common import (
 
 
 def _by_config(context: click.Context, _: click.Parameter, file: Path | None) -> None:
-    """Let a node's configuration say what no flag and no variable does."""
+    """Use a node's configuration file as defaults for the other options."""
     if file is None:
         return
-    # Which node it is does not matter here, and variables may say it.
+    # These required fields are irrelevant here, and may be absent from the file.
     config = read_config(file, {"node_id": 1, "data_dir": "."})
     places = {
         "url": config.audit_tier,
@@ -34,7 +34,7 @@ def _by_config(context: click.Context, _: click.Parameter, file: Path | None) ->
         "region": config.audit_region,
     }
     context.default_map = {
-        # What it leaves out must not count as said: --to is required then.
+        # Omit empty values, so that --to stays required if the file does not set it.
         **{name: value for name, value in places.items() if value},
         "moves": config.audit_move.split(),
         "expire": config.audit_expire,
@@ -146,7 +146,7 @@ def init_bucket(
 
 
 def _as_json(rules: object) -> Any:
-    """Return rules in JSON's types: somebody else's rule may have a Date, which boto3 makes a datetime."""
+    """Convert rules to JSON types. Another tool's rule may have a Date, which boto3 parses."""
     return json.loads(json.dumps(rules, default=datetime.isoformat))
 
 

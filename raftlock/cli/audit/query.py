@@ -1,4 +1,4 @@
-"""`raftlock audit query`: the records that fit, wherever they are."""
+"""`raftlock audit query`: prints or exports matching records from any source."""
 
 from pathlib import Path
 from typing import Any
@@ -68,7 +68,7 @@ def query(
     question = Question(**flags, since=began, until=ended)
     spent = Cost()
     with reading("querying", spent) as look:
-        # Before anything is printed: a question that is refused has no answer that begins.
+        # Validate the query before the output's header is printed.
         found = sources.rows(question, spent)
         with writing(form, out) as output:
             write_all(found, output, limit=limit, look=look)
@@ -79,7 +79,7 @@ def query(
 
 
 def cost_text(spent: Cost) -> str:
-    """Return what an answer took, for people."""
+    """Format a query's statistics for --cost."""
     opened = f"{spent.objects_opened} of {spent.objects} objects opened"
     groups = f"{spent.groups_read} of {spent.groups} row groups read"
     asked = f"{spent.read_size} of {spent.size} bytes in {spent.requests} requests"

@@ -1,4 +1,4 @@
-"""`raftlock audit report`: what the records add up to, as tables and as one page."""
+"""`raftlock audit report`: a summary of lock usage as text, JSON or HTML."""
 
 from collections.abc import Sequence
 from dataclasses import asdict
@@ -72,7 +72,7 @@ def report(
     tally.finish()
     told = bool(tally.rows) or not sources.silent
     if html is not None and told:
-        # An empty page must not take the place of yesterday's.
+        # If no node responded, an empty page must not replace the previous one.
         text = page(
             tally,
             source=sources.words,
@@ -95,7 +95,7 @@ def report(
 
 
 def as_values(tally: Tally, top: int) -> dict[str, Any]:
-    """Return the report in plain values."""
+    """Return the report's JSON form."""
     return {
         "records": tally.rows,
         "first": tally.first or None,
@@ -126,7 +126,7 @@ def as_values(tally: Tally, top: int) -> dict[str, Any]:
 
 
 def as_text(tally: Tally, top: int, asked: str = "") -> str:
-    """Return the report for people. `asked`: the time that it is about, in words."""
+    """Format the report as text. `asked` describes the requested time range."""
     if not tally.rows:
         return f"no records{asked}"
     lines = [f"{tally.rows:,} records, {tally.first} to {tally.last}"]

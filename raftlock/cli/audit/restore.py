@@ -1,4 +1,4 @@
-"""`raftlock audit restore` and `diff`: the lock table as it was at a moment, from a node's data directory."""
+"""`raftlock audit restore` and `diff`: the lock table at a past moment, from a data directory."""
 
 import io
 import json
@@ -42,7 +42,6 @@ class When(click.ParamType[Moment]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> Moment:
-        """Parse it, or end with what is allowed."""
         del ctx
         if isinstance(value, Moment):
             return value
@@ -177,7 +176,7 @@ def diff(data: Path, a: Moment, b: Moment, prefix: str, as_json: bool) -> None:
 
 @contextmanager
 def going(data: Path, what: str) -> Iterator[Replay]:
-    """Give a table to move through time; turn what may be wrong on the way into a message."""
+    """Yield a replay of a data directory, showing progress and exiting on errors."""
     folder = find(data).path.parent
     with Progress(what) as progress:
 
@@ -210,7 +209,7 @@ def _save(past: Replay, out: Path, values: dict[str, Any]) -> None:
 
 
 def as_values(grant: Grant, waiters: int) -> dict[str, Any]:
-    """Return a lock in plain values."""
+    """Return a lock's JSON form."""
     return {
         "resource": grant.resource,
         "state": grant.state.name.lower(),
@@ -227,7 +226,7 @@ def as_values(grant: Grant, waiters: int) -> dict[str, Any]:
 
 
 def as_line(lock: dict[str, Any]) -> str:
-    """Return a lock as a line for people."""
+    """Format a lock as one line."""
     line = f"{lock['resource']}  {_state_of(lock['state'], lock['owner'])} since {lock['since']}, token {lock['token']}"
     line += f", {lock['waiters']} waiting" if lock["waiters"] else ""
     return printable(line)

@@ -1,4 +1,4 @@
-"""`raftlock audit ship`: a node's finished segments, to a store."""
+"""`raftlock audit ship`: copies a node's finished segments to a store."""
 
 import os
 import random
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from raftlock.audit.shipping.shipper import Found, Lag
 
 EXIT_CONFLICT = 4
-"""The store holds something else than this node: nothing was overwritten, and somebody has to look."""
+"""The store's content conflicts with this node's. Nothing was overwritten."""
 ATTEMPTS_ONCE = 6
 
 
@@ -112,7 +112,7 @@ def ship(
         try:
             counts.write(metrics, lag, now_s=time.time())
         except OSError as error:
-            # Shipping goes on: its disk may be full because of what waits, and who looks sees old numbers.
+            # Keep shipping: the backlog may be what filled the disk. The metrics just go stale.
             warn(f"--metrics: {metrics}: {error.strerror or error}")
 
     try:
@@ -149,7 +149,7 @@ def ship(
 
 
 def show_lag(as_json: bool, lag: Lag, now_s: float) -> None:
-    """Print what the store lacks."""
+    """Print the backlog."""
     behind_s = max(0.0, now_s - lag.since_us / 1e6) if lag.segments else 0.0
     values = {"segments": lag.segments, "bytes": lag.size, "seconds": round(behind_s, 3)}
     text = "all finished segments on this node have been shipped"

@@ -1,4 +1,4 @@
-"""`raftlock audit sql`: DuckDB over what was shipped and what nodes have."""
+"""`raftlock audit sql`: runs DuckDB over shipped records and those on nodes."""
 
 import csv
 import sys
@@ -96,7 +96,7 @@ def sql(
 
 
 class Engine:
-    """DuckDB, asked on a thread of its own: where it waits for a store that says nothing, no Ctrl-C is heard."""
+    """DuckDB in a thread of its own, because it ignores Ctrl-C while it waits for a store."""
 
     def __init__(self) -> None:
         import duckdb
@@ -108,7 +108,7 @@ class Engine:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix=THREADS)
 
     def ask(self, call: Callable[..., Any], *arguments: Any) -> Any:
-        """Return what a call of the engine's returns. Where it fails, end with what a scan raised or DuckDB says."""
+        """Run a call in the engine's thread. On failure, raise the scan's error, or else exit."""
         import duckdb
 
         try:
@@ -129,11 +129,11 @@ class Engine:
         trace: TracebackType | None,
     ) -> None:
         if isinstance(error, KeyboardInterrupt):
-            # The end of either would wait for the store. The thread stays, so that the process ends without them.
+            # Closing would wait for the store. The live thread makes `main` exit without cleanup.
             return
         self._thread.shutdown()
         self.connection.close()
-        # Behind the connection's end: the engine gives up its reads then.
+        # The engine releases its reads only when the connection is closed.
         self.readers.leave(error)
 
 
@@ -164,7 +164,7 @@ def start(
         connection.register("nodes", dataset_of_file(file, readers))
         parts.append("nodes")
     union = " UNION ALL ".join(f"SELECT * FROM {part}" for part in parts)
-    # Objects are left out by their hours: of those of the first and the last hour some rows may not fit.
+    # Objects are pruned by the hour, so the first and last may have rows outside the range.
     connection.execute(
         f"CREATE TEMP VIEW {VIEW} AS SELECT * FROM ({union}) WHERE {_times(question)}"
     )
@@ -172,24 +172,22 @@ def start(
 
 
 def _times(question: Question) -> str:
-    """Return the condition that rows are of the times that are asked about."""
+    """Return the SQL condition for the query's time range."""
     sides = ((">=", question.since), ("<", question.until))
     said = [f"time {sign} TIMESTAMPTZ '{at.isoformat()}'" for sign, at in sides if at is not None]
     return " AND ".join(["true", *said])
 
 
 class Unread:
-    """The objects of an archive, for their seams alone: the engine reads their rows."""
+    """An archive without rows. It tells the merge which ranges the engine reads by itself."""
 
     def __init__(self, archive: Any) -> None:
         self._archive = archive
 
     def objects(self) -> Iterator[Shipped]:
-        """See Archive."""
         yield from self._archive.objects()
 
     def rows(self, one: Shipped) -> Iterator[Row]:
-        """See Archive."""
         del one
         yield from ()
 
@@ -202,7 +200,7 @@ def _run(engine: Engine, statement: str) -> Any:
 
 
 def _each_once(names: Iterable[str]) -> list[str]:
-    """Return the names of columns; those of a join that have one name get numbers, or an object would have one of them."""
+    """Number duplicate column names, as from a join, so that JSON objects keep them all."""
     found: dict[str, None] = {}
     for name in names:
         others = (f"{name}_{number}" for number in count(1))
@@ -236,7 +234,7 @@ def _print(form: str, names: list[str], found: Iterator[tuple[Any, ...]]) -> Non
 
 
 def _table(names: list[str], found: Iterator[tuple[Any, ...]]) -> None:
-    """Print aligned lines: widths are those of the first rows, so that the first line need not wait for the last."""
+    """Print a table whose widths come from the first rows, so that the rest can be streamed."""
     first = [[_cell(v) for v in values] for _, values in zip(range(100), found, strict=False)]
     widths = [max(map(len, column)) for column in zip(names, *first, strict=True)]
 
@@ -255,7 +253,7 @@ def _cell(value: Any) -> str:
 
 
 def _plain(value: Any) -> Any:
-    """Return a value as JSON has it. It has no infinity, which a ratio soon is: that is a text."""
+    """Convert a value to JSON types. Infinities and NaN, which JSON lacks, become strings."""
     if isinstance(value, Decimal):
         value = float(value)
     if isinstance(value, float) and not isfinite(value):
@@ -267,6 +265,6 @@ def _plain(value: Any) -> Any:
     if isinstance(value, list | tuple):
         return [_plain(v) for v in value]
     if isinstance(value, datetime) and value.tzinfo is not None:
-        # As in the records: who joins the two compares texts.
+        # Use the same format as records do, so that the strings can be compared.
         return f"{value.astimezone(UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
     return value.isoformat() if hasattr(value, "isoformat") else str(value)

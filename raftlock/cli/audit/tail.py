@@ -1,4 +1,4 @@
-"""`raftlock audit tail`: the last records, and those that come."""
+"""`raftlock audit tail`: prints the latest records, and optionally follows new ones."""
 
 import sys
 import time
@@ -93,7 +93,7 @@ def tail(
       2   invalid usage
       69  all nodes are unreachable
     """
-    # What is not told to people: a failure looks for it by itself.
+    # `fail` reads this flag from the context.
     del as_json
     question = Question(**of, since=moment_or_none(since, "since"))  # type: ignore[arg-type]
     if of["operation"] in TIMERS and not everything:
@@ -121,7 +121,7 @@ def _tail_of_disk(
             show(row)
         if len(rows) < lines:
             _say_beginning(beginning_of_directory(directory), question)
-        # What is missing before the first row that is shown would not be shown either.
+        # Gaps before the first printed row are irrelevant.
         begins = 0 if len(rows) < lines else rows[0]["index"] if rows else follower.position
         say_missing(directory, [gap for gap in follower.missing if not gap[1] or gap[1] > begins])
         while follow:
@@ -142,7 +142,7 @@ def _say_beginning(beginning: Beginning | None, question: Question) -> None:
 
 
 def say_missing(directory: Directory, gaps: Sequence[tuple[int, int]]) -> None:
-    """Say on stderr what is not there: what was printed must not look whole when it is not."""
+    """Warn of missing records, so that the output does not look complete."""
     for first, last in gaps:
         text = f"{directory.path}: {missing_text(first, last)}"
         warn(f"{text} (run `raftlock audit verify` for details)")
@@ -160,7 +160,8 @@ def _tail_of_nodes(
         if len(rows) < lines:
             _say_beginning(nodes.beginning(), question)
         if not is_all:
-            # Nobody leads since it was started, for one: the newest records look like what is shown here.
+            # For example, the node has had no leader since it restarted. Without a warning, these
+            # rows would look like the newest.
             warn(f"{missing_text(place[0], 0)}: the node cannot serve them yet")
         while follow:
             with asking(timeout_s):
@@ -180,7 +181,7 @@ def _tail_of_nodes(
 def last_rows(
     directory: Directory, lines: int, question: Question, *, everything: bool
 ) -> tuple[deque[dict[str, Any]], Follower]:
-    """Return the last rows that fit, and who goes on behind them. Read back as far as it takes, and no further."""
+    """Return the last matching rows and a follower after them, reading back only as needed."""
     segments = directory.segments()
     back = 0
     while True:
@@ -198,7 +199,7 @@ def last_rows(
 def rows_from(
     follower: Follower, question: Question, *, everything: bool
 ) -> Iterator[dict[str, Any]]:
-    """Return the rows of what is new."""
+    """Yield the matching rows of new records."""
     for record in follower.poll():
         for row in rows_of(record, everything=everything):
             if question.fits(row):

@@ -1,4 +1,4 @@
-"""`raftlock audit thaw`: ask a store for old records that cannot be read at once."""
+"""`raftlock audit thaw`: requests restores of archived objects."""
 
 from dataclasses import asdict
 from typing import TYPE_CHECKING

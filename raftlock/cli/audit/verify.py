@@ -1,4 +1,4 @@
-"""`raftlock audit verify`: is what a node recorded, or what was shipped, whole?"""
+"""`raftlock audit verify`: checks the integrity of a node's or a store's records."""
 
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -88,7 +88,7 @@ def verify_command(
         if anchor is not None and anchor_file:
             fail("--anchor and --anchor-file cannot be combined: use one of them", EXIT_USAGE)
         digest = parse_digest(anchor or "")
-        # An empty one, of a variable that was not set, must not pass for one that was found.
+        # An empty anchor, as from an unset variable, must not pass as verified.
         if anchor is not None and digest is None:
             fail(
                 f"--anchor: {anchor!r} is not a digest: expected 64 hex digits, as printed by `verify`",
@@ -96,7 +96,7 @@ def verify_command(
             )
         source = click.get_current_context().get_parameter_source("data")
         if source is ParameterSource.COMMANDLINE and not compare:
-            # Elsewhere the two are read as one: here the disk would not be looked at.
+            # Other commands merge both sources, but here --data would be silently ignored.
             fail(
                 "--data with --from requires --compare: add it, or verify each separately",
                 EXIT_USAGE,
@@ -129,9 +129,10 @@ def verify_command(
 
 
 def last_before(directory: Directory, moment: datetime) -> int:
-    """Return the last index of the finished segments that end before a moment, the newest left out; 0: there is none.
+    """Return the last index of the finished segments that end before `moment`, or 0.
 
-    The segment under way must follow something. What is damaged says no time: `verify` names it if it is in between.
+    The newest is never skipped, since the open segment is checked against it. Damaged headers are
+    ignored here, and reported by `verify` if they are in range.
     """
     asked = Question(since=moment)
     for _, last, name in reversed(directory.segments()[:-1]):
@@ -142,7 +143,7 @@ def last_before(directory: Directory, moment: datetime) -> int:
 
 
 def as_values(report: Report) -> dict[str, Any]:
-    """Return the report in plain values."""
+    """Return the report's JSON form."""
     missing = report.open_missing
     return {
         "ok": not report.damages,
@@ -162,7 +163,7 @@ def as_values(report: Report) -> dict[str, Any]:
 
 
 def as_text(report: Report, *, after: int = 0) -> str:
-    """Return the report for people. `after`: see `verify`."""
+    """Format the report as text. `after` is the last index that was skipped."""
     lines = []
     if report.segments:
         whole = f"{counted(report.segments, 'segment')}, index {report.first} to {report.last}"

@@ -1,4 +1,4 @@
-"""`raftlock audit verify --from`: whether what was shipped is whole."""
+"""`raftlock audit verify --from`: checks a store, and maintains the anchor file."""
 
 import re
 from dataclasses import asdict
@@ -28,7 +28,7 @@ class AnchorFile:
         self._path = path
 
     def read(self) -> str | None:
-        """Return what was noted last; None: nothing yet. End if the file holds something else."""
+        """Return the saved digest, or None if the file does not exist. Exit if it is invalid."""
         try:
             text = self._path.read_text(encoding="utf-8-sig")
         except FileNotFoundError:
@@ -39,13 +39,13 @@ class AnchorFile:
             fail(f"--anchor-file: {self._path} is not UTF-8 text", EXIT_USAGE)
         digest = parse_digest(re.sub(r"\s\d{4}-\d\d-\d\d\s*\Z", "", text))
         if digest is None:
-            # An empty file too: one that was truncated must not pass for a first run.
+            # This includes an empty file: a truncated anchor must not pass for a first run.
             problem = "contains no digest: write one into it, or use a file that does not exist yet"
             fail(f"--anchor-file: {self._path} {problem}", EXIT_USAGE)
         return digest
 
     def write(self, digest: str, day: str) -> None:
-        """Note a digest and the day up to which it stands, whole or not at all."""
+        """Atomically save a digest and the last day that it covers."""
         try:
             with whole_file(self._path) as file:
                 file.write(f"{digest} {day}\n".encode("ascii"))
@@ -63,7 +63,7 @@ def verify_shipped(
     cold: bool,
     as_json: bool,
 ) -> None:
-    """Check what was shipped, and print it. End with a message if it is not whole, else note the newest digest."""
+    """Verify a store and print the report. Exit on damage, or else save the newest digest."""
     from raftlock.audit.shipping.verify import compare_with_node, verify_archive
 
     try:

@@ -1,4 +1,4 @@
-"""`raftlock version` and `raftlock completion`: the command line about itself."""
+"""`raftlock version` and `raftlock completion`."""
 
 import platform
 from importlib.metadata import version as version_of

@@ -1,4 +1,4 @@
-"""`raftlock access`: keys for clients, and what an access file says."""
+"""`raftlock access`: creates API keys and inspects access files."""
 
 import difflib
 from pathlib import Path
@@ -81,7 +81,10 @@ def access_show(file: Path, as_json: bool) -> None:
 
 
 def _likely_typos(access: Access) -> list[str]:
-    """Return the names in rules that resemble a key which no rule names. They are no error: certificates have names too."""
+    """Return warnings for names in rules that resemble an unused key's name.
+
+    These are not errors, because a name may also come from a certificate.
+    """
     named = {name for rule in access.rules for name in rule.who}
     unnamed = {name.casefold(): name for name in sorted(access.key_owners - named)}
     return [
@@ -92,7 +95,7 @@ def _likely_typos(access: Access) -> list[str]:
 
 
 def _in_words(rights: Rights) -> list[str]:
-    """Return what a client may do, a line each."""
+    """Describe a client's permissions, one per line."""
     words = {"lock": rights.lock, "read": rights.read, "force": rights.force}
     lines = [
         f"{word:<8}{'all names' if '' in begins else ', '.join(f'{b}…' for b in begins)}"
@@ -105,7 +108,7 @@ def _in_words(rights: Rights) -> list[str]:
 
 
 def _quoted(name: str) -> str:
-    """Return a key of TOML: bare if it may be, else a basic string."""
+    """Return a TOML key: bare if possible, else quoted."""
     if name and all(c.isascii() and (c.isalnum() or c in "-_") for c in name):
         return name
     escaped = name.replace("\\", "\\\\").replace('"', '\\"')

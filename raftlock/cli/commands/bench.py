@@ -1,4 +1,4 @@
-"""`raftlock bench`: how many locks a running cluster takes, from where this command stands."""
+"""`raftlock bench`: measures a running cluster's throughput and latency from this host."""
 
 import os
 import time
@@ -17,10 +17,10 @@ from raftlock_wire.limits import ORDINARY_REQUESTS_MAX, SLOTS_MAX
 
 CONNECTIONS_MAX = 1_000
 IN_FLIGHT_MAX = ORDINARY_REQUESTS_MAX // 2
-"""Half of what a node takes at all: the cluster's own users are served meanwhile."""
+"""Half of a node's request budget, which leaves room for real clients."""
 WARM_UP_S = 0.5
 WHY_S = 2.0
-"""How long a last acquire is tried, to learn why the load got no further."""
+"""The timeout of the acquire that diagnoses a failed run."""
 
 
 @click.command()
@@ -122,9 +122,9 @@ def bench(
 
 
 async def why_refused(addresses: list[str]) -> str:
-    """Ask for one lock, and return why it is not given.
+    """Try one acquire, and return why it fails.
 
-    A load whose requests are refused and sent again to its end runs out of time, which says nothing.
+    The load generator retries refused requests until it times out, which hides the cause.
     """
     try:
         async with connect(",".join(addresses), WHY_S) as client:

@@ -1,4 +1,4 @@
-"""The commands about the settings of the cluster, which hold on all nodes: list, set."""
+"""`raftlock settings`: lists and changes the replicated, cluster-wide settings."""
 
 import re
 from decimal import Decimal
@@ -16,11 +16,11 @@ _BYTES = {"b": 1} | {
     for power, prefix in enumerate("kmgt", 1)
     for infix, base in (("b", 1_000), ("ib", 1_024), ("i", 1_024))
 }
-"""By unit. A bare G or M is left out: Kubernetes and systemd read it differently."""
+"""Bytes per unit. A bare G or M is rejected, as Kubernetes and systemd read it differently."""
 
 
 def _in_bytes(value: str) -> str:
-    """Return a size such as 4GiB as a number of bytes, and anything else as it is, for the cluster to judge."""
+    """Convert a size such as 4GiB to bytes. Leave other values for the cluster to validate."""
     found = re.fullmatch(r"([0-9]{1,16}(?:\.[0-9]+)?) *([a-z]+)", value.lower())
     if found is None:
         return value
@@ -113,12 +113,13 @@ def settings_set(
 
     async def main() -> int | str | None:
         async with connect(endpoints, timeout) as client:
-            # For people: whoever undoes what somebody else has just set sees it.
+            # Print the old value, so that an operator notices overwriting someone else's change.
             before = (await client.settings()).get(setting)
             try:
                 await client.change_setting(setting, value, reason=reason)
             except BadRequest as error:
-                # The problem names the setting; the protocol's field says nothing to who typed this.
+                # The problem already names the setting, and the protocol's field name would
+                # confuse.
                 raise ValueError(error.problem) from error
             return before
 

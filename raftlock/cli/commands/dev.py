@@ -1,4 +1,4 @@
-"""`raftlock dev`: a cluster on this machine, one process a node."""
+"""`raftlock dev`: a local cluster with one process per node."""
 
 import asyncio
 import contextlib
@@ -29,7 +29,7 @@ from raftlock.server.election_log import WINDOW_S, Elections
 POLL_S = 0.2
 READY_TIMEOUT_S = 60.0
 BOOTSTRAP_WAIT_S = 0.5
-"""A node that does not listen yet is waited for in pieces of this, so that Ctrl-C is obeyed meanwhile."""
+"""Bootstrap waits for the nodes in slices of this length, to stay responsive to Ctrl-C."""
 RESTART_AFTER_S = 1.0
 STOP_TIMEOUT_S = 10.0
 HOST = "127.0.0.1"
@@ -45,7 +45,7 @@ TIMING = tuple(
 
 
 def timing_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the flags of a node that say when a leader counts as lost."""
+    """Add the nodes' heartbeat and election timeout options."""
     for setting in reversed(TIMING):
         command = click.option(
             setting.option,
@@ -59,7 +59,7 @@ def timing_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def timing_flags(timing: Mapping[str, int | None]) -> list[str]:
-    """Return the flags for each node. Raise UsageError, as a node would, for what does not fit together."""
+    """Return the timing flags for each node. Raise UsageError if a node would reject them."""
     chosen = {name: value for name, value in timing.items() if value is not None}
     try:
         config_from({"node_id": 1, "data_dir": "unused", **chosen})
@@ -159,7 +159,7 @@ def dev(
 
 
 class DevCluster:
-    """The nodes' processes, and what a person is told of them."""
+    """Starts, watches and restarts the node processes, and reports their events."""
 
     def __init__(
         self,
@@ -188,7 +188,7 @@ class DevCluster:
         self._watchers: set[asyncio.Task[None]] = set()
 
     def ports(self) -> list[int]:
-        """Return every port that the nodes listen at."""
+        """Return every port that the nodes listen on."""
         return [self._base_port + ten + node - 1 for ten in (0, 10, 20) for node in self._ids]
 
     def client(self, node_id: int) -> str:
@@ -208,7 +208,7 @@ class DevCluster:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(number, self._stopping.set)
-        # A terminal that is closed: the nodes, in groups of their own, hear nothing of it.
+        # The nodes have their own process groups, so they get no SIGHUP when the terminal closes.
         on_signal(signal.SIGHUP, self._stopping.set)
         try:
             for node_id in self._ids:
@@ -235,7 +235,7 @@ class DevCluster:
                 *self._flags,
                 stdout=log_file,
                 stderr=log_file,
-                # Ctrl-C at the terminal is for this process alone: it ends the nodes in order.
+                # Keep Ctrl-C from the nodes, so that this process can stop them in order.
                 process_group=0,
                 preexec_fn=die_with_parent(os.getpid()),
             )  # fmt: skip
@@ -245,7 +245,7 @@ class DevCluster:
         watcher.add_done_callback(self._watched)
 
     def _watched(self, watcher: asyncio.Task[None]) -> None:
-        """Forget who watched a node. If he failed, nobody would start it again: end all, and say so if that can be said."""
+        """Forget a finished watcher. If it failed, nothing would restart its node, so stop all."""
         self._watchers.discard(watcher)
         if not watcher.cancelled() and watcher.exception() is not None:
             self._stopping.set()
@@ -258,7 +258,7 @@ class DevCluster:
         how = f"signal {signal.Signals(-code).name}" if code < 0 else f"exit code {code}"
         log = self._data / f"node-{node_id}.log"
         if code > 0 and not self._ready:
-            # Nobody killed it, and it has not served yet: it cannot start, and will not a second later.
+            # The node exited by itself during startup, so a restart would fail too.
             self._failed = f"node {node_id} failed to start (exit code {code}): {last_line(log)}"
             self._stopping.set()
             return
@@ -308,7 +308,8 @@ class DevCluster:
                     until_ready.close()
                     self._leads(max(leaders, key=lambda s: s.term))
                 elif not self._ready:
-                    # A leader serves when it has applied its log, which takes a while where that is long.
+                    # A leader serves only after applying its log, so extend the deadline on
+                    # progress.
                     so_far = sum(s.applied_index for s in answers if s is not None)
                     if so_far > applied:
                         applied, deadline = so_far, now_s + READY_TIMEOUT_S
@@ -346,12 +347,12 @@ class DevCluster:
             return None
 
     def _is_ours(self, status: NodeStatus) -> bool:
-        """Say whether one of these processes answered: another cluster may have taken its port meanwhile."""
+        """Return whether a status is from one of our processes, not another cluster on that port."""
         process = self._processes.get(status.id)
         return process is not None and process.pid == status.pid
 
     async def _stop_all(self) -> None:
-        """End the nodes: followers first, so that the leader need not hand over to one that goes as well."""
+        """Stop the nodes, followers first, so that the leader does not hand over to a stopping one."""
         running = [(i, p) for i, p in self._processes.items() if p.returncode is None]
         for _, process in sorted(running, key=lambda item: item[0] == self._led[0]):
             _signal(process, signal.SIGTERM)

@@ -1,7 +1,4 @@
-"""Where `raftlock dev` runs: a data directory and ports that are its own for as long as it runs.
-
-It owns the refusal of what belongs to somebody else. It must not know what a node is.
-"""
+"""Reserves the data directory and checks the ports for `raftlock dev`."""
 
 import contextlib
 import errno
@@ -14,14 +11,16 @@ from raftlock.cli.common import fail
 
 HOST = "127.0.0.1"
 NOTE = "dev.json"
-"""What the data was made for. The nodes' addresses are in their logs, so other ports would never find each other."""
+"""Records the node count and base port. Addresses are stored in the Raft log, so they cannot
+change.
+"""
 LINE_SIZE_MAX = 4_096
 
 
 @contextlib.contextmanager
 def claim(data: Path, nodes: int, base_port: int, ports: Sequence[int]) -> Iterator[None]:
-    """Hold a data directory while the ports are free, or say why these are not for this cluster, and end."""
-    # Here, so that the client's commands work on Windows, which has no fcntl.
+    """Lock the data directory. Exit if it is in use, has another layout, or a port is taken."""
+    # Imported here because Windows, where the client commands work, has no fcntl.
     import fcntl
 
     with (data / NOTE).open("a+") as note:
@@ -36,7 +35,7 @@ def claim(data: Path, nodes: int, base_port: int, ports: Sequence[int]) -> Itera
         try:
             made_for = json.loads(note.read() or "null")
         except ValueError:
-            # A machine that lost power may have left it without its text.
+            # A power failure may have left the file incomplete.
             fail(f"{data / NOTE} is damaged; delete it if the data was created with the same --nodes and --base-port")  # fmt: skip
         if made_for not in (None, wanted):
             flags = f"--nodes {made_for['nodes']} --base-port {made_for['base_port']}"
@@ -49,7 +48,7 @@ def claim(data: Path, nodes: int, base_port: int, ports: Sequence[int]) -> Itera
 
 
 def check_ports(ports: Sequence[int]) -> None:
-    """See that each port is free, or say which is not, and end."""
+    """Exit unless every port is free."""
     for port in ports:
         try:
             socket.create_server((HOST, port)).close()
@@ -63,7 +62,7 @@ def check_ports(ports: Sequence[int]) -> None:
 
 
 def last_line(log: Path) -> str:
-    """Return the last line of a node's log: what it said when it ended."""
+    """Return the last message in a node's log, which says why it exited."""
     with log.open("rb") as file:
         file.seek(0, 2)
         file.seek(max(0, file.tell() - LINE_SIZE_MAX))

@@ -28,12 +28,12 @@ from raftlock_wire.limits import LIST_PAGE_MAX
 from raftlock_wire.messages import GrantState
 
 IN_FLIGHT_MAX = 512
-"""Releases under way at once: enough to share each fsync, and few enough to leave the cluster to its users."""
+"""Concurrent releases: enough to share each fsync, but too few to crowd out other clients."""
 
 
 @dataclass(slots=True)
 class Counts:
-    """How far a bulk release has come."""
+    """The progress of a bulk release."""
 
     matched: int = 0
     ended: int = 0

@@ -1,4 +1,4 @@
-"""What the statuses of the nodes mean for the cluster: whether it grants locks, and what needs an operator."""
+"""Derives cluster-wide problems and warnings from the nodes' statuses."""
 
 from raftlock.client import NodeStatus
 

@@ -1,4 +1,4 @@
-"""`raftlock healthcheck`: is this one node fit to serve? For container engines and load balancers."""
+"""`raftlock healthcheck`: checks one node, for container probes and load balancers."""
 
 import asyncio
 

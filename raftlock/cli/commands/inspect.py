@@ -1,4 +1,4 @@
-"""The commands that only look: check, get, list."""
+"""The read-only lock commands: `check`, `get` and `list`."""
 
 import asyncio
 import json
@@ -185,7 +185,7 @@ async def matching_pages(
     stale: bool = False,
 ) -> AsyncIterator[list[LockInfo]]:
     """Yield the locks that match all filters, a page at a time."""
-    # The cluster applies one filter. It gets the one that likely leaves least, and the others are applied here.
+    # The cluster accepts one filter. Send the most selective, and apply the others here.
     by: dict[str, Any] = {"prefix": prefix}
     if session is not None:
         by = {"session": session}
@@ -196,7 +196,7 @@ async def matching_pages(
 
 
 def _shown(name: str, value: Any) -> str:
-    """Return a field for people: times have their unit."""
+    """Format a field for display."""
     if name == "ttl":
         return ttl_text(value)
     if name == "expires_in" and value is not None:
@@ -205,7 +205,7 @@ def _shown(name: str, value: Any) -> str:
 
 
 def ttl_text(ttl: float | None) -> str:
-    """Return a ttl for people; a lock without one lives in its session."""
+    """Format a TTL. A lock without one lasts as long as its session."""
     return "session" if ttl is None else f"{ttl:g}s"
 
 
@@ -214,7 +214,7 @@ def _utc(wall_s: float) -> str:
 
 
 def as_values(info: LockInfo) -> dict[str, Any]:
-    """Return what is shown of a lock, in plain values."""
+    """Return a lock's JSON form."""
     return {
         "resource": info.resource,
         "state": info.state.name.lower(),

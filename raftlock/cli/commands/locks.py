@@ -1,4 +1,4 @@
-"""The commands that change locks: acquire, renew, release, force-release."""
+"""The commands that change one's own locks: `acquire`, `renew` and `release`."""
 
 import asyncio
 import errno
@@ -42,7 +42,7 @@ _OVERLOADS = {
 
 
 def new_name(context: click.Context, param: click.Parameter, name: str) -> str:
-    """Refuse a name with the invisible traces of a Windows text file. It would not exclude the lock that it looks like."""
+    """Reject a name with a stray CR or BOM, which would not exclude the lock that it looks like."""
     if name.endswith(("\r", "\r\n")):
         problem = "ends with a carriage return: convert the file it came from to Unix line endings"
     elif name.startswith("\ufeff"):
@@ -55,7 +55,7 @@ def new_name(context: click.Context, param: click.Parameter, name: str) -> str:
 def _pairs(
     context: click.Context, param: click.Parameter, values: tuple[str, ...]
 ) -> dict[str, str]:
-    """Return what was given as KEY=VALUE."""
+    """Parse KEY=VALUE arguments."""
     wrong = next((value for value in values if "=" not in value), None)
     if wrong is not None:
         raise click.BadParameter(f"{wrong!r} is not KEY=VALUE", context, param)
@@ -68,7 +68,7 @@ def _pairs(
 
 
 def acquiring_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add what every acquire takes."""
+    """Add the options that `acquire` and `lock` share."""
     command = click.option(
         "--metadata",
         multiple=True,
@@ -118,7 +118,7 @@ async def wait_for(
     metadata: dict[str, str],
     renew: bool = True,
 ) -> Lock | AcquireResult:
-    """Acquire, and show a person who is in the way while it takes."""
+    """Acquire a lock, showing its current holder while waiting."""
     with Progress(f"waiting for {name!r}", of_s=wait or None) as progress:
         look = asyncio.create_task(_who_is_in_the_way(client, name, progress))
         try:
@@ -141,7 +141,10 @@ async def _who_is_in_the_way(client: AsyncClient, name: str, progress: Progress)
 
 
 def refuse(name: str, result: AcquireResult, wait: float) -> NoReturn:
-    """Say why a lock was not acquired, and exit. 75 means that somebody else has it: cron wrappers skip that silently."""
+    """Report why a lock was not acquired, and exit.
+
+    Exit code 75 is reserved for "held by someone else", which cron wrappers skip silently.
+    """
     if why := _why_unavailable(result):
         code, message = EXIT_UNAVAILABLE, f"{name!r} was not acquired: {why}"
     else:
@@ -211,7 +214,7 @@ def acquire(
 
     async def main() -> Lock | AcquireResult:
         async with connect(endpoints, timeout, owner or default_owner()) as client:
-            # Nobody would have the token of a lock that is granted after this process has ended.
+            # Cancel on a signal: nobody would learn the token of a lock granted after this exits.
             return await unless_stopped(
                 wait_for(client, name, ttl=ttl, wait=wait, metadata=metadata, renew=False)
             )
@@ -221,11 +224,11 @@ def acquire(
         refuse(name, result, wait)
     token = result.token
     try:
-        if sys.stdout is None:  # closed before this began
+        if sys.stdout is None:  # closed by the parent process
             raise OSError(errno.EBADF, "stdout is closed")
         emit(as_json, {"status": "OK", "resource": name, "token": token}, str(token))
     except OSError as error:
-        # Nobody has the token, so nobody could release the lock before its ttl is over.
+        # Without the token, nobody could release the lock before its TTL expires.
         why = error.strerror or str(error)
         released = run(_release(endpoints, timeout, name, token))
         ended = "it was released again" if released else "it is no longer held"
@@ -298,7 +301,7 @@ def renew(name: str, token: int, as_json: bool, endpoints: str, timeout: float) 
 
 
 def report_held(held: bool, as_json: bool, name: str, token: int, text: str) -> None:
-    """Print that it was done, or that the token does not hold the lock, and end with that exit code."""
+    """Print `text` on success, or exit with EXIT_NOT_HELD."""
     if not held:
         why = f"{name!r} is not held under token {token}" if token else f"{name!r} is not held"
         fail(why, EXIT_NOT_HELD, status="NOT_HELD", resource=name, token=token or None)

@@ -1,4 +1,4 @@
-"""The commands about the members of the cluster: list, add, promote, remove."""
+"""`raftlock members`: lists, adds, promotes and removes cluster members."""
 
 import asyncio
 import time
@@ -15,7 +15,7 @@ from raftlock.cli.tls import tls
 from raftlock.client import AsyncClient, ChangeRefused, MemberInfo, Members, arguments
 
 PROMOTE_EVERY_S = 0.2
-"""A learner that catches up is tried so often."""
+"""The interval between attempts to promote a learner that is catching up."""
 
 node_argument = click.argument("node_id", type=Whole(1, 65_535), metavar="ID")
 wait_option = click.option(

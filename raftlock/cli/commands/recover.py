@@ -1,4 +1,4 @@
-"""`raftlock recover`: a new cluster from one node's directory, when the others are lost for good."""
+"""`raftlock recover`: builds a new cluster from one node's data after the quorum is lost."""
 
 import time
 from datetime import UTC, datetime
@@ -99,7 +99,7 @@ def recover(
       0   success
       1   the old directory cannot be recovered (the message says why)
     """
-    # Here, so that the other commands work where only the client is installed.
+    # Imported here, so that the other commands work in a client-only installation.
     from raftlock.admin import recover as new_life
     from raftlock.storage import OsDisk, StorageError
 
@@ -166,7 +166,7 @@ def recover(
 
 
 def _stopped_us(old_stopped_at: str | None) -> int | None:
-    """Return since when no old node has run, if that was said."""
+    """Parse --old-stopped-at into microseconds since the epoch."""
     if old_stopped_at is None:
         return None
     stopped = moment(old_stopped_at, "old-stopped-at")

@@ -1,4 +1,4 @@
-"""`raftlock lock NAME -- COMMAND`: a command that runs while a lock is held, and not a moment longer."""
+"""`raftlock lock NAME -- COMMAND`: runs a command only while a lock is held."""
 
 import asyncio
 import os
@@ -22,10 +22,9 @@ NAMED_PROCESSES_MAX = 5
 
 
 class LockCommand(click.Command):
-    """Says what to do about a flag that is meant for the command."""
+    """Suggests `--` when an unknown option may be meant for COMMAND."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse; a flag that is not ours gets a hint."""
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
@@ -36,7 +35,7 @@ class LockCommand(click.Command):
 
 
 def _files(context: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """Let the shell complete the command as it does elsewhere: by files."""
+    """Complete COMMAND with file names."""
     del context, param
     return [CompletionItem(incomplete, type="file")]
 
@@ -85,7 +84,7 @@ def lock(
       126  COMMAND cannot be executed
       127  COMMAND was not found
     """
-    del as_json  # What fails looks for it by itself.
+    del as_json  # `fail` reads this flag from the context
 
     grace = grace_s(ttl)
 
@@ -110,8 +109,8 @@ def lock(
     if outcome.code < 0:
         # A script stops at Ctrl-C only if its shell gets the signal too, which it did not while the job had the terminal.
         die_of(-outcome.code, whole_group=outcome.from_keyboard)
-    # Without the interpreter's own clean-up: the command's signals must not be turned into a traceback here. Windows has
-    # codes of 32 bits (0xC000013A after Ctrl-C), of which a C int is the same with a sign.
+    # Skip interpreter shutdown, where a late signal would print a traceback. Windows exit codes are
+    # unsigned 32-bit (0xC000013A after Ctrl-C), so convert to a signed C int.
     os._exit(outcome.code if outcome.code < 2**31 else outcome.code - 2**32)
 
 
@@ -138,10 +137,10 @@ def _some(processes: Sequence[str]) -> str:
 
 
 async def _release(lock: Lock) -> None:
-    """Release the lock. The command has ended, and its exit code is what counts: no answer is no failure."""
+    """Release the lock. A failure is only a warning, since the command's exit code must be kept."""
     releasing = asyncio.create_task(lock.release())
     for number in PASSED_ON:
-        # There is no command any more to pass it on to: whoever sends it does not want to wait.
+        # With no command left to forward it to, a signal means "stop waiting".
         on_signal(number, releasing.cancel)
     await asyncio.wait({releasing})
     if not releasing.cancelled() and (error := releasing.exception()) is not None:

@@ -1,4 +1,4 @@
-"""The commands about nodes: server, bootstrap, config."""
+"""The commands that set up and run nodes: `server`, `bootstrap` and `config`."""
 
 import json
 import os
@@ -50,7 +50,7 @@ def server(config_file: Path | None, **flags: Any) -> None:
     """
     config = read_config(config_file, flags)
     check_start(config)
-    # Here, so that the other commands work where only the client is installed.
+    # Imported here, so that the other commands work in a client-only installation.
     from raftlock.cli.audit.sources.store import need_extra
     from raftlock.server.main import log_end, serve
     from raftlock.storage import StorageError
@@ -66,7 +66,7 @@ def server(config_file: Path | None, **flags: Any) -> None:
 
 
 def check_start(config: ServerConfig) -> None:
-    """Raise UsageError if a file that the configuration names will not do, or if a port would let anybody in."""
+    """Raise UsageError for an unusable TLS or access file, or an unauthenticated public port."""
     try:
         if config.tls_cert:
             Certificates(config)

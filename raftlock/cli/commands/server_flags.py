@@ -1,4 +1,4 @@
-"""The configuration of a node on the command line: a flag for each field, and where a wrong value is to be looked for."""
+"""A node's configuration as options, with errors that point at the flag, variable or file line."""
 
 import re
 from collections.abc import Callable
@@ -58,7 +58,7 @@ def _metavar(setting: Setting) -> str | None:
 
 
 def read_config(config_file: Path | None, flags: dict[str, Any]) -> ServerConfig:
-    """Put file and flags together. Raise UsageError that names the field, where it was said, and what is allowed."""
+    """Merge the file and flags. Raise UsageError naming the bad field and where it was set."""
     in_file: dict[str, Any] = {}
     given = {name: value for name, value in flags.items() if value is not None}
     try:
@@ -81,7 +81,7 @@ def _flag_or_variable(field: str) -> str:
 
 
 def _line_of(file: Path, field: str) -> str:
-    """Return where in a file a field stands. The parser does not say: the one line that begins so, if there is one."""
+    """Return ", line N" if exactly one line sets a field. The TOML parser gives no positions."""
     begins = re.compile(rf"""\s*\[*\s*["']?{re.escape(field)}["']?\s*[=.\]]""")
     lines = file.read_text(errors="replace").split("\n")
     found = [number for number, line in enumerate(lines, 1) if begins.match(line)]

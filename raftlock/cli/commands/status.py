@@ -1,4 +1,4 @@
-"""`raftlock status`: how each node is, and who leads."""
+"""`raftlock status`: the role and health of each node."""
 
 import asyncio
 from datetime import UTC, datetime
@@ -17,7 +17,7 @@ from raftlock.client.async_client import fetch_status
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 
 TIMEOUT_S = 2.0
-"""A node that does not say how it is within this time counts as unreachable."""
+"""A node that does not respond within this time counts as unreachable."""
 ROLLED_BACK = "has lost data"
 COLUMNS = ("node", "address", "role", "term", "commit", "applied", "health")
 _NUMBERS = frozenset({"node", "term", "commit", "applied"})
@@ -67,7 +67,7 @@ def status(as_json: bool, endpoints: str, timeout: float) -> None:
 
 
 async def ask_all(endpoints: list[str], timeout_s: float) -> dict[str, NodeStatus | str]:
-    """Ask every node at the same time. Return what it says of itself, or why it does not."""
+    """Query all nodes in parallel. Return each one's status or error."""
 
     context = tls()
 
@@ -83,7 +83,7 @@ async def ask_all(endpoints: list[str], timeout_s: float) -> dict[str, NodeStatu
 def table(rows: list[dict[str, Any]]) -> str:
     """Return the rows as aligned lines, however long an address is."""
     lines: list[tuple[str, ...]] = [COLUMNS]
-    # Where the others have a cluster, a bootstrap would make a second one.
+    # If other nodes already have a cluster, bootstrapping would create a second one.
     way_in = "members add" if any(row["id"] is not None for row in rows) else "bootstrap"
     for row in rows:
         names = ("id", "address", "role", "term", "commit_index", "applied_index")
@@ -101,7 +101,7 @@ def table(rows: list[dict[str, Any]]) -> str:
 
 
 def _apart(rows: list[dict[str, Any]]) -> list[str]:
-    """Return a line that says which nodes are of which cluster, if they are not of one."""
+    """Return a warning line if the nodes belong to different clusters."""
     clusters: dict[str, list[str]] = {}
     for row in rows:
         if row["cluster_id"]:
@@ -114,7 +114,7 @@ def _apart(rows: list[dict[str, Any]]) -> list[str]:
 
 
 def _audit_reach(statuses: list[NodeStatus]) -> list[str]:
-    """Return a line that says how far back the nodes' audit reaches, if they have one."""
+    """Return a line with the time of the oldest audit record, if there is one."""
     first_us = min((one.audit_first_us for one in statuses if one.audit_first_us), default=0)
     if not first_us:
         return []
@@ -123,13 +123,13 @@ def _audit_reach(statuses: list[NodeStatus]) -> list[str]:
 
 
 def _leader_elsewhere(answers: dict[str, NodeStatus | str]) -> int | None:
-    """Return the leader that a healthy follower has: --endpoints may name some of the nodes only."""
+    """Return the leader that a healthy follower names, as --endpoints may omit it."""
     known = (a.leader for a in answers.values() if isinstance(a, NodeStatus) and a.healthy)
     return next((leader for leader in known if leader), None)
 
 
 def _mark_rolled_back(rows: list[dict[str, Any]]) -> None:
-    """Overrule what a node says of itself where its leader knows that it has lost data."""
+    """Mark nodes unhealthy if their leader reports that they have lost data."""
     lost = {node for row in rows for node in (row["rolled_back"] or "").split(",")}
     for row in rows:
         if str(row["id"]) in lost:
@@ -152,7 +152,7 @@ def _health(row: dict[str, Any], way_in: str) -> str:
         left_s = row["refuses_ms"] / 1_000
         return click.style(f"no new locks for another {left_s:.0f} s (restore)", fg="yellow")
     if row["healthy"]:
-        # A node that was started again follows at once, and could not serve as a leader before it has applied its log.
+        # A restarted node follows at once, but could not lead until it has applied its log.
         behind = row["commit_index"] - row["applied_index"]
         if behind > PROMOTE_BEHIND_MAX:
             return click.style(f"catching up: {behind:,} entries to apply", fg="yellow")
@@ -194,5 +194,5 @@ def _row(endpoint: str, answer: NodeStatus | str) -> dict[str, Any]:
             **dict.fromkeys(names), "address": endpoint, "healthy": False, "problem": answer,
         }  # fmt: skip
     values = {name: getattr(answer, name) for name in names}
-    # One that was removed has no address by the members.
+    # A removed node has no address in the membership.
     return {**values, "address": answer.address or endpoint, "problem": None}

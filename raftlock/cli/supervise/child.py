@@ -20,7 +20,7 @@ _SHEBANG_SIZE_MAX = 256
 
 
 def die_with_parent(parent: int) -> Callable[[], None] | None:
-    """Return what a child runs before its program to be killed when its parent is gone; None where that cannot be."""
+    """Return a `preexec_fn` that kills the child when its parent dies. Linux only, else None."""
     if sys.platform != "linux":
         return None
     libc = ctypes.CDLL(None, use_errno=True)

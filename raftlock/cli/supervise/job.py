@@ -1,7 +1,7 @@
-"""Running a command and its descendants for as long as a lock is held (guarantee 10).
+"""Runs a command and its descendants only for as long as a lock is held.
 
-On POSIX systems `raftlock.cli.supervise.supervisor` runs the job, and this module keeps it informed. On Windows only the command itself
-is ended, and only while this process lives.
+On POSIX systems the `supervisor` process runs the job, and this module sends it deadlines and
+signals. On Windows only the command itself is killed, and only while this process lives.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ _BOOTSTRAP = "import sys; sys.path.append(sys.argv[1]); from raftlock.cli.superv
 
 
 def grace_s(ttl_s: float) -> float:
-    """Return how long before the deadline a job is asked to end: a fifth of the ttl, at most 5 s."""
+    """Return the grace period between SIGTERM and the deadline: a fifth of the TTL, at most 5 s."""
     return min(GRACE_MAX_S, ttl_s / 5)
 
 

@@ -37,7 +37,8 @@ POLL_S = 0.05
 IDLE_POLL_S = 0.25
 """Timeouts do not count the time that a machine is suspended, so the clock is read at least this often."""
 KILL_AHEAD = 0.1
-"""The part of the grace by which SIGKILL precedes the deadline, since finding and killing a tree takes time."""
+"""SIGKILL precedes the deadline by this fraction of the grace period, as killing a tree takes time.
+"""
 _READ_SIZE = 1 << 16
 _GUARD = """trap "" HUP INT QUIT USR1 USR2 TERM TSTP TTIN TTOU; echo
 read -r command && { read -r _; kill -s KILL -- "-$command"; }; kill -s KILL 0"""
@@ -65,7 +66,7 @@ class Outcome(NamedTuple):
     error: str = ""
     """Why the command did not start, or was not supervised to its end."""
     ended: Sequence[str] = ()
-    """Processes that outlived the command by more than the grace."""
+    """Processes that outlived the command by more than the grace period."""
     survivors: Sequence[str] = ()
     """Processes that could not be killed."""
     from_keyboard: bool = False
@@ -133,7 +134,7 @@ class _Supervisor:
         self._terminated = False
         """The job has had its SIGTERM. A second one would interrupt its clean-up."""
         self._grace_ends = math.inf
-        """Until when what the command left behind may run."""
+        """Until when processes that outlive the command may run."""
         self._ended: list[Process] = []
 
         self._guard = _start_guard()
@@ -226,7 +227,7 @@ class _Supervisor:
         return [process for process in self._tree.members() if not self._spared(process)]
 
     def _leftovers_are_done(self) -> bool:
-        """Give what outlives the command one grace to finish, then SIGTERM and another. Return whether to stop waiting."""
+        """Give leftover processes a grace period, then SIGTERM and another. Return whether to stop."""
         left = self._members()
         if not left:
             return True

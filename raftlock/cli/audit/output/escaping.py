@@ -1,4 +1,4 @@
-"""Users' text in the audit's JSON and CSV, written so that neither a terminal nor a spreadsheet acts on it."""
+"""Escapes user-supplied text in JSON and CSV, so that terminals and spreadsheets do not act on it."""
 
 import json
 from typing import Any

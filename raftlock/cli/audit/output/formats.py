@@ -1,4 +1,4 @@
-"""Records on their way out, one by one: a table, JSON, lines of JSON, CSV or Parquet. None keeps more than a batch."""
+"""Streaming writers of rows as a table, JSON, JSON lines, CSV or Parquet."""
 
 import csv
 import io
@@ -23,18 +23,18 @@ COLUMNS = (
     "repeated", "metadata", "detail",
 )  # fmt: skip
 AT_ONCE = 100
-"""So many of the first records are shown as they are found, whatever stdout is."""
+"""The first rows are flushed one by one, even if stdout is not a terminal."""
 _KNOWN = frozenset(COLUMNS)
 
 
 class Output(Protocol):
-    """Where records go."""
+    """A writer of rows in one format."""
 
     def write(self, row: Row) -> None:
         """Write the next record."""
 
     def end(self) -> None:
-        """Write what stands at the end."""
+        """Write the trailer, if the format has one."""
 
 
 class Lines:
@@ -44,32 +44,29 @@ class Lines:
         self._file = file
 
     def write(self, row: Row) -> None:
-        """See Output."""
         self._file.write(json_text(said(row)).encode() + b"\n")
 
     def end(self) -> None:
-        """See Output."""
+        """Write nothing: this format has no trailer."""
 
 
 class Array:
-    """One JSON array, an object a line."""
+    """One JSON array, with one object per line."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
         self._between = b"[\n"
 
     def write(self, row: Row) -> None:
-        """See Output."""
         self._file.write(self._between + json_text(said(row)).encode())
         self._between = b",\n"
 
     def end(self) -> None:
-        """See Output."""
         self._file.write(b"[]\n" if self._between == b"[\n" else b"\n]\n")
 
 
 class Table:
-    """Aligned lines for people: widths are fixed, so that the first line need not wait for the last."""
+    """An aligned table. Widths are fixed, so that rows can be printed as they arrive."""
 
     WIDTHS = (
         ("time", 27),
@@ -89,7 +86,6 @@ class Table:
         self._print([name for name, _ in self.WIDTHS], "notes")
 
     def write(self, row: Row) -> None:
-        """See Output."""
         shown = dict(self.WIDTHS)
         notes = [
             _note(name, value)
@@ -104,13 +100,13 @@ class Table:
         )
 
     def _print(self, cells: list[str], notes: str) -> None:
-        # Names may hold any character, also those that move a terminal's cursor.
+        # Names may contain terminal control characters.
         shown = map(printable, cells)
         parts = (cell.ljust(width) for cell, (_, width) in zip(shown, self.WIDTHS, strict=True))
         self._file.write("  ".join((*parts, printable(notes))).rstrip().encode() + b"\n")
 
     def end(self) -> None:
-        """See Output."""
+        """Write nothing: this format has no trailer."""
 
 
 def _note(name: str, value: Any) -> str:
@@ -123,7 +119,7 @@ def _note(name: str, value: Any) -> str:
 
 
 class Csv:
-    """CSV with a line of names (RFC 4180)."""
+    """CSV with a header line (RFC 4180)."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._text = io.TextIOWrapper(file, encoding="utf-8", newline="", write_through=True)
@@ -131,16 +127,14 @@ class Csv:
         self._csv.writeheader()
 
     def write(self, row: Row) -> None:
-        """See Output."""
         self._csv.writerow(flat(row))
 
     def end(self) -> None:
-        """See Output."""
         self._text.detach()
 
 
 class Parquet:
-    """Parquet of the same columns as what is shipped, in the order of the log."""
+    """Parquet with the schema of shipped objects, in log order."""
 
     BATCH_ROWS = 8_192
 
@@ -153,12 +147,11 @@ class Parquet:
 
         self._make: Callable[[list[Row]], Any] = lambda rows: pa.Table.from_pylist(rows, SCHEMA)
         self._columns: Callable[[Row], Row] = columns_of
-        # Not closed by what writes into it.
+        # The caller closes the underlying file.
         self._writer = pq.ParquetWriter(pa.PythonFile(file, mode="w"), SCHEMA, compression="zstd")
         self._rows: list[Row] = []
 
     def write(self, row: Row) -> None:
-        """See Output."""
         self._rows.append(self._columns(row))
         if len(self._rows) == self.BATCH_ROWS:
             self._flush()
@@ -168,13 +161,12 @@ class Parquet:
         self._rows = []
 
     def end(self) -> None:
-        """See Output."""
         if self._rows:
             self._flush()
         self._writer.close()
 
     def leave(self) -> None:
-        """Write no end: something went wrong, and the file is closed before pyarrow would do that by itself."""
+        """Abandon the output, so that pyarrow's finaliser does not write to the closed file."""
         self._writer.is_open = False
 
 
@@ -197,7 +189,7 @@ def format_options(*forms: str, default: str) -> Callable[[Callable[..., Any]], 
 
 @contextmanager
 def writing(form: str, out: Path | None) -> Iterator[Output]:
-    """Write records in a form, to a file or stdout. A file that is not whole is not left behind."""
+    """Yield a writer to `out` or stdout. On failure, no partial file is left behind."""
     if out is None:
         if form == "parquet" and sys.stdout.isatty():
             fail("cannot write Parquet to a terminal: use --out FILE", EXIT_USAGE)
@@ -221,12 +213,12 @@ def writing(form: str, out: Path | None) -> Iterator[Output]:
 
 
 def said(row: Row) -> Row:
-    """Return a row without the fields that say nothing."""
+    """Return a row without its empty fields."""
     return {name: value for name, value in row.items() if value is not None and value != ""}
 
 
 def flat(row: Row) -> Row:
-    """Return a row in the columns of a CSV: what has no column of its own is JSON in `detail`."""
+    """Return a row's CSV cells. Fields without a column go into `detail` as JSON."""
     found = {name: value for name, value in row.items() if name in _KNOWN}
     rest = {name: value for name, value in row.items() if name not in _KNOWN and value is not None}
     if rest:

@@ -1,7 +1,7 @@
-"""The report as one HTML page: tables and plots, for wide and narrow screens, with nothing fetched from anywhere.
+"""The report as a self-contained, responsive HTML page with tables and plots.
 
-Plots are drawn in units of their data and stretched to the room there is; their labels are text of the page, so that they
-keep their size on a phone.
+Plots are SVG in data units, stretched to fit. Their labels are HTML text, which keeps its size on a
+phone.
 """
 
 import math
@@ -15,14 +15,15 @@ from raftlock.audit.segments.reader import missing_text
 from raftlock.cli.common import printable
 
 type Cell = str | int | float
-"""Of a table: text, a count, or milliseconds."""
+"""A table cell: text, a count (int) or milliseconds (float)."""
 
 STACKED = ("granted", "queued", "refused")
-"""What is asked for all the time. The rest is rare, and has a plot and a scale of its own: it would drown in these."""
+"""The frequent events, which share a plot. Rare ones would be invisible there, and get their own.
+"""
 UNITS = ((86_400_000, "d", 1), (3_600_000, "h", 1), (60_000, "min", 1), (1_000, "s", 3))
-"""Of times in tables: milliseconds, name, decimals. One is used from ten of it on."""
+"""Duration units as (milliseconds, name, decimals). A unit is used from ten times its size."""
 TICKS = 5
-"""Labels that have room at the foot of a plot on a phone."""
+"""The number of axis labels that fit on a phone."""
 CLOCK_STEPS = tuple(
     size * count
     for size, counts in (
@@ -111,7 +112,8 @@ def page(
 ) -> str:
     """Return the page, with tables of `top` rows.
 
-    `prefix` is what the names of its locks begin with. `begins` says where the records begin, if that is later than asked.
+    `prefix` is the query's resource prefix. `begins` is the warning, if any, that the records start
+    later than requested.
     """
     span = _span(tally)
     about = (
@@ -142,7 +144,7 @@ def outcome(end: str, unfinished: str) -> str:
 
 
 def time_span(ms: float, *, longest: float = 0.0) -> str:
-    """Return a length of time for people, in the unit of the `longest` of its column, or in its own if it is tiny there."""
+    """Format a duration in the unit of its column's `longest`, or in its own if much shorter."""
     if 0 < ms < 1:
         return "< 0.001 s"
     unit_ms, unit, digits = next((u for u in UNITS if max(ms, longest) >= 10 * u[0]), UNITS[-1])
@@ -152,7 +154,7 @@ def time_span(ms: float, *, longest: float = 0.0) -> str:
 
 
 def in_words(rows: Sequence[Sequence[Cell]]) -> list[tuple[str, ...]]:
-    """Return the rows of a table for people: thousands are marked, and the times of a column have one unit."""
+    """Format a table's cells, with thousands separators and one duration unit per column."""
     columns = []
     for cells in zip(*rows, strict=True):
         longest = max((cell for cell in cells if isinstance(cell, float)), default=0.0)
@@ -183,7 +185,7 @@ def _tiles(tally: Tally) -> str:
 
 
 def _timeline(tally: Tally) -> Iterable[str]:
-    """Draw what happened over time: plots under each other, on one axis."""
+    """Draw events over time, as plots that share one time axis."""
     bins, width_s, start = tally.timeline.bins, tally.timeline.width_s, tally.timeline.start
     if not bins:
         return
@@ -202,7 +204,7 @@ def _timeline(tally: Tally) -> Iterable[str]:
         for i, one in enumerate(bins)
         if one
     )
-    # Over all the plots, so that the pointer finds the numbers of a moment wherever it is.
+    # The tooltip layer covers all plots, so that hovering anywhere shows an interval's counts.
     yield f"<div class='spots'>{_svg(len(bins), 1, spots)}</div></figure>"
 
 
@@ -216,7 +218,7 @@ def _said(seconds: float, one: Counter[str]) -> str:
 
 
 def _stack(bins: Sequence[Counter[str]]) -> str:
-    """Draw the sum of all, over it that of all but the last, and so on: no gaps between neighbours."""
+    """Draw stacked areas as overlapping cumulative sums, which leaves no seams between them."""
     top = scale(max(_stacked(one) for one in bins))[-1]
     areas = []
     for shown in range(len(STACKED), 0, -1):
@@ -227,7 +229,7 @@ def _stack(bins: Sequence[Counter[str]]) -> str:
 
 
 def _spikes(bins: Sequence[Counter[str]], name: str, most: int) -> str:
-    """Draw lines that are as wide on a phone, where a bin is a pixel, and never too low to be seen."""
+    """Draw rare events with a fixed width and a minimum height, to stay visible on a phone."""
     lines = (
         f"M{i}.5 {most}v-{max(one[name], most / 10):g}" for i, one in enumerate(bins) if one[name]
     )
@@ -237,7 +239,7 @@ def _spikes(bins: Sequence[Counter[str]], name: str, most: int) -> str:
 
 
 def _times(tally: Tally) -> Iterable[str]:
-    """Draw how long holds and waits were. The axis is logarithmic: a bar is twice as long a time as the one before it."""
+    """Draw histograms of hold and wait times, with one bar per power of two."""
     yield "<div class='pair'>"
     for title, what, counts, colour in (
         ("How long locks were held", "holds", tally.hold_times, "granted"),
@@ -258,14 +260,14 @@ def _times(tally: Tally) -> Iterable[str]:
 
 
 def _bar(at: int, count: int, top: int, style: str, what: str) -> str:
-    """Return a bar that is never too low to be seen: the longest holds are few."""
+    """Draw a bar with a minimum height, so that the few longest holds stay visible."""
     height = max(count, top / 70)
     size = f"x='{at}.04' y='{top - height:g}' width='.92' height='{height:g}'"
     return f"<rect {size} style='{style}'><title>{what}: {count:,}</title></rect>"
 
 
 def _between(power: int) -> str:
-    """Return which times are counted under a power of two."""
+    """Describe the range of a histogram bucket."""
     if power == 0:
         return time_span(0.5)
     return f"{time_span(2.0 ** (power - 1))} to {time_span(2.0**power)}"
@@ -282,7 +284,7 @@ def _key(names: Iterable[str]) -> str:
 
 
 def _panel(drawn: str, numbers: Sequence[int], *, height: float) -> str:
-    """Return a plot with its lines and their numbers. `height` is in lines of text."""
+    """Return a plot with labelled grid lines. `height` is in rem."""
     lines = (
         f"<u style='bottom:{n / numbers[-1]:.2%}'><span>{_short(n)}</span></u>" for n in numbers
     )
@@ -295,7 +297,7 @@ def _x_axis(labels: Iterable[tuple[float, str]]) -> str:
 
 
 def scale(most: int) -> range:
-    """Return the numbers at an axis: from 0, in round steps, to one that is not below `most`."""
+    """Return round axis ticks from 0 to at least `most`."""
     most = max(most, 1)
     unit = 10 ** max(0, math.floor(math.log10(most / 4)))
     step = next(unit * m for m in (1, 2, 5, 10) if unit * m * 4 >= most)
@@ -310,8 +312,8 @@ def _short(number: int) -> str:
 
 
 def clock_labels(start: float, end: float) -> list[tuple[float, str]]:
-    """Return where round times are between two moments, as parts of the way, and what to write there."""
-    # Without seconds a label is narrower: there is room for one more.
+    """Return labels for round times, each with its position as a fraction of the axis."""
+    # Labels without seconds are narrower, so one more fits.
     fits = (s for s in CLOCK_STEPS if (TICKS + (s >= 60)) * s >= end - start)
     step = next(fits, CLOCK_STEPS[-1])
     labels = []
@@ -323,7 +325,7 @@ def clock_labels(start: float, end: float) -> list[tuple[float, str]]:
 
 
 def duration_labels(low: int, high: int) -> list[tuple[float, str]]:
-    """Return where round durations are among bars of powers of two of milliseconds, as far as there is room."""
+    """Return the labels for round durations that fit on a histogram's logarithmic axis."""
     labels: list[tuple[float, str]] = []
     for ms, name in ROUND_TIMES:
         at = (math.log2(ms) + 1 - low) / (high - low)
@@ -385,14 +387,14 @@ def _trouble(tally: Tally, top: int) -> Iterable[str]:
 
 
 def _moment(tally: Tally, time: str) -> str:
-    """Return a time of a row, without the day where there is one only."""
+    """Format a row's time, omitting the date if the report covers a single day."""
     return time[11:19] if tally.first[:10] == tally.last[:10] else f"{time[:10]} {time[11:19]}"
 
 
 def _table(
     title: str, head: Sequence[str], rows: Sequence[Sequence[Cell]], *, note: str = ""
 ) -> str:
-    """Return a table. Numbers stand to the right; on a phone each row is a paragraph with the names of its columns."""
+    """Return a table. On a phone, each row becomes a paragraph of labelled values."""
     if not rows:
         return f"<h2>{escape(title)}</h2><p class='soft'>None.</p>"
     kinds = ["" if isinstance(cell, str) else " class='n'" for cell in rows[0]]

@@ -1,1 +1,1 @@
-"""The options that say where, and from what time, audit commands read."""
+"""The sources that audit commands read: nodes, data directories and object stores."""

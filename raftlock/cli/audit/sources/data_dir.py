@@ -1,4 +1,4 @@
-"""What the commands of `raftlock audit` share: where a node's segments are, and how a record is printed."""
+"""The --data option, and finding the audit directory that it names."""
 
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,7 @@ data_option = click.option(
 
 
 def find(data: Path) -> Directory:
-    """Return the audit directory in or under `data`. End with a message if there is none."""
+    """Return the audit directory in or under `data`, or exit if there is none."""
     found = [p for p in (data, *sorted(data.glob("node-*"))) if is_directory(p / AUDIT_DIRECTORY)]
     if not found:
         fail(f"{data} has no {AUDIT_DIRECTORY} directory: set --data to a node's data directory")
@@ -30,6 +30,6 @@ def find(data: Path) -> Directory:
 
 
 def show(row: dict[str, Any]) -> None:
-    """Print a row without the fields that say nothing."""
+    """Print a row as JSON, without its empty fields."""
     said = {name: value for name, value in row.items() if value is not None and value != ""}
     click.echo(json_text(said))

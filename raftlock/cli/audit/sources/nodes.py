@@ -1,4 +1,4 @@
-"""The records that nodes have, asked of them over the network: which nodes, and what to say of those that do not answer."""
+"""Reads audit records from nodes over the network, with failover and error reporting."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -25,28 +25,28 @@ from raftlock_wire.errors import BadField
 
 
 class AskedNode:
-    """A node as a source of the union. Once it has not answered, or refused, it is not asked again."""
+    """A node as a source of records. After one failure it is not asked again."""
 
     def __init__(self, pages: NodePages) -> None:
         self._pages = pages
         self.trouble = ""
-        """Why it told nothing, or not all."""
+        """Why the node's records are missing or incomplete; empty if it has not failed."""
         self.forbids = False
-        """Whether that is because the asker may not see it."""
+        """Whether the failure was a denial of access."""
         self.lacks: Sequence[tuple[int, int]] = ()
-        """See Hot."""
+        """See `merge.NodeRecords.lacks`."""
 
     @property
     def address(self) -> str:
-        """Return where it is."""
+        """Return the node's client address."""
         return self._pages.address
 
     def close(self) -> None:
-        """Let its connection go."""
+        """Close the connection."""
         self._pages.close()
 
     def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
-        """See Hot. What goes wrong here leaves the rest to the nodes after this one."""
+        """Yield the node's spans. On an error, record it and leave the rest to other nodes."""
         if self.trouble:
             return
         remote = Remote(self.ask)
@@ -65,16 +65,16 @@ class AskedNode:
 
 
 class AnyNode:
-    """Whichever node answers: another one takes over from one that does not."""
+    """Asks one node at a time, and fails over to another."""
 
     def __init__(self, nodes: Sequence[AskedNode], timeout_s: float) -> None:
         self._nodes = {node.address: node for node in nodes}
         self._timeout_s = timeout_s
         self._last = ""
-        """Who answered last."""
+        """The address of the node that answered last."""
 
     def ask(self, question: Question, index: int, position: int) -> AuditPage:
-        """Ask for a page. Raise what the last node did, when none answers."""
+        """Ask for a page. If all nodes fail, raise the last error."""
         left = dict(self._nodes)
         address = self._last
         while True:
@@ -91,22 +91,22 @@ class AnyNode:
                 return page
 
     def beginning(self) -> Beginning | None:
-        """Return where the records begin of the node that answered last."""
+        """Return the oldest record of the node that answered last."""
         return min(beginnings_of([self._nodes[self._last]], self._timeout_s), default=None)
 
     def _first_up(self, addresses: Iterable[str]) -> str:
-        # Silent nodes must take one timeout together, and none where another one answers.
+        # Probe in parallel, so that unresponsive nodes cost one timeout at most.
         found = list(addresses)
         return found[0] if len(found) == 1 else asyncio.run(first_up(found, self._timeout_s))
 
     def close(self) -> None:
-        """Let the connections go."""
+        """Close all connections."""
         for node in self._nodes.values():
             node.close()
 
 
 async def first_up(addresses: Sequence[str], timeout_s: float) -> str:
-    """Ask all nodes at the same time how they are, and return which answers first. Raise Unavailable when none does."""
+    """Probe all nodes in parallel and return the first to respond. Raise Unavailable."""
     troubles: list[str] = []
     for answer in asyncio.as_completed([_look(address, timeout_s) for address in addresses]):
         address, trouble, _ = await answer
@@ -117,7 +117,7 @@ async def first_up(addresses: Sequence[str], timeout_s: float) -> str:
 
 
 async def _look(address: str, timeout_s: float) -> tuple[str, str, str]:
-    """Return the address, why the node there does not answer, "" if it does, and of which cluster it is."""
+    """Return a node's address, its error ("" if it responded) and its cluster ID."""
     try:
         status = await fetch_status(address, timeout=timeout_s, tls=tls())
     except (OSError, TimeoutError, Unavailable) as error:
@@ -126,7 +126,7 @@ async def _look(address: str, timeout_s: float) -> tuple[str, str, str]:
 
 
 def beginnings_of(nodes: Iterable[AskedNode], timeout_s: float) -> list[Beginning]:
-    """Return where the records begin of the nodes that have told theirs."""
+    """Return the oldest record of each node that has not failed."""
 
     async def ask(address: str) -> Beginning | None:
         try:
@@ -143,11 +143,11 @@ def beginnings_of(nodes: Iterable[AskedNode], timeout_s: float) -> list[Beginnin
 
 
 def pass_over_silent(nodes: Sequence[AskedNode], timeout_s: float) -> None:
-    """Ask all nodes at the same time how they are: silent ones take one timeout together, and not one each.
+    """Probe all nodes in parallel and mark the unresponsive ones, at the cost of one timeout.
 
-    End if they are of two clusters: each would fill in what the other does not have.
+    Exit if the nodes belong to different clusters, whose records must not be merged.
     """
-    # The first record waits for this, whoever has it.
+    # Keep this short, because it delays the first record.
     timeout_s = min(timeout_s, CONNECT_TIMEOUT_S)
 
     async def looks() -> list[tuple[str, str, str]]:
@@ -164,7 +164,7 @@ def pass_over_silent(nodes: Sequence[AskedNode], timeout_s: float) -> None:
 
 
 def open_nodes(endpoints: str, timeout: float, cluster_id: str | None = None) -> list[AskedNode]:
-    """Return the nodes of `--endpoints`; with a cluster's id one of another cluster refuses."""
+    """Return the nodes of --endpoints. Given `cluster_id`, nodes of other clusters refuse."""
     context, key = tls(), access_key()
 
     def node(address: str) -> AskedNode:
@@ -178,7 +178,7 @@ def open_nodes(endpoints: str, timeout: float, cluster_id: str | None = None) ->
 
 
 def operation_option(operations: Sequence[str]) -> Callable[[Callable[..., Any]], Any]:
-    """Add --operation, which takes one of these: a misspelt one would find nothing and look like an answer."""
+    """Add --operation as a choice, so that a typo is an error rather than an empty result."""
     return click.option(
         "--operation",
         type=click.Choice(operations),
@@ -188,7 +188,7 @@ def operation_option(operations: Sequence[str]) -> Callable[[Callable[..., Any]]
 
 
 def check_question(question: Question) -> None:
-    """End with what is wrong with a question that no node would take."""
+    """Exit with a usage error if nodes would reject the query."""
     try:
         audit_request(to_ask(question), limit=1)
     except BadField as error:
@@ -198,15 +198,12 @@ def check_question(question: Question) -> None:
 
 
 def to_ask(question: Question) -> AuditQuestion:
-    """Return the question in the client's words."""
+    """Convert a filter to the client's type."""
     return AuditQuestion(**{f.name: getattr(question, f.name) for f in fields(AuditQuestion)})
 
 
 def say_trouble(nodes: Sequence[AskedNode]) -> None:
-    """Say which nodes did not tell all they have; end when none did: an answer must not look whole when it is not.
-
-    It is printed already.
-    """
+    """After the output, warn of nodes that failed, and exit with an error if all did."""
     troubled = [node.trouble for node in nodes if node.trouble]
     if nodes and len(troubled) == len(nodes):
         hint = (

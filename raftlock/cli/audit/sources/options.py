@@ -1,4 +1,4 @@
-"""Where a command's records come from: nodes, their disks, what was shipped, or several of these as one."""
+"""The options that choose where records are read from, and the merged source they describe."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -36,28 +36,28 @@ from raftlock_wire.errors import BadFrame
 
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """What the flags name."""
+    """The sources that the options name."""
 
     tier: Tier | None
     directories: tuple[Directory, ...] = ()
     asked: tuple[AskedNode, ...] = ()
     timeout_s: float = 0.0
-    """How long each of them may take to answer."""
+    """The timeout for each node."""
     words: str = ""
-    """The same for people."""
+    """A description of the sources, for display."""
 
     @property
     def nodes(self) -> list[Hot]:
-        """Return what nodes have, on their disks or over the network."""
+        """Return the nodes' records, whether on disk or over the network."""
         return [*map(Disk, self.directories), *self.asked]
 
     @property
     def silent(self) -> bool:
-        """Whether nodes were asked and none told its records: `say_missing` ends with why."""
+        """Whether nodes were asked and all of them failed."""
         return bool(self.asked) and all(node.trouble for node in self.asked)
 
     def rows(self, question: Question, cost: Cost) -> Iterator[Row]:
-        """Return the records that fit, in the order of the log, each once."""
+        """Yield the matching rows in log order, each once."""
         archive: Archive | None = None
         if self.tier is not None:
             from raftlock.audit.query.parquet_scan import ShippedRecords
@@ -66,7 +66,7 @@ class Sources:
         return self.rows_beside(archive, question, cost)
 
     def rows_beside(self, archive: Archive | None, question: Question, cost: Cost) -> Iterator[Row]:
-        """Return them with another view of what was shipped."""
+        """Like `rows`, but with the given view of the shipped records."""
         if self.asked:
             check_question(question)
             if len(self.asked) > 1:
@@ -74,7 +74,10 @@ class Sources:
         return _or_end(rows(question, cost, archive=archive, nodes=self.nodes))
 
     def beginning(self, question: Question, cost: Cost) -> Beginning | None:
-        """Return where the records begin, if the question reaches further back. Call it after reading, within `reading`."""
+        """Return the oldest record if the query reaches back past it.
+
+        Call this after reading the rows, inside `reading`.
+        """
         if cost.first == 1:
             return None
         found = [
@@ -86,7 +89,10 @@ class Sources:
         return first if first is not None and first.cuts_off(question.since) else None
 
     def say_missing(self, cost: Cost, beginning: Beginning | None) -> None:
-        """Say on stderr what no source told: an answer must not look whole when it is not. End if no node told any."""
+        """Warn of missing records, so that a partial result does not look complete.
+
+        Exit with an error if all nodes failed.
+        """
         if beginning is not None:
             warn(beginning_text(beginning))
         for first, last in cost.missing:
@@ -95,13 +101,13 @@ class Sources:
 
 
 def beginning_text(beginning: Beginning) -> str:
-    """Say where the records begin, and that the answer does not cover the time before."""
+    """Return the warning that activity before the oldest record is not shown."""
     when = f"{'from the hour after' if beginning.within else 'from'} {shown(beginning.time)}"
     return f"the oldest available record is {when} (index {beginning.entry_index}); earlier activity is not shown"
 
 
 def _or_end(found: Iterator[Row]) -> Iterator[Row]:
-    """Pass rows on. End with the name of a file that cannot be read: who writes rows would take the error for its own."""
+    """Yield the rows, exiting on a read error, which the caller would blame on its output file."""
     try:
         yield from found
     except OSError as error:
@@ -109,7 +115,7 @@ def _or_end(found: Iterator[Row]) -> Iterator[Row]:
 
 
 def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --from with what reaches it, --endpoints with --timeout, and --data."""
+    """Add --from, --endpoint, --region, --data and the connection options."""
     add = (
         click.option(
             "--from",
@@ -143,17 +149,17 @@ def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def open_sources(flags: dict[str, Any]) -> Sources:
-    """Return what the flags of `source_options` name, which are taken out, or end with what is wrong with them.
+    """Open the sources that `source_options` named, removing those keys from `flags`.
 
-    Nodes are asked unless --data names a disk. With --from alone none is: the default addresses may be those of
-    another cluster than the one that shipped.
+    Nodes are asked unless --data is given. With --from alone they are not, because the default
+    addresses may belong to another cluster than the one that shipped.
     """
     url, endpoint, region = (flags.pop(name) for name in ("url", "endpoint", "region"))
     data, endpoints, timeout = (flags.pop(name) for name in ("data", "endpoints", "timeout"))
     tier = None if url is None else open_archive(url, endpoint, region)
     on_line = ParameterSource.COMMANDLINE
     if _source("url") is on_line and _source("data") is not on_line:
-        # An image sets RAFTLOCK_DATA_DIR, also where no node has run, or one of another cluster.
+        # Container images set RAFTLOCK_DATA_DIR even if it is empty or belongs to another cluster.
         data = ()
     disks = offline(bool(data))
     if tier is not None and not disks and _source("endpoints") is ParameterSource.DEFAULT:
@@ -178,7 +184,7 @@ def open_sources(flags: dict[str, Any]) -> Sources:
 
 
 def offline(has_data: bool) -> bool:
-    """Return whether disks are read instead of asking nodes: what the command line says counts before variables."""
+    """Return whether to read data directories instead of nodes. Flags override variables."""
     on_line = ParameterSource.COMMANDLINE
     data, endpoints = _source("data"), _source("endpoints")
     if data is on_line and endpoints is on_line:
@@ -191,9 +197,9 @@ def _source(name: str) -> ParameterSource | None:
 
 
 def _whose(directory: Directory) -> str | None:
-    """Return of which cluster a node's records are; None: it has finished no segment, and they do not say."""
+    """Return a directory's cluster ID, or None if it has no readable finished segment."""
     for *_, name in reversed(directory.segments()):
-        # One that cannot be read is named by whoever needs it.
+        # An unreadable segment is reported when its records are needed.
         with suppress(AuditDamaged, FileNotFoundError):
             return decode_header(directory.head(name), file=name).cluster_id
     return None
@@ -201,9 +207,9 @@ def _whose(directory: Directory) -> str | None:
 
 @contextmanager
 def reading(what: str, cost: Cost) -> Iterator[Callable[[], None]]:
-    """Show how far a long read is, and turn what sources raise into a message and an exit code.
+    """Show progress during a read, and turn the sources' errors into messages and exit codes.
 
-    What it gives is called for each row: it keeps the line on a terminal current.
+    Yields a function to call for each row, which updates the progress line.
     """
     with Progress(what) as progress:
 

@@ -1,6 +1,6 @@
-"""The address of a tier on the command line.
+"""The options that name an object store, and opening it.
 
-What reads and writes Parquet and S3 is imported by the command that needs it: the others work without.
+boto3 and pyarrow are imported lazily, so that other commands work without them.
 """
 
 import json
@@ -37,9 +37,10 @@ _NO_OPTIONS = PutOptions()
 def tier_options(
     name: str, *, required: bool = True
 ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Add the address of the tier, under a name, and how to reach it.
+    """Add the store's URL as the option `name`, with --endpoint and --region.
 
-    Only where it is required the variable counts: `verify` without the flag is about the node's disk.
+    An optional URL ignores the environment, because `verify` without the flag checks the local
+    disk.
     """
 
     def add(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -68,7 +69,7 @@ def tier_options(
 
 
 def put_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add how objects are written, as `put`."""
+    """Add the upload options, which the command receives together as `put`."""
 
     @wraps(command)
     def run(
@@ -110,13 +111,13 @@ def put_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def need_extra() -> None:
-    """End with what is missing, where only the server is installed."""
+    """Exit with installation advice unless boto3 and pyarrow are available."""
     if find_spec("boto3") is None or find_spec("pyarrow") is None:
         fail("this command needs boto3 and pyarrow: pip install 'raftlock[audit]'")
 
 
 def check_tier(url: str) -> None:
-    """See that a node could ship to an address, or end with what is wrong."""
+    """Exit unless the URL is valid and the libraries for shipping are installed."""
     need_extra()
     try:
         parse_place(url)
@@ -132,9 +133,9 @@ def open_place(
     *,
     attempts_max: int = 5,
 ) -> Tier:
-    """Return a tier, or end with what is wrong with its address, or with how it is to be written to.
+    """Open a store, or exit if its URL or upload options are invalid.
 
-    `attempts_max`: of each request; 1 for who tries again by himself.
+    `attempts_max` applies to each request. Callers that retry by themselves pass 1.
     """
     need_extra()
     from raftlock.audit.stores.s3 import open_tier
@@ -152,7 +153,7 @@ def open_place(
 def open_archive(
     url: str, endpoint: str | None, region: str | None, put: PutOptions = _NO_OPTIONS
 ) -> Tier:
-    """Return a tier that something was shipped to, or end: a wrong prefix is not an empty audit."""
+    """Open a store that has been shipped to, or exit: a wrong prefix is not an empty audit log."""
     tier = open_place(url, endpoint, region, put)
     try:
         _check_shipped(tier, url)
@@ -176,7 +177,7 @@ def _check_shipped(tier: Tier, url: str) -> None:
 
 
 def cluster_of(tier: Tier) -> str:
-    """Return whose records an archive holds: nodes of another cluster must not be read as one with it."""
+    """Return the ID of the cluster that a store belongs to."""
     try:
         return str(json.loads(tier.read(CLUSTER_KEY))["cluster"])
     except ValueError, LookupError, TypeError:
@@ -186,7 +187,7 @@ def cluster_of(tier: Tier) -> str:
 
 
 def parse_bucket(url: str) -> Place:
-    """Return what the address of a bucket names, or end with what is wrong with it."""
+    """Parse an S3 URL, or exit with a usage error."""
     try:
         place = parse_place(url)
     except BadTier as error:

@@ -1,4 +1,4 @@
-"""Moments on the command line: 2h ago, a day, or a time."""
+"""Times on the command line: an age such as 2h, a date, or a timestamp."""
 
 import re
 from collections.abc import Callable
@@ -28,7 +28,7 @@ def times_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def moment(text: str, name: str, now: datetime | None = None) -> datetime:
-    """Parse what a flag of this name was given, or end with what is allowed."""
+    """Parse the value of the option `name`, or exit with a usage error."""
     try:
         return parse_moment(text, now)
     except ValueError as error:
@@ -36,7 +36,7 @@ def moment(text: str, name: str, now: datetime | None = None) -> datetime:
 
 
 def parse_moment(text: str, now: datetime | None = None) -> datetime:
-    """Parse a moment. Raise ValueError. `now`: what "2h ago" is counted from, if not from this call."""
+    """Parse a time. An age counts back from `now`, by default the present. Raise ValueError."""
     match = re.fullmatch(r"(\d+)(s|m|h|d)", text)
     if match is not None:
         unit = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}[match[2]]
@@ -46,15 +46,15 @@ def parse_moment(text: str, now: datetime | None = None) -> datetime:
             raise ValueError(f"{text} is too far in the past") from None
     try:
         found = datetime.fromisoformat(text)
-        # Times are compared as texts too, and those of years below 1000 do not sort. No record is older than this.
+        # Clamp to the epoch: times are also compared as strings, which fails for years below 1000.
         return max(EPOCH, (found if found.tzinfo else found.replace(tzinfo=UTC)).astimezone(UTC))
     except ValueError, OverflowError:
         raise ValueError(f"{text!r} is not a valid time: use a form such as {FORMS}") from None
 
 
 def span(since: str | None, until: str | None) -> tuple[datetime | None, datetime | None]:
-    """Parse --since and --until, or end with what is wrong: a time that has no moment would look like one without records."""
-    # One for both: 1h to 1h would have some microseconds else.
+    """Parse --since and --until. An empty range is a usage error, not an empty result."""
+    # Read the clock once, so that "1h to 1h" is exactly empty.
     now = datetime.now(UTC)
     began, ended = moment_or_none(since, "since", now), moment_or_none(until, "until", now)
     if began is not None and ended is not None and ended <= began:
@@ -63,17 +63,17 @@ def span(since: str | None, until: str | None) -> tuple[datetime | None, datetim
 
 
 def span_in_words(began: datetime | None, ended: datetime | None) -> str:
-    """Return the time that was asked about as it was understood, with a space before it; nothing for all time."""
+    """Describe a time range, with a leading space. Return "" if it is unbounded."""
     since = "" if began is None else f" since {shown(began)}"
     until = "" if ended is None else f" until {shown(ended)}"
     return since + until
 
 
 def shown(time: datetime) -> str:
-    """Return a time for people, in a form that --since takes."""
+    """Format a time in a form that --since accepts."""
     return f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z"
 
 
 def moment_or_none(text: str | None, name: str, now: datetime | None = None) -> datetime | None:
-    """Parse a moment that need not be given."""
+    """Like `moment`, for an optional value."""
     return None if text is None else moment(text, name, now)
