@@ -1,6 +1,6 @@
-"""Holds every answer and event that a node sends to a client against the model (guarantees 1 and 9).
+"""Checks every answer and event that a node sends against the model (guarantees 1 and 9).
 
-It reads only the frames of client connections, so it does not depend on which path in the server made an answer.
+Only the frames on client connections are read, so the checks cover every code path that can answer.
 """
 
 from collections.abc import Callable, Iterator
@@ -22,23 +22,26 @@ from raftlock_wire.limits import OFFER_MS_MAX
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
 
-NEED_ATTACHED = frozenset({Op.KEEP_ALIVE, Op.CLOSE_SESSION, Op.ACQUIRE, Op.CANCEL})
+NEED_ATTACHED_SESSION = frozenset({Op.KEEP_ALIVE, Op.CLOSE_SESSION, Op.ACQUIRE, Op.CANCEL})
 NOT_TAKEN = frozenset({Status.NO_QUORUM, Status.OVERLOADED, Status.BAD_REQUEST})
-OPEN_ITEMS = ((Status.NO_QUORUM,), (Status.UNKNOWN,))
+UNDECIDED_ITEMS = ((Status.NO_QUORUM,), (Status.UNKNOWN,))
 
 
 @dataclass(slots=True, kw_only=True)
 class Attempt:
-    """One request, from its arrival at a node."""
+    """One request, tracked from its arrival at a node."""
 
     request: Request
     arrived_us: int
     acknowledged: int
-    """The highest index that a serving leader had applied then: a linearizable read shows no older state."""
+    """The highest index that a serving leader had applied on arrival.
+
+    A linearizable read shows no older state.
+    """
     applied_here: int
-    """The index that its node had applied then: a stale read shows no older state."""
+    """The receiving node's applied index on arrival. A stale read shows no older state."""
     attached: bool
-    """Whether the connection carried the session that the request names."""
+    """Whether the session that the request names was attached to the connection."""
     logged: Answer | None = None
     """The model's answer, once the request is in the log."""
     told: Answer | None = None
@@ -46,7 +49,7 @@ class Attempt:
 
 @dataclass(slots=True)
 class Connection:
-    """What one client connection has asked."""
+    """The requests and attached sessions of one client connection."""
 
     address: str
     principal: str
@@ -56,7 +59,7 @@ class Connection:
 
 
 class AnswerChecks:
-    """All client connections of one run."""
+    """Tracks all client connections of a run."""
 
     def __init__(
         self, world: World, models: ModelChecks, expiries: ExpiryChecks, pending: PendingChecks
@@ -73,14 +76,14 @@ class AnswerChecks:
         self.checked = 0
         """How many answers were compared with the model."""
 
-    # requests
+    # Requests
 
     def opened(self, conn_id: int, address: str, principal: str) -> None:
-        """Learn of a connection, whose address no other has."""
+        """Register a connection. Its address must be unique in the run."""
         self._connections[conn_id] = self._by_address[address] = Connection(address, principal)
 
     def arrived(self, node: SimNode, conn_id: int, payload: bytes) -> None:
-        """Learn that a node has read a client's frame."""
+        """Record the requests in a client frame that a node has read."""
         assert node.replica is not None
         connection, requests = self._connections[conn_id], unpack(payload)
         self._expiries.arrived(node, connection.principal, requests, connection.sessions)
@@ -91,11 +94,11 @@ class AnswerChecks:
                 arrived_us=self._world.now_us,
                 acknowledged=self._acknowledged,
                 applied_here=node.replica.applied_index,
-                attached=request[0] in NEED_ATTACHED and request[2] in connection.sessions,
+                attached=request[0] in NEED_ATTACHED_SESSION and request[2] in connection.sessions,
             )
 
     def logged(self, command: Command) -> None:
-        """Check a command of the log: its client sent it, was allowed to, and was not told that it has no effect."""
+        """Check that a logged command was sent by its client, was permitted, and was not refused."""
         connection = self._by_address.get(command.address)
         if connection is None:
             return
@@ -109,14 +112,16 @@ class AnswerChecks:
         attempt.logged = command.answer
         self._check_attached(connection, attempt)
         if attempt.told is not None and attempt.told[0] != Status.UNKNOWN:
-            self._fail("honest refusal", connection, attempt, "it is in the log now")
+            self._fail("honest refusal", connection, attempt, "but it was logged")
 
     def _check_attached(self, connection: Connection, attempt: Attempt) -> None:
         request = attempt.request
-        if request[0] in NEED_ATTACHED and request[2] not in connection.sessions:
-            self._fail("answers follow the model", connection, attempt, "a foreign session")
+        if request[0] in NEED_ATTACHED_SESSION and request[2] not in connection.sessions:
+            self._fail(
+                "answers follow the model", connection, attempt, "the session is not attached"
+            )
 
-    # answers
+    # Answers
 
     def turned(self, node: SimNode, frames: list[tuple[int, bytes]]) -> None:
         """Check the frames that a turn sends to clients."""
@@ -146,7 +151,7 @@ class AnswerChecks:
         if not happened or self._models.session_principals[event[2]] != connection.principal:
             raise Violation(
                 "answers follow the model",
-                f"{connection.address} is sent {event}, which did not happen to a session of its own",
+                f"{connection.address} received {event}, which did not happen to any of its sessions",
             )
 
     def _answer(self, node: SimNode, connection: Connection, message: Answer) -> None:
@@ -163,8 +168,8 @@ class AnswerChecks:
         self.checked += 1
         if attempt.logged is not None:
             if attempt.logged != told:
-                broken = "honest refusal" if told[0] in NOT_TAKEN else "answers follow the model"
-                self._fail(broken, connection, attempt, f"the model says {attempt.logged}")
+                violated = "honest refusal" if told[0] in NOT_TAKEN else "answers follow the model"
+                self._fail(violated, connection, attempt, f"the model says {attempt.logged}")
         elif told[0] in NOT_TAKEN and not told[1]:
             self._refusal(connection, attempt, told)
         elif code == Op.RENEW:
@@ -180,11 +185,11 @@ class AnswerChecks:
             return
         request = attempt.request
         if (
-            request[0] not in NEED_ATTACHED
+            request[0] not in NEED_ATTACHED_SESSION
             or told[2] != "session"
             or (attempt.attached and request[2] in self._models.model.state.sessions)
         ):
-            self._fail("answers follow the model", connection, attempt, "nothing is wrong with it")
+            self._fail("answers follow the model", connection, attempt, "the request is valid")
 
     def _read(self, node: SimNode, connection: Connection, attempt: Attempt, told: Answer) -> None:
         assert node.replica is not None
@@ -196,23 +201,23 @@ class AnswerChecks:
         else:
             states = self._models.states(attempt.acknowledged, self._models.index)
         fits = self._matcher(connection, request, told)
-        # Every state is tried, because each one that fits tells where a page's cursor may stand.
+        # No short circuit: each matching state records a possible position of a page's cursor.
         if not any([fits(state) for state in states]):  # noqa: C419
-            broken = "stale reads" if stale else "linearizable reads"
-            self._fail(broken, connection, attempt, f"it fits none of {len(states)} states")
+            violated = "stale reads" if stale else "linearizable reads"
+            self._fail(violated, connection, attempt, f"it matches none of {len(states)} states")
         if not stale:
             self._check_confirmed(connection, attempt)
         if request[0] in (Op.GET, Op.LIST):
             for info in told[3] if request[0] == Op.LIST else filter(None, [told[3]]):
-                most_ms = None if stale else _time_left_max_ms(info[1], info[8])
-                self._check_time_left(connection, attempt, info[14], most_ms)
+                max_ms = None if stale else _time_left_max_ms(info[1], info[8])
+                self._check_time_left(connection, attempt, info[14], max_ms)
         elif request[0] == Op.KEEP_ALIVE and told[0] == Status.OK:
             self._expiries.kept_alive(request[2], attempt.arrived_us)
 
     def _matcher(
         self, connection: Connection, request: Request, told: Answer
     ) -> Callable[[State], bool]:
-        """Return the test of whether a read is answered so in a state."""
+        """Return a predicate for whether a state would give this answer to the read."""
         age_ms = ANY if request[-1] is True else 0
         match request:
             case (Op.CHECK, _, resource, token):
@@ -232,16 +237,19 @@ class AnswerChecks:
 
     def _renewal(self, connection: Connection, attempt: Attempt, told: Answer) -> None:
         leases, items = attempt.request[2], told[-1]
-        final = not any(item in OPEN_ITEMS for item in items)
+        final = not any(item in UNDECIDED_ITEMS for item in items)
         if told[:2] != (Status.OK, final) or len(items) != len(leases):
-            self._fail("answers follow the model", connection, attempt, "not one item a lease")
+            self._fail(
+                "answers follow the model", connection, attempt, "expected one result per lease"
+            )
         for (resource, token), item in zip(leases, items, strict=True):
-            if item in OPEN_ITEMS:
+            if item in UNDECIDED_ITEMS:
                 continue
             if item not in self._items(attempt, resource, token, connection.principal):
-                self._fail("linearizable reads", connection, attempt, f"{item} fits no state")
+                self._fail("linearizable reads", connection, attempt, f"{item} matches no state")
             self._check_confirmed(connection, attempt)
-            # Without a ttl any estimate may be right: the entry that takes up an offer may also cut it out of its session.
+            # Without a TTL, any estimate is possible: the entry that accepts an offer may also
+            # detach it from its session.
             if item[0] in (Status.OK, Status.ENDING) and item[3]:
                 self._check_time_left(connection, attempt, item[4], item[3])
             if item[0] == Status.OK and item[3]:
@@ -250,12 +258,12 @@ class AnswerChecks:
     def _items(
         self, attempt: Attempt, resource: str, token: int, principal: str
     ) -> Iterator[Answer]:
-        """Yield each item that may answer the renewal of one lease."""
+        """Yield every valid result for the renewal of one lease."""
         for state in self._models.states(attempt.acknowledged, self._models.index):
             grant = state.held(resource, token)
             if grant is not None and grant.principal != principal:
                 yield (Status.FORBIDDEN, ANY)
-            # An offer, or a lease of the logged class, is extended only by an entry that came after the renewal.
+            # An offer or a logged lease is extended only by an entry that follows the renewal.
             elif (
                 grant is None
                 or grant.ending
@@ -264,7 +272,7 @@ class AnswerChecks:
                 )
             ):
                 yield state.renewal(resource, token)
-        # A renewal in the log is answered by the state in the middle of its entry.
+        # A logged renewal is answered from the state in the middle of its entry.
         if self._models.principals.get(token) == principal:
             for index, item in self._models.renewals.get((resource, token), ()):
                 if index > attempt.acknowledged:
@@ -276,20 +284,20 @@ class AnswerChecks:
             self._fail("reads are confirmed", connection, attempt, why)
 
     def _check_time_left(
-        self, connection: Connection, attempt: Attempt, left_ms: Any, most_ms: int | None
+        self, connection: Connection, attempt: Attempt, left_ms: Any, max_ms: int | None
     ) -> None:
-        if left_ms is not None and (most_ms is None or not 0 <= left_ms <= most_ms):
-            why = f"expires_in_ms is {left_ms}, of at most {most_ms}"
+        if left_ms is not None and (max_ms is None or not 0 <= left_ms <= max_ms):
+            why = f"expires_in_ms is {left_ms}, but the maximum is {max_ms}"
             self._fail("answers follow the model", connection, attempt, why)
 
     @staticmethod
     def _fail(invariant: str, connection: Connection, attempt: Attempt, why: str) -> NoReturn:
-        text = f"{connection.address} asks {attempt.request} and is told {attempt.told}: {why}"
+        text = f"{connection.address} sent {attempt.request} and got {attempt.told}: {why}"
         raise Violation(invariant, text)
 
 
 def _time_left_max_ms(state: int, ttl_ms: int) -> int | None:
-    """Return the most that `expires_in_ms` may say; None if the lock has no deadline of its own."""
+    """Return the largest valid `expires_in_ms`, or None if the lock has no deadline of its own."""
     if state in (GrantState.OFFERED, GrantState.ENDING):
         return ttl_ms or OFFER_MS_MAX
     return ttl_ms if ttl_ms and state == GrantState.HELD else None

@@ -1,4 +1,4 @@
-"""What must hold of the nodes' audit at the end of a simulated run: chains verify, and segments are the same bytes."""
+"""End-of-run checks of the audit logs: hash chains verify, and all nodes' segments are identical."""
 
 from collections.abc import Mapping
 
@@ -10,34 +10,34 @@ from raftlock.testing.sim.world.node import AUDIT_RULE, SimNode
 
 
 class SimSource:
-    """A simulated directory, as `verify` reads it."""
+    """Adapts a simulated disk to the `Source` that `verify` reads."""
 
     def __init__(self, disk: SimDisk) -> None:
         self._disk = disk
 
     def list(self) -> list[str]:
-        """See Source."""
+        """Return the names of all files."""
         return self._disk.list()
 
     def read(self, name: str) -> bytes:
-        """See Source."""
+        """Return a file's contents."""
         return self._disk.pread(name, 0, self._disk.size(name))
 
 
 def check_audit(nodes: Mapping[int, SimNode]) -> dict[int, Report]:
-    """Raise Violation unless every node's audit verifies and no two of them differ in a segment."""
+    """Raise Violation unless every audit log verifies and all copies of each segment are identical."""
     reports: dict[int, Report] = {}
     segments: dict[int, tuple[int, str, bytes]] = {}
     for node_id, node in nodes.items():
         source = SimSource(node.audit_disk)
         reports[node_id] = report = verify(source)
-        # What a crash tore of the segment under way is made again at a start: a node that does not start leaves it so.
+        # A torn open segment is repaired at startup, so it stays torn on a node that is down.
         damages = [d for d in report.damages if node.up or not d.file.endswith(".open")]
         if damages:
             raise Violation("audit verifies", f"n{node_id}: {damages[0]}")
         for first, last, reason in report.gaps:
-            # Only a snapshot from the leader may leave one: no crash may. Where one came, and a crash right after it, the
-            # node cannot tell the two apart.
+            # Only installing a snapshot may leave a gap. If a crash follows the install at once,
+            # the node cannot tell the cause and reports damage.
             if reason != "snapshot" and not (reason == "damage" and node.got_snapshot):
                 raise Violation("audit verifies", f"n{node_id}: gap {first} to {last}: {reason}")
         for name in source.list():
@@ -48,7 +48,7 @@ def check_audit(nodes: Mapping[int, SimNode]) -> dict[int, Report]:
             other, other_name, known = segments.setdefault(parsed[0], (node_id, name, data))
             if (other_name, known) != (name, data):
                 raise Violation(
-                    "same audit", f"{name} of n{node_id} is not {other_name} of n{other}"
+                    "same audit", f"{name} of n{node_id} differs from {other_name} of n{other}"
                 )
     if not segments and (walls := _walls_us(nodes)) and _windows(walls) > 1:
         raise Violation(
@@ -59,9 +59,10 @@ def check_audit(nodes: Mapping[int, SimNode]) -> dict[int, Report]:
 
 
 def _walls_us(nodes: Mapping[int, SimNode]) -> list[int]:
-    """Return the wall times of what a node has applied and still has in its log, of the node where they reach furthest.
+    """Return the wall times of a node's applied log entries, for the node that spans most windows.
 
-    A run in which nothing could be committed for long, or whose leader's wall clock was set back, has one window only.
+    A run may cover only one segment window, if commits were blocked for long or the leader's wall
+    clock was set back.
     """
     found: list[int] = []
     for node in nodes.values():

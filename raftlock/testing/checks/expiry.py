@@ -1,7 +1,7 @@
-"""When leases, offers, sessions and waits end: never early, and soon after their time (guarantees 3 and 4).
+"""Checks that leases, offers, sessions and waits never end early, nor much late (guarantees 3 and 4).
 
-Deadlines are worked out from the model and from the frames that nodes receive and send. The leader's own timers are
-not consulted, so a deadline that it sets wrongly shows, whether or not any client is harmed by it in this run.
+Deadlines are derived from the model and from the frames that nodes exchange, never from the
+leader's own timers. A wrong deadline is thus detected even if it harms no client in this run.
 """
 
 from bisect import bisect_left
@@ -23,70 +23,73 @@ from raftlock.testing.sim.world.world import World
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Op
 
-OF_SESSION = frozenset({Op.KEEP_ALIVE, Op.ACQUIRE, Op.CANCEL})
+SESSION_OPS = frozenset({Op.KEEP_ALIVE, Op.ACQUIRE, Op.CANCEL})
 """Requests that may keep their session alive."""
-CHORES = frozenset(
+EXPIRY_OPS = frozenset(
     {Op.EXPIRE_LOCK, Op.EXPIRE_SESSION, Op.WAIT_TIMEOUT, Op.SWEEP_SESSION, Op.SWEEP_RESOURCE}
 )
 SCAN_EVERY_US = 20_000
 COMMIT_US_MAX = 15_000
-"""A leader that takes longer to commit and apply an entry counts as held up. Without faults it takes about 2 ms."""
+"""A leader that takes longer to commit and apply an entry counts as delayed.
+
+Without faults it takes about 2 ms.
+"""
 
 type Lease = tuple[int, int]
-"""(token, rev), or (minus a session's id, 0)"""
+"""(token, rev) for a lock, or (-session id, 0) for a session."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Leadership:
-    """What one serving leader has been through. Times are on its lease clock."""
+    """Observations of one serving leader. Times are on its lease clock."""
 
     replica: Replica
     term: int
-    held_up_us: int
-    """When it last could not be expected to end anything on time."""
+    delayed_us: int
+    """The last time at which it was too delayed to be expected to expire anything on time."""
     awaited: tuple[int, int] = (0, 0)
-    """An index of its log, and since when that has waited to be applied."""
+    """A log index, and the time since which it has been waiting to be applied."""
     scanned_us: int = 0
     seen_us: dict[Timer, int] = field(default_factory=dict)
-    """When it had applied the entry that started each timer."""
+    """When the leader was first seen to have applied the entry that started each timer."""
     renewed_us: dict[int, int] = field(default_factory=dict)
-    """By token, or minus a session's id: when it last received something that may extend it."""
+    """By token or negated session id: when the leader last received a request that may extend it."""
 
 
 class ExpiryChecks:
-    """The earliest and the latest end of every timer of the model."""
+    """Checks the earliest and the latest end of every timer in the model."""
 
     def __init__(self, world: World, models: ModelChecks) -> None:
         self._world = world
         self._models = models
         self._renewed_us: dict[Lease, int] = {}
-        """The real time at which the last renewal arrived that was answered OK."""
+        """The true arrival time of the last renewal that was answered OK."""
         self._expired: dict[Lease, tuple[Timer, int]] = {}
         self._leaderships: dict[int, Leadership] = {}
-        self._chores_us: list[int] = []
-        """The log times of the entries in which a leader ended or swept something."""
+        self._expiry_stamps_us: list[int] = []
+        """The stamps of the entries in which a leader expired or swept something."""
 
-    # never early
+    # Never early
 
     def applied(self, stamp_us: int, commands: Iterable[Command]) -> None:
-        """Check what the newest entry, of this log time, has ended."""
-        if any(command.request[0] in CHORES for command in commands):
-            self._chores_us.append(stamp_us)
+        """Check the timers that the newest entry ended. `stamp_us` is the entry's stamp."""
+        if any(command.request[0] in EXPIRY_OPS for command in commands):
+            self._expiry_stamps_us.append(stamp_us)
         for timer in self._models.model.expired:
             if stamp_us < timer.stamp_us + timer.length_ms * 1_000:
-                raise Violation("never early", f"{timer} is ended at {stamp_us} us of log time")
+                raise Violation("never early", f"{timer} ended at log time {stamp_us} us")
             if timer.kind != "wait":
                 lease = (-timer.key, 0) if timer.kind == "session" else (timer.key, timer.rev)
                 self._expired[lease] = (timer, self._world.now_us)
                 self._check_promise(lease)
 
     def renewed(self, token: int, rev: int, arrived_us: int) -> None:
-        """Learn that a renewal was answered OK."""
+        """Record a renewal that was answered OK."""
         self._renewed_us[token, rev] = max(arrived_us, self._renewed_us.get((token, rev), 0))
         self._check_promise((token, rev))
 
     def kept_alive(self, session: int, arrived_us: int) -> None:
-        """Learn that a keep-alive was answered OK."""
+        """Record a keep-alive that was answered OK."""
         self.renewed(-session, 0, arrived_us)
 
     def _check_promise(self, lease: Lease) -> None:
@@ -99,10 +102,13 @@ class ExpiryChecks:
                 "never early", f"{timer} ends {lasted_us} us after a renewal that was answered OK"
             )
 
-    # bounded late
+    # Bounded lateness
 
     def forwarded(self, node: SimNode, payload: bytes) -> None:
-        """Learn that a node has read what a follower forwards. The follower has checked the sessions."""
+        """Record requests that a follower forwarded.
+
+        The follower has already checked their sessions.
+        """
         if payload[1] == peer_messages.FORWARD:
             message: Any = peer_messages.decode(payload)
             for _, principal, _, frame in message[1]:
@@ -115,11 +121,14 @@ class ExpiryChecks:
         requests: Iterable[Request],
         attached: Container[int] | None,
     ) -> None:
-        """Learn that a node has read requests. Only those that may extend something excuse a later end."""
+        """Record requests that a node has read.
+
+        Only those that can extend a lease excuse a later expiry.
+        """
         leadership = self._leaderships.get(node.node_id)
         if leadership is None or leadership.replica is not node.replica:
             return
-        # The receipt is the clock's next reading, which is at most so much later.
+        # The receipt time is the lease clock's next reading, which is at most STALL_US later.
         receipt_us = leadership.replica.clock.stamp_us + STALL_US
         states = self._models.states(leadership.replica.applied_index, self._models.index)
         for request in requests:
@@ -128,11 +137,11 @@ class ExpiryChecks:
                     grants = filter(None, [state.held(resource, token) for state in states])
                     if any(grant.principal == principal and not grant.ending for grant in grants):
                         leadership.renewed_us[token] = receipt_us
-            elif request[0] in OF_SESSION and (attached is None or request[2] in attached):
+            elif request[0] in SESSION_OPS and (attached is None or request[2] in attached):
                 leadership.renewed_us[-request[2]] = receipt_us
 
     def after_turn(self, node: SimNode) -> None:
-        """Check that a leader which nothing holds up has left nothing overdue."""
+        """Check that a leader which is not delayed has no overdue timer."""
         replica = node.replica
         if replica is None or not replica.serving:
             self._leaderships.pop(node.node_id, None)
@@ -141,34 +150,36 @@ class ExpiryChecks:
         leadership = self._leaderships.get(node.node_id)
         if leadership is None or leadership.replica is not replica or leadership.term != term:
             leadership = self._leaderships[node.node_id] = Leadership(
-                replica=replica, term=term, held_up_us=now_us
+                replica=replica, term=term, delayed_us=now_us
             )
-        if self._is_held_up(leadership, now_us):
-            leadership.held_up_us = now_us
+        if self._is_delayed(leadership, now_us):
+            leadership.delayed_us = now_us
         if now_us >= leadership.scanned_us + SCAN_EVERY_US:
             leadership.scanned_us = now_us
             [state] = self._models.states(replica.applied_index, replica.applied_index)
             self._scan(leadership, state, now_us)
 
     @staticmethod
-    def _is_held_up(leadership: Leadership, now_us: int) -> bool:
-        """Return whether a leader lacks what guarantee 4 presumes: a prompt quorum and a writable disk."""
+    def _is_delayed(leadership: Leadership, now_us: int) -> bool:
+        """Return whether a leader lacks what guarantee 4 assumes: a prompt quorum and a writable disk."""
         replica = leadership.replica
         index, since_us = leadership.awaited
-        # Nothing is proposed while the log is being written, be it only a seal.
+        # Nothing is proposed during a log write, even if that write is only a seal.
         if replica.applied_index >= index and (
             replica.log_writer.since_us is None or index < replica.raft.last_index
         ):
             leadership.awaited = (replica.raft.last_index, now_us)
         elif now_us - since_us > COMMIT_US_MAX:
             return True
-        # A new leader arms its timers in slices, which a run may have made tiny.
+        # A new leader arms its timers in slices, which may be tiny in this run.
         arming = replica.leadership.leases.wants_turn
         return arming or replica.raft.transferring or not replica.log_writer.room
 
     def _backlog_us(self, since_us: int) -> int:
-        """Return the time that went to ending things in one entry after another: a run may let an entry hold only one."""
-        stamps = self._chores_us[bisect_left(self._chores_us, since_us) :]
+        """Return the time spent on back-to-back expiry entries, which small bounds can limit to one
+        expiry each.
+        """
+        stamps = self._expiry_stamps_us[bisect_left(self._expiry_stamps_us, since_us) :]
         return sum(b - a for a, b in pairwise(stamps) if b - a <= 2 * COMMIT_US_MAX)
 
     def _scan(self, leadership: Leadership, state: State, now_us: int) -> None:
@@ -182,7 +193,7 @@ class ExpiryChecks:
                 from_us = max(seen_us, leadership.renewed_us.get(key, 0))
             else:
                 from_us = seen_us
-            due_us = max(from_us + timer.length_ms * 1_000, seen_us, leadership.held_up_us)
+            due_us = max(from_us + timer.length_ms * 1_000, seen_us, leadership.delayed_us)
             late_us = now_us - due_us - LATE_US
             if late_us > 0 and late_us > self._backlog_us(due_us):
                 raise Violation(

@@ -1,6 +1,6 @@
-"""What the clients saw of one run, and whether it fits one order of grants and ends (guarantee 1).
+"""Records what the clients observed, and checks that the history is linearizable (guarantee 1).
 
-It owns the record, as plain data that any checker can read. It must not know nodes or the log.
+The history is plain data without any knowledge of nodes or the log, so other checkers can read it.
 """
 
 import math
@@ -14,7 +14,7 @@ from raftlock.testing.linearizability.orders import tokens_grow
 
 
 class Op(NamedTuple):
-    """One operation of a client. Times are microseconds of real (simulated) time."""
+    """One client operation. Times are microseconds of true simulated time."""
 
     client: int
     kind: str
@@ -24,44 +24,51 @@ class Op(NamedTuple):
     called_us: int
     returned_us: int
     result: str
-    """OK; NOT_HELD for a check that says so; the last moment of belief for lost is `returned_us`."""
+    """OK, or NOT_HELD for a failed check.
+
+    For `lost`, `returned_us` is when the client stopped relying on the lock.
+    """
 
 
 class History:
-    """The operations of one run, in the order in which they were answered."""
+    """The operations of one run, in completion order."""
 
     def __init__(self) -> None:
         self.ops: list[Op] = []
         self.forced: set[int] = set()
-        """Tokens that an administrator may have ended at once: their holders may overlap with the next."""
+        """Tokens that may have been revoked immediately.
+
+        Their holders may overlap with the next holder.
+        """
 
     def add(self, op: Op) -> None:
         """Record an operation."""
         self.ops.append(op)
 
     def as_json(self) -> list[dict[str, Any]]:
-        """Return the record for json.dump."""
+        """Return the operations in a form that json.dump accepts."""
         return [op._asdict() for op in self.ops]
 
     def check(self) -> None:
-        """Raise Violation where no order of grants, releases and checks agrees with what clients were told, and when."""
+        """Raise Violation if no order of grants, releases and checks explains the results and their timing."""
         by_resource: dict[str, list[Operation]] = defaultdict(list)
         operations = self._operations()
         for problem in tokens_grow(operations):
             raise Violation("history", problem)
         for op in operations:
             by_resource[op.resource].append(op)
-        for resource, mine in by_resource.items():
-            # Bounded by work, not by time: a seed ends the same way on every machine.
-            found = check_lock(mine, Limits(seconds_max=math.inf))
+        for resource, resource_ops in by_resource.items():
+            # Limit work rather than time, so that a seed has the same outcome on every machine.
+            found = check_lock(resource_ops, Limits(seconds_max=math.inf))
             if found.verdict is not Verdict.LINEARIZABLE:
                 last = "; ".join(map(str, found.stuck))
                 raise Violation(
-                    "history", f"{resource} has no order ({found.verdict.value}): {last}"
+                    "history",
+                    f"{resource} has no order that explains its history ({found.verdict.value}): {last}",
                 )
 
-    def _counted_until_us(self) -> dict[int, int]:
-        """Return until when the client counted on each grant, as far as that is known, by token."""
+    def _relied_on_until_us(self) -> dict[int, int]:
+        """Return, by token, until when the client is known to have relied on each grant."""
         ends: dict[int, int] = {}
         for op in self.ops:
             if op.kind in ("release", "lost") and op.token not in self.forced:
@@ -70,15 +77,15 @@ class History:
         return ends
 
     def _operations(self) -> list[Operation]:
-        """Return what the search for an order reads: each operation is of a process of its own."""
-        until_us = self._counted_until_us()
+        """Convert to the linearizability checker's format, with a separate process for each operation."""
+        until_us = self._relied_on_until_us()
         answered = {op.token for op in self.ops if op.kind == "release" and op.result == "OK"}
         found = []
         for place, op in enumerate(self.ops):
             told: dict[str, Any] = {"status": op.result, "token": op.token}
             outcome, returned_ns = Outcome.OK, op.returned_us * 1_000
             if op.kind == "acquire":
-                # All that renewals added is known by now.
+                # This deadline includes all later renewals.
                 told["deadline_ns"] = until_us.get(op.token, 0) * 1_000
             elif op.kind == "check" and op.result != "OK":
                 outcome = Outcome.FAIL

@@ -1,4 +1,4 @@
-"""Runs the model beside the lock table, entry by entry, and keeps its past for the checks of what clients are told."""
+"""Runs the reference model beside the lock table, and keeps its past states for checking answers."""
 
 from bisect import bisect_right
 from collections import defaultdict
@@ -13,7 +13,7 @@ from raftlock_wire.status import Status
 
 
 class Command(NamedTuple):
-    """A command of the log, with the model's answer."""
+    """A logged command, with the model's answer."""
 
     principal: str
     address: str
@@ -22,17 +22,17 @@ class Command(NamedTuple):
 
 
 class ModelChecks:
-    """The model at the newest applied index, and every state that it had."""
+    """The model at the newest applied index, and all of its earlier states."""
 
     def __init__(self) -> None:
-        # A run may have made the bound small: it is read where the table reads it.
+        # The run may have patched this bound, so read it where the table does.
         self.model = Model(steps_max=vars(handover)["STEPS_PER_COMMAND_MAX"])
         self.index = 0
         self.events: set[Answer] = set()
         self.renewals: defaultdict[tuple[str, int], list[tuple[int, Answer]]] = defaultdict(list)
-        """By (resource, token): the index and the answer of each renewal in the log."""
+        """By (resource, token): the index and the answer of each logged renewal."""
         self.principals: dict[int, str] = {}
-        """Who acquired each token."""
+        """The principal that acquired each token."""
         self.session_principals: dict[int, str] = {}
         self._indexes = [0]
         self._states = [State()]
@@ -84,7 +84,7 @@ class ModelChecks:
             )
 
     def states(self, low: int, high: int) -> list[State]:
-        """Return the states after the entries `low` to `high`, the oldest first."""
+        """Return the states after the entries `low` to `high`, oldest first."""
         return self._states[
             bisect_right(self._indexes, low) - 1 : bisect_right(self._indexes, high)
         ]

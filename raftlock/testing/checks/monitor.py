@@ -1,4 +1,4 @@
-"""The invariants of a simulated run, checked as it goes: one face for nodes and clients, the checks behind it."""
+"""The single entry point through which simulated nodes and clients report to all the checks."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Monitor:
-    """What is known of the whole run."""
+    """Dispatches the events of a run to the checks."""
 
     def __init__(self, world: World, nodes: Mapping[int, SimNode]) -> None:
         self._nodes = nodes
@@ -36,23 +36,24 @@ class Monitor:
         self.expiries = ExpiryChecks(world, self.models)
         self.pending = PendingChecks(world)
         self.answers = AnswerChecks(world, self.models, self.expiries, self.pending)
-        self.leases = LeaseChecks(world, nodes, self._in_office)
+        self.leases = LeaseChecks(world, nodes, self._current_leader)
         self.promises = PromiseChecks(nodes)
         self.history = History()
         self.released_by_token: set[tuple[str, str, int]] = set()
-        """(principal, resource, token) of the releases that were asked for without the holder's handle."""
+        """(principal, resource, token) of releases that were requested by token, without the holder's handle.
+        """
         self.granted = 0
         self.outcomes: Counter[str] = Counter()
 
-    def _in_office(self) -> SimNode | None:
-        """Return the leader of the newest term, if it still leads and has its deadlines."""
+    def _current_leader(self) -> SimNode | None:
+        """Return the leader of the newest term, if it is still serving."""
         leaders = self.raft.leaders
         if not leaders:
             return None
         node = self._nodes[leaders[max(leaders)]]
         return node if node.replica is not None and node.replica.serving else None
 
-    # nodes
+    # Nodes
 
     def before_frames(self, node: SimNode, effects: Effects) -> None:
         """Check what a turn is about to write and send."""
@@ -61,15 +62,15 @@ class Monitor:
         self.pending.turned(node, effects.peer_frames)
 
     def started(self, node: SimNode) -> None:
-        """Check the disk of a node that is about to take part."""
+        """Check the disk of a node that has recovered and is about to join the cluster."""
         self.raft.started(node)
 
     def wrote(self, node: SimNode) -> None:
-        """Check a disk that says that a write is durable."""
+        """Check a disk that has reported a write as durable."""
         self.raft.wrote(node)
 
     def after_turn(self, node: SimNode) -> None:
-        """Check a node that has just taken a turn."""
+        """Check a node after a turn."""
         self.raft.after_turn(node)
         self.leases.after_turn(node)
         self.expiries.after_turn(node)
@@ -85,18 +86,18 @@ class Monitor:
                 and (command.principal, *request[2:]) in self.released_by_token
             )
             if (forces or releases) and command.answer[0] == Status.OK:
-                # Its holder may go on believing in it until it hears of this (guarantee 3).
+                # The holder may rely on the lock until it is told (guarantee 3).
                 self.leases.forced.add(request[3])
                 self.history.forced.add(request[3])
         self.expiries.applied(table.stamp_us, commands)
 
-    # clients
+    # Clients
 
     def counts_on(self, client: SimClient) -> None:
-        """Check what a client believes."""
+        """Check a client's deadlines against the leader's."""
         self.leases.counts_on(client)
 
     def holds(self, client: SimClient, handle: Handle) -> None:
-        """Check a handle that was just made."""
+        """Check a newly acquired handle."""
         self.granted += 1
         self.leases.holds(client, handle)

@@ -1,4 +1,7 @@
-"""Checks a page of a LIST against the model. Cursors are opaque, so each is remembered with the page that it ended."""
+"""Checks LIST pages against the model.
+
+Cursors are opaque, so each is stored with the page that it ended.
+"""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -11,22 +14,25 @@ type Position = tuple[Any, ...]
 
 
 class Cursor(NamedTuple):
-    """What is known about the place where the next page begins."""
+    """What is known about the position at which the next page begins."""
 
     after: Position
-    """The last entry that was shown."""
+    """The last entry that was returned."""
     owed: frozenset[Position] | None
-    """The entries behind it at that time; None: all. A later entry may be left out, since the cursor may be beyond it."""
+    """The entries that followed it at the time, or None for all.
+
+    An entry added later may be omitted, because the cursor may already be past it.
+    """
 
 
 class PageChecks:
-    """The cursors that were handed out in one run."""
+    """The cursors returned during a run."""
 
     def __init__(self) -> None:
         self._cursors: defaultdict[tuple[Any, ...], dict[Cursor, None]] = defaultdict(dict)
 
     def fits(self, request: Request, page: Sequence[Answer], cursor: str, state: State) -> bool:
-        """Return whether a page and its cursor are right in this state: nothing is skipped, repeated or made up."""
+        """Return whether a page and its cursor are valid in this state: nothing skipped, repeated or invented."""
         _, _, by, what, asked_cursor, limit, _ = request
         if len(page) > limit:
             return False

@@ -1,6 +1,6 @@
-"""Looks into production code from outside for the length of a run: functions are wrapped, and put back afterwards.
+"""Instruments production code for the duration of a run, by wrapping functions and restoring them.
 
-It owns which functions are looked at. A probe sees the arguments, passes them on, and changes nothing.
+A probe observes arguments and results, and never changes behaviour.
 """
 
 from collections.abc import Callable, Iterator
@@ -48,7 +48,7 @@ type Note = Callable[..., None]
 
 @contextmanager
 def watching(cluster: SimCluster) -> Iterator[None]:
-    """Let the monitor see every apply of this cluster, and count rare situations."""
+    """Report every apply in this cluster to the monitor, and count rare situations."""
     checks = cluster.monitor.table
     with ExitStack() as stack:
 
@@ -99,11 +99,12 @@ def watching(cluster: SimCluster) -> Iterator[None]:
 
         def encoded(inner: Callable[..., bytes], renewal: Renewal, items: Any) -> bytes:
             data = inner(renewal, items)
-            # What the client will read is what is checked.
+            # Check the encoded bytes, which are what the client will read.
             renewal.items = list(unpack(data)[0][3])
             return data
 
-        # The compiled build shows no answer to a probe. That it does the same as the source is seen by the trace's hash.
+        # Probes cannot see these answers in the compiled build. Equal trace hashes show that it
+        # behaves like the source.
         checks.sees_renewals = not is_compiled(Renewals.__module__)
         _before(stack, Renewals, "_item_done", answered)
         around(Renewal, "encoded", encoded)
@@ -116,7 +117,7 @@ def watching(cluster: SimCluster) -> Iterator[None]:
 
 
 def _promises(promises: PromiseChecks) -> list[tuple[Any, str, Callable[..., Any]]]:
-    """Return what the promises of leaders are learned and checked by."""
+    """Return the probes that feed `PromiseChecks`."""
 
     def answered(
         inner: Callable[..., Any], leadership: Leadership, table: LockTable, read: Any, now_us: int
@@ -154,7 +155,7 @@ def _before(stack: ExitStack, owner: Any, name: str, note: Note) -> None:
 
 
 def _notes(world: World) -> list[tuple[Any, str, Note]]:
-    """Return what is looked at, and what each call tells."""
+    """Return the probes that count rare situations, as (owner, attribute, callback)."""
     parts = _consensus, _storage, _leaders, _cohorts, _clients
     return [note for part in parts for note in part(world)]
 

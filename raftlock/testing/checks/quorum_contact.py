@@ -1,7 +1,7 @@
-"""When a leader was last in touch with a majority, judged by the frames on the network alone.
+"""Tracks when a leader last heard from a majority, using only the frames on the network.
 
-A read that is answered without such contact could be stale. Comparing values shows that only if another leader has
-changed the very thing that was read; this shows it every time.
+A read answered without such contact could be stale. Comparing values detects that only if another
+leader changed the very thing that was read, whereas this detects it every time.
 """
 
 from collections import defaultdict
@@ -11,23 +11,23 @@ from raftlock.testing.sim.world.world import World
 
 
 class QuorumContact:
-    """The consensus frames that each node has received."""
+    """The send times of the Raft messages that each node has received."""
 
     def __init__(self, world: World) -> None:
         self._world = world
         self.latest_us = -1
-        """Some leader has received, from a majority of its voters, frames that were sent at this time or later."""
+        """The latest time such that some leader has received messages sent then or later from a majority."""
         self._sent_us: defaultdict[int, dict[int, int]] = defaultdict(dict)
         self._voters: dict[int, frozenset[int]] = {}
-        """Of each node that led at the end of its last turn."""
+        """The voters of each node that was leader at the end of its last turn."""
 
     def received(self, target: int, source: int, sent_us: int) -> None:
-        """Learn that a consensus frame has arrived."""
+        """Record the arrival of a Raft message."""
         heard = self._sent_us[target]
         heard[source] = max(sent_us, heard.get(source, -1))
 
     def turned(self, node: SimNode) -> None:
-        """Learn of a turn. Within it a node may confirm a read and then change its voters, or step down."""
+        """Update after a turn, in which a node may confirm a read and then change its voters or step down."""
         assert node.replica is not None
         before = self._voters.pop(node.node_id, None)
         if before is not None:

@@ -1,6 +1,6 @@
-"""The invariants of consensus and its disk, each state against the state before (Raft figure 3; decisions 3, 11, 13).
+"""Raft's safety properties (figure 3 of the paper), and the durability that they depend on.
 
-It sees all nodes at once, which nobody in the system does.
+The checks run after every turn and, unlike any real node, see the whole cluster at once.
 """
 
 from collections.abc import Mapping
@@ -22,37 +22,37 @@ from raftlock_wire.ids import NodeId
 
 
 class RaftChecks:
-    """What is known of terms, entries and commits of the whole run."""
+    """The terms, entries and commits observed in a run."""
 
     def __init__(self, world: World, nodes: Mapping[int, SimNode]) -> None:
         self._world = world
         self._nodes = nodes
         self.leaders: dict[int, int] = {}
-        """Term to the node that led it."""
+        """The leader of each term."""
         self.committed: dict[int, tuple[int, int]] = {}
         """Index to (term, checksum of the data) of committed entries."""
         self.highest = 0
         self._entries: dict[tuple[int, int], tuple[int, int | None]] = {}
-        """(index, term) to (checksum of the data, term of the entry before)."""
+        """(index, term) to (checksum of the data, term of the previous entry)."""
         self._commit: dict[tuple[int, int], int] = {}
         self._leadership: dict[int, tuple[int, int]] = {}
-        """Node to (term, life) that it led at its last turn."""
+        """Node to the (term, life) in which it was last elected."""
         self._voters: dict[int, frozenset[NodeId]] = {}
-        """Node to the voters of its membership, as its last turn left it."""
+        """Node to the voters in its membership after its last turn."""
 
-    # before a turn's frames leave
+    # Before a turn's frames are sent
 
     def before_frames(self, node: SimNode, effects: Effects) -> None:
         """Check what a turn writes and sends."""
         for job in effects.jobs:
             if isinstance(job, WriteJob):
                 for write in job.writes:
-                    self._placed(node, write.entries)
+                    self._check_log_matching(node, write.entries)
         for peer, payload in effects.peer_frames:
             if payload[1] in (REQUEST_VOTE, REQUEST_VOTE_RESULT):
-                self._vote_leaves(node, peer, payload)
+                self._check_vote(node, peer, payload)
 
-    def _placed(self, node: SimNode, entries: tuple[Entry, ...]) -> None:
+    def _check_log_matching(self, node: SimNode, entries: tuple[Entry, ...]) -> None:
         before: int | None = None
         for entry in entries:
             key = (entry.index, entry.term)
@@ -61,12 +61,14 @@ class RaftChecks:
             if known is None:
                 self._entries[key] = (crc, before)
             elif known[0] != crc or (None not in (known[1], before) and known[1] != before):
-                raise Violation("log matching", f"node {node.node_id} has another entry {key}")
+                raise Violation(
+                    "log matching", f"node {node.node_id} has a conflicting entry at {key}"
+                )
             elif known[1] is None and before is not None:
                 self._entries[key] = (crc, before)
             before = entry.term
 
-    def _vote_leaves(self, node: SimNode, peer: int, payload: bytes) -> None:
+    def _check_vote(self, node: SimNode, peer: int, payload: bytes) -> None:
         message = decode_peer(payload)
         pre_vote, granted = getattr(message, "pre_vote", False), getattr(message, "granted", None)
         term = int(getattr(message, "term", 0))
@@ -86,31 +88,31 @@ class RaftChecks:
         if wrong or len(copies) != 2:
             raise Violation(
                 "votes durable before sent",
-                f"node {node.node_id} votes for {voted_for} in term {term}, and its disk says {copies}",
+                f"node {node.node_id} votes for {voted_for} in term {term}, but its vote files hold {copies}",
             )
 
     def started(self, node: SimNode) -> None:
-        """Check the disk of a node that has read its data and is about to take part."""
-        open_files = node.disk.unsynced()
-        if open_files:
+        """Check that a node has synced what it recovered before it joins the cluster."""
+        unsynced_files = node.disk.unsynced()
+        if unsynced_files:
             raise Violation(
                 "durable again",
-                f"node {node.node_id} starts, and what it has read of {open_files} is in its page cache only",
+                f"node {node.node_id} started without syncing what it read from {unsynced_files}",
             )
 
     def wrote(self, node: SimNode) -> None:
-        """Check a disk that has just said that a write is durable."""
-        open_files = node.disk.unsynced()
-        if open_files:
+        """Check that nothing is unsynced when a write is reported durable."""
+        unsynced_files = node.disk.unsynced()
+        if unsynced_files:
             raise Violation(
                 "synced before acknowledged",
-                f"node {node.node_id} says durable, and has unsynced {open_files}",
+                f"node {node.node_id} reported a write as durable while {unsynced_files} are unsynced",
             )
 
-    # after a turn
+    # After a turn
 
     def after_turn(self, node: SimNode) -> None:
-        """Check a node that has just taken a turn."""
+        """Check a node after a turn."""
         replica = node.replica
         if replica is None:
             return
@@ -130,7 +132,7 @@ class RaftChecks:
         self._voters[node.node_id] = state.voters
 
     def _check_leads(self, node: SimNode) -> None:
-        """Check a leader that led at its last turn already."""
+        """Check a node that was already leader in its previous turn."""
         assert node.replica is not None
         state = node.replica.raft.state
         log, commit, term = state.log, state.commit_index, state.current_term
@@ -143,7 +145,8 @@ class RaftChecks:
         if not state.memberships or state.memberships[-1][0] <= commit:
             return
         pending = [index for index, _ in state.memberships if index > commit]
-        # What it has from leaders before it may be committed long since: a new leader only does not know so yet.
+        # Changes from earlier terms may have been committed long ago, without the new leader
+        # knowing yet.
         own = [index for index in pending if log.term_at(index) == term]
         if own and len(pending) > 1:
             raise Violation(
@@ -174,7 +177,7 @@ class RaftChecks:
             if known is not None and log.term_at(index) != known[0]:
                 raise Violation(
                     "leader completeness",
-                    f"node {node.node_id} leads term {raft.term} with another entry {index}",
+                    f"node {node.node_id} leads term {raft.term} with a conflicting entry at {index}",
                 )
 
     def _check_commit(self, node: SimNode) -> None:
@@ -198,7 +201,7 @@ class RaftChecks:
             if self.committed.setdefault(index, seen) != seen:
                 raise Violation(
                     "state machine safety",
-                    f"node {node.node_id} committed another entry {index}: {seen}",
+                    f"node {node.node_id} committed a conflicting entry at {index}: {seen}",
                 )
         self.highest = max(self.highest, now)
         if state.role is Role.LEADER:
@@ -206,25 +209,26 @@ class RaftChecks:
 
     def _check_durable(self, leader: SimNode, index: int) -> None:
         assert leader.replica is not None
-        # A turn commits, and then may append a change of the members: what it committed was by those before.
+        # A turn may commit and then append a membership change, so the previous voters count too.
         voters_now = leader.replica.raft.state.voters
         before = self._voters.get(leader.node_id, voters_now)
-        have = self._have(leader, index, voters_now | before)
+        have = self._durable_on(leader, index, voters_now | before)
         if all(2 * len(have & voters) <= len(voters) for voters in (voters_now, before)):
             raise Violation(
                 "durable on a majority",
                 f"node {leader.node_id} committed {index}, which is durable on {sorted(have)} of {sorted(voters_now)} only",
             )
 
-    def _have(self, leader: SimNode, index: int, voters: frozenset[NodeId]) -> set[NodeId]:
-        """Return which of these have an entry of this leader on their disks."""
+    def _durable_on(self, leader: SimNode, index: int, voters: frozenset[NodeId]) -> set[NodeId]:
+        """Return which of `voters` have the leader's entry at `index` on disk."""
         assert leader.replica is not None
         term = leader.replica.raft.state.log.term_at(index)
         assert term is not None
         have: set[NodeId] = set()
         for voter in voters:
             durable_index, durable_term = self._nodes[voter].durable
-            # A disk whose last entry is of an older term holds another entry at this index, if any.
+            # If the last durable entry has an older term, the disk has a different entry at this
+            # index, or none.
             if durable_index >= index and durable_term >= term:
                 have.add(voter)
         return have

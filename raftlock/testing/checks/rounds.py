@@ -1,7 +1,7 @@
-"""Who has heard a quorum round, and whether a leader calls one confirmed that a majority has not (thesis 6.4).
+"""Checks that a leader confirms a ReadIndex round only after a majority received it (thesis 6.4).
 
-Each leader counts its rounds by itself. What is answered by a confirmed round is right only because a majority still
-followed that leader after it had begun.
+Each leader numbers its own rounds. A read is safe only because a majority still followed that
+leader after the round began.
 """
 
 from collections import defaultdict
@@ -12,15 +12,15 @@ from raftlock.raft.quorum import majority
 from raftlock.raft.state import RaftState
 from raftlock.testing.checks.invariants import Violation
 
-type Office = tuple[int, int]
+type Tenure = tuple[int, int]
 """(leader, term)"""
 
 
 class RoundChecks:
-    """For each leadership, the newest round that each node has heard of it."""
+    """For each leader and term, the newest round that each node has received."""
 
     def __init__(self) -> None:
-        self._heard: dict[Office, dict[int, int]] = defaultdict(dict)
+        self._heard: dict[Tenure, dict[int, int]] = defaultdict(dict)
 
     def hears(
         self,
@@ -30,19 +30,19 @@ class RoundChecks:
         message: AppendEntries | InstallSnapshot,
         now_us: int,
     ) -> None:
-        """Learn that a follower takes a message of the leader of its term."""
+        """Record that a follower is handling a message from the leader of its term."""
         heard = self._heard[int(sender), int(message.term)]
         node = int(state.config.node_id)
         heard[node] = max(message.round, heard.get(node, 0))
         inner(state, sender, message, now_us)
 
     def confirmed(self, inner: Callable[..., int], state: RaftState) -> int:
-        """Hold a round that a leader calls confirmed against who has heard it."""
+        """Check that a majority has received the round that a leader considers confirmed."""
         newest = inner(state)
         own = state.config.node_id
         heard = self._heard[int(own), int(state.current_term)]
         count = sum(voter == own or heard.get(voter, 0) >= newest for voter in state.voters)
         if newest and count < majority(state.voters):
-            text = f"node {own} confirms round {newest} of term {state.current_term}, which {count} voters have heard"
+            text = f"node {own} confirms round {newest} of term {state.current_term}, which only {count} voters have received"
             raise Violation("rounds have a majority", text)
         return newest

@@ -1,6 +1,8 @@
-"""The invariants of the lock table, checked on whichever node applies an index first; the others by their digests.
+"""Lock table invariants, checked on the first node to apply each index.
 
-It keeps its own, simple account of grants and queues. It must not ask the table what it should be.
+Other nodes are compared by digest.
+
+The checks keep their own simple record of grants and queues, so that they do not trust the table.
 """
 
 from collections import Counter
@@ -29,12 +31,12 @@ DIGEST_EVERY = 16
 
 
 class TableChecks:
-    """One account of what was granted, in the order of the log."""
+    """An independent record of grants and waiters, in log order."""
 
     def __init__(
         self, world: World, applied_first: Callable[[LockTable, Sequence[Any], Applied], None]
     ) -> None:
-        """`applied_first` is called with each entry's groups, when the first node has applied it."""
+        """`applied_first` is called with each entry's groups, after the first node has applied it."""
         self._world = world
         self._applied_first = applied_first
         self.highest = 0
@@ -45,36 +47,36 @@ class TableChecks:
         self._orders: dict[str, dict[Key, None]] = {}
         self._ended_sessions: set[int] = set()
         self.granted: dict[Key, int] = {}
-        """Key to the token that it was granted."""
+        """Request key to the token that it was granted."""
         self._owner_of: dict[int, tuple[str, Key]] = {}
         self.closed: dict[Key, str] = {}
-        """Keys whose clients were told that they failed, and how."""
+        """Request keys that were reported to their clients as failed, with the status."""
         self._holders: dict[str, int] = {}
         """Resource to the token of its current grant or offer."""
-        self._looked_at = (0, 0)
-        """How many of the entry's grants made at once, and of its others, were looked at."""
+        self._grants_checked = (0, 0)
+        """How many of the entry's `made` and `granted` lists have been checked."""
         self._ends_noted = 0
-        """The same of its ends."""
+        """How much of its `ended` list has been processed."""
         self._applier: LockTable | None = None
-        """The table that applies the newest entry, for the first time."""
+        """The table that is applying an entry which no node has applied before."""
         self.not_reported: Counter[tuple[int, int]] = Counter()
-        """(node, status) to how many attempts it has refused and no entry says so."""
+        """(node, status) to the number of refusals that are not yet counted in the log."""
         self.sees_renewals = True
         self.not_counted: Counter[int] = Counter()
-        """Token to how many renewals of it were answered OK without the log, and no entry says so."""
+        """Token to the number of successful unlogged renewals that are not yet counted in the log."""
         self.mixed: Callable[[LockTable], None] | None = None
-        """Looks at tables whose versions may differ, in a run with nodes of two builds."""
+        """Called with the table after each apply, in runs with mixed versions."""
 
-    # around apply
+    # Wrappers around apply
 
     def apply(
         self, inner: Callable[..., Applied], table: LockTable, index: int, *rest: Any
     ) -> Applied:
-        """Apply an entry, and check what it did if it is the first time."""
-        first = index == self.highest + 1 and not (self.mixed and _stops(table, rest[2]))
+        """Apply an entry, and check its effects if no node has applied it before."""
+        first = index == self.highest + 1 and not (self.mixed and _exits_at(table, rest[2]))
         if first:
             self.highest = index
-            self._looked_at, self._ends_noted = (0, 0), 0
+            self._grants_checked, self._ends_noted = (0, 0), 0
             self._applier = table
         applied = inner(table, index, *rest)
         self._applier = None
@@ -96,7 +98,7 @@ class TableChecks:
     def command(
         self, inner: Callable[..., Any], table: LockTable, request: tuple[Any, ...], *rest: Any
     ) -> Any:
-        """Carry out one command that is not on the hot path, and check what it did if it is the first time."""
+        """Run one general-path command, and check its effects if no node has applied it before."""
         if table.stream is not None:
             self._world.saw("a snapshot is saved while commands change the table")
         if table is not self._applier:
@@ -115,9 +117,9 @@ class TableChecks:
             self._reported(request)
         elif request[0] == Op.RENEWALS:
             self._renewals_counted(request)
-        known = self._known(table, request)
+        known = self._precondition(table, request)
         answer = inner(table, request, *rest)
-        self._check_known(request, known, answer)
+        self._check_precondition(request, known, answer)
         for session, slot, n, _ in applied.queued[before[0] :]:
             self._orders.setdefault(request[5], {})[session, slot, n] = None
         self._ended_sessions.update(applied.sessions_ended[before[3] :])
@@ -131,11 +133,11 @@ class TableChecks:
         self._note_ends(applied)
         return answer
 
-    # what a command may do to what it names
+    # Preconditions of commands
 
     @staticmethod
-    def _known(table: LockTable, request: tuple[Any, ...]) -> int:
-        """Return what a command is measured by: the rev of the lease that it changes, the last n of its slot."""
+    def _precondition(table: LockTable, request: tuple[Any, ...]) -> int:
+        """Return what a command is conditional on: the lease's rev, or the slot's last sequence number."""
         if request[0] == Op.CHANGE_TTL:
             grant = table.lookup(request[2])
             return grant.rev if grant is not None else 0
@@ -145,20 +147,22 @@ class TableChecks:
             return outcome.n if outcome is not None else 0
         return 0
 
-    def _check_known(self, request: tuple[Any, ...], known: int, answer: tuple[Any, ...]) -> None:
+    def _check_precondition(
+        self, request: tuple[Any, ...], known: int, answer: tuple[Any, ...]
+    ) -> None:
         if request[0] == Op.CHANGE_TTL and answer[1] == Status.OK and request[5] != known:
             raise Violation(
                 "compare and set",
-                f"index {self.highest} changes {request[2]} {request[3]} of rev {known}, for a client that knows {request[5]}",
+                f"index {self.highest} changes {request[2]} {request[3]} at rev {known}, but the request names rev {request[5]}",
             )
         taken = (Status.OK, Status.QUEUED, Status.HELD)
         if request[0] == Op.ACQUIRE and request[4] < known and answer[1] in taken:
             raise Violation(
                 "old keys are over",
-                f"index {self.highest} takes {request[2:5]}, and its slot has had {known}",
+                f"index {self.highest} accepts {request[2:5]}, but its slot is already at {known}",
             )
 
-    # queues
+    # Queues
 
     def _offered(self, event: tuple[Any, ...]) -> None:
         _, _, session, _, slot, n, resource, _, _ = event
@@ -168,7 +172,7 @@ class TableChecks:
         if first != key:
             raise Violation(
                 "first in first out",
-                f"index {self.highest} offers {resource} to {key}, and {first} has waited longer",
+                f"index {self.highest} offers {resource} to {key}, but {first} has waited longer",
             )
         order.pop(key, None)
 
@@ -178,12 +182,12 @@ class TableChecks:
             if not order:
                 del self._orders[resource]
 
-    # grants
+    # Grants
 
     def _granted_since(self, table: LockTable, applied: Applied) -> None:
-        """Check the grants that came since the last look: made in line, or by the command before."""
-        made, granted = self._looked_at
-        self._looked_at = (len(applied.made), len(applied.granted))
+        """Check the grants made since the last call, by the fast path or by the previous command."""
+        made, granted = self._grants_checked
+        self._grants_checked = (len(applied.made), len(applied.granted))
         new = [*map(as_grant, applied.made[made:]), *applied.granted[granted:]]
         for grant in sorted(new, key=attrgetter("token")):
             if grant.token in self._owner_of:
@@ -200,7 +204,7 @@ class TableChecks:
             if key in self.closed:
                 raise Violation(
                     "honest outcome",
-                    f"{key} was told {self.closed[key]}, and now gets token {grant.token}",
+                    f"{key} was told {self.closed[key]}, but now gets token {grant.token}",
                 )
             waiting = [
                 k for k in self._orders.get(grant.resource, ()) if k[0] not in self._ended_sessions
@@ -208,13 +212,13 @@ class TableChecks:
             if grant.state is GrantState.HELD and not grant.offer and waiting:
                 raise Violation(
                     "first in first out",
-                    f"index {self.highest} grants {grant.resource} to {key}, and {waiting[0]} waits",
+                    f"index {self.highest} grants {grant.resource} to {key}, but {waiting[0]} is waiting",
                 )
             before = self._holders.get(grant.resource)
             if before and before not in applied.ended:
                 raise Violation(
                     "one grant",
-                    f"index {self.highest} gives {grant.resource} to {key}, and {before} has not ended",
+                    f"index {self.highest} gives {grant.resource} to {key}, but {before} has not ended",
                 )
             self.granted[key] = grant.token
             self._owner_of[grant.token] = (grant.resource, key)
@@ -227,7 +231,7 @@ class TableChecks:
         self._ends_noted = len(applied.ended)
 
     def _sessions_ended(self, table: LockTable, applied: Applied) -> None:
-        """From the end of its session on, a lock in it is nobody's, swept or not (decision 9)."""
+        """End the locks of ended sessions: they count as free even before they are swept."""
         for session_id in applied.sessions_ended:
             session = table.session(session_id)
             for token in session.locks if session is not None else ():
@@ -241,15 +245,15 @@ class TableChecks:
         return token in self._owner_of and self._holders.get(self._owner_of[token][0]) == token
 
     def close(self, key: Key, how: str) -> None:
-        """Learn that a client was told for good that its acquire gave it nothing."""
+        """Record that a client was told that its acquire has definitely failed."""
         token = self.granted.get(key)
         if token is not None and self._is_current(token):
-            raise Violation("honest outcome", f"{key} was told {how}, and holds token {token}")
+            raise Violation("honest outcome", f"{key} was told {how}, but holds token {token}")
         if (
             any(key in order for order in self._orders.values())
             and key[0] not in self._ended_sessions
         ):
-            raise Violation("honest outcome", f"{key} was told {how}, and still waits")
+            raise Violation("honest outcome", f"{key} was told {how}, but is still waiting")
         self.closed[key] = how
 
     def _reported(self, request: tuple[Any, ...]) -> None:
@@ -269,42 +273,48 @@ class TableChecks:
                 text = f"{count} renewals of {token} are counted, more than were answered OK"
                 raise Violation("counted once", text)
 
-    # digests and snapshots
+    # Digests and snapshots
 
     def same_digest(self, table: LockTable, index: int) -> None:
         """Check that all nodes that applied an index hold the same state."""
         digest = table.digest()
         if self.digests.setdefault(index, digest) != digest:
-            raise Violation("same digest", f"another state at index {index}")
+            raise Violation("same digest", f"nodes have different states at index {index}")
 
     def begin_snapshot(
         self, inner: Callable[..., SnapshotStream], table: LockTable, *, increment: bool = False
     ) -> SnapshotStream:
-        """Remember what a snapshot that begins now must hold."""
+        """Record the digest that a snapshot which begins now must have."""
         if increment:
             self._world.saw("a snapshot is saved as an increment")
         stream = inner(table, increment=increment)
-        # Only now: a digest empties the nursery, which the snapshot is to meet.
+        # The digest comes second, because it empties the cache of new grants, which the snapshot
+        # should have to handle.
         self.same_digest(table, table.applied_index)
         return stream
 
     def loaded(self, table: LockTable) -> None:
-        """Check a table that was loaded of a snapshot."""
+        """Check a table that was loaded from a snapshot."""
         known = self.digests.get(table.applied_index)
         if known is not None and table.digest() != known:
             raise Violation(
                 "snapshot is the state",
-                f"a snapshot of index {table.applied_index} holds another state",
+                f"a snapshot of index {table.applied_index} differs from the state at that index",
             )
 
 
 def all_grants(table: LockTable) -> list[Grant]:
-    """Return every grant of a table. Nearly all of a run's 4,096 buckets are empty, and a call for each takes a while."""
-    homes = filter(None, table.buckets)
-    return grants_in(table.nursery) + [grant for bucket in homes for grant in grants_in(bucket)]
+    """Return every grant in a table.
+
+    Skipping the empty buckets, which are nearly all, saves time.
+    """
+    buckets_in_use = filter(None, table.buckets)
+    return grants_in(table.nursery) + [
+        grant for bucket in buckets_in_use for grant in grants_in(bucket)
+    ]
 
 
-def _stops(table: LockTable, groups: Sequence[tuple[Any, ...]]) -> bool:
-    """Return whether a node ends at this entry: then another one is the first that applies it."""
+def _exits_at(table: LockTable, groups: Sequence[tuple[Any, ...]]) -> bool:
+    """Return whether this node will exit at this entry, so that another must be the first to apply it."""
     raises = (request for group in groups for request in group[2:] if request[0] == Op.SET_VERSION)
     return any(request[2] not in table.versions for request in raises)

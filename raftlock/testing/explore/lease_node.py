@@ -1,8 +1,9 @@
-"""One node of a world of leases: the production replica, with its table, leases and reads, on an abstract log.
+"""A node in the lease worlds: the production replica on an abstract log instead of Raft.
 
-Consensus is a log that the world commits or takes away. It keeps what the replica rests on: a leader is elected once a
-term with a log that holds all that was committed, its entries and rounds are agreed on by a majority only while no
-newer leader was elected, and it may hear of that late. Raft itself is searched in worlds of its own.
+The world drives the log, and keeps the guarantees that the replica relies on. Each term has one
+leader, whose log holds every committed entry. A majority accepts its entries and ReadIndex rounds
+only until a newer leader is elected, which it may learn late. Raft itself is checked in separate
+worlds.
 """
 
 from typing import Any, NamedTuple
@@ -34,7 +35,7 @@ TURNS_MAX = 20
 
 
 class AbstractLog:
-    """What a replica sees of consensus, moved by the world alone."""
+    """A stand-in for `Raft` that changes only when the world says so."""
 
     def __init__(self, node_id: NodeId) -> None:
         self._node_id = node_id
@@ -51,35 +52,35 @@ class AbstractLog:
         self.transferring = self.disk_lags = False
         self.rolled_back: frozenset[NodeId] = frozenset()
         self.durable_commit_index = Index(0)
-        """No node of these worlds restarts, so none records what is committed."""
+        """Always 0: nodes in these worlds never restart, so they do not persist the commit index."""
         self.next_deadline_us = 1 << 62
 
-    # by the world
+    # Called by the world
 
     def win(self, term: Term, log: tuple[Entry, ...]) -> None:
-        """Lead a term, with a log that holds what this node has applied."""
+        """Become the leader of a term. `log` includes everything that this node has applied."""
         self.term, self.role, self.leader_id = term, Role.LEADER, self._node_id
         self.log = list(log)
         self.answered = 0
         self._elected = True
 
     def deposed(self, term: Term) -> None:
-        """Learn of a newer term, and not yet who leads it."""
+        """Step down for a newer term whose leader is not known yet."""
         self.term, self.role, self.leader_id = term, Role.FOLLOWER, NO_NODE
         self._stepped_down = True
 
     def heard(self, index: int, number: int) -> None:
-        """Learn that a majority has the log up to `index`, and has answered round `number`."""
+        """Record that a majority has the log up to `index`, and has acknowledged round `number`."""
         self.commit_index = Index(max(self.commit_index, index))
         self.answered = max(self.answered, number)
 
-    # by the replica
+    # Called by the replica
 
     def applied(self, index: Index) -> None:
-        """Hold no elections that it could matter to."""
+        """Do nothing: the applied index only matters to elections, which the world decides."""
 
     def tick(self, now_us: int) -> bool:
-        """Have no timers; the replica looks all the same, for what the world has changed."""
+        """Return True, so that the replica always checks for changes that the world has made."""
         del now_us
         return True
 
@@ -109,11 +110,11 @@ class AbstractLog:
         return index
 
     def peer_views(self) -> list[PeerView]:
-        """Know of no member that is late."""
+        """Return no followers, so that none is ever lagging."""
         return []
 
     def start_round(self) -> int:
-        """Begin a quorum round."""
+        """Start a ReadIndex round."""
         self.round += 1
         return self.round
 
@@ -136,20 +137,20 @@ class AbstractLog:
 
 
 class Held(NamedTuple):
-    """A grant as a table shows it."""
+    """A grant in a node's table."""
 
     resource: str
     token: int
     session: int
     ends: bool
-    """Whether it ends by itself: an own lease, an offer, one that was cut."""
+    """Whether it has a deadline of its own: a lease, an offer, or a lock detached from its session."""
 
 
 class NodeFacts(NamedTuple):
-    """What properties and choices need to know of a node."""
+    """The parts of a node's state that properties and choices depend on."""
 
     leads: int
-    """The term that it believes to lead; 0: none."""
+    """The term that it believes it leads, or 0."""
     serving: bool
     log: tuple[Entry, ...]
     commit_index: int
@@ -159,13 +160,16 @@ class NodeFacts(NamedTuple):
     """The largest token that its table knows."""
     grants: tuple[Held, ...]
     waiting: tuple[tuple[int, str], ...]
-    """Session and resource of acquires in queues."""
+    """The session and resource of each waiter."""
     forgotten: str
-    """What a serving leader would wait for for ever; empty if there is nothing."""
+    """A lease or session for which a serving leader has no timer, or "" if there is none."""
 
 
 class _OneBucket(list[dict[str, Stored]]):
-    """All buckets are one: which one a resource is in means nothing, and 4,096 of them take longer than a turn."""
+    """Maps every bucket number to one bucket.
+
+    Placement is irrelevant here, and 4,096 buckets are slow to scan.
+    """
 
     def __getitem__(self, number: Any) -> Any:
         del number
@@ -186,10 +190,10 @@ class SmallTable(LockTable):
 
 
 class LeaseNode:
-    """A node that takes inputs and gives frames for clients."""
+    """A node as a function from inputs to client frames."""
 
     def __init__(self, built_of: Input) -> None:
-        """Start as a node of a cluster without a log, at time 0; `built_of` is (node id,)."""
+        """Start at time 0 with an empty log. `built_of` is (node id,)."""
         self._raft = AbstractLog(built_of[0])
         self._replica = Replica(
             config=ReplicaConfig(
@@ -199,7 +203,7 @@ class LeaseNode:
                 election_min_us=1 << 62,
                 tick_us=0,
             ),
-            raft=self._raft,  # type: ignore[arg-type]  # the abstract log stands for the core
+            raft=self._raft,  # type: ignore[arg-type]  # the abstract log stands in for Raft
             table=SmallTable(),
             applied=None,
             membership=MEMBERS,
@@ -208,7 +212,7 @@ class LeaseNode:
         self._out: list[tuple[int, bytes]] = []
 
     def take(self, given: Input) -> tuple[Any, ...]:
-        """Take an input; the first element names it, the last is the time."""
+        """Handle an input, whose first element is its kind and last is the time."""
         replica, raft = self._replica, self._raft
         match given:
             case ("pass", now_us):
@@ -229,14 +233,14 @@ class LeaseNode:
             case ("deposed", term, _):
                 raft.deposed(term)
             case _:
-                raise ValueError(f"{given[0]!r} is no input of a node")
-        # A node that has just begun has not run before: time that it did not see is no stall.
+                raise ValueError(f"{given[0]!r} is not an input of a node")
+        # A new node has had no turn yet, so the time that it missed does not count as a stall.
         self._now_us = given[-1]
         self._turns()
         return self._taken()
 
     def _pass(self, until_us: int) -> None:
-        """Let time pass with nothing coming in: turns as far apart as the lease clock counts (L7)."""
+        """Advance time without input, in steps just short enough not to count as stalls (L7)."""
         while self._now_us < until_us:
             self._now_us = min(until_us, self._now_us + STALL_US)
             self._turns()
@@ -247,7 +251,7 @@ class LeaseNode:
             self._gather(effects)
             if effects.wake_us > self._now_us:
                 return
-        raise AssertionError(f"the replica wants more than {TURNS_MAX} turns at once")
+        raise AssertionError(f"the replica needs more than {TURNS_MAX} consecutive turns")
 
     def _gather(self, effects: Effects) -> None:
         self._out += effects.client_frames
@@ -256,10 +260,10 @@ class LeaseNode:
         out, self._out = tuple(self._out), []
         return out
 
-    # looking
+    # Inspection
 
     def facts(self) -> NodeFacts:
-        """Return what is known of it."""
+        """Return what properties and choices depend on."""
         raft, replica = self._raft, self._replica
         table = replica.table
         grants = [g for bucket in range(table.bucket_count) for g in table.iter_grants(bucket)]
@@ -292,14 +296,14 @@ class LeaseNode:
                 ends = grant.ttl_ms or grant.state != GrantState.HELD
                 known = grant.token in leases.locks or leases.in_flight(grant.token)
                 if ends and not known and table.lookup(grant.resource) is not None:
-                    return f"the end of {grant.resource} {grant.token}"
+                    return f"{grant.resource} {grant.token}"
         for session, _ in table.iter_sessions():
             if session not in leases.sessions and not leases.in_flight(-session):
-                return f"the end of session {session}"
+                return f"session {session}"
         return ""
 
     def picture(self) -> object:
-        """Return everything that its future depends on."""
+        """Return all state that affects future behaviour."""
         return (self._now_us, draw(self._replica, WAYS))
 
 
@@ -308,7 +312,7 @@ def _draw_table(painter: Painter, table: LockTable) -> Any:
     return tuple(encode_state(table))
 
 
-def _leave_out(painter: Painter, thing: Any) -> Any:
+def _omit(painter: Painter, thing: Any) -> Any:
     del painter, thing
     return "left out"
 
@@ -319,12 +323,15 @@ WAYS: dict[type, Way] = {
     Replica: without("_may_be_due"),
     Leadership: without("_answers_left"),
     Renewals: without("_looks_left", "_answers_left", "_handled_us"),
-    ReplicaConfig: _leave_out,
-    NameIndex: _leave_out,
-    Ticks: _leave_out,
+    ReplicaConfig: _omit,
+    NameIndex: _omit,
+    Ticks: _omit,
 }
-"""The index of names changes nothing where there are few; settings do not change; no turn here has too many renewals,
-and each is a tick."""
+"""State left out of fingerprints.
+
+The name index has no effect on a table this small, the configuration is constant, no turn reaches
+its budget of renewals, and every turn is a tick.
+"""
 
 
 def hello_frame(hello: tuple[Any, ...]) -> bytes:

@@ -1,4 +1,7 @@
-"""A reference model of the lock table: plain lists and loops, and slow. Of `raftlock.locks` it uses only the sizes of records."""
+"""A slow, simple reference model of the lock table.
+
+It shares only the record sizes with `raftlock.locks`.
+"""
 
 from raftlock.testing.model.commands import Model
 from raftlock.testing.model.state import Answer, Request, State, Timer

@@ -1,7 +1,7 @@
-"""What each command of the log does to the model, and what it is answered (PROTOCOL.md, Requests and Rules).
+"""The effect and the answer of each logged command in the model (PROTOCOL.md, Requests and Rules).
 
-The model has no fast path, no index and no snapshot. It does keep the bound on the steps of one command, because
-clients can see it: a resource may be free for a moment while others wait for it.
+The model has no fast path, index or snapshot. It does bound the steps of one command, because
+clients can observe that: a resource may be briefly free while others wait for it.
 """
 
 import math
@@ -27,7 +27,7 @@ AUTO = "auto"
 
 @dataclass(slots=True)
 class Slot:
-    """What a slot remembers of its last acquire."""
+    """A slot's record of its last acquire."""
 
     n: int
     content: tuple[Any, ...] | None
@@ -38,7 +38,7 @@ class Slot:
 
     @property
     def size(self) -> int:
-        """Return what it counts in the table's size."""
+        """Return its contribution to the table's size."""
         if self.content is None:
             return size.SLOT_SIZE
         resource, owner, _, _, metadata = self.content
@@ -50,20 +50,20 @@ class Model:
     """The lock table, one command at a time."""
 
     def __init__(self, *, steps_max: int) -> None:
-        """`steps_max`: how many grants and waiters one command may remove."""
+        """`steps_max` is how many grants and waiters one command may remove."""
         self.state = State()
         self.token = 0
         self.version = 1
         self.events: list[Answer] = []
         """The events of the current entry."""
         self.expired: list[Timer] = []
-        """The timers that the current entry ended because their time had passed."""
+        """The timers that the current entry expired."""
         self._steps_max = steps_max
         self._next_version = 1
         self._last_session = 0
         self._slots: dict[tuple[int, int], Slot] = {}
         self._closed_slots: dict[int, int] = {}
-        """By session: the first of the slots that a CANCEL beyond `slots_max` has closed."""
+        """By session: the lowest slot that a CANCEL beyond `slots_max` has closed."""
         self._unswept: set[int] = set()
         """Ended sessions that still count in the table's size."""
         self._refuse_until_us = 0
@@ -94,17 +94,20 @@ class Model:
         }
 
     def begin_entry(self, index: int, stamp_us: int, wall_us: int) -> None:
-        """Move on to the next entry of the log."""
+        """Advance to the next log entry."""
         self._index, self._stamp_us, self._wall_us = index, stamp_us, wall_us
         self.version = self._next_version
         self.events, self.expired = [], []
 
     def command(self, request: Request, principal: str, address: str) -> Answer:
-        """Apply one command. Return its answer without the id; for a logged renewal, its item."""
+        """Apply one command.
+
+        Return its answer without the request id or, for a logged renewal, its item.
+        """
         self._principal, self._address = principal, address
         return self._handlers[request[0]](*request[2:]) or DONE
 
-    # the cluster
+    # Cluster commands
 
     def _genesis(self, token: int, logged_renewal_ttl_ms: int) -> None:
         if not self.token:
@@ -140,7 +143,7 @@ class Model:
     def _pass_over(self) -> None:
         self.token += 1
 
-    # the table's size
+    # Table size
 
     @property
     def size(self) -> int:
@@ -165,7 +168,7 @@ class Model:
             else None
         )
 
-    # sessions
+    # Sessions
 
     def _open_session(self, nonce: bytes, ttl_ms: int) -> Answer:
         sessions, most = self.state.sessions, self.state.settings["sessions_max"]
@@ -206,7 +209,7 @@ class Model:
             self.state.sessions[session_id] = session._replace(events=session.events + 1)
             self.events.append((0, event, session_id, session.events + 1, *fields))
 
-    # acquires
+    # Acquires
 
     def _acquire(self, session_id: int, slot: int, n: int, *content: Any) -> Answer:
         state = self.state
@@ -235,7 +238,10 @@ class Model:
         )
 
     def _admit(self, claim: Claim) -> tuple[Status, tuple[Any, ...]]:
-        """Grant, queue or refuse a new acquire. Return what its slot remembers."""
+        """Grant, queue or refuse a new acquire.
+
+        Return the status and detail to record in its slot.
+        """
         state, resource = self.state, claim.resource
         if resource in state.grants and state.holder(resource) is None:
             self._end(resource)
@@ -251,7 +257,7 @@ class Model:
         return Status.QUEUED, ()
 
     def _recorded(self, session_id: int, known: Slot, resource: str) -> Answer:
-        """Return the answer to the acquire that a slot remembers."""
+        """Return the answer to the acquire that a slot has recorded."""
         count = self.state.sessions[session_id].events
         if known.status in (Status.OK, Status.OFFERED):
             grant = self._granted(known)
@@ -311,7 +317,7 @@ class Model:
             self.expired.append(self.state.wait_timer(waiter))
             self._push(session_id, Event.TIMEOUT, slot, n)
 
-    # handing on
+    # Handover
 
     def _grant(self, claim: Claim, *, offer: bool) -> Claim:
         self.token += 1
@@ -325,12 +331,15 @@ class Model:
         return grant
 
     def _end(self, resource: str, steps: int | None = None) -> int:
-        """End a resource's grant and hand it on. Return the steps that are left."""
+        """End a resource's grant and hand the lock over. Return the remaining steps."""
         del self.state.grants[resource]
         return self._hand_on(resource, (steps or self._steps_max) - 1)
 
     def _hand_on(self, resource: str, steps: int) -> int:
-        """Offer a free resource to the first waiter whose session lives. Return the steps that are left."""
+        """Offer a free resource to the first waiter with a live session.
+
+        Return the remaining steps.
+        """
         for waiter in self.state.queue(resource)[:steps]:
             steps -= 1
             self.state.waiters.remove(waiter)
@@ -358,7 +367,7 @@ class Model:
         if resource not in self.state.grants:
             self._hand_on(resource, self._steps_max)
 
-    # commands that name a token
+    # Commands that name a token
 
     def _not_held(self, resource: str) -> Answer:
         return (Status.NOT_HELD, True, self.state.holder_token(resource))

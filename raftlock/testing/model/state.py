@@ -1,6 +1,7 @@
-"""The part of the model's state that clients can observe, and what reads answer in it (PROTOCOL.md, Requests).
+"""The part of the model's state that clients can observe, and the answers to reads (PROTOCOL.md, Requests).
 
-Where the protocol leaves a field open, such as a text for people or an estimate, an expected answer holds `ANY`.
+Where the protocol leaves a field unspecified, such as a message or an estimate, the expected answer
+holds `ANY`.
 """
 
 from collections.abc import Iterator
@@ -30,7 +31,7 @@ class Session(NamedTuple):
 
 
 class Claim(NamedTuple):
-    """An acquire that waits (token 0), or that was granted."""
+    """An acquire that is waiting (token 0) or was granted."""
 
     session: int
     slot: int
@@ -44,7 +45,7 @@ class Claim(NamedTuple):
     address: str
     wall_us: int
     stamp_us: int
-    """The log time from which its wait or lease counts."""
+    """The log time at which its wait or lease started."""
     token: int = 0
     rev: int = 0
     offer: bool = False
@@ -53,7 +54,7 @@ class Claim(NamedTuple):
 
     @property
     def state(self) -> GrantState:
-        """Return the state that an info shows."""
+        """Return the state that GET and LIST report."""
         if not self.token:
             return GrantState.WAITING
         if self.ending:
@@ -62,11 +63,11 @@ class Claim(NamedTuple):
 
 
 class Timer(NamedTuple):
-    """Something that the leader must end when its time has passed."""
+    """Something that the leader must end when its time is up."""
 
     kind: Literal["lease", "logged lease", "session", "wait", "handover"]
     key: Any
-    """A token, a session's id, an acquire's key, or the resource that is to be handed on."""
+    """A token, a session id, an acquire's key, or the resource to hand over."""
     rev: int
     stamp_us: int
     length_ms: int
@@ -80,7 +81,10 @@ class State:
     grants: dict[str, Claim] = field(default_factory=dict)
     """Includes the grants of ended sessions until they are swept."""
     waiters: list[Claim] = field(default_factory=list)
-    """Of all resources, in log order. Includes the waiters of ended sessions until they are swept."""
+    """The waiters of all resources, in log order.
+
+    Includes those of ended sessions until they are swept.
+    """
     settings: dict[str, Any] = field(
         default_factory=lambda: {
             "logged_renewal_ttl_ms": limits.LOGGED_RENEWAL_TTL_MS_DEFAULT,
@@ -91,13 +95,13 @@ class State:
     )
 
     def copy(self) -> State:
-        """Return a copy that later commands leave alone."""
+        """Return a copy that later commands do not affect."""
         return State(
             dict(self.sessions), dict(self.grants), list(self.waiters), dict(self.settings)
         )
 
     def holder(self, resource: str) -> Claim | None:
-        """Return the current grant or offer. A lock that lived in an ended session is nobody's."""
+        """Return the current grant or offer. A lock bound to an ended session counts as free."""
         grant = self.grants.get(resource)
         alive = grant is not None and (grant.ttl_ms or grant.session in self.sessions)
         return grant if alive else None
@@ -113,15 +117,15 @@ class State:
         return grant if grant is not None and grant.token == token else None
 
     def queue(self, resource: str) -> list[Claim]:
-        """Return the waiters of a resource, the oldest first."""
+        """Return the waiters of a resource, oldest first."""
         return [waiter for waiter in self.waiters if waiter.resource == resource]
 
     def is_logged(self, grant: Claim) -> bool:
-        """Return whether a lease is so long that its renewals go through the log."""
+        """Return whether a lease is long enough for its renewals to be logged."""
         long = grant.ttl_ms >= self.settings["logged_renewal_ttl_ms"]
         return bool(grant.ttl_ms and long and not grant.cut)
 
-    # reads
+    # Reads
 
     def check(self, resource: str, token: int) -> Answer:
         """Return the answer to a CHECK."""
@@ -181,10 +185,13 @@ class State:
             count = ANY if session is None else session.events
         return (Status.ENDING if grant.ending else Status.OK, count, grant.rev, grant.ttl_ms, ANY)
 
-    # time
+    # Timers
 
     def lease_timer(self, grant: Claim) -> Timer | None:
-        """Return the timer of a current grant or offer. A lock that is held in its session has none."""
+        """Return the timer of a current grant or offer.
+
+        A held lock that is bound to its session has none.
+        """
         if grant.offer:
             length_ms = min(
                 grant.ttl_ms or self.sessions[grant.session].ttl_ms, limits.OFFER_MS_MAX
@@ -207,7 +214,7 @@ class State:
         return Timer("wait", waiter[:3], 0, waiter.stamp_us, waiter.wait_ms)
 
     def timers(self) -> Iterator[Timer]:
-        """Yield everything that must end by itself, and each free resource that somebody still waits for."""
+        """Yield every running timer, and a handover for each free resource that has waiters."""
         yield from map(self.session_timer, self.sessions)
         for grant in self.grants.values():
             if self.holder(grant.resource) and (timer := self.lease_timer(grant)):
@@ -220,7 +227,7 @@ class State:
 
 
 def list_position(by: int, info: Answer) -> tuple[Any, ...]:
-    """Return what a LIST is sorted by: names; or, for a session, its grants by token and then its waiters by slot."""
+    """Return LIST's sort key: the name or, within a session, grants by token and then waiters by slot."""
     if by != ListBy.SESSION:
         return (info[0].encode(),)
     return (1, info[6]) if info[1] == GrantState.WAITING else (0, info[2])

@@ -1,7 +1,7 @@
-"""Bounds made small for a run, so that what needs thousands of locks in production needs a handful here.
+"""Shrinks production bounds for a run, so that a few locks reach code that normally needs thousands.
 
-Each is a number that the code looks up where it uses it. All nodes of a run get the same ones, so apply stays a
-function of (state, entry).
+Each bound is a module constant that is read where it is used. All nodes of a run get the same
+values, so apply remains deterministic.
 """
 
 import random
@@ -107,7 +107,7 @@ SMALL: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
     (name_index, "SCOPED_MAX", (0, 1, 4)),
     (name_index, "LIST_MERGE_MAX", (2, 5_000)),
     (name_index, "SLICE_ADDED", (2, 2_500)),
-    # A page must be able to pass a whole leaf, or its cursor would never move.
+    # A page must be able to scan a whole leaf, or its cursor would never advance.
     (reads, "PAGE_STEPS_MAX", (7, 4_000)),
 )
 BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
@@ -117,7 +117,7 @@ BUSY: tuple[tuple[ModuleType, str, tuple[int, ...]], ...] = (
 
 @contextmanager
 def small_bounds(rng: random.Random, *, small: bool, busy: bool) -> Iterator[dict[str, int]]:
-    """Run with bounds drawn from the lists above. Yield what was drawn, by "module.NAME"."""
+    """Patch in bounds drawn from the tables above, and yield them by "module.NAME"."""
     drawn: dict[str, int] = {}
     with ExitStack() as stack:
         for module, name, choices in (*(SMALL if small else ()), *(BUSY if busy else ())):
@@ -125,6 +125,7 @@ def small_bounds(rng: random.Random, *, small: bool, busy: bool) -> Iterator[dic
             drawn[f"{module.__name__.rpartition('.')[2]}.{name}"] = value
             stack.enter_context(patch.object(module, name, value))
         steps = drawn.get("handover.STEPS_PER_COMMAND_MAX", limits.STEPS_PER_COMMAND_MAX)
-        # A default is bound when the function is made: the number in the module alone would not reach it.
+        # Default arguments are bound at definition, so patching the constant does not change this
+        # one.
         stack.enter_context(patch.object(handover.end_grant, "__defaults__", (steps,)))
         yield drawn

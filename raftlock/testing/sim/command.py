@@ -35,7 +35,7 @@ ONE_TRACE = (
 
 
 def seeds_of(text: str) -> range:
-    """Return the seeds that FIRST-LAST, or one number, names."""
+    """Parse a single seed, or a range FIRST-LAST."""
     first, _, last = text.partition("-")
     try:
         seeds = range(int(first), int(last or first) + 1)
@@ -118,7 +118,7 @@ def _arguments() -> argparse.Namespace:
 def _results(
     seeds: Iterable[int], *, profile: str, jobs: int, keep_trace: bool
 ) -> Iterator[SeedResult]:
-    """Yield results as they come."""
+    """Yield results in completion order."""
     if jobs <= 1:
         for seed in seeds:
             yield run_seed(seed, profile, keep_trace=keep_trace)
@@ -130,7 +130,7 @@ def _results(
 
 
 def _line(result: SeedResult) -> dict[str, Any]:
-    """Return what the ledger keeps of a seed."""
+    """Return a seed's record for the ledger."""
     return {
         "seed": result.seed,
         "failure": result.failure.strip().splitlines()[-1] if result.failure else "",
@@ -147,7 +147,7 @@ def _line(result: SeedResult) -> dict[str, Any]:
     }
 
 
-def _tell(result: SeedResult) -> None:
+def _print_failure(result: SeedResult) -> None:
     print(f"seed {result.seed} ({result.profile}): {result.kind}: {result.failure.strip()}")
     print("\n".join(f"    {line}" for line in result.recent[-60:]), flush=True)
 
@@ -163,17 +163,17 @@ def _write(options: argparse.Namespace, result: SeedResult) -> None:
 
 
 def shrunk(result: SeedResult, *, runs_max: int = SHRINK_RUNS_MAX) -> tuple[list[Fault], int]:
-    """Return a part of a failed run's faults that breaks the same invariant, and how many runs it took to find."""
+    """Return a subset of a failed run's faults that violates the same invariant, and the runs needed."""
 
     def fails(faults: Sequence[Fault]) -> bool:
         return run_seed(result.seed, result.profile, faults=faults).invariant == result.invariant
 
-    # What strikes after the failure is out at once.
+    # First try dropping all faults that come after the failure.
     before = [fault for fault in result.faults if fault.at_us <= result.simulated_us]
     return shrink(before if fails(before) else list(result.faults), fails, runs_max=runs_max)
 
 
-def _tell_shrunk(result: SeedResult) -> None:
+def _print_shrunk(result: SeedResult) -> None:
     kept, runs = shrunk(result)
     print(
         f"seed {result.seed} breaks {result.invariant!r} with {len(kept)} of {len(result.faults)} faults ({runs} runs):"
@@ -200,7 +200,10 @@ def _summary(lines: Sequence[dict[str, Any]], ran: int, took_s: float) -> str:
 def run_again(
     lines: Sequence[dict[str, Any]], profile: str, count: int
 ) -> Iterator[tuple[int, bool]]:
-    """Run `count` of the seeds, spread over all, in processes of their own. Yield each, and whether its trace was the same."""
+    """Repeat `count` evenly spaced seeds in new processes.
+
+    Yield (seed, whether its trace matched).
+    """
     ordered = sorted(lines, key=lambda line: int(line["seed"]))
     count = min(count, len(ordered))
     for number in range(count):
@@ -216,7 +219,7 @@ def run_again(
 
 
 def evidence(profile: str, source: str, lines: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    """Return what a run showed, small enough to keep beside the code: totals, failures, rare situations."""
+    """Return a compact summary of a run: totals, failures and rare situations."""
     ordered = sorted(lines, key=lambda line: int(line["seed"]))
     counts, seeds = situations.total(line["situations"] for line in ordered)
     keys = ("events", "elections", "crashes", "granted")
@@ -242,7 +245,7 @@ def evidence(profile: str, source: str, lines: Sequence[dict[str, Any]]) -> dict
 
 
 def main() -> int:
-    """Run the seeds that the command line names. Return the exit code."""
+    """Run the seeds given on the command line, and return the exit code."""
     options = _arguments()
     for path in (options.trace, options.history):
         if path is not None:
@@ -263,10 +266,10 @@ def main() -> int:
             ledger.add(lines[-1])
         _write(options, result)
         if result.failure:
-            _tell(result)
+            _print_failure(result)
             first = first or result
     if options.shrink and first is not None:
-        _tell_shrunk(first)
+        _print_shrunk(first)
     print(_summary(lines, len(todo), time.perf_counter() - began))
     counts, seeds = situations.total(line["situations"] for line in lines)
     if options.situations or options.require_all:

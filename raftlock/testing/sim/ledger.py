@@ -1,4 +1,4 @@
-"""A ledger of seeds that were run: one JSON object a line, by source and profile, so that a long run goes on later."""
+"""A JSON Lines record of finished seeds, by source hash and profile, so that a long run can resume."""
 
 import json
 from collections.abc import Iterator
@@ -7,14 +7,14 @@ from typing import Any
 
 
 class Ledger:
-    """Which seeds are done, on this source and profile."""
+    """The seeds that are finished for one source hash and profile."""
 
     def __init__(self, path: Path, *, source: str, profile: str) -> None:
         self._path = path
         self._key = (source, profile)
-        self._drop_half_a_line()
+        self._truncate_partial_line()
         self.done: dict[int, dict[str, Any]] = {}
-        """Seed to its line."""
+        """Each finished seed's record."""
         for line in self._lines():
             if (line["source"], line["profile"]) == self._key:
                 self.done[line["seed"]] = line
@@ -35,8 +35,8 @@ class Ledger:
                     )
                 yield line
 
-    def _drop_half_a_line(self) -> None:
-        """Cut off what the end of an earlier run left of its last line."""
+    def _truncate_partial_line(self) -> None:
+        """Truncate a partial last line that an interrupted run left."""
         if self._path.exists():
             data = self._path.read_bytes()
             whole = data.rfind(b"\n") + 1
@@ -45,7 +45,7 @@ class Ledger:
                     file.truncate(whole)
 
     def add(self, line: dict[str, Any]) -> None:
-        """Add a seed, at once and as a whole line."""
+        """Append a seed's record immediately, as one complete line."""
         source, profile = self._key
         line = {"source": source, "profile": profile, **line}
         self.done[line["seed"]] = line

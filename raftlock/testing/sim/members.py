@@ -1,7 +1,8 @@
-"""The administrator who changes the membership of a simulated cluster, one member at a time (thesis 4.1).
+"""A simulated administrator who changes the membership, one member at a time (thesis 4.1).
 
-It asks the leader as `raftlock members` does, with the protocol's own requests over a connection, and asks again while it
-is refused for now. Only the change of a leader that lost its followers is begun by hand: no quorum would confirm it.
+It sends protocol requests to the leader, as `raftlock members` does, and retries temporary
+refusals. Only a change on an isolated leader is injected directly, because no quorum would confirm
+the request.
 """
 
 from collections.abc import Callable
@@ -24,22 +25,25 @@ VOTERS_MIN = 2
 _HELLO_ID, _ID = 1, 2
 
 type Request = tuple[Any, ...]
-"""A code, and the fields after the request id."""
+"""An operation code, and the fields that follow the request id."""
 type Wanted = Callable[[Membership], Request | None]
-"""Returns what to ask for, or None when there is nothing to change."""
+"""Returns the request to send, or None if there is nothing to change."""
 
 
 class MemberChanges:
-    """Asks the leader for changes, and again while it is busy."""
+    """Requests membership changes from the leader, and retries while it is busy."""
 
     def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
         cluster.members_changes = self
         self.busy = False
         self.shrank = False
-        """Whether a membership of less than three voters was ever begun: then no disk may be lost any more."""
+        """Whether a change to fewer than three voters was ever started.
+
+        No disk may be lost after that.
+        """
         self._asked: dict[int, tuple[SimNode, Request]] = {}
-        """By connection."""
+        """Unanswered requests, by connection id."""
 
     def add_learner(self, pick: float) -> None:
         """Add a node that is not a member: a spare, or one that was removed."""
@@ -72,7 +76,7 @@ class MemberChanges:
         self._ask(wanted)
 
     def remove(self, node: SimNode) -> None:
-        """Remove a member, unless too few voters with their disks would be left."""
+        """Remove a member, unless too few voters with intact disks would remain."""
 
         def wanted(now: Membership) -> Request | None:
             member = now.get(node.node_id)
@@ -95,7 +99,7 @@ class MemberChanges:
                 return
 
     def begin_on(self, leader: SimNode, pick: float) -> None:
-        """Let one node begin a change by itself: a spare as a learner, or the removal of another member."""
+        """Start a change directly on a leader: add a spare as a learner, or remove another member."""
         assert leader.replica is not None
         now = leader.replica.raft.membership
         spares = [
@@ -132,18 +136,21 @@ class MemberChanges:
             return
         self._cluster.links_are_checked = True
         self.shrank = self.shrank or len(new.voters) < 3
-        self._cluster.world.note(f"a lonely change at {index}: {_shown(new)}")
+        self._cluster.world.note(f"a lonely change at {index}: {_describe(new)}")
         leader.wake()
 
-    # how
+    # Helpers
 
     def _join(self, node: SimNode) -> bool:
-        """Let a node run that knows its cluster, and no membership that lists it. Return whether it runs."""
+        """Start a node that knows its cluster but is not a member yet.
+
+        Return whether it is running.
+        """
         cluster = self._cluster
         store = node.store
         removed = store is not None and store.incarnation in cluster.members().removed
         if store is not None and (node.out_of_service or removed):
-            # Its directory is not the member's that it was, or was removed with it: it begins anew.
+            # Its data is lost or its incarnation was removed, so it needs a fresh directory.
             if node.up:
                 node.kill("is stopped: it was removed")
             node.replace_disk()
@@ -177,7 +184,7 @@ class MemberChanges:
             self._cluster.world.after(PAUSE_US, lambda: self._ask(wanted, attempt + 1))
 
     def _send(self, leader: SimNode, request: Request) -> None:
-        """Ask over a connection of its own."""
+        """Send a request over a new connection."""
         assert leader.replica is not None
         self._cluster.links_are_checked = True
         self._cluster.world.note(f"asks n{leader.node_id} for {Op(request[0]).name} {request[1:]}")
@@ -191,7 +198,7 @@ class MemberChanges:
         leader.wake()
 
     def answered(self, node: SimNode, conn_id: int, payload: bytes) -> None:
-        """Take what a node sends to a connection that is no client's."""
+        """Handle a frame that a node sends on a connection which belongs to no simulated client."""
         if conn_id not in self._asked or self._asked[conn_id][0] is not node:
             return
         for message in unpack(payload)[1:]:
@@ -205,10 +212,10 @@ class MemberChanges:
             node.replica.client_closed(conn_id)
 
     def _check_committed(self, node: SimNode, request: Request) -> None:
-        """What is answered OK is committed at that moment: nothing may undo it (R4)."""
+        """Check that a change which was answered OK is already committed (R4)."""
         assert node.replica is not None
         if not node.replica.is_leader:
-            # It passes on what another node answered, and learns later what is committed.
+            # A follower relays the leader's answer, and may learn of the commit only later.
             return
         committed = node.replica.raft.committed_membership
         code, node_id, incarnation = request[:3]
@@ -218,7 +225,7 @@ class MemberChanges:
         if not done[code]:
             raise Violation(
                 "a change of members is committed when it is answered",
-                f"node {node.node_id} answers {Op(code).name} {node_id}: {_shown(committed)}",
+                f"node {node.node_id} answers {Op(code).name} {node_id}: {_describe(committed)}",
             )
         if code == Op.PROMOTE_MEMBER:
             self._cluster.world.saw("a learner becomes a voter")
@@ -226,5 +233,5 @@ class MemberChanges:
             self._cluster.world.saw("a leader removes itself")
 
 
-def _shown(members: Membership) -> str:
+def _describe(members: Membership) -> str:
     return f"voters {sorted(members.voters)}, learners {sorted(members.learners)}"

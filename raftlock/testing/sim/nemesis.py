@@ -1,6 +1,6 @@
-"""Carries out a schedule of faults, and undoes each after a while.
+"""Injects a schedule of faults, and undoes each after a while.
 
-It owns what each kind of fault means. When they strike is drawn before (profiles).
+A fault of kind `x` is implemented by the method `_x`. The schedule is drawn in `profiles`.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,12 +21,12 @@ if TYPE_CHECKING:
 HOUR_US = 3_600_000_000
 
 
-def _long(amount: float, low_us: int, high_us: int) -> int:
+def _scale_us(amount: float, low_us: int, high_us: int) -> int:
     return int(low_us + amount * (high_us - low_us))
 
 
 class Nemesis:
-    """What goes wrong in one run."""
+    """The fault injector of one run."""
 
     def __init__(self, cluster: SimCluster, faults: Sequence[Fault]) -> None:
         self._cluster = cluster
@@ -35,17 +35,17 @@ class Nemesis:
         self._rng = cluster.world.stream("nemesis")
         self.crashes = 0
         for fault in faults:
-            self._world.at(fault.at_us, lambda fault=fault: self._strike(fault))  # type: ignore[misc]
+            self._world.at(fault.at_us, lambda fault=fault: self._inject(fault))  # type: ignore[misc]
 
-    def _strike(self, fault: Fault) -> None:
+    def _inject(self, fault: Fault) -> None:
         self._world.note(f"fault {fault.kind}")
         strike: Callable[[Fault], None] = getattr(self, f"_{fault.kind}")
         strike(fault)
 
-    # who
+    # Choosing a target
 
     def _nodes(self) -> list[SimNode]:
-        """Return the members, in order of their ids."""
+        """Return the members, sorted by id."""
         members = self._cluster.members()
         return [self._cluster.nodes[m.node_id] for m in members.members]
 
@@ -57,7 +57,7 @@ class Nemesis:
         return self._cluster.leader() or self._any(pick)
 
     def _may_lose_a_disk(self, node: SimNode) -> bool:
-        """Return whether a majority keeps its disks without this one too (guarantee 8)."""
+        """Return whether a majority would still have intact disks without this node's (guarantee 8)."""
         lost = [n for n in self._cluster.nodes.values() if n.out_of_service or n.rotten]
         voters = self._cluster.members().voters
         return (
@@ -67,7 +67,7 @@ class Nemesis:
             and not self._members.shrank
         )
 
-    # processes
+    # Process faults
 
     def _down(self, node: SimNode, amount: float, *, power: bool) -> None:
         if not node.up:
@@ -77,7 +77,7 @@ class Nemesis:
             node.cut_power()
         else:
             node.kill()
-        self._start_later(node, _long(amount, 1_000, 3_000_000))
+        self._start_later(node, _scale_us(amount, 1_000, 3_000_000))
 
     def _start_later(self, node: SimNode, delay_us: int) -> None:
         self._world.after(delay_us, node.start)
@@ -97,7 +97,7 @@ class Nemesis:
             self._down(node, (fault.amount + number * fault.way) % 1, power=True)
 
     def _crash_in_disk(self, fault: Fault) -> None:
-        """Die between two calls to the disk."""
+        """Crash between two disk operations."""
         node = self._any(fault.pick)
         if node.up:
             self.crashes += 1
@@ -105,14 +105,14 @@ class Nemesis:
             disk.crash_after(int(fault.amount * 30))
 
     def _crash_in_start(self, fault: Fault) -> None:
-        """Lose power, and once more between two calls of the next start."""
+        """Lose power, and again between two disk operations of the next startup."""
         node = self._any(fault.pick)
         self._down(node, fault.amount, power=True)
         if not node.up:
             node.disk.crash_after(int(fault.way * 12))
 
     def _crash_in_turn(self, fault: Fault) -> None:
-        """Die with only a part of the effects of a turn carried out."""
+        """Crash after carrying out only some of a turn's effects."""
         node = self._leader_or_any(fault.pick) if fault.way < 0.5 else self._any(fault.pick)
         if node.up:
             self.crashes += 1
@@ -131,38 +131,38 @@ class Nemesis:
         self._world.after(time_us, resume)
 
     def _pause(self, fault: Fault) -> None:
-        self._stop(self._any(fault.pick), _long(fault.amount, 20_000, 4_000_000))
+        self._stop(self._any(fault.pick), _scale_us(fault.amount, 20_000, 4_000_000))
 
     def _pause_leader(self, fault: Fault) -> None:
-        self._stop(self._leader_or_any(fault.pick), _long(fault.amount, 20_000, 4_000_000))
+        self._stop(self._leader_or_any(fault.pick), _scale_us(fault.amount, 20_000, 4_000_000))
 
     def _stall_leader(self, fault: Fault) -> None:
-        """Stop for about as long as the lease clock still counts, and no election begins."""
-        self._stop(self._leader_or_any(fault.pick), _long(fault.amount, 30_000, 140_000))
+        """Pause for about the lease clock's stall threshold, which is too short to cause an election."""
+        self._stop(self._leader_or_any(fault.pick), _scale_us(fault.amount, 30_000, 140_000))
 
     def _sleep(self, fault: Fault) -> None:
-        self._stop(self._any(fault.pick), _long(fault.amount, 50_000, 6_000_000), asleep=True)
+        self._stop(self._any(fault.pick), _scale_us(fault.amount, 50_000, 6_000_000), asleep=True)
 
     def _sleep_leader(self, fault: Fault) -> None:
         node = self._leader_or_any(fault.pick)
-        self._stop(node, _long(fault.amount, 50_000, 6_000_000), asleep=True)
+        self._stop(node, _scale_us(fault.amount, 50_000, 6_000_000), asleep=True)
 
     def _wall_jump(self, fault: Fault) -> None:
         node = self._leader_or_any(fault.pick) if fault.way < 0.5 else self._any(fault.pick)
         node.wall_offset_us = WALL_START_US + int((fault.amount - 0.5) * 20 * HOUR_US)
 
     def _transfer(self, fault: Fault) -> None:
-        """Hand leadership over; sometimes to a successor that does not hear of it."""
+        """Transfer leadership, sometimes to a successor whose messages are held up."""
         leader = self._cluster.leader()
         if leader is not None and leader.replica is not None:
             target = leader.replica.raft.transfer_target()
             if target and fault.way < 0.4:
-                self._clog_for(leader.node_id, target, _long(fault.amount, 100_000, 800_000))
+                self._clog_for(leader.node_id, target, _scale_us(fault.amount, 100_000, 800_000))
             leader.replica.hand_over(leader.now_us())
             leader.wake()
 
     def _snapshot(self, fault: Fault) -> None:
-        """Let a node save a snapshot at its next turn, however short its log is."""
+        """Make a node save a snapshot in its next turn, however short its log is."""
         self._save_snapshot(self._any(fault.pick))
 
     @staticmethod
@@ -172,7 +172,7 @@ class Nemesis:
             node.wake()
 
     def _in_transfer(self, fault: Fault, tries: int = 2_000) -> None:
-        """When a follower next receives a snapshot: crash its leader, or let the leader save a newer one."""
+        """Wait until a follower is receiving a snapshot, then crash the leader or make it save a newer one."""
         receives = any(
             n.replica is not None and n.replica.raft.state.incoming is not None
             for n in self._nodes()
@@ -185,7 +185,7 @@ class Nemesis:
             self._world.after(2_000, lambda: self._in_transfer(fault, tries - 1))
 
     def _diverge(self, fault: Fault) -> None:
-        """Let a leader without followers go on writing, slowly or not, while the others go on and compact their logs."""
+        """Isolate a leader that keeps appending, while the others move on and compact their logs."""
         leader = self._leader_or_any(fault.pick)
         self._cluster.abandon(leader.node_id)
         if fault.way < 0.5:
@@ -194,13 +194,13 @@ class Nemesis:
         others = [node for node in self._nodes() if node is not leader]
         for node in others:
             saves = partial(self._save_snapshot, node)
-            self._world.after(_long(fault.pick, 60_000, 250_000), saves)
-        self._world.after(_long(fault.amount, 100_000, 600_000), self._cluster.heal)
+            self._world.after(_scale_us(fault.pick, 60_000, 250_000), saves)
+        self._world.after(_scale_us(fault.amount, 100_000, 600_000), self._cluster.heal)
 
-    # the network
+    # Network faults
 
     def _heal_later(self, amount: float) -> None:
-        self._world.after(_long(amount, 100_000, 3_000_000), self._cluster.heal)
+        self._world.after(_scale_us(amount, 100_000, 3_000_000), self._cluster.heal)
 
     def _cut_off(self, side: set[int], fault: Fault) -> None:
         clients = {c.number for c in self._cluster.clients if self._rng.random() < 0.4}
@@ -224,7 +224,7 @@ class Nemesis:
         self._heal_later(fault.amount)
 
     def _bridge(self, fault: Fault) -> None:
-        """Two halves that reach each other only through one node."""
+        """Split the cluster into two halves that both reach one bridge node."""
         nodes = [n.node_id for n in self._nodes()]
         bridge = nodes.pop(int(fault.pick * len(nodes)))
         middle = (len(nodes) + 1) // 2
@@ -232,7 +232,7 @@ class Nemesis:
         self._split([(a, b) for a in nodes[:middle] for b in nodes[middle:]], fault)
 
     def _ring(self, fault: Fault) -> None:
-        """Every node reaches a majority, and no two the same one."""
+        """Partition so that every node reaches a majority, but no two reach the same one."""
         nodes = [n.node_id for n in self._nodes()]
         count = len(nodes)
         reach = count // 2
@@ -251,14 +251,14 @@ class Nemesis:
         self._heal_later(fault.amount)
 
     def _clog(self, fault: Fault) -> None:
-        """Keep back everything on one way between two nodes, and let it all go at once."""
+        """Hold back all messages in one direction between two nodes, then deliver them in a burst."""
         a = self._leader_or_any(fault.pick).node_id
         others = [n.node_id for n in self._nodes() if n.node_id != a]
         if not others:
             return
         b = others[int(fault.pick * len(others))]
         source, target = (a, b) if fault.way < 0.5 else (b, a)
-        self._clog_for(source, target, _long(fault.amount, 20_000, 2_000_000))
+        self._clog_for(source, target, _scale_us(fault.amount, 20_000, 2_000_000))
 
     def _clog_for(self, source: int, target: int, time_us: int) -> None:
         network = self._cluster.network
@@ -268,16 +268,18 @@ class Nemesis:
     def _slow_peer(self, fault: Fault) -> None:
         node_id = self._any(fault.pick).node_id
         slow_us = self._cluster.network.slow_us
-        slow_us[node_id] = _long(fault.amount, 5_000, 120_000)
-        self._world.after(_long(fault.way, 200_000, 4_000_000), lambda: slow_us.pop(node_id, None))
+        slow_us[node_id] = _scale_us(fault.amount, 5_000, 120_000)
+        self._world.after(
+            _scale_us(fault.way, 200_000, 4_000_000), lambda: slow_us.pop(node_id, None)
+        )
 
     def _slow_client(self, fault: Fault) -> None:
-        """Let some clients' messages take so long that keep-alives and renewals come at the last moment."""
+        """Delay some clients' messages, so that keep-alives and renewals arrive at the last moment."""
         slow_us = self._cluster.network.slow_us
         for client in self._cluster.clients:
             if self._rng.random() < 0.4:
-                slow_us[-client.number] = _long(fault.amount, 20_000, 500_000)
-        self._world.after(_long(fault.way, 1_000_000, 4_000_000), slow_us.clear)
+                slow_us[-client.number] = _scale_us(fault.amount, 20_000, 500_000)
+        self._world.after(_scale_us(fault.way, 1_000_000, 4_000_000), slow_us.clear)
 
     def _lossy(self, fault: Fault) -> None:
         rng = self._rng
@@ -291,19 +293,19 @@ class Nemesis:
         )
         del fault
 
-    # disks
+    # Disk faults
 
     def _sync_fails(self, fault: Fault) -> None:
         node = self._leader_or_any(fault.pick) if fault.way < 0.5 else self._any(fault.pick)
         node.disk.fail_once("fdatasync")
 
     def _disk_full(self, fault: Fault) -> None:
-        """Leave hardly any room on one disk, or on all of them, so that no hand-over helps."""
+        """Nearly fill one disk, or all of them so that a leadership transfer does not help."""
         node = self._leader_or_any(fault.pick) if fault.way < 0.6 else self._any(fault.pick)
         nodes = self._nodes() if fault.pick < 0.3 else [node]
         for full in nodes:
             self._fill(
-                full.disk, int(fault.way * (1 << 13)), _long(fault.amount, 300_000, 4_000_000)
+                full.disk, int(fault.way * (1 << 13)), _scale_us(fault.amount, 300_000, 4_000_000)
             )
 
     def _fill(self, disk: FaultyDisk, left: int, time_us: int) -> None:
@@ -318,7 +320,7 @@ class Nemesis:
         def fast() -> None:
             disk.slow = 1.0
 
-        self._world.after(_long(fault.way, 200_000, 3_000_000), fast)
+        self._world.after(_scale_us(fault.way, 200_000, 3_000_000), fast)
 
     def _rot(self, fault: Fault) -> None:
         """Flip a bit of a node's data while it is down."""
@@ -335,7 +337,7 @@ class Nemesis:
         self._start_later(node, 50_000)
 
     def _empty(self, fault: Fault) -> None:
-        """Give a node an empty directory."""
+        """Replace a node's data directory with an empty one."""
         node = self._any(fault.pick)
         if not self._may_lose_a_disk(node):
             return
@@ -347,23 +349,23 @@ class Nemesis:
         node.start()
         self._cluster.check_is_refused(node)
 
-    # members
+    # Membership and settings
 
     def _add_learner(self, fault: Fault) -> None:
         self._members.add_learner(fault.pick)
         if fault.way < 0.6:
-            later_us = _long(fault.amount, 300_000, 2_000_000)
+            later_us = _scale_us(fault.amount, 300_000, 2_000_000)
             self._world.after(later_us, lambda: self._members.promote(fault.pick))
 
     def _lonely_change(self, fault: Fault) -> None:
-        """Let a leader that has just lost its followers begin a change, which its successor undoes."""
+        """Start a membership change on a newly isolated leader, for its successor to undo."""
         leader = self._cluster.leader()
         if leader is None or self._cluster.members().learners:
             return
         self._cluster.abandon(leader.node_id)
         self._members.begin_on(leader, fault.pick)
         self._world.after(2_000, lambda: self._save_snapshot(leader))
-        self._world.after(_long(fault.amount, 200_000, 1_500_000), self._cluster.heal)
+        self._world.after(_scale_us(fault.amount, 200_000, 1_500_000), self._cluster.heal)
 
     def _promote(self, fault: Fault) -> None:
         self._members.promote(fault.pick)
@@ -379,7 +381,7 @@ class Nemesis:
         self._members.replace_lost()
 
     def _quota(self, fault: Fault) -> None:
-        """Lower replicated limits, or raise them again, as an administrator does where the version in force knows how."""
+        """Lower or raise the replicated limits, with the administrator's command if the version has it."""
         leader = self._cluster.leader()
         if leader is None or leader.replica is None:
             return
@@ -397,11 +399,13 @@ class Nemesis:
         leader.wake()
 
     def _table_full(self, fault: Fault) -> None:
-        """For a while, limit the table to about the size that it has, or less."""
+        """Temporarily limit the table to about its current size, or less."""
         leader = self._cluster.leader()
         if leader is not None and leader.replica is not None:
             self._limit_table(1 + int(leader.replica.table.size * (0.6 + fault.pick / 2)))
-            self._world.after(_long(fault.amount, 300_000, 3_000_000), lambda: self._limit_table(0))
+            self._world.after(
+                _scale_us(fault.amount, 300_000, 3_000_000), lambda: self._limit_table(0)
+            )
 
     def _limit_table(self, size: int) -> None:
         leader = self._cluster.leader()
@@ -413,10 +417,10 @@ class Nemesis:
             )
             leader.wake()
 
-    # versions: nothing where all nodes have the same build
+    # Version faults, which do nothing unless the run has mixed builds
 
     def _restart(self, node: SimNode | None, fault: Fault) -> None:
-        """Stop a process in good order or not, and start it with the build that it has now."""
+        """Kill a node or cut its power, and restart it with its currently installed build."""
         if node is not None:
             self._down(node, fault.amount / 4, power=fault.way < 0.3)
 
@@ -429,7 +433,7 @@ class Nemesis:
             self._restart(self._cluster.mixed.downgrade(fault.pick), fault)
 
     def _in_switch(self, fault: Fault) -> None:
-        """While the command that raises the version is on its way: end a process, and perhaps start it with the older build."""
+        """Crash a node while the version change is in flight, and perhaps restart it with the older build."""
         mixed = self._cluster.mixed
         if mixed is None:
             return
@@ -445,7 +449,7 @@ class Nemesis:
         if self._cluster.mixed is not None:
             self._cluster.mixed.use_new_command()
 
-    # clients
+    # Client faults
 
     def _client_dies(self, fault: Fault) -> None:
         clients = self._cluster.clients
@@ -456,12 +460,12 @@ class Nemesis:
         client = clients[int(fault.pick * len(clients))]
         if not client.paused:
             client.pause()
-            self._world.after(_long(fault.amount, 50_000, 6_000_000), client.resume)
+            self._world.after(_scale_us(fault.amount, 50_000, 6_000_000), client.resume)
 
-    # the end
+    # End of the faults
 
     def end(self) -> None:
-        """Stop all that goes wrong; what cannot be mended stays as it is."""
+        """Stop all faults, and repair whatever can be repaired."""
         cluster = self._cluster
         cluster.network.faults = NetworkFaults()
         for node in cluster.nodes.values():

@@ -1,6 +1,7 @@
-"""A next version of the state machine, for tests of a change of version only: no build of it exists (decision 7).
+"""A fictitious next state machine version, used only to test upgrades.
 
-It adds one command and changes one rule, and both show in the state: nodes that do not change at the same index differ.
+It adds one command and changes one rule. Both affect the state, so nodes that switch at different
+indexes diverge.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -15,13 +16,13 @@ if TYPE_CHECKING:
 
 NEXT = max(VERSIONS) + 1
 PASS_OVER = 63
-"""[63, 0]: the new command. One number of the token counter is given to nobody."""
+"""[63, 0]: the new command, which skips one fencing token."""
 
 
 def _open_session(
     table: LockTable, request: tuple[Any, ...], principal: str, address: str, applied: Applied
 ) -> tuple[Any, ...]:
-    """The changed rule: after each new session one number of the counter is given to nobody."""
+    """The changed rule: skip one session id after each new session."""
     before = table.session_counter
     answer = commands.open_session(table, request, principal, address, applied)
     table.session_counter += table.session_counter - before
@@ -40,4 +41,4 @@ WITH_NEXT: Versions = {
     **VERSIONS,
     NEXT: {**VERSIONS[NEXT - 1], Op.OPEN_SESSION: _open_session, PASS_OVER: _pass_over},
 }
-"""What a build of the next release knows."""
+"""The versions that a build of the next release supports."""

@@ -1,21 +1,21 @@
-"""What a profile is: which faults strike and how often, how many clients there are, and how small the bounds.
-
-It owns what the seed draws before a run begins. It must not know how a fault is carried out.
-"""
+"""Simulation profiles, and the setup and fault schedule that a seed draws from one."""
 
 import random
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 FAULTS_US = 25_000_000
-"""Faults strike in the first 25 simulated seconds; then the run must come to rest."""
+"""Faults occur in the first 25 simulated seconds. After that, the cluster must recover."""
 RATE_SPREAD = 0.005
 """Clocks differ by up to 1 % in rate (guarantee 10)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
-    """One thing that goes wrong. The three draws, each from 0 up to 1, say on whom, how much, and which way."""
+    """One scheduled fault.
+
+    `pick`, `amount` and `way`, each in [0, 1), select target, severity and variant.
+    """
 
     at_us: int
     kind: str
@@ -26,7 +26,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Profile:
-    """Kinds of faults with their weights, and the ranges that a seed draws from."""
+    """The weights of the fault kinds, and the ranges that a seed draws from."""
 
     weights: Mapping[str, int]
     gap_us: tuple[int, int] = (150_000, 2_000_000)
@@ -34,16 +34,16 @@ class Profile:
     extreme_clocks: bool = False
     spares: int = 0
     mixed: float = 0.0
-    """The share of seeds in which nodes of two builds run, and are upgraded one by one."""
+    """The fraction of seeds that run two builds in a rolling upgrade."""
     busy: bool = False
-    """Clients ask several times as often, and the bounds on what is open are small enough to be met."""
+    """Whether clients send several times as often, against request budgets small enough to be reached."""
     hoarders: int = 0
-    """Clients that now and then take several locks at once, and so renew them in one request."""
+    """The number of clients that sometimes take several locks at once, and renew them in one request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setup:
-    """What one seed of a profile begins with."""
+    """The initial conditions and the fault schedule of one seed."""
 
     nodes: int
     spares: int
@@ -58,7 +58,10 @@ class Setup:
     hoarders: int
     bounds_small: bool
     next_build: tuple[bool, ...]
-    """For each node whether it starts with the next release's build; empty: all have this one's, for the whole run."""
+    """Whether each node starts with the next release's build.
+
+    Empty if the run has only one build.
+    """
     faults: tuple[Fault, ...]
 
 
@@ -92,8 +95,8 @@ OVERLOAD = {
 }  # fmt: skip
 
 
-def _together(*weights: Mapping[str, int]) -> dict[str, int]:
-    """Return all kinds, each with the largest weight that it has anywhere."""
+def _merge(*weights: Mapping[str, int]) -> dict[str, int]:
+    """Merge tables of weights, keeping the largest weight of each kind."""
     found: dict[str, int] = {}
     for some in weights:
         for kind, weight in some.items():
@@ -107,27 +110,27 @@ PROFILES: dict[str, Profile] = {
             **PROCESSES, **CLIENTS, "cut": 2, "cut_leader": 2, "abandon_leader": 3, "lossy": 2, "slow_disk": 1,
         },
     ),
-    "network": Profile(weights=_together(NETWORK, CLIENTS, {"crash_leader": 1, "transfer": 1})),
-    "disk": Profile(weights=_together(DISK, CLIENTS, {"cut_leader": 1, "abandon_leader": 1})),
+    "network": Profile(weights=_merge(NETWORK, CLIENTS, {"crash_leader": 1, "transfer": 1})),
+    "disk": Profile(weights=_merge(DISK, CLIENTS, {"cut_leader": 1, "abandon_leader": 1})),
     "clock": Profile(weights=CLOCK, extreme_clocks=True),
-    "membership": Profile(weights=_together(MEMBERSHIP, CLIENTS), spares=2),
+    "membership": Profile(weights=_merge(MEMBERSHIP, CLIENTS), spares=2),
     "overload": Profile(weights=OVERLOAD, clients=(16, 32), busy=True),
     "everything": Profile(
-        weights=_together(PROCESSES, CLIENTS, NETWORK, DISK, CLOCK, MEMBERSHIP, OVERLOAD), spares=2, extreme_clocks=True,
+        weights=_merge(PROCESSES, CLIENTS, NETWORK, DISK, CLOCK, MEMBERSHIP, OVERLOAD), spares=2, extreme_clocks=True,
         mixed=0.25, clients=(10, 24), hoarders=2,
     ),
     "versions": Profile(
-        weights=_together(PROCESSES, CLIENTS, {"cut": 2, "cut_leader": 2, "abandon_leader": 2, "add_learner": 2, "lossy": 1}),
+        weights=_merge(PROCESSES, CLIENTS, {"cut": 2, "cut_leader": 2, "abandon_leader": 2, "add_learner": 2, "lossy": 1}),
         spares=1,
         mixed=1.0,
     ),
 }  # fmt: skip
 VERSIONS = ("upgrade", "downgrade", "in_switch", "new_command")
-"""Faults of a run with nodes of two builds; they come beside those of its profile."""
+"""The faults that a mixed-version run has in addition to its profile's."""
 
 
 def draw(name: str, rng: random.Random) -> Setup:
-    """Draw what one run begins with, its schedule of faults too."""
+    """Draw a run's initial conditions and fault schedule."""
     profile = PROFILES[name]
     nodes = rng.choice([3, 3, 3, 5])
     spares = profile.spares if nodes == 3 else min(profile.spares, 1)
@@ -155,10 +158,10 @@ def draw(name: str, rng: random.Random) -> Setup:
         next_build=(),
         faults=_schedule(profile, rng),
     )
-    # Last, so that a seed without it draws the same as before there were versions.
+    # Drawn last, so that whether a run has mixed versions does not affect the other draws.
     if not profile.mixed or rng.random() >= profile.mixed:
         return setup
-    changes = _changes_of_version(nodes + spares, rng)
+    changes = _version_faults(nodes + spares, rng)
     return replace(
         setup,
         next_build=tuple(rng.random() < 0.25 for _ in range(nodes + spares)),
@@ -166,8 +169,8 @@ def draw(name: str, rng: random.Random) -> Setup:
     )
 
 
-def _changes_of_version(nodes: int, rng: random.Random) -> list[Fault]:
-    """Draw an upgrade for each node, the way back for some, and what strikes at the switch."""
+def _version_faults(nodes: int, rng: random.Random) -> list[Fault]:
+    """Draw an upgrade for each node, some downgrades, and a crash during the version change."""
     faults: list[Fault] = []
 
     def add(kind: str, from_s: float, to_s: float, count: int = 1) -> None:

@@ -1,7 +1,7 @@
-"""One seed from its beginning to its end: faults, then rest, then nothing left.
+"""Runs one seed through its phases: faults, recovery, draining and final checks.
 
-It owns the phases of a run and what is asked of each. `run_seed` is what the command, the tests, shrinking and the
-hunt for planted bugs call.
+`run_seed` is the entry point for the command line, the tests, shrinking and the search for planted
+bugs.
 """
 
 import time
@@ -21,21 +21,21 @@ from raftlock.testing.sim.world.cluster import SimCluster
 from raftlock.testing.sim.world.world import World
 
 UNDO_US = 4_000_000
-"""The last fault is undone by then."""
+"""The time after FAULTS_US by which the last fault has been undone."""
 LEADER_US = 4_000_000
 REST_US = 2_000_000
 DRAIN_US = 40_000_000
 CATCH_UP_US = 2_000_000
 LATE_US = 300_000
-"""Guarantee 4's 250 ms, and the way of the last renewal to the leader."""
+"""Guarantee 4's 250 ms, plus the time for the last renewal to reach the leader."""
 TTL_US_MAX = 5_000_000
-"""The longest of a lease or a session that the workload asks for."""
+"""The longest lease or session TTL that the workload requests."""
 SHOWN_MAX = 60
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SeedResult:
-    """How one seed went."""
+    """The outcome of one seed."""
 
     seed: int
     profile: str
@@ -57,7 +57,7 @@ class SeedResult:
     recent: tuple[str, ...]
     took_s: float
     history: list[dict[str, Any]] = field(default_factory=list)
-    """Only when the trace is kept."""
+    """Filled only with `keep_trace`."""
 
 
 def run_seed(
@@ -88,7 +88,7 @@ def run_seed(
                 _phases(cluster, nemesis)
     except Violation as error:
         failure, invariant, kind = str(error), error.invariant, error.kind
-    except Exception:  # noqa: BLE001 - whatever the production code raises in a run is what the run is for
+    except Exception:  # noqa: BLE001 - any exception from production code is a finding
         failure, invariant, kind = traceback.format_exc(), "crash", "crash"
     monitor = cluster.monitor if cluster is not None else None
     return SeedResult(
@@ -125,8 +125,8 @@ def _phases(cluster: SimCluster, nemesis: Nemesis) -> None:
     _end_clients(cluster)
     if not world.run_until(lambda: not _busy(cluster), limit_us=DRAIN_US, step_us=200_000):
         raise Violation("all answered", f"clients {_busy(cluster)} still have requests pending")
-    if not world.run_until(lambda: not _left(cluster), limit_us=DRAIN_US, step_us=200_000):
-        raise Violation("all drained", f"{_left(cluster)} after all clients finished")
+    if not world.run_until(lambda: not _leftovers(cluster), limit_us=DRAIN_US, step_us=200_000):
+        raise Violation("all drained", f"{_leftovers(cluster)} after all clients finished")
     _catch_up(cluster)
     _check_end(cluster)
 
@@ -136,13 +136,13 @@ def _settled(cluster: SimCluster) -> bool:
     if leader is None or leader.replica is None:
         return False
     raft = leader.replica.raft
-    # A node that was removed may be in a later term, and depose nobody (seed 173).
+    # A removed node can have a higher term without deposing the leader, so only members count.
     members = (cluster.nodes[member.node_id].replica for member in raft.membership.members)
     return all(raft.term >= other.raft.term for other in members if other is not None)
 
 
 def _end_clients(cluster: SimCluster) -> None:
-    """Let a third of the clients die with what they hold, and the others stop in good order."""
+    """Kill a third of the clients while they hold their locks, and stop the others cleanly."""
     rng = cluster.world.stream("end")
     term = max(cluster.monitor.raft.leaders)
     for client in cluster.clients:
@@ -154,12 +154,12 @@ def _end_clients(cluster: SimCluster) -> None:
 
 
 def _expect_end(cluster: SimCluster, handle: Handle, term: int) -> None:
-    """The lease of a dead holder ends in bounded time, if nothing else happens meanwhile (guarantee 4)."""
-    # Its client may count with a shorter ttl than the lease has (L8): the longest of the workload counts here.
-    # Its last renewal may still be under way, for seconds, and counts from its receipt (seed 52).
+    """Check that a dead holder's lease ends in bounded time, unless the leader changes (guarantee 4)."""
+    # The client may assume a shorter TTL than the lease has (L8), so use the workload's longest.
+    # Its last renewal may also be in flight for seconds, and counts from its receipt.
     late_us = cluster.network.streams_until_us() + TTL_US_MAX + TTL_US_MAX // 100 + LATE_US
 
-    def look() -> None:
+    def check_ended() -> None:
         leader = cluster.leader()
         if leader is None or leader.replica is None or max(cluster.monitor.raft.leaders) != term:
             return
@@ -170,15 +170,15 @@ def _expect_end(cluster: SimCluster, handle: Handle, term: int) -> None:
                 f"{handle.resource} {handle.token} is held by a client that died long ago",
             )
 
-    cluster.world.at(late_us, look)
+    cluster.world.at(late_us, check_ended)
 
 
 def _busy(cluster: SimCluster) -> list[int]:
     return [client.number for client in cluster.clients if client.core.busy and not client.dead]
 
 
-def _left(cluster: SimCluster) -> str:
-    """Return what is left in the table; empty when nothing is."""
+def _leftovers(cluster: SimCluster) -> str:
+    """Describe what remains in the table, or return "" if it is empty."""
     leader = cluster.leader()
     if leader is None or leader.replica is None:
         return "no leader although the faults have stopped"
@@ -190,7 +190,10 @@ def _left(cluster: SimCluster) -> str:
 
 
 def _catch_up(cluster: SimCluster) -> None:
-    """A majority is enough for all that clients see: a member that never gets anywhere would go unnoticed."""
+    """Check that every running member catches up.
+
+    Clients need only a majority, and would not notice.
+    """
     leader = cluster.leader()
     assert leader is not None
     assert leader.replica is not None
@@ -206,11 +209,13 @@ def _catch_up(cluster: SimCluster) -> None:
         }
 
     if not cluster.world.run_until(lambda: not late(), limit_us=CATCH_UP_US, step_us=50_000):
-        raise Violation("all caught up", f"of {index} entries, members have applied {late()}")
+        raise Violation(
+            "all caught up", f"the leader applied index {index}, but members are at {late()}"
+        )
 
 
 def _check_end(cluster: SimCluster) -> None:
-    """Look at the whole once more: states, budgets and histories."""
+    """Run the final checks of states, budgets, the history and the audit logs."""
     cluster.world.run(cluster.world.now_us + 500_000)
     monitor = cluster.monitor
     monitor.pending.check_none_left(cluster.world.now_us - REST_US)

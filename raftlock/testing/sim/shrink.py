@@ -1,7 +1,4 @@
-"""A smaller schedule of faults that breaks the same invariant: delta debugging by leaving faults out.
-
-It owns the search. What fails is asked of a function.
-"""
+"""Delta debugging: reduces a failing fault schedule by leaving faults out."""
 
 from collections.abc import Callable, Sequence
 
@@ -9,10 +6,10 @@ from collections.abc import Callable, Sequence
 def shrink[Item](
     items: Sequence[Item], fails: Callable[[Sequence[Item]], bool], *, runs_max: int
 ) -> tuple[list[Item], int]:
-    """Return a part of `items` that still fails, and how often `fails` was asked.
+    """Return a subset of `items` that still fails, and the number of calls to `fails`.
 
-    Zeller's ddmin: leave out halves, then quarters, down to single items, and begin again after each success. At the
-    end no single item can be left out, unless `runs_max` came first.
+    This is Zeller's ddmin: remove halves, then quarters, down to single items, restarting after
+    each success. No single item can be removed from the result, unless `runs_max` was reached.
     """
     kept = list(items)
     runs = 0

@@ -1,13 +1,13 @@
-"""The rare situations that a long run must have met: their names, and how often each happened.
+"""Coverage of rare situations: the names of those that a long run must reach, and their counts.
 
-It owns the names. Probes count them from outside; nothing in production code knows of them.
+Probes count them from outside, so production code has no instrumentation.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
 SITUATIONS: tuple[str, ...] = (
-    # consensus
+    # Consensus
     "a leader is deposed with uncommitted entries",
     "a leader steps down because it hears no majority",
     "a leader steps down for a newer term",
@@ -36,13 +36,13 @@ SITUATIONS: tuple[str, ...] = (
     "a membership change is undone",
     "a learner becomes a voter",
     "a leader removes itself",
-    # a change of version
+    # Version changes
     "the state machine's version is raised",
     "the version is raised while a member is down",
     "a node goes back to the older build before the switch",
     "a node of the older build ends after the switch",
     "a command of the next version is used",
-    # disk and clocks
+    # Disks and clocks
     "a start finds less of the log than was written",
     "a start finds two different copies of the vote",
     "a start is cut off by another crash",
@@ -56,7 +56,7 @@ SITUATIONS: tuple[str, ...] = (
     "a node with an emptied directory is refused",
     "a leader stalls for longer than the lease clock counts",
     "a leader's wall clock is behind its log",
-    # leases
+    # Leases
     "an Expire finds another rev",
     "an Expire finds another token or none",
     "an Expire of a session finds it over",
@@ -81,7 +81,7 @@ SITUATIONS: tuple[str, ...] = (
     "a session ends with waiters",
     "an acquire meets a lock of an ended session",
     "a resource has more dead waiters than one command passes over",
-    # requests
+    # Requests
     "a cancel overtakes its acquire",
     "a cancel releases a grant",
     "a cancel removes a waiter",
@@ -104,7 +104,7 @@ SITUATIONS: tuple[str, ...] = (
     "a follower reports what it refused",
     "a count of renewals comes into the log",
     "the log says who asked to change the members",
-    # clients
+    # Clients
     "a lost grant of an ended session is found and released",
     "a client counts its session as over before the server does",
     "a client misses an event and lists its session",
@@ -113,19 +113,19 @@ SITUATIONS: tuple[str, ...] = (
     "a handle is frozen until its deadline",
     "a client sleeps past its lease",
 )
-"""Each must happen in a run of 1,000 seeds of profile everything."""
+"""Each must occur in 1,000 seeds of the profile `everything`."""
 
 _KNOWN = frozenset(SITUATIONS)
 
 
 class Situations:
-    """Counts of one run."""
+    """The counts of one run."""
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
 
     def saw(self, name: str) -> None:
-        """Count one."""
+        """Count one occurrence."""
         assert name in _KNOWN, name
         self.counts[name] += 1
 
@@ -144,7 +144,7 @@ def missing(counts: Mapping[str, int]) -> list[str]:
 
 
 def total(runs: Iterable[Mapping[str, int]]) -> tuple[Counter[str], Counter[str]]:
-    """Return the counts of many runs, and in how many of them each happened."""
+    """Return the total counts of many runs, and the number of runs in which each situation occurred."""
     counts: Counter[str] = Counter()
     seeds: Counter[str] = Counter()
     for run in runs:

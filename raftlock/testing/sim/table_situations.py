@@ -1,4 +1,4 @@
-"""Which rare situations a command of the log meets, seen from the table before it and from its answer."""
+"""Detects rare situations in logged commands, from the table before a command and from its answer."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -14,7 +14,7 @@ GRANT_WITHDRAWN, WAITER_WITHDRAWN = 2, 1
 
 
 def note_command(world: World, table: LockTable, request: tuple[Any, ...]) -> None:
-    """Count what a command is about to meet."""
+    """Count the situations that a command is about to encounter."""
     note = _NOTES.get(request[0])
     if note is not None:
         note(world, table, request)
@@ -158,7 +158,7 @@ _NOTES = {
 
 
 def note_answer(world: World, request: tuple[Any, ...], answer: tuple[Any, ...]) -> None:
-    """Count what an answer of apply tells."""
+    """Count the situations that a command's answer reveals."""
     code = request[0]
     if code == Op.LOGGED_RENEW:
         return

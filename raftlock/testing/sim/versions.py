@@ -1,6 +1,6 @@
-"""Nodes of two builds in one simulated cluster: who runs which, what they say of it, and what a switch must be (decision 7).
+"""Rolling upgrades in the simulator: each node's build, its hellos, and checks of the version change.
 
-It owns upgrades, the way back, and the hellos that tell of them. When they happen is drawn before (profiles).
+When upgrades and downgrades happen is drawn in `profiles`.
 """
 
 from collections.abc import Callable, Iterable
@@ -17,49 +17,56 @@ if TYPE_CHECKING:
     from raftlock.testing.sim.world.cluster import SimCluster
 
 HELLO_EVERY_US = 50_000
-"""Links that are lost are made again by then."""
+"""The interval at which lost links are re-established."""
 LOST_US_MAX = 5_000
-"""By then every member that runs knows of the end of a process."""
+"""Every running member notices a peer's exit within this time."""
 
 
 class MixedVersions:
-    """The builds of one run, where they may differ."""
+    """The builds of the nodes in a mixed-version run."""
 
     def __init__(self, cluster: SimCluster, new: Iterable[bool]) -> None:
-        """`new`: for each node, whether it starts with the next release's build."""
+        """`new` says, for each node, whether it starts with the next release's build."""
         self._cluster = cluster
         self._world = cluster.world
         self._rng = cluster.world.stream("versions")
         self.raised_at = 0
-        """The index from which on the next version is in force, 0 while it is not."""
+        """The first index at which the next version is in effect, or 0 if it is not yet."""
         self._proposed = False
         self.when_proposed: Callable[[], None] | None = None
-        """What strikes when a switch is on its way: once."""
+        """A fault to inject once, when the version change is proposed."""
         for node, is_new in zip(cluster.nodes.values(), new, strict=True):
             node.versions = WITH_NEXT if is_new else VERSIONS
 
     def start(self) -> None:
-        """Let links say hello, for the whole run."""
+        """Exchange hellos on all links, now and periodically for the rest of the run."""
         for source in self._cluster.nodes.values():
             for target in self._cluster.nodes.values():
                 if source is not target and self._cluster.linked(source, target):
-                    target.when_running(partial(self._say, source, source.life, target))
+                    target.when_running(partial(self._send_hello, source, source.life, target))
         self._world.after(HELLO_EVERY_US, self.start)
 
     @staticmethod
-    def _say(source: SimNode, life: int, target: SimNode) -> None:
-        # One that waited while its reader was paused is of a process that may be gone: the loss of its link comes next.
+    def _send_hello(source: SimNode, life: int, target: SimNode) -> None:
+        # A hello that waited for a paused node may be from a process that has since exited. The
+        # loss of its link follows.
         if target.replica is not None and source.life == life and source.replica is not None:
             target.replica.link_made(source.node_id, source.replica.versions.version_max)
 
-    # what happens to nodes
+    # Upgrades and downgrades
 
     def upgrade(self, pick: float) -> SimNode | None:
-        """Return a node that now has the next release's build, from its next start on; None if all have."""
+        """Install the next build on a node, for its next start.
+
+        Return the node, or None if all have it.
+        """
         return self._change(pick, old=True)
 
     def downgrade(self, pick: float) -> SimNode | None:
-        """Return a node that now has this release's build again, from its next start on; None if none had another."""
+        """Reinstall the older build on a node, for its next start.
+
+        Return the node, or None if all have it.
+        """
         node = self._change(pick, old=False)
         if node is not None and not self.raised_at:
             self._world.saw("a node goes back to the older build before the switch")
@@ -75,15 +82,18 @@ class MixedVersions:
         return node
 
     def refused(self, node: SimNode) -> None:
-        """A node of the older build has met the next version and ended: whoever runs it upgrades it."""
-        # One that leads may be the first that would apply it.
+        """Upgrade a node whose older build exited on meeting the next version, as its operator would."""
+        # Test `_proposed`, not `raised_at`: this node may have been the first to try to apply the
+        # change.
         if not self._proposed:
-            raise Violation("raised by all", f"n{node.node_id} meets a version that nobody raised")
+            raise Violation(
+                "raised by all", f"n{node.node_id} met a version that was never proposed"
+            )
         self._world.saw("a node of the older build ends after the switch")
         node.versions = WITH_NEXT
 
     def use_new_command(self) -> None:
-        """Let the leader use what the next version adds, if it is in force where the leader has applied."""
+        """Make the leader propose the next version's new command, if it has applied the version change."""
         leader = self._cluster.leader()
         if leader is None or leader.replica is None or leader.replica.table.version < NEXT:
             return
@@ -91,7 +101,7 @@ class MixedVersions:
         leader.replica.leadership.batcher.command((PASS_OVER, 0))
         leader.wake()
 
-    # what is checked
+    # Checks
 
     def proposed(
         self,
@@ -100,7 +110,7 @@ class MixedVersions:
         members: Iterable[int],
         active: int,
     ) -> int:
-        """Check a version that a leader is about to propose: every member's process knows it."""
+        """Check that every member's running build supports a version that a leader is about to propose."""
         members = tuple(members)
         version = inner(said, members, active)
         if version:
@@ -117,11 +127,11 @@ class MixedVersions:
             if node.ran_max < version and self._world.now_us - node.started_us > LOST_US_MAX:
                 raise Violation(
                     "raised by all",
-                    f"version {version} is proposed, and n{member} runs a build that ends at {node.ran_max}",
+                    f"version {version} is proposed, but n{member} supports only up to {node.ran_max}",
                 )
 
     def applied(self, table: LockTable) -> None:
-        """Look at a table that has just applied an entry."""
+        """Detect the version change in a table that has just applied an entry."""
         if table.version == NEXT and not self.raised_at:
             self.raised_at = table.applied_index + 1
             self._world.note(f"version {NEXT} is in force from {self.raised_at} on")

@@ -24,9 +24,9 @@ HELLO_TIMEOUT_US = 500_000
 LEADERLESS_US = 600_000
 PRINCIPALS = ("", "alice", "alice", "bob")
 STALL_CHANCE = 0.004
-"""That a process is descheduled right after a write to its socket."""
-CURIOSITY = 0.3
-"""The share of steps in which a client also asks questions."""
+"""The probability that the process is descheduled right after a write to its socket."""
+QUERY_CHANCE = 0.3
+"""The fraction of steps in which a client also sends queries."""
 
 
 class SimClient:
@@ -78,24 +78,24 @@ class SimClient:
         )
 
     def note(self, text: str) -> None:
-        """Add a line of this client to the trace."""
+        """Add a line about this client to the trace."""
         self._world.note(f"c{self.number} {text}")
 
     @property
     def last_session(self) -> tuple[int, bytes]:
-        """Return the id and nonce of a session that this client has or had, or else of one that never exists."""
+        """Return the id and nonce of this client's latest session, or of one that never existed."""
         if (session := self.core._sessions.open) is not None:
             self._last_session = (session.session_id, session.nonce)
         return self._last_session
 
-    # clocks
+    # Clocks
 
     def now_us(self) -> int:
-        """Return the client's own clock, whose rate is a little off."""
+        """Return the client's own clock, which drifts."""
         return self._base_us + int(self._world.now_us * self._rate)
 
     def believes(self, handle: Handle) -> bool:
-        """Return whether this client would act on a handle now."""
+        """Return whether this client still relies on a handle."""
         return (
             not self.dead
             and handle.state is HandleState.HELD
@@ -103,10 +103,10 @@ class SimClient:
         )
 
     def real_us_until(self, time_us: int) -> int:
-        """Return how much real time passes until this client's clock shows `time_us`."""
+        """Return the true time until this client's clock reads `time_us`."""
         return int((time_us - self.now_us()) / self._rate)
 
-    # the connection
+    # Connection
 
     @property
     def _greeted(self) -> bool:
@@ -135,7 +135,7 @@ class SimClient:
         self._cluster.to_node(self, self._node, self._conn_id, pack(messages))
 
     def drop(self) -> None:
-        """Lose the connection, and make another one soon."""
+        """Close the connection, and reconnect soon."""
         if not self._conn_id:
             return
         self._cluster.close_connection(self._node, self._conn_id)
@@ -147,20 +147,20 @@ class SimClient:
         self.flush()
 
     def drop_soon(self, delay_us: int) -> None:
-        """Lose the connection after a moment."""
+        """Close the connection after a delay."""
         self._world.after(delay_us, lambda: self._when_running(self.drop))
 
     def reconnect_perhaps(self) -> None:
-        """After a partition: some clients find another node."""
+        """Randomly reconnect, as some clients do after a partition heals."""
         if not self.paused and self._rng.random() < 0.3:
             self.drop()
 
     def lost(self, conn_id: int) -> None:
-        """Learn that the node closed a connection."""
+        """Handle the node's closing of a connection."""
         self._when_running(lambda: self.drop() if self._conn_id == conn_id else None)
 
     def receive(self, conn_id: int, payload: bytes) -> None:
-        """Take a frame of a connection."""
+        """Handle a frame from a connection."""
         self._when_running(lambda: self._received(conn_id, payload))
 
     def _received(self, conn_id: int, payload: bytes) -> None:
@@ -179,7 +179,7 @@ class SimClient:
         self._leave_a_node_without_leader()
 
     def _leave_a_node_without_leader(self) -> None:
-        """Ask another node when this one has known no leader for a while: it may be cut off, or no member any more."""
+        """Reconnect if this node has had no leader for a while: it may be partitioned or removed."""
         if self.core.leader_id:
             self._leaderless_since_us = 0
         elif not self._leaderless_since_us:
@@ -189,7 +189,7 @@ class SimClient:
             self.drop()
 
     def flush(self) -> None:
-        """Send what the core wants to say."""
+        """Send the core's pending requests."""
         self._run(self._link.flush)
 
     def _run(self, step: Callable[..., None], *arguments: Any) -> None:
@@ -200,7 +200,7 @@ class SimClient:
         """Set the timer, by the client's own clock."""
         at_us = self._world.now_us + int(delay_us / self._rate) + 1
         if self._timer_us and self._world.now_us < self._timer_us <= at_us:
-            # An earlier timer looks again anyway: most flushes only move the deadline back.
+            # The earlier timer will set a new one. Most flushes only postpone the deadline.
             return
         self._timer += 1
         timer = self._timer
@@ -217,7 +217,7 @@ class SimClient:
         if not self.dead:
             self._run(self._link._tick)
 
-    # faults
+    # Faults
 
     def _when_running(self, action: Callable[[], None]) -> None:
         if self.paused:
@@ -226,12 +226,15 @@ class SimClient:
             action()
 
     def pause(self) -> None:
-        """Freeze the process, or let its machine sleep: CLOCK_BOOTTIME goes on either way."""
+        """Freeze the process or suspend its machine. CLOCK_BOOTTIME keeps running either way."""
         self.note("pauses")
         self.paused = True
 
     def stall_perhaps(self) -> int:
-        """Now and then, freeze the process in the middle of a call. Return for how long, on its own clock."""
+        """Randomly freeze the process in the middle of a call.
+
+        Return the duration on its own clock.
+        """
         if self.paused or self._world.now_us > FAULTS_US or self._rng.random() >= STALL_CHANCE:
             return 0
         stall_us = self._rng.randint(5_000, 80_000)
@@ -240,7 +243,7 @@ class SimClient:
         return int(stall_us * self._rate)
 
     def resume(self) -> None:
-        """Go on: the timers are looked at first, as after a wake-up."""
+        """Resume, running timers before input as a process does when it wakes up."""
         self.paused = False
         if self.dead:
             return
@@ -254,7 +257,7 @@ class SimClient:
             self._when_running(action)
         self.flush()
 
-    def _vanish(self) -> None:
+    def _clear_process_state(self) -> None:
         if self._conn_id:
             self._cluster.close_connection(self._node, self._conn_id)
         self._conn_id = 0
@@ -264,31 +267,31 @@ class SimClient:
         self._called_us.clear()
 
     def die(self) -> None:
-        """End without a word, and start again as a new process."""
+        """Crash, and restart as a new process."""
         if self.stopping or self.dead:
             return
         self.note("dies")
-        self._vanish()
+        self._clear_process_state()
         self.core = self._new_core()
         self._link = SimLink(self)
         self._world.after(self._rng.randint(10_000, 500_000), self._connect)
 
     def restart(self) -> None:
-        """Close the session with whatever waits in it, and start again as a new process."""
+        """Close the session without cancelling its waiters, and restart as a new process."""
         self.note("exits")
         self.core.close(self.now_us())
         self._world.after(20_000, self.die)
 
     def die_for_good(self) -> list[Handle]:
-        """End without a word. Return what it held."""
+        """Crash permanently, and return the handles that were held."""
         self.note("dies for good")
         held = self.core.handles
-        self._vanish()
+        self._clear_process_state()
         self.dead = self.stopping = True
         return held
 
     def stop(self) -> None:
-        """Want nothing more: give up what is open, release what is held, close the session."""
+        """Shut down cleanly: cancel pending acquires, release held locks and close the session."""
         self.note("stops")
         self.stopping = True
         for wanted in list(self.wanted):
@@ -296,7 +299,7 @@ class SimClient:
         self.core.close(self.now_us())
         self.flush()
 
-    # what it does
+    # Operations
 
     def _act(self) -> None:
         if self.stopping:
@@ -304,7 +307,7 @@ class SimClient:
         if not self.paused and not self.core.closing:
             try:
                 self._workload.step(self.now_us())
-                if self._rng.random() < CURIOSITY:
+                if self._rng.random() < QUERY_CHANCE:
                     self._questions.ask()
             except TooManyRequests as error:
                 self.note(f"refuses by itself: {error}")
@@ -334,7 +337,7 @@ class SimClient:
             self._record("release", handle.resource, handle.token, called_us, "OK")
 
     def at(self, time_us: int, action: Callable[[], None]) -> None:
-        """Do something at a moment of this client's clock, or now if that has passed."""
+        """Run `action` at a time on this client's clock, or now if that has passed."""
 
         def act() -> None:
             if self.core is core and not core.closing:
@@ -357,7 +360,10 @@ class SimClient:
     def ask(
         self, op: Op, *fields: Any, then: Callable[[tuple[Any, ...]], None] | None = None
     ) -> None:
-        """Send any request, past the client's handles. `then` gets the answer, if a final one comes."""
+        """Send a raw request, bypassing the client's handles.
+
+        `then` receives the answer if it is final.
+        """
 
         def done(answer: Any) -> None:
             if then is not None and isinstance(answer, tuple) and answer[2]:
@@ -369,7 +375,7 @@ class SimClient:
         self.core.request(lambda i: (int(op), i, *fields), now_us, now_us + ASK_US, done)
 
     def force(self, resource: str, token: int, *, now: bool) -> None:
-        """End a grant as an administrator."""
+        """Force-release a grant, as an administrator."""
         self.note(f"forces {resource} {token} now={now}")
         self.ask(Op.FORCE_RELEASE, resource, token, "the simulator wants it", now)
 
@@ -390,13 +396,13 @@ class SimClient:
         )
 
     def done(self, wanted: Acquire, result: AcquireResult | RaftlockError) -> None:
-        """Take the end of an acquire."""
+        """Handle the result of an acquire."""
         if wanted in self.wanted:
             self.wanted.remove(wanted)
         called_us = self._called_us.pop(wanted, self._world.now_us)
         handle = result.handle if isinstance(result, AcquireResult) else None
         if handle is None:
-            self._got_nothing(wanted, result)
+            self._acquire_failed(wanted, result)
             return
         self.note(f"holds {handle.resource} {handle.token} rev {handle.rev}")
         handle.on_lost = self._lost_handle
@@ -420,7 +426,7 @@ class SimClient:
             )
         )
 
-    def _got_nothing(self, wanted: Acquire, result: AcquireResult | RaftlockError) -> None:
+    def _acquire_failed(self, wanted: Acquire, result: AcquireResult | RaftlockError) -> None:
         status = result.status.name if isinstance(result, AcquireResult) else type(result).__name__
         self.note(f"got {wanted.resource} {status} slot {wanted.slot} n {wanted.n}")
         self._monitor.outcomes[status] += 1

@@ -1,7 +1,7 @@
-"""The production client's link on a simulated socket, clock and timer.
+"""The production client's `Link` on a simulated socket, clock and timer.
 
-What `Link` does between the core and the socket runs unchanged, so that the order in which it reads the clock and
-writes is tested too. Dialling needs a real event loop and is left to `SimClient`.
+`Link` runs unchanged, so the order in which it reads the clock and writes is tested too. Connecting
+needs a real event loop, so `SimClient` does that instead.
 """
 
 from collections.abc import Callable
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from raftlock.testing.sim.world.client import SimClient
 
 _TIMER = SimpleNamespace(cancel=lambda: None)
-"""The client keeps only its earliest timer, and a tick that comes too early does no harm."""
+"""Cancelling does nothing: the client keeps only its earliest timer, and an early tick is harmless."""
 
 
 class SimLink(link.Link):
@@ -32,7 +32,7 @@ class SimLink(link.Link):
         }
 
     def connect(self) -> None:
-        """Begin to write to the client's connection."""
+        """Attach the link to the client's current connection."""
         wire: Any = SimpleNamespace(send=self._send, abort=self._client.drop)
         self.wire = wire
 

@@ -1,4 +1,4 @@
-"""A whole simulated cluster: nodes, clients, and what carries effects and connections between them."""
+"""A simulated cluster: nodes and clients, and the routing of frames and connections between them."""
 
 from collections.abc import Callable
 from functools import partial
@@ -24,15 +24,15 @@ if TYPE_CHECKING:
     from raftlock.testing.sim.members import MemberChanges
 
 FORWARD_FIRST = 16
-"""Codes of frames between members from here on are streams: lost only with their link."""
+"""Peer messages with this code or higher are sent as a stream, and lost only with their link."""
 OLD_CLUSTERS = 0.25
-"""The share of runs whose cluster was founded at any version. The others begin at the newest, as new clusters do."""
+"""The fraction of clusters bootstrapped at a random version. The rest start at the newest."""
 RESTART_US = 1_500_000
-"""A process that ended by itself is started again by its supervisor."""
+"""The delay before a supervisor restarts a process that exited."""
 
 
 class SimCluster:
-    """Nodes 1 to n, spares after them, and clients, in one World."""
+    """Nodes 1 to n, then the spares, and the clients, all in one World."""
 
     def __init__(self, world: World, setup: Setup) -> None:
         self.world = world
@@ -43,9 +43,12 @@ class SimCluster:
         self.nodes: dict[int, SimNode] = {}
         self.members_changes: MemberChanges | None = None
         self.links_are_checked = False
-        """Whether membership and incarnations can differ at all: the check costs something."""
-        self._let_in: dict[tuple[NodeId, NodeId], tuple[tuple[object, ...], bool]] = {}
-        """(source, target) to what the last judgement of their link rested on, and how it went."""
+        """Whether to run the handshake for links.
+
+        It is skipped until a membership or an incarnation changes.
+        """
+        self._handshakes: dict[tuple[NodeId, NodeId], tuple[tuple[object, ...], bool]] = {}
+        """(source, target) to the inputs and the result of their last handshake."""
         sizes = Sizes(
             segment=setup.segment_size,
             snapshot_log=setup.snapshot_log_size,
@@ -63,7 +66,7 @@ class SimCluster:
             )
         self.monitor = Monitor(world, self.nodes)
         self.mixed = MixedVersions(self, setup.next_build) if setup.next_build else None
-        """Where nodes of two builds run: None in most runs."""
+        """None unless the run has mixed builds."""
         self._bootstrap()
         for node_id in range(1, setup.nodes + 1):
             self.nodes[node_id].start()
@@ -92,18 +95,19 @@ class SimCluster:
             store.set_cluster(self.bootstrap)
             store.close()
 
-    # effects
+    # Effects
 
     def carry_out(self, node: SimNode, effects: Effects) -> None:
-        """See Surroundings."""
+        """Check a turn's effects, and put its frames on the network."""
         source = node.node_id
         self.monitor.before_frames(node, effects)
         for peer, payload in effects.peer_frames:
             target = self.nodes[peer]
-            if self.links_are_checked and not self._is_let_in(node, target):
+            if self.links_are_checked and not self._handshake_succeeds(node, target):
                 continue
             deliver = partial(self._reach, target, source, payload, self.world.now_us)
-            # What is forwarded is lost only with its link; consensus bears loss of single messages.
+            # Raft tolerates the loss of single messages. Forwarded traffic is lost only with its
+            # link.
             if payload[1] < FORWARD_FIRST:
                 deliver = partial(self._reach_echo, target, target.life, deliver)
                 self.network.datagram(source, peer, deliver)
@@ -128,22 +132,22 @@ class SimCluster:
         self.monitor.after_turn(node)
 
     def started(self, node: SimNode) -> None:
-        """See Surroundings."""
+        """Check the disk of a node that has just recovered."""
         self.monitor.started(node)
 
     def wrote(self, node: SimNode) -> None:
-        """See Surroundings."""
+        """Check a disk that has reported a write as durable."""
         self.monitor.wrote(node)
 
     def _reach(self, target: SimNode, source: NodeId, payload: bytes, sent_us: int) -> None:
-        target.when_running(partial(self._to_driver, target, source, payload, sent_us))
+        target.when_running(partial(self._to_replica, target, source, payload, sent_us))
 
     def _reach_echo(self, target: SimNode, life: int, deliver: Callable[[], None]) -> None:
         if target.life != life and target.up:
             self.world.saw("a message from before a restart arrives")
         deliver()
 
-    def _to_driver(self, target: SimNode, source: NodeId, payload: bytes, sent_us: int) -> None:
+    def _to_replica(self, target: SimNode, source: NodeId, payload: bytes, sent_us: int) -> None:
         assert target.replica is not None
         if payload[1] < FORWARD_FIRST:
             self.monitor.answers.quorum.received(target.node_id, source, sent_us)
@@ -152,44 +156,45 @@ class SimCluster:
         if target.replica.peer_frame(source, payload):
             target.wake()
 
-    # links between members
+    # Links between members
 
     def linked(self, source: SimNode, target: SimNode) -> bool:
-        """Return whether a link from one node to the other stands, or is made at once."""
+        """Return whether a link from `source` to `target` is up, or could be established now."""
         return (
             source.up
             and target.up
             and self.network.connected(source.node_id, target.node_id)
             and self.network.connected(target.node_id, source.node_id)
-            and (not self.links_are_checked or self._is_let_in(source, target))
+            and (not self.links_are_checked or self._handshake_succeeds(source, target))
         )
 
-    def _is_let_in(self, source: SimNode, target: SimNode) -> bool:
-        """Return whether a link from one node to the other stands: production's own check of its hello.
+    def _handshake_succeeds(self, source: SimNode, target: SimNode) -> bool:
+        """Return whether the production handshake accepts a link from `source` to `target`.
 
-        And what a caller checks of the answer: another incarnation than it wants is not whom it called.
+        This includes the caller's check that the callee has the incarnation that it expects.
         """
         if source.store is None or target.store is None or source.replica is None:
             return False
         pair = (source.node_id, target.node_id)
-        # All that a hello and its judgement are made of: asked for each frame, it changes a few times in a run.
-        grounds = (*_grounds(source), *_grounds(target))
-        last = self._let_in.get(pair)
-        if last is None or last[0] != grounds:
-            last = self._let_in[pair] = (grounds, self._judge(source, target))
+        # Cache by the handshake's inputs: this runs for every frame, but they rarely change.
+        inputs = (*_handshake_inputs(source), *_handshake_inputs(target))
+        last = self._handshakes.get(pair)
+        if last is None or last[0] != inputs:
+            last = self._handshakes[pair] = (inputs, self._run_handshake(source, target))
         return last[1]
 
-    def _judge(self, source: SimNode, target: SimNode) -> bool:
+    def _run_handshake(self, source: SimNode, target: SimNode) -> bool:
         assert target.store is not None
-        wanted = self._wanted(source, target)
+        wanted = self._expected_member(source, target)
         if wanted is not None and wanted.incarnation != target.store.incarnation:
             return False
-        return self._takes(target, source)
+        return self._accepts(target, source)
 
-    def _wanted(self, source: SimNode, target: SimNode) -> Member | None:
-        """Return whom one node calls as another: whom its members list, or who called it and brought its own members.
+    def _expected_member(self, source: SimNode, target: SimNode) -> Member | None:
+        """Return the member that `source` expects at `target`.
 
-        A node that was added since the leader was replaced knows the one that led before.
+        It comes from the source's membership or, if that is outdated, from the target's own hello.
+        A newly added node may not know the current leader in any other way.
         """
         assert source.replica is not None
         assert target.store is not None
@@ -197,7 +202,7 @@ class SimCluster:
         if (
             target.replica is not None
             and not known.lists(target.node_id, target.store.incarnation)
-            and self._takes(source, target)
+            and self._accepts(source, target)
         ):
             introduced = target.replica.raft.membership.get(target.node_id)
             if introduced is not None:
@@ -205,8 +210,8 @@ class SimCluster:
         return known.get(target.node_id)
 
     @staticmethod
-    def _takes(callee: SimNode, caller: SimNode) -> bool:
-        """Return whether a node takes the call of another as a member's."""
+    def _accepts(callee: SimNode, caller: SimNode) -> bool:
+        """Return whether `callee` accepts the hello of `caller`."""
         assert callee.store is not None
         assert caller.store is not None
         assert caller.replica is not None
@@ -219,10 +224,10 @@ class SimCluster:
         return judge_hello(hello, callee.store.callee(*known)) is None
 
     def check_is_refused(self, node: SimNode) -> None:
-        """A node whose directory was emptied must get no link from any member (decision 13)."""
+        """Check that no member links to a node whose data directory was replaced."""
         assert node.store is not None
         for other in self.nodes.values():
-            if other is not node and other.up and self._is_let_in(other, node):
+            if other is not node and other.up and self._handshake_succeeds(other, node):
                 raise Violation(
                     "incarnation refused",
                     f"node {other.node_id} links to the emptied node {node.node_id}",
@@ -241,15 +246,15 @@ class SimCluster:
 
         self.world.after(delay_us, lambda: node.when_running(lost))
 
-    # connections of clients
+    # Client connections
 
     def new_conn_id(self) -> int:
-        """Return an id that no connection had."""
+        """Return an unused connection id."""
         self._next_conn_id += 1
         return self._next_conn_id - 1
 
     def open_connection(self, client: SimClient, node_id: int) -> int:
-        """Connect a client to a node; a node that is down lets it time out."""
+        """Connect a client to a node. If the node is down, the client times out."""
         conn_id = self.new_conn_id()
         node = self.nodes[node_id]
         self._connections[conn_id] = (client, node_id, node.life)
@@ -264,7 +269,7 @@ class SimCluster:
         return conn_id
 
     def to_node(self, client: SimClient, node_id: int, conn_id: int, payload: bytes) -> None:
-        """Carry a client's frame."""
+        """Send a client's frame to a node."""
         if self.network.tears():
             self._breaks(conn_id)
             return
@@ -280,7 +285,7 @@ class SimCluster:
         self.network.stream(-client.number, node_id, lambda: node.when_running(arrive))
 
     def close_connection(self, node_id: int, conn_id: int) -> None:
-        """Carry the end of a connection to the node."""
+        """Close a connection from the client's side."""
         if self._connections.pop(conn_id, None) is not None:
             self.monitor.pending.closed(conn_id)
             self._tell_node(node_id, conn_id)
@@ -297,7 +302,7 @@ class SimCluster:
         self.world.after(delay_us, lambda: node.when_running(closed))
 
     def _breaks(self, conn_id: int) -> None:
-        """Break a connection in the middle of a frame: nothing of that arrives, and both ends learn of it."""
+        """Break a connection in mid-frame. The frame is lost, and both ends see the close."""
         connection = self._connections.get(conn_id)
         if connection is not None:
             self._tell_node(connection[1], conn_id)
@@ -310,16 +315,16 @@ class SimCluster:
             client = connection[0]
             self.world.after(self.network.delay_us(50, 5_000), lambda: client.lost(conn_id))
 
-    # what happens to nodes
+    # Node failures and partitions
 
     def refused_version(self, node: SimNode, error: UnknownVersion) -> None:
-        """See Surroundings."""
+        """Handle a node's exit on an unsupported version, which only a mixed-version run allows."""
         if self.mixed is None:
             raise error
         self.mixed.refused(node)
 
     def crashed(self, node: SimNode) -> None:
-        """See Surroundings."""
+        """Close a crashed node's connections and links, and schedule its restart."""
         for conn_id, (_, node_id, _) in list(self._connections.items()):
             if node_id == node.node_id:
                 self._lose(conn_id)
@@ -332,7 +337,10 @@ class SimCluster:
         self.world.after(RESTART_US, lambda: node.start() if node.life == life else None)
 
     def cut(self, side: set[int], *, both_ways: bool, clients: set[int]) -> None:
-        """Cut some nodes (with some clients) off from the rest; connections across break after a while."""
+        """Partition some nodes and clients from the rest.
+
+        Links across the partition break after a while.
+        """
         rest = set(self.nodes) - side
         self.network.cut(sorted(side), sorted(rest), both_ways=both_ways)
         others = [-c.number for c in self.clients if c.number not in clients]
@@ -343,13 +351,16 @@ class SimCluster:
                 self.lose_links_late(a, b)
 
     def lose_links_late(self, a: int, b: int) -> None:
-        """Let both ends of a cut link notice it after a while, as TCP does."""
+        """Make both ends of a cut link notice it after a delay, as with a TCP timeout."""
         delay_us = self.network.delay_us(1_000, 2_000_000)
         self._links_lost(self.nodes[a], self.nodes[b], delay_us)
         self._links_lost(self.nodes[b], self.nodes[a], delay_us)
 
     def abandon(self, node_id: int) -> None:
-        """Cut a node off from its peers, who are told at once by their sockets; itself and all clients are not."""
+        """Isolate a node from its peers, which see their links close at once.
+
+        It and the clients notice nothing.
+        """
         rest = sorted(set(self.nodes) - {node_id})
         self.network.cut({node_id}, rest, both_ways=True)
         for peer in rest:
@@ -357,7 +368,7 @@ class SimCluster:
             self._links_lost(self.nodes[peer], self.nodes[node_id], delay_us)
 
     def heal(self) -> None:
-        """Let everything through."""
+        """Remove all partitions."""
         self.world.note("the network heals")
         self.network.heal()
         for a in self.nodes.values():
@@ -368,7 +379,7 @@ class SimCluster:
             client.reconnect_perhaps()
 
     def leader(self) -> SimNode | None:
-        """Return the node that serves in the newest term, if one does."""
+        """Return the serving leader with the highest term, if any."""
         serving = [node for node in self.nodes.values() if node.serving]
         return max(serving, key=lambda n: n.replica.raft.term if n.replica else 0, default=None)
 
@@ -380,8 +391,8 @@ class SimCluster:
         return max(running, key=lambda raft: (raft.commit_index, raft.term)).membership
 
 
-def _grounds(node: SimNode) -> tuple[object, ...]:
-    """Return what a node says in a hello, and judges one by."""
+def _handshake_inputs(node: SimNode) -> tuple[object, ...]:
+    """Return the state that determines a node's hello and its verdict on others' hellos."""
     assert node.store is not None
     if node.replica is None:
         return (node.store, node.store.cluster_id)

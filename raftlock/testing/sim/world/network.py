@@ -1,7 +1,8 @@
-"""The simulated network: what carries payloads between members, and between clients and nodes.
+"""The simulated network between members, and between clients and nodes.
 
-Between members it is worse than TCP: it may lose, double, reorder and keep back single messages, also beyond a restart,
-and cut one way only. A client's connection keeps its order, as TCP does, and may break at any moment, in mid-frame too.
+Between members it is worse than TCP. It can drop, duplicate, reorder and delay single messages,
+even across a restart, and can partition in one direction only. A client connection preserves order,
+as TCP does, but can break at any moment, including in mid-frame.
 """
 
 from collections.abc import Callable, Iterable
@@ -15,18 +16,18 @@ ECHO_MAX_US = 5_000_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkFaults:
-    """How bad the network is. Probabilities are per message."""
+    """The network's fault rates. Probabilities are per message."""
 
     loss: float = 0.0
     duplicate: float = 0.0
     delay_min_us: int = 50
     delay_max_us: int = 500
     tail: float = 0.005
-    """Of a delay out of a heavy tail: ten times the longest usual one and more, up to seconds."""
+    """The probability of a heavy-tailed delay, from ten times the usual maximum up to seconds."""
     echo: float = 0.0
-    """Of a second copy that comes up to seconds later, whoever was restarted in between."""
+    """The probability of a duplicate that arrives up to seconds later, even across a restart."""
     torn: float = 0.0
-    """Of a connection that breaks in the middle of this frame."""
+    """The probability that the connection breaks in the middle of the frame."""
 
 
 class Network:
@@ -39,15 +40,15 @@ class Network:
         self._cut: set[tuple[int, int]] = set()
         self._clogged: dict[tuple[int, int], list[Callable[[], None]]] = {}
         self.slow_us: dict[int, int] = {}
-        """Host to what each message from or to it takes longer."""
+        """The extra delay of every message to or from a host."""
         self._last_arrival: dict[tuple[int, int], int] = {}
         self.sent = 0
         self.dropped = 0
 
-    # faults
+    # Faults
 
     def cut(self, sources: Iterable[int], targets: Iterable[int], *, both_ways: bool) -> None:
-        """Drop everything from the sources to the targets, and the other way."""
+        """Drop all messages from the sources to the targets, and optionally in the other direction."""
         targets = list(targets)
         for source in sources:
             for target in targets:
@@ -57,16 +58,16 @@ class Network:
                         self._cut.add((target, source))
 
     def clog(self, source: int, target: int) -> None:
-        """Keep back everything on one way, until it is unclogged and comes all at once."""
+        """Hold back all messages in one direction until `unclog`."""
         self._clogged.setdefault((source, target), [])
 
     def unclog(self, source: int, target: int) -> None:
-        """Let what was kept back arrive, in its order."""
+        """Deliver the held messages in a burst."""
         for deliver in self._clogged.pop((source, target), ()):
             self._world.after(self._rng.randint(1, 50), deliver)
 
     def heal(self) -> None:
-        """Let everything through again."""
+        """Remove all partitions, clogs and extra delays."""
         self._cut.clear()
         self.slow_us.clear()
         for source, target in list(self._clogged):
@@ -81,10 +82,10 @@ class Network:
         torn = self.faults.torn
         return torn > 0 and self._rng.random() < torn
 
-    # messages
+    # Messages
 
     def datagram(self, source: int, target: int, deliver: Callable[[], None]) -> None:
-        """Send a message that may be lost, doubled and overtaken."""
+        """Send a message that may be lost, duplicated or reordered."""
         world, faults, rng = self._world, self.faults, self._rng
         self.sent += 1
         if faults.loss and rng.random() < faults.loss:
@@ -98,7 +99,7 @@ class Network:
             self._arrive(source, target, late_us, deliver)
 
     def stream(self, source: int, target: int, deliver: Callable[[], None]) -> None:
-        """Send a part of a stream: it arrives after what was sent before it, or never."""
+        """Send a message on a stream. It arrives after those sent before it, or never."""
         self.sent += 1
         arrival = self._world.now_us + self._delay_us(source, target)
         arrival = max(arrival, self._last_arrival.get((source, target), 0) + 1)
@@ -106,11 +107,11 @@ class Network:
         self._arrive(source, target, arrival, deliver)
 
     def streams_until_us(self) -> int:
-        """Return when all that was sent on streams so far will have arrived, as far as nothing cuts or clogs them."""
+        """Return when all stream messages sent so far will have arrived, barring partitions and clogs."""
         return max([self._world.now_us, *self._last_arrival.values()])
 
     def delay_us(self, low_us: int, high_us: int) -> int:
-        """Draw a delay of something else that the network tells: a closed socket, say."""
+        """Draw the delay of another network event, such as noticing a closed socket."""
         return self._rng.randint(low_us, high_us)
 
     def _delay_us(self, source: int, target: int) -> int:

@@ -1,4 +1,4 @@
-"""One simulated node: the production replica and storage around a simulated disk and clock."""
+"""A simulated node: the production replica and storage on a simulated disk and clock."""
 
 import dataclasses
 import errno
@@ -29,43 +29,46 @@ AUDIT_RULE = CutRule(block_size=1 << 11, segment_size=1 << 14, span_us=7_000_000
 WALL_START_US = 1_800_000_000_000_000
 SNAPSHOT_CHUNK_SIZE = 700
 JOB_US_MAX = 2_000_000
-"""However slow a disk is: what was begun on it must be done a moment after the last fault is undone."""
+"""The longest disk job. Even on a slow disk, jobs must finish soon after the faults stop."""
 SPINS_MAX = 30
-"""Turns at once that do nothing: more than any order of events explains."""
+"""More consecutive immediate turns without progress than any order of events can explain."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
 class Sizes:
-    """Bytes, far below what a configuration allows: logs of a run are short, and yet must roll and be compacted."""
+    """Sizes in bytes, far below what a configuration allows, so that short logs still roll and compact."""
 
     segment: int
     snapshot_log: int
-    """Log after which a snapshot is saved."""
+    """The log size at which a snapshot is saved."""
     compact_keep: int
-    """Log kept behind a snapshot: little, so that a follower which was away for a moment needs the snapshot."""
+    """The log kept after a snapshot.
+
+    It is small, so that a briefly absent follower needs the snapshot.
+    """
 
 
 class Surroundings(Protocol):
-    """What a node is part of."""
+    """The cluster, as a node sees it."""
 
     def carry_out(self, node: SimNode, effects: Effects) -> None:
-        """Do what a turn wants done outside."""
+        """Carry out a turn's network effects."""
 
     def crashed(self, node: SimNode) -> None:
-        """Learn that a process is gone."""
+        """Handle the end of a node's process."""
 
     def started(self, node: SimNode) -> None:
-        """Look at the disk of a node that has read its data and is about to take part."""
+        """Check the disk of a node that has recovered and is about to join the cluster."""
 
     def refused_version(self, node: SimNode, error: UnknownVersion) -> None:
-        """Learn that a process ended because it met a later version of the state machine than its build knows."""
+        """Handle a node's exit on a state machine version that its build does not support."""
 
     def wrote(self, node: SimNode) -> None:
-        """Look at a disk that says that a write of the log is durable."""
+        """Check a disk that has reported a log write as durable."""
 
 
 class SimNode:
-    """A node that can be killed, cut off from power, paused and started again at any moment."""
+    """A node that can be killed, lose power, be paused and be restarted at any moment."""
 
     def __init__(
         self,
@@ -76,7 +79,7 @@ class SimNode:
         rate: float,
         sizes: Sizes,
     ) -> None:
-        """`rate`: how fast its monotonic clock runs, near 1."""
+        """`rate` is the speed of its monotonic clock, close to 1."""
         self._world = world
         self._config = config
         self.node_id = NodeId(config.node_id)
@@ -90,25 +93,25 @@ class SimNode:
         self.disk = FaultyDisk(rng=world.stream(f"disk {config.node_id}"))
         self.audit_disk = FaultyDisk(rng=world.stream(f"audit disk {config.node_id}"))
         self.got_snapshot = False
-        """Whether a snapshot of a leader was ever installed here, or begun to be."""
+        """Whether this node has ever started to install a snapshot from a leader."""
         self.store: DataDir | None = None
         self.replica: Replica | None = None
         self._durable = (0, 0)
         self._last_index = 0
         self.life = 0
-        """Grows at each start and crash: what was under way for an earlier life is void."""
+        """Incremented at each start and crash. Events scheduled for an earlier life are ignored."""
         self.paused = False
         self.versions: Versions = VERSIONS
-        """What the build knows that the next start runs (decision 7)."""
+        """The state machine versions of the build that the next start will run."""
         self.ran_max = max(VERSIONS)
-        """The highest version that the build of the last start knew."""
+        """The newest version supported by the build that was last started."""
         self.started_us = 0
         self.led = False
-        """Whether it led when it crashed."""
+        """Whether it was the leader when it crashed."""
         self.out_of_service = ""
-        """Why the node cannot come back by itself: its data was changed at rest, or replaced."""
+        """Why the node cannot restart by itself: its data was corrupted or replaced."""
         self.rotten = False
-        """Whether its data was changed at rest: then a refusal to start is right."""
+        """Whether its data was corrupted at rest, in which case it must refuse to start."""
         self.tear_next_turn = False
         self._turn_due = False
         self._spins = 0
@@ -125,18 +128,18 @@ class SimNode:
 
     @property
     def up(self) -> bool:
-        """Return whether the process runs (paused or not)."""
+        """Return whether the process exists, even if it is paused."""
         return self.replica is not None
 
     @property
     def serving(self) -> bool:
-        """Return whether it leads, answers, and is not stopped."""
+        """Return whether it is a serving leader and is not paused."""
         return self.replica is not None and self.replica.serving and not self.paused
 
-    # clocks
+    # Clocks
 
     def now_us(self) -> int:
-        """Return the node's own monotonic clock: its rate is a little off, and it stands still in sleep."""
+        """Return the node's monotonic clock, which drifts, and stops while the machine is suspended."""
         return self._clock_base_us + int(self._world.now_us * self._rate) - self._slept_us
 
     def wall_us(self) -> int:
@@ -144,7 +147,7 @@ class SimNode:
         return self.wall_offset_us + self._world.now_us
 
     def real_us_until_lease_clock(self, stamp_us: int) -> int:
-        """Return how much real time passes at least until the leader's lease clock shows `stamp_us`."""
+        """Return a lower bound on the true time until the leader's lease clock reads `stamp_us`."""
         assert self.replica is not None
         clock = self.replica.clock
         since_us = self.now_us() - (clock.read_us or 0)
@@ -154,17 +157,17 @@ class SimNode:
 
     @property
     def durable(self) -> tuple[int, int]:
-        """Return up to which index this node's disk has the log, and the term of that entry.
+        """Return the index and the term of the last entry on this node's disk.
 
-        Of a node that is down it is what the disk had, also where that was damaged or replaced since: the leader may
-        have been told so before.
+        For a node that is down, this is what the disk last held, even if it has since been damaged
+        or replaced: the leader may have counted it.
         """
         if self.replica is not None:
             state = self.replica.raft.state
             self._durable = (state.durable_index, state.log.term_at(state.durable_index) or 0)
         return self._durable
 
-    # life
+    # Process lifecycle
 
     def open(self) -> DataDir:
         """Open (and format, the first time) the data directory."""
@@ -179,7 +182,7 @@ class SimNode:
         return self.store
 
     def start(self) -> bool:
-        """Start the process on what the disk holds. Return whether it runs."""
+        """Start the process from its disk. Return whether it started."""
         if self.up or self.out_of_service:
             return False
         self.life += 1
@@ -204,10 +207,10 @@ class SimNode:
             self._refuses_version(error)
             return False
         except (StorageError, OSError) as error:
-            self._refuses(error)
+            self._failed_to_start(error)
             return False
         if self.rotten:
-            raise Violation("rot is detected", f"n{self.node_id} starts on data that was changed")
+            raise Violation("rot is detected", f"n{self.node_id} started on corrupted data")
         raft = replica.raft.state
         raft.config = dataclasses.replace(
             raft.config,
@@ -241,11 +244,12 @@ class SimNode:
         self._around.refused_version(self, error)
         self.kill(f"ends: {error}")
 
-    def _refuses(self, error: Exception) -> None:
+    def _failed_to_start(self, error: Exception) -> None:
         text = f"n{self.node_id} does not start: {error}"
         self._world.note(text)
         if isinstance(error, OSError | DiskFailed):
-            # No room, or a sync that fails once more: the process ends, and another start may do.
+            # The disk is full or a sync failed again. The process exits, and a later start may
+            # succeed.
             self.disk.kill()
             self.audit_disk.kill()
             return
@@ -255,14 +259,14 @@ class SimNode:
         self.out_of_service = str(error)
 
     def cut_power(self) -> None:
-        """Kill the process and cut the power of its disk: what was not synced may be gone."""
+        """Kill the process and cut the disks' power. Unsynced data may be lost."""
         self._end("loses power")
         self.disk.crash()
         self.audit_disk.crash()
         self._around.crashed(self)
 
     def kill(self, why: str = "is killed") -> None:
-        """End the process only: the page cache stays."""
+        """Kill only the process. The page cache survives."""
         self._end(why)
         self.disk.kill()
         self.audit_disk.kill()
@@ -271,7 +275,7 @@ class SimNode:
     def _end(self, how: str) -> None:
         self._world.note(f"n{self.node_id} {how}")
         self.life += 1
-        # Looked at once more while the process is there.
+        # Cache the value while the replica still exists.
         self._durable = self.durable
         if self.replica is not None:
             self._last_index = self.replica.raft.last_index
@@ -283,7 +287,7 @@ class SimNode:
         self._postponed.clear()
 
     def replace_disk(self) -> None:
-        """Put an empty disk in the place of the one that it had. The node is down."""
+        """Replace the disks with empty ones. The node must be down."""
         self._world.note(f"n{self.node_id} gets an empty disk")
         now_us = self._world.now_us
         self.disk = FaultyDisk(rng=self._world.stream(f"disk {self.node_id} {now_us}"))
@@ -293,12 +297,15 @@ class SimNode:
         self.out_of_service = ""
 
     def pause(self) -> None:
-        """Stop the process as SIGSTOP does: input waits, time goes on."""
+        """Stop the process as SIGSTOP does: input queues up, and its clocks keep running."""
         self._world.note(f"n{self.node_id} pauses")
         self.paused = True
 
     def resume(self, *, slept_us: int = 0) -> None:
-        """Let it go on. `slept_us`: how long its machine slept, and its monotonic clock stood still."""
+        """Resume the process.
+
+        `slept_us` is how long the machine, and its monotonic clock, was suspended.
+        """
         self._world.note(
             f"n{self.node_id} resumes" + (f" after {slept_us} us of sleep" if slept_us else "")
         )
@@ -310,22 +317,25 @@ class SimNode:
         self.wake()
 
     def when_running(self, action: Callable[[], None]) -> None:
-        """Do something to the process now, or when it is resumed; never in another life."""
+        """Run `action` now, or on resume if the process is paused.
+
+        Drop it if the process is gone.
+        """
         if self.paused:
             life = self.life
             self._postponed.append(lambda: action() if self.life == life else None)
         elif self.replica is not None:
             action()
 
-    # turns
+    # Turns
 
     def wake(self) -> None:
-        """Let a turn happen soon."""
+        """Schedule a turn."""
         if self._turn_due or self.replica is None:
             return
         self._turn_due = True
         life = self.life
-        # The loop reads what is ready before it takes the turn: a few tens of microseconds.
+        # The event loop reads ready input before the turn, which takes a few tens of microseconds.
         self._world.after(5 + int(55 * self._rng.random()), partial(self._turn, life))
 
     def _turn(self, life: int) -> None:
@@ -372,12 +382,21 @@ class SimNode:
         before, self._applied_before = self._applied_before, self.replica.applied_index
         arms = self.replica.leadership.leases.wants_turn
         waited, self._waited_before = self._waited_before, self.replica.admission.waiting_size
-        # After a sleep many turns may do nothing but refuse what came meanwhile.
-        took = self._waited_before < waited
-        did = arms or took or before != self._applied_before or effects.jobs or effects.peer_frames
-        self._spins = self._spins + 1 if effects.wake_us <= now_us and not did else 0
+        # After a suspend, many turns may do nothing but refuse the requests that queued up.
+        consumed_input = self._waited_before < waited
+        progressed = (
+            arms
+            or consumed_input
+            or before != self._applied_before
+            or effects.jobs
+            or effects.peer_frames
+        )
+        self._spins = self._spins + 1 if effects.wake_us <= now_us and not progressed else 0
         if self._spins > SPINS_MAX:
-            raise Violation("no spinning", f"node {self.node_id} took {self._spins} turns at once")
+            raise Violation(
+                "no spinning",
+                f"node {self.node_id} took {self._spins} consecutive turns without progress",
+            )
 
     def _note_clock(self, replica: Replica, now_us: int) -> None:
         if replica.raft.state.role is Role.LEADER:
@@ -387,21 +406,21 @@ class SimNode:
                 self._world.saw("a leader's wall clock is behind its log")
 
     def _tear(self, effects: Effects) -> None:
-        """Keep a part of what a turn decided, as a crash between two of its effects does."""
+        """Drop some of a turn's effects, as a crash between two of them would."""
         self._world.note(f"n{self.node_id} crashes between the effects of a turn")
         for effect_list in (effects.jobs, effects.peer_frames, effects.client_frames):
             del effect_list[self._rng.randint(0, len(effect_list)) :]
 
-    # disk
+    # Disk jobs
 
     def _check_jobs(self) -> None:
-        """One job of a kind waits for the disk, and one read for each peer: a write of the log waits behind them all."""
+        """Check that at most one job of each kind, and one read per peer, is queued ahead of log writes."""
         kinds = [
             f"reads for node {job.peer}" if isinstance(job, ReadChunkJob) else type(job).__name__
             for job in self._jobs
         ]
         if len(set(kinds)) < len(kinds):
-            raise Violation("bounded queues", f"the disk of node {self.node_id} has to do {kinds}")
+            raise Violation("bounded queues", f"node {self.node_id} queued the disk jobs {kinds}")
 
     def _run_next_job(self) -> None:
         if self._job_running or not self._jobs or self.replica is None:
@@ -413,12 +432,12 @@ class SimNode:
         delay_us = (low + (high - low) * self._rng.random()) * self.disk.slow
         if self._rng.random() < 0.01:
             delay_us *= self._rng.randint(10, 100)
-        self._world.after(min(int(delay_us), JOB_US_MAX), lambda: self._do(job, life))
+        self._world.after(min(int(delay_us), JOB_US_MAX), lambda: self._complete_job(job, life))
 
-    def _do(self, job: Job, life: int) -> None:
+    def _complete_job(self, job: Job, life: int) -> None:
         if self.life != life or self._runner is None:
             return
-        # Also when it is cut off in the middle: the snapshot may be there at the next start.
+        # Set this first: even after a crash in mid-install, the next start may find the snapshot.
         self.got_snapshot |= isinstance(job, InstallJob)
         try:
             result = self._runner.run(job)
@@ -429,7 +448,7 @@ class SimNode:
             self._refuses_version(error)
             return
         except (StorageError, OSError) as error:
-            # A node whose disk fails ends; so it does here (decision 12).
+            # As in production, a disk error ends the process.
             if f"[Errno {errno.EIO}]" in str(error):
                 self._world.saw("a node ends because a sync failed")
             self.kill(f"ends: {error}")
@@ -446,7 +465,7 @@ class SimNode:
         self.when_running(done)
         self._run_next_job()
 
-    # the audit
+    # Audit jobs
 
     def _run_next_audit_job(self) -> None:
         if self._audit_job_running or not self._audit_jobs or self.replica is None:
@@ -454,9 +473,9 @@ class SimNode:
         self._audit_job_running = True
         job = self._audit_jobs.popleft()
         life = self.life
-        self._world.after(self._rng.randint(20, 3_000), lambda: self._do_audit(job, life))
+        self._world.after(self._rng.randint(20, 3_000), lambda: self._complete_audit_job(job, life))
 
-    def _do_audit(self, job: AuditJob, life: int) -> None:
+    def _complete_audit_job(self, job: AuditJob, life: int) -> None:
         if self.life != life or self._audit_runner is None:
             return
         try:

@@ -1,6 +1,6 @@
-"""What a simulated client asks beside its own locking: reads of every kind, and wrong or foreign requests.
+"""A simulated client's other requests: reads of every kind, and invalid or unauthorised requests.
 
-Answers are judged by `answer_checks`, for every request alike. Only that a list ends is checked here.
+`checks.answers` verifies the answers. This module checks only that pagination terminates.
 """
 
 import random
@@ -17,13 +17,16 @@ if TYPE_CHECKING:
     from raftlock.testing.sim.world.client import SimClient
 
 PAGES_MAX = 1_000
-"""Far more than the few locks of a run take, with the empty pages of an index that is being built."""
+"""Far more pages than a run's few locks need, even with the empty pages served while an index is built."""
 REV_OF_NO_LEASE = 1
-"""The first entry of a log grants nothing."""
+"""The first log entry grants nothing, so no lease has this rev."""
 
 
 class Questions:
-    """One client's curiosity and mistakes. It may know any token, session id or nonce of the run."""
+    """Generates one client's queries and mistakes.
+
+    It may use any token, session id or nonce of the run.
+    """
 
     def __init__(
         self,
@@ -41,20 +44,20 @@ class Questions:
         self._remembered = ("r0", 1)
 
     def ask(self) -> None:
-        """Ask a few things, in one frame."""
+        """Send a few requests in one frame."""
         weights = {
-            self._get: 5, self._check: 4, self._list: 6, self._renew: 2, self._change: 2, self._name_session: 1,
+            self._get: 5, self._check: 4, self._list: 6, self._renew: 2, self._change: 2, self._use_foreign_session: 1,
             self._settings: 0.3,
         }  # fmt: skip
         count = self._rng.randint(1, 4)
         for question in self._rng.choices(list(weights), list(weights.values()), k=count):
             question()
 
-    def _somebody(self) -> SimClient:
+    def _any_client(self) -> SimClient:
         return self._client if self._rng.random() < 0.3 else self._rng.choice(self._others)
 
     def _lease(self) -> tuple[str, int]:
-        """Return a resource and a token: of any grant or offer, or one that is over, never was, or is of another resource."""
+        """Return a resource and a token, which may be current, expired, never issued or another resource's."""
         rng = self._rng
         grants = list(self._model.state.grants.values())
         if not grants or rng.random() < 0.15:
@@ -71,7 +74,7 @@ class Questions:
             ]
         )
 
-    # reads
+    # Reads
 
     def _check(self) -> None:
         self._client.check(*self._lease())
@@ -90,7 +93,7 @@ class Questions:
             self._renew_when_due(resource, token)
 
     def _list(self) -> None:
-        rng, whose = self._rng, self._somebody()
+        rng, whose = self._rng, self._any_client()
         by, what = rng.choice(
             [
                 (ListBy.PREFIX, rng.choice(["", "", "r", "h", "r1", "q"])),
@@ -106,22 +109,22 @@ class Questions:
         if page > PAGES_MAX:
             raise Violation("all answered", f"the list {query} does not get past {cursor!r}")
 
-        def go_on(answer: tuple[Any, ...]) -> None:
+        def next_page(answer: tuple[Any, ...]) -> None:
             if answer[1] == Status.OK and answer[5] and not self._client.stopping:
                 self._page(query, answer[5], limit, stale=stale, page=page + 1)
 
-        self._client.ask(Op.LIST, *query, cursor, limit, stale, then=go_on)
+        self._client.ask(Op.LIST, *query, cursor, limit, stale, then=next_page)
 
     def _settings(self) -> None:
         self._client.ask(Op.SETTINGS)
 
-    # requests that name what is not this client's
+    # Requests for other clients' locks and sessions
 
     def _renew(self) -> None:
         self._client.ask(Op.RENEW, [self._lease() for _ in range(self._rng.choice([1, 1, 5]))])
 
     def _renew_when_due(self, resource: str, token: int) -> None:
-        """Renew somebody's lease around the moments at which it may come due."""
+        """Renew another client's lease at about the times when it may expire."""
         client = self._client
         for ttl_us in (300_000, 1_000_000, 2_000_000):
             if self._rng.random() < 0.7:
@@ -129,7 +132,7 @@ class Questions:
                 client.at(at_us, partial(client.ask, Op.RENEW, [(resource, token)]))
 
     def _change(self) -> None:
-        """Ask for a change that must be refused, or that its holder must be told of."""
+        """Request a change that must be refused, or of which the holder must be notified."""
         client, choice = self._client, self._rng.random()
         resource, token = self._lease()
         if choice < 0.45:
@@ -139,8 +142,8 @@ class Questions:
         else:
             client.force(resource, token, now=self._rng.random() < 0.5)
 
-    def _name_session(self) -> None:
-        """Speak for another client's session without the right to."""
+    def _use_foreign_session(self) -> None:
+        """Use another client's session without authorisation."""
         client, other = self._client, self._rng.choice(self._others)
         session, nonce = other.last_session
         if other is client or session == client.last_session[0]:
@@ -154,6 +157,6 @@ class Questions:
             (Op.CANCEL, session, 0, 1 << 40),
             (Op.ACQUIRE, session, 0, 1 << 40, "r0", "an intruder", 0, 0, None),
         ]
-        # An ATTACH that was refused must not open the way for what follows it.
+        # A refused ATTACH must not authorise the request that follows it.
         for request in (requests[0], self._rng.choice(requests[1:])):
             client.ask(*request)

@@ -1,7 +1,4 @@
-"""What a simulated client wants: the mix of operations, drawn step by step.
-
-It owns the choices. It must not know how requests travel.
-"""
+"""The random mix of operations that a simulated client performs."""
 
 import random
 from collections.abc import Sequence
@@ -19,7 +16,7 @@ ASK_US = 2_000_000
 
 
 class Workload:
-    """One client's wishes."""
+    """Chooses one client's operations."""
 
     def __init__(
         self,
@@ -37,11 +34,11 @@ class Workload:
         self._resources = resources
         self._hoards = hoards
         self.gap_us = (20_000, 300_000) if busy else (60_000, 900_000)
-        """Between two operations."""
+        """The range of the pause between two operations."""
         self._wanted_max = 8 if busy else WANTED_MAX
 
     def step(self, now_us: int) -> None:
-        """Do one thing."""
+        """Perform one random operation."""
         client, rng = self._client, self._rng
         held = client.core.handles
         choice = rng.random()
@@ -64,7 +61,7 @@ class Workload:
         return f"r{self._rng.randrange(self._resources)}"
 
     def _change(self, handle: Handle, now_us: int) -> None:
-        """Change a ttl: at once, as a renewal is sent, or at the last moment of a lease that is left to run out."""
+        """Change a TTL: now, just as a renewal is sent, or just before an unrenewed lease expires."""
         if not handle.ttl_us:
             return
         ttl_ms = self._rng.choice([300, 1_000, 2_000, 3_000])
@@ -76,18 +73,18 @@ class Workload:
         self._client.at(at_us, lambda: self._client.change_ttl(handle, ttl_ms))
 
     def _force(self, handle: Handle) -> None:
-        """End a grant as an administrator: its own client is as good as any to ask for it."""
+        """Force-release a grant. Any client can act as the administrator, including the holder."""
         now = self._rng.random() < 0.4
         self._client.force(handle.resource, handle.token, now=now)
 
     def _hoard(self) -> None:
-        """Ask for several locks of one ttl, which only other hoarders want."""
+        """Acquire several locks with the same TTL, for which only other hoarders compete."""
         ttl_ms = self._rng.choice([300, 300, 1_000])
         for number in self._rng.sample(range(8), self._rng.randint(2, 6)):
             _want(self._client, f"h{number}", ttl_ms=ttl_ms, wait_ms=0)
 
     def _pile_up(self) -> None:
-        """Ask for one lock many times over and exit, while others join the queue behind these waiters."""
+        """Queue many acquires for one lock and exit, while other clients queue behind those waiters."""
         rng = self._rng
         resource, exit_us = f"p{rng.randrange(4)}", rng.randint(20_000, 200_000)
         for _ in range(rng.randint(3, 10)):
@@ -114,10 +111,11 @@ class Workload:
         )
         self._client.acquire(wanted, now_us)
         if rng.random() < 0.04:
-            # Given up while the request is under way: its cancel may overtake it on another connection.
+            # Give up while the request is in flight: the cancel may overtake it on another
+            # connection.
             self._client.give_up(wanted, now_us)
         if rng.random() < 0.05:
-            # The connection breaks while the answer is under way: what a retry must be right about.
+            # Break the connection while the answer is in flight, to exercise the retry.
             self._client.drop_soon(rng.randint(200, 5_000))
 
 

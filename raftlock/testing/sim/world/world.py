@@ -1,6 +1,6 @@
-"""Simulated time: one queue of events, one source of randomness, nothing real.
+"""Simulated time: the event queue, the random streams and the trace of a run.
 
-It owns the order of everything that happens in a run. A seed decides all of it.
+The seed alone determines the order of all events.
 """
 
 import hashlib
@@ -17,7 +17,7 @@ class World:
     """The clock and the event queue of one simulated run. Times are microseconds since its start."""
 
     def __init__(self, seed: int, *, keep_all: bool = False) -> None:
-        """`keep_all`: keep every line of the trace, not the last ones only."""
+        """With `keep_all`, keep the whole trace instead of only its last lines."""
         self.seed = seed
         self.rng = self.stream("world")
         self.now_us = 0
@@ -31,26 +31,27 @@ class World:
         self.recent: list[str] = []
 
     def stream(self, name: str) -> random.Random:
-        """Return a random source of its own for one part of the world.
+        """Return an independent random stream for one component.
 
-        What one part draws does not move what another one draws: a run with a fault left out stays close to the run
-        with it, which is what shrinking needs. Seeded with text, it does not depend on PYTHONHASHSEED.
+        One component's draws do not affect another's, so a run with a fault removed stays close to
+        the original, which shrinking relies on. The seed is a string, and does not depend on
+        PYTHONHASHSEED.
         """
         return random.Random(f"{self.seed}/{name}")
 
     def at(self, time_us: int, action: Callable[[], object]) -> None:
-        """Let `action` happen at `time_us`, or now if that has passed."""
+        """Schedule `action` at `time_us`, or now if that has passed."""
         self._sequence += 1
         now_us = self.now_us
         at_us = time_us if time_us > now_us else now_us
         heapq.heappush(self._queue, (at_us, self._sequence, action))
 
     def after(self, delay_us: int, action: Callable[[], object]) -> None:
-        """Let `action` happen `delay_us` from now."""
+        """Schedule `action` after `delay_us`."""
         self.at(self.now_us + delay_us, action)
 
     def run(self, until_us: int) -> None:
-        """Let everything happen that is due until then."""
+        """Run all events up to `until_us`."""
         queue = self._queue
         pop = heapq.heappop
         while queue and queue[0][0] <= until_us:
@@ -60,7 +61,10 @@ class World:
         self.now_us = until_us
 
     def run_until(self, reached: Callable[[], bool], *, limit_us: int, step_us: int) -> bool:
-        """Run until `reached`, looked at every `step_us`, for at most `limit_us`. Return whether it was."""
+        """Run until `reached`, polled every `step_us`, is true.
+
+        Return False if `limit_us` passes first.
+        """
         end_us = self.now_us + limit_us
         while not reached():
             if self.now_us >= end_us:
@@ -69,7 +73,7 @@ class World:
         return True
 
     def note(self, text: str) -> None:
-        """Add a line to the trace: what two runs of one seed must share, and what a failure shows last."""
+        """Add a line to the trace, which is hashed to check determinism and shown after a failure."""
         line = f"{self.now_us / 1e6:.6f} {text}"
         self._trace.update(line.encode())
         self.recent.append(line)
@@ -77,7 +81,7 @@ class World:
             del self.recent[: RECENT_MAX // 2]
 
     def trace_hash(self) -> str:
-        """Return the hash of all that was noted, and of how many events there were."""
+        """Return a hash of the trace and of the number of events."""
         whole = self._trace.copy()
         whole.update(str(self.events).encode())
         return whole.hexdigest()
