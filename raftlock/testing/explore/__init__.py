@@ -1,1 +1,1 @@
-"""Small worlds searched exhaustively: every order of deliveries, timers, crashes and client steps on the production cores."""
+"""A model checker: tries every order of deliveries, timers, crashes and client steps on production code."""

@@ -43,7 +43,7 @@ def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
 
 
 def report(found: Searched) -> str:
-    """Return what one search found, in words."""
+    """Describe the result of one search, with the counterexample if there is one."""
     if not found.broken:
         end = "closed" if found.closed else "stopped"
         said = f"{found.states:,} states, {found.transitions:,} transitions, depth {found.depth}"
@@ -54,7 +54,7 @@ def report(found: Searched) -> str:
 
 
 def table(results: Sequence[Searched]) -> str:
-    """Return the table of all searches."""
+    """Return a summary table of all searches."""
     rows = [("world", "states", "transitions", "runs", "depth", "seconds", "end")]
     for found in results:
         end = found.broken or ("closed" if found.closed else "stopped")
@@ -80,9 +80,10 @@ def table(results: Sequence[Searched]) -> str:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Search the worlds that were asked for. Return the exit code."""
+    """Search the requested worlds, and return the exit code."""
     options = _arguments(argv)
-    # States hold no cycles: looking through millions of them for some would take longer than the search.
+    # States have no reference cycles, and scanning millions of them would take longer than the
+    # search.
     gc.set_threshold(200_000, 50, 1_000)
     results = []
     for name in options.world or WORLDS:

@@ -1,4 +1,4 @@
-"""One client of a world of leases: the production client core, and an application that follows a script."""
+"""A client in the lease worlds: the production client core, driven by a scripted application."""
 
 from typing import Any, NamedTuple
 
@@ -20,49 +20,52 @@ WAYS: dict[type, Way] = {
     Leases: without("_of_token", "_living", "_deadlines", "_renewals"),
     Slots: without("_free"),
 }
-"""Every call says what time it is; the others follow from what is drawn, and only make it faster to find."""
+"""State left out of fingerprints: the time, which every call passes in, and derived indexes."""
 
 
 class Act(NamedTuple):
-    """One thing that an application does, in its order, at any time."""
+    """One step of an application's script. Steps run in order, at any time."""
 
     verb: str
-    """acquire, give_up, release, look, or end_softly: force_release at_expiry of what anybody holds. With break it does
-    nothing: its connection breaks here."""
+    """acquire, give_up, release, look (a GET), end_softly (force-release the current holder at
+    expiry), or break (the connection breaks).
+    """
     resource: str = "r"
     ttl_ms: int = 0
     wait_ms: int = 0
 
 
 class ClientFacts(NamedTuple):
-    """What properties and choices need to know of a client."""
+    """The parts of a client's state that properties and choices depend on."""
 
     beliefs: tuple[tuple[str, int, int], ...]
-    """Resource, token and deadline of each handle that counts as held."""
+    """The resource, token and deadline of each held handle."""
     next_us: int
-    """When its timers have work; a time that never comes if they have none."""
+    """When its next timer is due, or a time that never comes."""
     session: int
     wants: int
-    """Acquires that have not ended."""
+    """The number of pending acquires."""
     busy: bool
-    """Whether anything is being asked."""
+    """Whether any request is pending."""
 
 
-class _Even:
-    """Jitter in the middle: how long a client waits is told by when the world lets it act."""
+class _NoJitter:
+    """Removes jitter: the world already explores every delay, by choosing when the client acts."""
 
     def random(self) -> float:
         return 0.5
 
 
 class LeaseClient:
-    """A client that takes inputs and gives frames."""
+    """A client as a function from inputs to frames."""
 
     def __init__(self, built_of: Input) -> None:
-        """Start without a connection; `built_of` is (number, ttl of its session in milliseconds)."""
+        """Start disconnected. `built_of` is (client number, session TTL in milliseconds)."""
         self._number, session_ttl_ms = built_of
         self._nonces = 0
-        self._core = ClientSession(rng=_Even(), nonces=self._nonce, session_ttl_ms=session_ttl_ms)
+        self._core = ClientSession(
+            rng=_NoJitter(), nonces=self._nonce, session_ttl_ms=session_ttl_ms
+        )
         self._wanted: list[Acquire] = []
         self._lost: list[Handle] = []
 
@@ -71,7 +74,10 @@ class LeaseClient:
         return b"%08d%08d" % (self._number, self._nonces)
 
     def take(self, given: Input) -> tuple[Any, ...]:
-        """Take an input; the first element names it, the last is the time. Return the frame to send, if any."""
+        """Handle an input, whose first element is its kind and last is the time.
+
+        Return the frames to send.
+        """
         core, now_us = self._core, given[-1]
         match given:
             case ("connected", payload, _):
@@ -87,9 +93,9 @@ class LeaseClient:
             case ("do", act, token, _):
                 self._do(act, token, now_us)
             case _:
-                raise ValueError(f"{given[0]!r} is no input of a client")
+                raise ValueError(f"{given[0]!r} is not an input of a client")
         while self._lost:
-            # A body ends as soon as its lock is lost, and lets go of it (L11).
+            # The application stops as soon as its lock is lost, and releases it (L11).
             core.release(self._lost.pop(), now_us)
         outbox = core.asking.outbox
         frames = (pack(list(outbox)),) if outbox else ()
@@ -123,15 +129,15 @@ class LeaseClient:
         )
 
     def _done(self, result: AcquireResult | RaftlockError) -> None:
-        # The list only says which acquires are open: the newest ends last only by its own result.
+        # The callback does not say which acquire finished, so the list is filtered by state.
         if isinstance(result, AcquireResult) and result.handle is not None:
             result.handle.on_lost = self._lost.append
         self._wanted = [w for w in self._wanted if w._state.name != "DONE"]
 
-    # looking
+    # Inspection
 
     def facts(self) -> ClientFacts:
-        """Return what is known of it."""
+        """Return what properties and choices depend on."""
         core = self._core
         next_us = core.next_deadline_us()
         session = core._sessions.current
@@ -148,5 +154,5 @@ class LeaseClient:
         )
 
     def picture(self) -> object:
-        """Return everything that its future depends on."""
+        """Return all state that affects future behaviour."""
         return (draw(self._core, WAYS), len(self._wanted))

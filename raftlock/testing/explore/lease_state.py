@@ -1,4 +1,4 @@
-"""What a state of a world of leases is made of, and the bounds of such a world."""
+"""The state and the bounds of a lease world."""
 
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -6,28 +6,28 @@ from typing import NamedTuple
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaseBounds:
-    """How much of everything that could go on for ever."""
+    """Limits on the events that would otherwise make the state space infinite."""
 
     step_us: int
     steps: int
-    """Steps of time."""
+    """The number of time steps."""
     elections: int = 0
     moves: int = 0
-    """Connections that break."""
+    """The number of connections that may break."""
     slow: int = 0
-    """Steps of time that pass although a frame, an agreement or a timer could still come in the step before."""
+    """The number of time steps that may pass while a frame, a commit or a timer is still pending."""
     session_ttl_ms: int = 60_000
 
     def words(self) -> str:
         """Return the bounds as text."""
         return (
             f"{self.steps} steps of {self.step_us // 1_000} ms, {self.elections} failovers, "
-            f"{self.moves} broken connections, {self.slow} steps with something under way"
+            f"{self.moves} broken connections, {self.slow} steps with delayed events"
         )
 
 
 class Line(NamedTuple):
-    """A client and its connection. `up` and `down` are frames under way, in order."""
+    """A client and its connection. `up` and `down` are the frames in flight, in order."""
 
     part: int
     node: int
@@ -35,7 +35,7 @@ class Line(NamedTuple):
     up: tuple[bytes, ...]
     down: tuple[bytes, ...]
     done: int
-    """Acts of its script that are done."""
+    """The number of completed steps of its script."""
 
 
 class LeaseState(NamedTuple):
@@ -44,18 +44,19 @@ class LeaseState(NamedTuple):
     now_us: int
     term: int
     leader: int
-    """Position of the node elected last."""
+    """The position of the most recently elected node."""
     nodes: tuple[int, ...]
     agreed: tuple[tuple[int, int], ...]
-    """Of each node: the index and round that a majority has answered in its term, whether it has heard or not."""
+    """Per node: the index and round that a majority has acknowledged in its term, even if it does not know yet.
+    """
     stable: int
-    """The highest index that a majority ever agreed on: no later leader is without it."""
+    """The highest index that a majority has accepted. Every later leader has it."""
     lines: tuple[Line, ...]
     late: tuple[tuple[int, int, tuple[bytes, ...]], ...]
-    """Node, connection and frames that are under way on connections that broke."""
+    """The node, the connection and the frames still in flight, for each broken connection."""
     elections: int
     moves: int
     slow: int
     conns: int
     tokens: tuple[tuple[str, int], ...]
-    """The largest token that anyone believed in, by resource."""
+    """By resource, the largest token that any client has held."""

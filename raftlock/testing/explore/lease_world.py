@@ -1,8 +1,9 @@
-"""Worlds of leases: clients with scripts, nodes that lead one after the other, connections that break, steps of time.
+"""Lease worlds: scripted clients, successive leaders, breaking connections and discrete time.
 
-A connection keeps order. One that broke gives its client nothing more, but what was sent over it may still arrive, at
-any time after, or never. A leader whose successor was elected goes on as if nothing had happened until it hears of it.
-Time goes on in steps, for all at once; a client's timers run when the world lets them, at their time or at any later.
+A connection preserves order. After it breaks, the client receives nothing more, but what it sent
+may arrive at any later time, or never. A deposed leader carries on until it learns of its
+successor. Time advances in steps, for everyone at once. A client's timers fire when the world
+chooses, on time or later.
 """
 
 from collections.abc import Sequence
@@ -21,12 +22,12 @@ from raftlock_wire.ids import NodeId, Term
 
 NODES = 3
 NO_PART = -1
-UNDER_WAY = frozenset({"up", "down", "tick", "agree"})
-"""What comes within a step of time, but for the slow ones."""
+PROMPT_CHOICES = frozenset({"up", "down", "tick", "agree"})
+"""The choices that must happen before time advances, unless a `slow` step is spent."""
 
 
 class LeaseWorld:
-    """A cluster that has a leader, clients whose sessions are open, and everything that may happen to them."""
+    """A cluster with a leader, clients with open sessions, and every event that can follow."""
 
     def __init__(self, name: str, *, scripts: Sequence[Sequence[Act]], bounds: LeaseBounds) -> None:
         self.name = name
@@ -38,10 +39,10 @@ class LeaseWorld:
         self._hello = hello_frame(ClientSession.hello("small"))
         self._horizon_us = bounds.step_us * bounds.steps
 
-    # states
+    # States
 
     def start(self) -> State:
-        """Return the world where node 1 leads and every client has its session."""
+        """Return the state in which node 1 leads and every client has a session."""
         bounds = self._bounds
         node = self._nodes.built((NodeId(1),))
         lines = tuple(
@@ -69,7 +70,7 @@ class LeaseWorld:
         return state
 
     def _settle(self, state: LeaseState) -> LeaseState:
-        """Let everything arrive that is under way: the world begins when all is quiet."""
+        """Deliver everything in flight, so that the search starts from a quiet state."""
         while True:
             choices = [c for c in self.choices(state) if c[0] in ("up", "down", "agree")]
             if not choices:
@@ -94,7 +95,7 @@ class LeaseWorld:
                 found.append(("move", c))
         found += self._choices_of_nodes(world)
         if world.now_us < self._horizon_us:
-            waits = any(choice[0] in UNDER_WAY for choice in found)
+            waits = any(choice[0] in PROMPT_CHOICES for choice in found)
             if not waits or world.slow:
                 found.append(("time", int(waits)))
         found += [("late", number) for number in range(len(world.late))]
@@ -119,13 +120,13 @@ class LeaseWorld:
         return found
 
     def _elections(self, world: LeaseState) -> list[Choice]:
-        """Return who may lead next, and with how much of which node's log."""
+        """Return every possible election: the winner, and which prefix of which node's log it has."""
         found: list[Choice] = []
         logs: set[tuple[Entry, ...]] = set()
         fresh = True
         for j, part in enumerate(world.nodes):
             if part == NO_PART:
-                # Nodes that did nothing yet are alike: the first of them stands for all.
+                # Unused nodes are interchangeable, so only the first is tried.
                 if not fresh:
                     continue
                 fresh = False
@@ -152,7 +153,7 @@ class LeaseWorld:
         return verb != "end_softly" or self._held_token(world, script[done].resource) > 0
 
     def _held_token(self, world: LeaseState, resource: str) -> int:
-        """Return what an administrator sees as the holder's token."""
+        """Return the holder's token, for a force-release."""
         for line in world.lines:
             for name, token, _ in self._clients.facts(line.part).beliefs:
                 if name == resource:
@@ -185,13 +186,13 @@ class LeaseWorld:
                 token = self._held_token(world, act.resource)
                 world = self._with_line(world, c, line._replace(done=line.done + 1))
                 if act.verb == "break":
-                    world = self._move(world, c)
+                    world = self._reconnect(world, c)
                 else:
                     world = self._to_client(world, c, ("do", act, token, now_us))
             case ("move", c):
-                world = self._move(world._replace(moves=world.moves - 1), c)
+                world = self._reconnect(world._replace(moves=world.moves - 1), c)
             case ("late", number):
-                world = self._late(world, number)
+                world = self._deliver_delayed(world, number)
             case ("agree",):
                 world = self._hear(self._accept(world), world.leader)
             case ("accept",):
@@ -216,7 +217,7 @@ class LeaseWorld:
         part, out, _ = self._nodes.step(world.nodes[i], given)
         world = world._replace(nodes=(*world.nodes[:i], part, *world.nodes[i + 1 :]))
         for conn, frame in out:
-            # What goes to a connection that broke is gone.
+            # Frames for a broken connection are dropped.
             for c, line in enumerate(world.lines):
                 if line.conn == conn:
                     world = self._with_line(world, c, line._replace(down=(*line.down, frame)))
@@ -229,7 +230,10 @@ class LeaseWorld:
         return world._replace(now_us=now_us)
 
     def _connect(self, world: LeaseState, c: int, i: int) -> LeaseState:
-        """Open a connection; its hello rests on nothing that others do, and so happens at once."""
+        """Open a connection.
+
+        The hello is independent of all other events, so it completes at once.
+        """
         conn = world.conns + 1
         part, ((_, answer),), _ = self._nodes.step(
             world.nodes[i], ("open", conn, self._hello, world.now_us)
@@ -239,7 +243,8 @@ class LeaseWorld:
         world = self._with_line(world, c, line)
         world = self._to_client(world, c, ("connected", answer, world.now_us))
         if not self._clients.facts(line.part).session and not line.done:
-            # The first connection: the session is opened by an acquire that its caller gives up at once.
+            # On the first connection, open the session with an acquire that is immediately given
+            # up.
             world = self._open_session(world, c)
         return world
 
@@ -248,21 +253,21 @@ class LeaseWorld:
         world = self._to_client(world, c, ("do", act, 0, world.now_us))
         return self._to_client(world, c, ("do", Act("give_up"), 0, world.now_us))
 
-    def _move(self, world: LeaseState, c: int) -> LeaseState:
-        """Break a connection, and make another one to the leader."""
+    def _reconnect(self, world: LeaseState, c: int) -> LeaseState:
+        """Break a client's connection, and reconnect it to the leader."""
         line = world.lines[c]
         if line.up:
             world = world._replace(late=(*world.late, (line.node, line.conn, line.up)))
         world = self._to_client(world, c, ("disconnected", world.now_us))
         return self._connect(world, c, world.leader)
 
-    def _late(self, world: LeaseState, number: int) -> LeaseState:
+    def _deliver_delayed(self, world: LeaseState, number: int) -> LeaseState:
         i, conn, frames = world.late[number]
         rest = ((i, conn, frames[1:]),) if frames[1:] else ()
         world = world._replace(late=(*world.late[:number], *rest, *world.late[number + 1 :]))
         if self._nodes.facts(world.nodes[i]).leads:
             return self._to_node(world, i, ("frame", conn, frames[0], world.now_us))
-        # A node that does not lead sends it on, once (R7).
+        # A follower forwards the frame, at most once (R7).
         given = ("forwarded", NodeId(i + 1), conn, frames[0], world.now_us)
         return self._to_node(world, world.leader, given)
 
@@ -284,10 +289,10 @@ class LeaseWorld:
         world = world._replace(term=term, leader=j, elections=world.elections - 1, agreed=agreed)
         return self._to_node(world, j, ("win", Term(term), log, world.now_us))
 
-    # properties
+    # Properties
 
     def _believed(self, world: LeaseState) -> list[tuple[str, int, int]]:
-        """Return (resource, token, client) of every lock that a client counts on now."""
+        """Return (resource, token, client) for every lock that a client currently relies on."""
         return [
             (resource, token, c)
             for c, line in enumerate(world.lines)
@@ -296,7 +301,7 @@ class LeaseWorld:
         ]
 
     def _remember(self, world: LeaseState) -> LeaseState:
-        """Note new tokens. Raise Violation for one that is not above all before it."""
+        """Record new tokens. Raise Violation if a client relies on a superseded one."""
         tokens = dict(world.tokens)
         before = dict(tokens)
         for resource, token, c in self._believed(world):
@@ -305,12 +310,12 @@ class LeaseWorld:
             elif token < before.get(resource, 0):
                 raise Violation(
                     "tokens grow",
-                    f"c{c + 1} counts on {resource} {token}, and {before[resource]} was believed in before",
+                    f"c{c + 1} relies on {resource} {token}, but {before[resource]} was already held",
                 )
         return world._replace(tokens=tuple(sorted(tokens.items()))) if tokens != before else world
 
     def check(self, state: State) -> None:
-        """Check what clients believe against each other and against every node's table."""
+        """Check the clients' locks against each other, and against every node's table."""
         world = LeaseState(*state)
         believed = self._believed(world)
         holders: dict[str, tuple[int, int]] = {}
@@ -319,25 +324,25 @@ class LeaseWorld:
             if other != (token, c):
                 raise Violation(
                     "one holder",
-                    f"c{other[1] + 1} counts on {resource} {other[0]} and c{c + 1} on {token}",
+                    f"c{other[1] + 1} relies on {resource} {other[0]} and c{c + 1} on {token}",
                 )
         for i, part in enumerate(world.nodes):
             if part == NO_PART:
                 continue
             facts = self._nodes.facts(part)
             if facts.forgotten and i == world.leader:
-                raise Violation("no orphans", f"node {i + 1} waits for no end: {facts.forgotten}")
+                raise Violation("no orphans", f"node {i + 1} has no timer for {facts.forgotten}")
             shown = {grant.resource: grant.token for grant in facts.grants}
             for resource, token, c in believed:
                 if facts.token >= token and shown.get(resource) != token:
                     raise Violation(
                         "never early",
-                        f"node {i + 1} has ended {resource} {token}, and c{c + 1} still counts on it",
+                        f"node {i + 1} has ended {resource} {token}, but c{c + 1} still relies on it",
                     )
         self._check_orphans(world)
 
     def _check_orphans(self, world: LeaseState) -> None:
-        """When all is quiet, every grant and waiter is one that its client knows of (guarantee 7)."""
+        """Check that, in a quiet state, each client knows of all its grants and waiters (guarantee 7)."""
         facts = self._nodes.facts(world.nodes[world.leader])
         if not facts.serving or world.agreed[world.leader] < (len(facts.log), facts.round):
             return
@@ -358,52 +363,57 @@ class LeaseWorld:
             for session, resource in facts.waiting:
                 if session == client.session:
                     raise Violation(
-                        "no orphans", f"a client that wants nothing waits for {resource}"
+                        "no orphans", f"a client with no pending acquire is queued for {resource}"
                     )
 
     def canonical(self, state: State) -> tuple[Any, ...]:
-        """Return the state as plain tuples. Nodes that did nothing yet are alike by how they are elected."""
+        """Return the state as plain tuples.
+
+        `_elections` already removes the symmetry of unused nodes.
+        """
         world = LeaseState(*state)
         return (*state[:6], tuple([tuple(line) for line in world.lines]), *state[7:])
 
-    # for people
+    # Reporting
 
     def runs(self) -> int:
         """Return how often the code under test was run."""
         return self._nodes.runs + self._clients.runs
 
     def words(self, state: State, choice: Choice) -> str:
-        """Say what a choice is, and what it carries."""
+        """Describe a choice, including the frame that it delivers."""
         world = LeaseState(*state)
         at = f"{world.now_us // 1_000} ms"
         match choice:
             case ("time", _):
-                return f"time passes to {(world.now_us + self._bounds.step_us) // 1_000} ms"
+                return f"time advances to {(world.now_us + self._bounds.step_us) // 1_000} ms"
             case ("up", c):
                 line = world.lines[c]
-                return f"{at}: node {line.node + 1} gets from c{c + 1}: {requests_in(line.up[0])}"
+                return (
+                    f"{at}: node {line.node + 1} receives from c{c + 1}: {requests_in(line.up[0])}"
+                )
             case ("down", c):
-                return f"{at}: c{c + 1} gets: {answers_in(world.lines[c].down[0])}"
+                return f"{at}: c{c + 1} receives: {answers_in(world.lines[c].down[0])}"
             case ("tick", c):
-                return f"{at}: timers of c{c + 1} run"
+                return f"{at}: c{c + 1}'s timers fire"
             case ("act", c):
                 act = self._scripts[c][world.lines[c].done]
-                return f"{at}: c{c + 1} does {act_in_words(act)}"
+                return f"{at}: c{c + 1} calls {act_in_words(act)}"
             case ("move", c):
                 return f"{at}: the connection of c{c + 1} breaks; it connects to node {world.leader + 1}"
             case ("late", number):
                 i, _, frames = world.late[number]
-                return f"{at}: node {i + 1} gets late: {requests_in(frames[0])}"
+                return f"{at}: node {i + 1} receives a delayed frame: {requests_in(frames[0])}"
             case ("agree",):
-                return f"{at}: a majority agrees, and node {world.leader + 1} hears it"
-            case ("accept",):
                 return (
-                    f"{at}: a majority agrees; its answers to node {world.leader + 1} are under way"
+                    f"{at}: a majority acknowledges, and node {world.leader + 1} receives the acks"
                 )
+            case ("accept",):
+                return f"{at}: a majority acknowledges; the acks to node {world.leader + 1} are in flight"
             case ("hear", i):
-                return f"{at}: node {i + 1} hears the majority's answers"
+                return f"{at}: node {i + 1} receives the majority's acks"
             case ("depose", i):
-                return f"{at}: node {i + 1} learns that it does not lead any more"
+                return f"{at}: node {i + 1} learns that it was deposed"
             case ("elect", j, i, keep):
                 return f"{at}: node {j + 1} is elected, with {keep} entries of node {i + 1}"
         return str(choice)

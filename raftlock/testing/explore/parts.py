@@ -1,9 +1,9 @@
-"""The parts of a world: production cores, each state of which is a number.
+"""Memoised production components (*cores*), whose states are identified by number.
 
-A core without input and output is a function of what went in. So a state is kept as the shortest list of inputs that
-led to it, and made again from them when it is needed: nothing is copied, and closures, heaps and generators are as
-right as the code that made them. Two lists of inputs that lead to the same picture of the core are one state. Each
-input is run once on each state; afterwards the step is looked up.
+A core does no I/O, so its state is a function of its inputs. A state is stored as the first input
+sequence that reached it, and rebuilt by replay when needed. Nothing is copied, so closures, heaps
+and generators need no special care. Sequences that lead to the same *picture* (see `picture`) are
+one state. Each input is run once per state, and the result is cached.
 """
 
 import marshal
@@ -19,46 +19,46 @@ WARM_MAX = 4_096
 
 
 class Core[Facts](Protocol):
-    """One running core, with what stands for its disk and clock."""
+    """A running component, with stand-ins for its disk and clock."""
 
     def take(self, given: Input) -> tuple[Any, ...]:
-        """Do what an input says. Return what goes out."""
+        """Handle an input, and return the output."""
 
     def picture(self) -> Any:
-        """Return everything that its future depends on, as nested tuples of numbers, text and bytes."""
+        """Return all state that affects future behaviour, as nested tuples of numbers, strings and bytes."""
 
     def facts(self) -> Facts:
-        """Return what choices and properties need to know of it."""
+        """Return what properties and choices depend on."""
 
 
 class Step(NamedTuple):
-    """What an input does to a state."""
+    """The result of applying an input to a state."""
 
     part: int
     out: tuple[Any, ...]
     broken: str
-    """The check of the production code that failed; empty when none did."""
+    """The message of the production assertion that failed, or ""."""
 
 
 class Parts[F]:
-    """All states of one kind of core that a search has met."""
+    """All states of one kind of core that a search has visited."""
 
     def __init__(self, build: Callable[[Input], Core[F]]) -> None:
         self._build = build
         self._numbers: dict[bytes, int] = {}
         self._built: dict[Input, int] = {}
         self._came_by: list[tuple[int, Input]] = []
-        """Of each state: the state before and the input, or -1 and what it was built of."""
+        """Per state: its predecessor and the input, or -1 and the constructor's argument."""
         self._facts: list[F] = []
         self._steps: dict[tuple[int, Input], Step] = {}
         self._warm: dict[int, Core[F]] = {}
-        """Cores in the states met last: the first step from each need not make it again."""
+        """Live cores in the most recent states, so that the first step from each needs no replay."""
 
     def __len__(self) -> int:
         return len(self._facts)
 
     def built(self, of: Input) -> int:
-        """Return the state of a core that was just built."""
+        """Return the initial state of a core built from `of`."""
         part = self._built.get(of)
         if part is None:
             part = self._built[of] = self._number(self._build(of), -1, of)
@@ -66,15 +66,15 @@ class Parts[F]:
 
     @property
     def runs(self) -> int:
-        """Return how many steps were run and not looked up."""
+        """Return the number of steps that were executed rather than found in the cache."""
         return len(self._steps)
 
     def facts(self, part: int) -> F:
-        """Return what is known of a state."""
+        """Return the facts of a state."""
         return self._facts[part]
 
     def step(self, part: int, given: Input) -> Step:
-        """Return what an input does to a state. Raise InvariantViolation when the code's own check fails."""
+        """Apply an input to a state. Raise InvariantViolation if a production assertion fails."""
         known = self._steps.get((part, given))
         if known is None:
             core = self._warm.pop(part, None) or self.made(part)
@@ -92,7 +92,7 @@ class Parts[F]:
         return known
 
     def made(self, part: int) -> Core[F]:
-        """Return a core in a state, made again from what went in."""
+        """Return a live core in a state, rebuilt by replaying its inputs."""
         inputs: list[Input] = []
         while part >= 0:
             part, given = self._came_by[part]
@@ -103,7 +103,8 @@ class Parts[F]:
         return core
 
     def _number(self, core: Core[F], part: int, given: Input) -> int:
-        # Version 2 of marshal writes equal values as equal bytes: later ones refer back to shared objects.
+        # marshal version 2 encodes equal values identically. Later versions use back-references to
+        # shared objects.
         key = blake2b(marshal.dumps(core.picture(), 2), digest_size=16).digest()
         number = self._numbers.get(key)
         if number is None:

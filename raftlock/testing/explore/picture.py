@@ -1,10 +1,9 @@
-"""A picture of any object: nested tuples that are equal for objects that will behave alike.
+"""Structural fingerprints (*pictures*): nested tuples that are equal for objects that will behave alike.
 
-It goes through fields, containers, enums, closures and bound methods; what is met twice is drawn once and referred to
-by its number afterwards, so that two equal objects that are changed apart are told from one that is shared. It must not
-know what it draws: a kind that needs more than that comes with its own way.
-
-A search draws thousands of pictures, so what depends on a kind alone is found out once.
+A picture covers fields, containers, enums, closures and bound methods. An object that is reached
+twice becomes a back-reference, which distinguishes one shared mutable object from two equal ones. A
+type that needs special treatment supplies its own function, a `Way`. Per-type work is cached,
+because a search takes thousands of pictures.
 """
 
 from collections import deque
@@ -20,26 +19,26 @@ _UNSET = object()
 
 
 class Painter:
-    """One drawing."""
+    """The traversal that produces one picture."""
 
     def __init__(self, ways: Mapping[type, Way]) -> None:
         self._ways = ways
-        self._met: dict[int, int] = {}
+        self._visited: dict[int, int] = {}
 
     def draw(self, thing: Any) -> Any:
-        """Return the picture of anything."""
+        """Return the picture of any value."""
         kind: Any = type(thing)
         if kind in _PLAIN:
             return thing
         value_way = _value_way(kind)
         if value_way is not None:
             return value_way(self, thing)
-        # `thing` lives as long as the drawing: its id stays its own.
-        known = self._met.get(id(thing))
+        # `thing` outlives the traversal, so its id cannot be reused.
+        known = self._visited.get(id(thing))
         if known is not None:
             return ("again", known)
-        self._met[id(thing)] = len(self._met)
-        return (self._ways.get(kind) or _usual_way(kind))(self, thing)
+        self._visited[id(thing)] = len(self._visited)
+        return (self._ways.get(kind) or _default_way(kind))(self, thing)
 
     def fields(self, thing: Any, without: frozenset[str] = frozenset()) -> Any:
         """Draw an object field by field."""
@@ -60,7 +59,7 @@ def _slots(kind: type) -> tuple[str, ...]:
 
 @cache
 def _value_way(kind: type) -> Way | None:
-    """Return how to draw a kind that never changes: two that are equal are as good as one that is shared."""
+    """Return the Way for an immutable type, whose identity is irrelevant, or None for other types."""
     if kind is frozenset:
         return lambda painter, thing: tuple(sorted(map(painter.draw, thing), key=repr))
     if issubclass(kind, tuple):
@@ -71,8 +70,8 @@ def _value_way(kind: type) -> Way | None:
 
 
 @cache
-def _usual_way(kind: type) -> Way:
-    """Return how to draw a kind that has no way of its own."""
+def _default_way(kind: type) -> Way:
+    """Return the default Way for a mutable type."""
     if issubclass(kind, Mapping):
         return lambda painter, thing: (
             "map",
@@ -107,7 +106,7 @@ def _draw_cell(painter: Painter, cell: Any) -> Any:
 
 
 def _draw_generator(painter: Painter, thing: Any) -> Any:
-    """Draw where it stands, and the whole numbers that it counts with."""
+    """Draw a generator's position and its integer locals."""
     del painter
     frame = thing.gi_frame
     counts = {} if frame is None else frame.f_locals
@@ -116,7 +115,7 @@ def _draw_generator(painter: Painter, thing: Any) -> Any:
 
 
 def without(*names: str) -> Way:
-    """Return the way to draw a kind less the fields that nothing depends on."""
+    """Return a Way that omits the named fields, which must not affect behaviour."""
     left_out = frozenset(names)
     return lambda painter, thing: painter.fields(thing, left_out)
 

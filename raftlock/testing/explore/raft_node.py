@@ -1,8 +1,8 @@
-"""One member of a world of consensus: the production Raft core, with an abstract disk and a clock of its own.
+"""A member in the Raft worlds: the production Raft core with an abstract disk and its own clock.
 
-The disk keeps what writes made durable, in their order, each when the world says so. The clock moves only by what the
-world lets happen: heartbeats that are due, a silence in which the leader counts as not heard any more, an election
-timeout. All other differences of time are left out, and no rule of Raft rests on them.
+Writes become durable in order, each when the world chooses. The clock advances only for an event: a
+heartbeat, a silence long enough for the leader to count as lost, or an election timeout. Raft's
+safety does not depend on any other timing.
 """
 
 from collections import deque
@@ -20,7 +20,7 @@ type Rename = Callable[[int], int]
 
 
 class RaftFacts(NamedTuple):
-    """What properties and choices need to know of a member."""
+    """The parts of a member's state that properties and choices depend on."""
 
     role: Role
     term: Term
@@ -28,37 +28,38 @@ class RaftFacts(NamedTuple):
     commit_index: int
     voters: frozenset[NodeId]
     disk: tuple[HardState, tuple[Entry, ...]]
-    """What a crash leaves."""
-    log_writer: bool
+    """What survives a crash."""
+    has_pending_write: bool
     hears_leader: bool
     may_campaign: bool
-    """Whether it is a voter that does not lead."""
+    """Whether it is a voter and not the leader."""
     serves: bool
-    """Whether it takes proposals."""
+    """Whether it accepts proposals."""
 
 
-class _Middle:
-    """Draws the middle: which of two members campaigns first is the world's to choose."""
+class _NoJitter:
+    """Removes the randomness from timeouts: the world chooses which member campaigns first."""
 
     def randrange(self, start: int, stop: int) -> int:
         return (start + stop) // 2
 
 
 class RaftNode:
-    """A member that takes inputs and gives messages."""
+    """A member as a function from inputs to messages."""
 
     def __init__(self, built_of: Input) -> None:
         """Start from (node id, hard state, entries, first membership, whether the disk is slow)."""
         node_id, hard_state, entries, first, self._slow_disk = built_of
         self._now_us = 0
         self._raft = Raft(
-            # One entry a message: an old entry and the first of the leader's own term travel apart (figure 8).
+            # One entry per message, so that an old entry and the new term's first entry travel
+            # separately (figure 8 of the Raft paper).
             config=RaftConfig(node_id=node_id, append_entries_max=1),
             hard_state=hard_state,
             membership=first,
             snapshot=None,
             entries=entries,
-            rng=_Middle(),
+            rng=_NoJitter(),
             now_us=0,
         )
         self._hard_state: HardState = hard_state
@@ -69,7 +70,7 @@ class RaftNode:
         self._out: list[tuple[NodeId, Message]] = []
 
     def take(self, given: Input) -> tuple[Any, ...]:
-        """Take an input; the first element names it."""
+        """Handle an input, whose first element is its kind."""
         raft, state = self._raft, self._raft.state
         match given:
             case ("message", sender, message):
@@ -90,7 +91,7 @@ class RaftNode:
             case ("members", membership):
                 self._change(decode_membership(membership))
             case _:
-                raise ValueError(f"{given[0]!r} is no input of a member")
+                raise ValueError(f"{given[0]!r} is not an input of a member")
         self._carry_out()
         out, self._out = tuple(self._out), []
         return out
@@ -131,10 +132,10 @@ class RaftNode:
             _, to, message = self._held.popleft()
             self._out.append((to, message))
 
-    # looking
+    # Inspection
 
     def facts(self) -> RaftFacts:
-        """Return what is known of it."""
+        """Return what properties and choices depend on."""
         raft, state = self._raft, self._raft.state
         heard = state.leader_heard_us
         hears = heard is not None and self._now_us - heard < state.config.election_min_us
@@ -145,18 +146,18 @@ class RaftNode:
             commit_index=raft.commit_index,
             voters=state.voters,
             disk=(self._hard_state, tuple(self._durable)),
-            log_writer=bool(self._writes),
+            has_pending_write=bool(self._writes),
             hears_leader=hears,
             may_campaign=state.is_voter and raft.role is not Role.LEADER,
             serves=raft.role is Role.LEADER and state.term_begun,
         )
 
     def picture(self) -> object:
-        """Return everything that its future depends on."""
+        """Return all state that affects future behaviour."""
         return self.picture_as(lambda node: node)
 
     def picture_as(self, name: Rename) -> object:
-        """Return the picture with the members renamed. Times are told from now."""
+        """Return the picture with the members renamed. Times are relative to now."""
         state = self._raft.state
         return (
             (state.current_term, name(state.voted_for), state.role.name, name(state.leader_id)),
@@ -220,7 +221,7 @@ def _entries(entries: list[Entry] | tuple[Entry, ...], name: Rename) -> object:
 
 
 def picture_of_message(message: Message, name: Rename) -> object:
-    """Return what a message says, with the members renamed."""
+    """Return the picture of a message, with the members renamed."""
     fields: list[Any] = [type(message).__name__]
     for field in type(message).__struct_fields__:
         value = getattr(message, field)

@@ -1,7 +1,7 @@
-"""Worlds of consensus: three members, messages in any order, lost or twice, crashes, elections and slow disks.
+"""Raft worlds: a few members under reordering, loss, duplication, crashes, elections and slow disks.
 
-The network is a set of messages. Any of them may come next, or never. A crash loses what the disk had not been told to
-keep; the member starts again at once from the rest.
+The network is a set of messages, any of which may be delivered next, or never. A crash loses the
+writes that are not durable yet, and the member restarts immediately.
 """
 
 from collections.abc import Sequence
@@ -24,16 +24,16 @@ type Sent = tuple[int, int, Message]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftBounds:
-    """How much of everything that could go on for ever."""
+    """Limits on the events that would otherwise make the state space infinite."""
 
     timeouts: int = 2
-    proposer: int = 0
+    proposals: int = 0
     crashes: int = 0
     duplicates: int = 0
     heartbeats: int = 0
     changes: int = 0
     slow_disks: bool = False
-    """Whether a write becomes durable by a choice of its own; otherwise it is at once."""
+    """Whether a write becomes durable as a separate event, rather than immediately."""
 
     def words(self) -> str:
         """Return the bounds as text."""
@@ -41,7 +41,7 @@ class RaftBounds:
             f"{count} {what}"
             for what, count in (
                 ("election timeouts", self.timeouts),
-                ("proposals", self.proposer),
+                ("proposals", self.proposals),
                 ("crashes", self.crashes),
                 ("duplicates", self.duplicates),
                 ("heartbeats", self.heartbeats),
@@ -49,18 +49,18 @@ class RaftBounds:
             )
             if count
         ]
-        return ", ".join([*parts, "slow disks" if self.slow_disks else "disks that write at once"])
+        return ", ".join([*parts, "slow disks" if self.slow_disks else "instant disks"])
 
 
 BUDGETS = ("timeout", "propose", "crash", "again", "heartbeat", "members")
-"""What each budget of a state is for, in order."""
+"""The kind of choice that spends each of a state's budgets, in order."""
 
 
 class RaftWorld:
-    """Members whose logs and terms are given, and everything that may happen to them.
+    """Members with given logs and terms, and every event that can follow.
 
-    A state is (members, network, budgets, leaders, committed): the last two remember who led which term, and what was
-    ever committed.
+    A state is (members, network, budgets, leaders, committed). The last two are history variables:
+    the leader of each term, and every entry ever committed.
     """
 
     def __init__(
@@ -75,9 +75,11 @@ class RaftWorld:
         campaigners: Sequence[int] | None = None,
         led: bool = False,
     ) -> None:
-        """Set a world up. `symmetric`: members are told apart only by their logs. `campaigners`: whose timers run.
+        """Create a world.
 
-        `led`: member 1 was just elected by member 2, and the first messages of its term are under way.
+        With `symmetric`, members are distinguished only by their state, not by their ids.
+        `campaigners` lists the members whose election timers can fire. With `led`, member 2 has
+        just elected member 1, whose first messages are in flight.
         """
         self.name = name
         self.bounds = f"{len(nodes)} members, {bounds.words()}"
@@ -97,7 +99,7 @@ class RaftWorld:
         self._part_shapes: dict[int, tuple[int, ...]] = {}
         self._message_shapes: dict[int, tuple[tuple[int, int, int], ...]] = {}
 
-    # states
+    # States
 
     def start(self) -> State:
         """Return the members as given, and an empty network."""
@@ -108,7 +110,7 @@ class RaftWorld:
         )
         budgets = (
             bounds.timeouts,
-            bounds.proposer,
+            bounds.proposals,
             bounds.crashes,
             bounds.duplicates,
             bounds.heartbeats,
@@ -118,7 +120,10 @@ class RaftWorld:
         return self._elect_first(state) if self._led else state
 
     def _elect_first(self, state: State) -> State:
-        """Let member 2 elect member 1; what else was sent for that is lost, and nothing of it counts as a choice."""
+        """Have member 2 elect member 1, without spending any budget.
+
+        The election's other messages are lost.
+        """
         budgets = state[2]
         state = (*self.take(state, ("timeout", 0))[:2], budgets, (), ())
         while not self._parts.facts(state[0][0]).serves:
@@ -132,9 +137,9 @@ class RaftWorld:
         return (NodeId(position + 1), hard_state, entries, self._first, slow)
 
     def choices(self, state: State) -> list[Choice]:
-        """Return what may happen next: a message comes, or something befalls a member."""
+        """Return the possible next events: a delivery, or an event on one member."""
         nodes, network, budgets, _, _ = state
-        timeouts, proposer, crashes, duplicates, heartbeats, changes = budgets
+        timeouts, proposals, crashes, duplicates, heartbeats, changes = budgets
         found: list[Choice] = []
         for message in network:
             found.append(("message", message))
@@ -142,14 +147,14 @@ class RaftWorld:
                 found.append(("again", message))
         for position, part in enumerate(nodes):
             facts = self._parts.facts(part)
-            if facts.log_writer:
+            if facts.has_pending_write:
                 found.append(("written", position))
             if facts.hears_leader and timeouts:
                 found.append(("silence", position))
             if timeouts and position in self._campaigners and facts.may_campaign:
                 found.append(("timeout", position))
             if facts.serves:
-                if proposer:
+                if proposals:
                     found.append(("propose", position))
                 if heartbeats:
                     found.append(("heartbeat", position))
@@ -183,24 +188,24 @@ class RaftWorld:
                 network = tuple(m for m in network if m != choice[1])
         nodes = (*nodes[:position], part, *nodes[position + 1 :])
         sent = {self._number_of((position + 1, to, message)) for to, message in out}
-        network = self._without_dead({*network, *sent}, nodes)
+        network = self._without_obsolete({*network, *sent}, nodes)
         leaders, committed = self._remember(position, part, nodes, leaders, committed)
         return (nodes, network, budgets, leaders, committed)
 
     def _given(self, choice: Choice, budgets: tuple[int, ...]) -> tuple[int, Input]:
-        """Return whom a choice concerns, and what it gets."""
+        """Return the member that a choice affects, and its input."""
         match choice:
             case ("message" | "again", number):
                 sender, to, message = self._messages[number]
                 return to - 1, ("message", sender, message)
             case ("propose", position):
-                # Each proposal is another one, so that a wrong entry shows.
+                # Proposals are distinct, so that a wrong entry is detectable.
                 return position, ("propose", b"p%d" % budgets[1])
             case ("members", position, number):
                 return position, ("members", self._changes[number])
             case (kind, position):
                 return position, (kind,)
-        raise ValueError(f"{choice!r} is no choice")
+        raise ValueError(f"{choice!r} is not a choice")
 
     def _number_of(self, sent: Sent) -> int:
         number = self._message_numbers.get(sent)
@@ -209,27 +214,27 @@ class RaftWorld:
             self._messages.append(sent)
         return number
 
-    def _without_dead(self, network: set[int], nodes: tuple[int, ...]) -> tuple[int, ...]:
-        """Leave out answers of a term that is over for good at the one who asked: it never looks at them.
+    def _without_obsolete(self, network: set[int], nodes: tuple[int, ...]) -> tuple[int, ...]:
+        """Drop responses from a term that their recipient has left, and would therefore ignore.
 
-        Only the durable term counts: a crash may take back a term that no disk holds, but not this one.
+        Only its durable term counts, because a crash can undo a term that is not on disk.
         """
-        living = []
+        kept = []
         for number in sorted(network):
             _, to, message = self._messages[number]
-            over = self._parts.facts(nodes[to - 1]).disk[0].term
+            durable_term = self._parts.facts(nodes[to - 1]).disk[0].term
             match message:
                 case RequestVoteResult(term=term, asked_term=asked, pre_vote=pre_vote):
-                    dead = term <= over and asked < over + pre_vote
+                    obsolete = term <= durable_term and asked < durable_term + pre_vote
                 case AppendEntriesResult(term=term):
-                    dead = term < over
+                    obsolete = term < durable_term
                 case _:
-                    dead = False
-            if not dead:
-                living.append(number)
-        return tuple(living)
+                    obsolete = False
+            if not obsolete:
+                kept.append(number)
+        return tuple(kept)
 
-    # properties
+    # Properties
 
     def _remember(
         self,
@@ -239,7 +244,10 @@ class RaftWorld:
         leaders: tuple[tuple[int, int], ...],
         committed: tuple[tuple[int, bytes], ...],
     ) -> tuple[tuple[tuple[int, int], ...], tuple[tuple[int, bytes], ...]]:
-        """Return who led and what was committed, this step included. Raise Violation if they contradict it."""
+        """Return the history variables updated with this step.
+
+        Raise Violation if it contradicts them.
+        """
         facts = self._parts.facts(part)
         if facts.role is Role.LEADER:
             leader = dict(leaders).setdefault(facts.term, position + 1)
@@ -277,7 +285,7 @@ class RaftWorld:
             )
 
     def check(self, state: State) -> None:
-        """Check logs against each other, and the leader of the newest term against what is committed."""
+        """Check log matching, and that the newest leader has every committed entry."""
         nodes, _, _, leaders, committed = state
         logs = [self._parts.facts(part).log for part in nodes]
         for number, log in enumerate(logs):
@@ -292,13 +300,13 @@ class RaftWorld:
             if have != committed:
                 raise Violation(
                     "leader completeness",
-                    f"member {leader} leads term {term} with {have}, and {committed} is committed",
+                    f"member {leader} leads term {term} with {have}, but {committed} is committed",
                 )
 
-    # symmetry
+    # Symmetry reduction
 
     def canonical(self, state: State) -> tuple[Any, ...]:
-        """Return the least of the states that differ in the members' names only."""
+        """Return the smallest of the states that differ only in the members' ids."""
         nodes, network, budgets, leaders, committed = state
         if len(self._renamings) == 1:
             return state
@@ -318,9 +326,10 @@ class RaftWorld:
         )
 
     def _renamings_of(self, kinds: tuple[int, ...]) -> list[int]:
-        """Return the renamings that put members in the order of their kinds, which are the same under any names.
+        """Return the renamings that sort the members by kind, which does not depend on ids.
 
-        Members of different kinds are never each other's image, so only those of one kind are tried in every order.
+        Members of different kinds are never interchangeable, so only those of one kind are
+        permuted.
         """
         known = self._orders.get(kinds)
         if known is None:
@@ -357,35 +366,35 @@ class RaftWorld:
             known = self._message_shapes[number] = tuple(shapes)
         return known
 
-    # for people
+    # Reporting
 
     def runs(self) -> int:
         """Return how often the code under test was run."""
         return self._parts.runs
 
     def words(self, state: State, choice: Choice) -> str:
-        """Say what a choice is."""
+        """Describe a choice."""
         del state
         match choice:
             case ("message" | "again" as kind, number):
                 sender, to, message = self._messages[number]
-                once_more = ", and will come once more" if kind == "again" else ""
+                once_more = " (a duplicate remains in flight)" if kind == "again" else ""
                 return f"{to} receives from {sender}: {message_in_words(message)}{once_more}"
             case ("written", position):
                 return f"{position + 1}: a write becomes durable"
             case ("silence", position):
-                return f"{position + 1} has not heard its leader for a while"
+                return f"{position + 1} has not heard from its leader for an election timeout"
             case ("timeout", position):
-                return f"{position + 1}: the election timeout passes"
+                return f"{position + 1}: the election timer fires"
             case ("propose", position):
                 return f"{position + 1} proposes an entry"
             case ("heartbeat", position):
                 return f"{position + 1}: heartbeats are due"
             case ("crash", position):
-                return f"{position + 1} crashes and starts again"
+                return f"{position + 1} crashes and restarts"
             case ("members", position, number):
                 voters = sorted(decode_membership(self._changes[number]).voters)
-                return f"{position + 1} is asked for the voters {voters}"
+                return f"{position + 1} is asked to change the voters to {voters}"
         return str(choice)
 
 
@@ -394,7 +403,7 @@ def _renamer(names: tuple[int, ...]) -> Any:
 
 
 def _check_matching(log: tuple[Entry, ...], other: tuple[Entry, ...]) -> None:
-    """Entries of the same index and term are the same, and so is all before them."""
+    """Check that entries with the same index and term are identical, as are all earlier entries."""
     for index in range(min(len(log), len(other)), 0, -1):
         if log[index - 1].term == other[index - 1].term:
             if log[:index] != other[:index]:
@@ -414,6 +423,6 @@ def members(*node_ids: int, learners: Sequence[int] = ()) -> Membership:
 
 
 def entry(index: int, term: int, data: bytes = b"") -> Entry:
-    """Return an entry; without data the first of a leader's term."""
+    """Return an entry. Without data, it is the no-op that begins a term."""
     kind = EntryKind.BATCH if data else EntryKind.NOOP
     return Entry(Index(index), Term(term), kind, 0, 0, data)

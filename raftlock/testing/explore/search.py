@@ -1,7 +1,7 @@
-"""Breadth-first search of a world: every state that its choices lead to, each looked at once.
+"""Breadth-first search of a world's state space.
 
-It owns what was seen and how each state was reached, so that a violation comes with the shortest way to it. It must not
-know what a state is.
+Each state is visited once and records its parent, so a violation comes with a shortest
+counterexample.
 """
 
 import marshal
@@ -20,11 +20,11 @@ type Choice = tuple[Any, ...]
 
 
 class World(Protocol):
-    """What is searched. States are tuples of numbers, text, bytes and tuples of these, and never change."""
+    """A state space. States are immutable nested tuples of numbers, strings and bytes."""
 
     name: str
     bounds: str
-    """Within what the search is exhaustive, in words."""
+    """A description of the bounds within which the search is exhaustive."""
 
     def start(self) -> State:
         """Return the first state."""
@@ -36,13 +36,13 @@ class World(Protocol):
         """Return the state after a choice. Raise Violation or InvariantViolation when that breaks a property."""
 
     def check(self, state: State) -> None:
-        """Raise Violation when a state that was not seen before breaks a property."""
+        """Raise Violation if a newly visited state violates a property."""
 
     def canonical(self, state: State) -> Any:
-        """Return the same for states that differ only in names that mean nothing."""
+        """Return the same value for states that are equivalent by symmetry."""
 
     def words(self, state: State, choice: Choice) -> str:
-        """Say what a choice is, in the state where it was taken."""
+        """Describe a choice, given the state in which it was taken."""
 
     def runs(self) -> int:
         """Return how often the code under test was run; other transitions were looked up."""
@@ -50,28 +50,28 @@ class World(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Searched:
-    """What a search found."""
+    """The result of a search."""
 
     world: str
     bounds: str
     states: int
     transitions: int
     runs: int
-    """How many transitions ran the code under test: the others were the same input on the same state of a core."""
+    """The number of transitions that ran the code under test. The others were cached."""
     depth: int
-    """Choices on the longest of the shortest ways to a state."""
+    """The greatest distance of any state from the first, in choices."""
     seconds: float
     closed: bool
     """Whether every state within the bounds was reached."""
     broken: str = ""
-    """The property that does not hold; empty when all do."""
+    """The property that was violated, or ""."""
     text: str = ""
     way: tuple[str, ...] = field(default=())
-    """The shortest way to the violation, in words."""
+    """A shortest counterexample, with one description per step."""
 
 
 class Search:
-    """One search, from the first state until it closes, breaks a property or reaches its bound."""
+    """One search, which ends when it is exhaustive, finds a violation or reaches `states_max`."""
 
     def __init__(self, world: World, *, states_max: int) -> None:
         self._world = world
@@ -84,10 +84,10 @@ class Search:
         self._transitions = 0
 
     def run(self) -> Searched:
-        """Search. A violation ends it: it was reached by one of the shortest ways."""
+        """Run the search, stopping at the first violation."""
         began = time.monotonic()
         start = self._world.start()
-        self._meet(start, -1, ())
+        self._visit(start, -1, ())
         closed = True
         broken: tuple[int, Choice, Exception] | None = None
         while self._frontier and broken is None:
@@ -105,15 +105,16 @@ class Search:
             self._transitions += 1
             try:
                 following = world.take(state, choice)
-                if self._meet(following, number, choice):
+                if self._visit(following, number, choice):
                     world.check(following)
             except (Violation, InvariantViolation) as error:
                 return number, choice, error
         return None
 
-    def _meet(self, state: State, parent: int, choice: Choice) -> bool:
-        """Note a state, unless it or one like it was met before. Return whether it is new."""
-        # Version 2 of marshal writes equal values as equal bytes: later ones refer back to shared objects.
+    def _visit(self, state: State, parent: int, choice: Choice) -> bool:
+        """Record a state unless an equivalent one was visited. Return whether it is new."""
+        # marshal version 2 encodes equal values identically. Later versions use back-references to
+        # shared objects.
         key = blake2b(
             marshal.dumps(self._world.canonical(state), 2), digest_size=16, usedforsecurity=False
         ).digest()
@@ -137,7 +138,7 @@ class Search:
                 property_, text = error.invariant, str(error).partition(": ")[2]
             else:
                 property_, text = "a check of the code itself", str(error)
-            way = self._way(number, choice)
+            way = self._counterexample(number, choice)
         return Searched(
             world=self._world.name,
             bounds=self._world.bounds,
@@ -152,7 +153,7 @@ class Search:
             way=way,
         )
 
-    def _way(self, number: int, last: Choice) -> tuple[str, ...]:
+    def _counterexample(self, number: int, last: Choice) -> tuple[str, ...]:
         choices: list[Choice] = []
         while number > 0:
             choices.append(self._choices[number])
@@ -165,5 +166,5 @@ class Search:
 
 
 def search(world: World, *, states_max: int) -> Searched:
-    """Search a world, until `states_max` states were met at the latest."""
+    """Search a world, visiting about `states_max` states at most."""
     return Search(world, states_max=states_max).run()

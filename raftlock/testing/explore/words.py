@@ -1,4 +1,4 @@
-"""What acts, frames and messages say, for people who read a counterexample."""
+"""Readable descriptions of script steps, frames and messages, for counterexamples."""
 
 from raftlock.raft import Message
 from raftlock.testing.explore.lease_client import Act
@@ -8,7 +8,7 @@ from raftlock_wire.status import Status
 
 
 def act_in_words(act: Act) -> str:
-    """Say what an application does."""
+    """Describe a step of a script."""
     if act.verb != "acquire":
         return f"{act.verb} {act.resource}"
     kind = f"with {act.ttl_ms} ms" if act.ttl_ms else "in its session"
@@ -16,30 +16,30 @@ def act_in_words(act: Act) -> str:
 
 
 def requests_in(frame: bytes) -> str:
-    """Say what a client sends."""
-    said = []
+    """Describe the requests in a client's frame."""
+    parts = []
     for request in unpack(frame):
         fields = " ".join(str(f) for f in request[2:] if f is not None)
-        said.append(f"{Op(request[0]).name} {fields}")
-    return "; ".join(said)
+        parts.append(f"{Op(request[0]).name} {fields}")
+    return "; ".join(parts)
 
 
 def answers_in(frame: bytes) -> str:
-    """Say what a client gets."""
-    said = []
+    """Describe the answers and events in a frame for a client."""
+    parts = []
     for message in unpack(frame, array_count_max=1 << 20)[1:]:
         if message[0]:
             name, fields = Status(message[1]).name, message[3:]
         else:
             name, fields = f"event {Event(message[1]).name}", message[2:]
-        said.append(f"{name} {' '.join(map(str, fields))}".strip())
-    return "; ".join(said)
+        parts.append(f"{name} {' '.join(map(str, fields))}".strip())
+    return "; ".join(parts)
 
 
 def message_in_words(message: Message) -> str:
-    """Say what a member sends."""
+    """Describe a Raft message."""
     fields = {name: getattr(message, name) for name in type(message).__struct_fields__}
     if "entries" in fields:
         fields["entries"] = "+".join(f"{e.index}:{e.term}" for e in fields["entries"]) or "none"
-    said = ", ".join(f"{name} {value}" for name, value in fields.items() if value is not False)
-    return f"{type(message).__name__}({said})"
+    parts = ", ".join(f"{name} {value}" for name, value in fields.items() if value is not False)
+    return f"{type(message).__name__}({parts})"

@@ -11,10 +11,12 @@ from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
 
 STEP_US = 40_000
-"""Of worlds with leases of 100 ms: a lease that is not renewed is over at its holder after two steps, at the leader
-after three."""
+"""The time step for 100 ms leases.
+
+An unrenewed lease ends at its holder after two steps, and at the leader after three.
+"""
 SESSION_STEP_US = 400_000
-"""Of worlds with sessions of 1 s, likewise."""
+"""The corresponding time step for 1 s sessions."""
 
 _OWN = Act("acquire", "r", 100)
 _WAIT = Act("acquire", "r", 100, 60_000)
@@ -30,7 +32,7 @@ def _vote(term: int, voted_for: int = 0) -> HardState:
 
 
 def _uncommitted(name: str, bounds: RaftBounds) -> RaftWorld:
-    """Figure 8: two members each have an entry that was never committed, of terms one after the other."""
+    """Figure 8 of the Raft paper: two members have conflicting uncommitted entries from consecutive terms."""
     nodes = [
         (_vote(2, 3), (entry(1, 1, b"one"),)),
         (_vote(2, 3), ()),
@@ -40,12 +42,12 @@ def _uncommitted(name: str, bounds: RaftBounds) -> RaftWorld:
 
 
 def _fresh(name: str, bounds: RaftBounds) -> RaftWorld:
-    """Three members that are alike, without any log."""
+    """Three identical members with empty logs."""
     return RaftWorld(name, nodes=[(_vote(0), ())] * 3, first=members(1, 2, 3), bounds=bounds)
 
 
 def _membership(name: str, bounds: RaftBounds) -> RaftWorld:
-    """A fourth member joins, and one leaves, in either order, asked of any leader."""
+    """A fourth member joins and one leaves, in either order and under any leader."""
     nodes = [(_vote(1), (entry(1, 1),))] * 3 + [(_vote(0), ())]
     changes = [members(1, 2, 3, 4), members(1, 2)]
     return RaftWorld(
@@ -61,7 +63,7 @@ def _membership(name: str, bounds: RaftBounds) -> RaftWorld:
 
 
 def _shrinking(name: str, bounds: RaftBounds) -> RaftWorld:
-    """Three members become two, and one."""
+    """Three members shrink to two, and then to one."""
     return RaftWorld(
         name,
         nodes=[(_vote(1), (entry(1, 1),))] * 3,
@@ -123,5 +125,5 @@ WORLDS: dict[str, Callable[[str], World]] = {
 
 
 def world(name: str) -> World:
-    """Return a world by its name. Raise KeyError for one that does not exist."""
+    """Return a world by name. Raise KeyError if there is none."""
     return WORLDS[name](name)

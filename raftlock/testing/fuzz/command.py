@@ -33,22 +33,22 @@ from raftlock.testing.sources import source_id
 
 TARGETS: dict[str, Target] = {target.name: target for target in (*WIRE_TARGETS, *FILE_TARGETS)}
 BATCH = 5_000
-"""Inputs that are made of each other; batches know nothing of each other, and may run anywhere in any order."""
+"""Inputs per batch. Batches are independent, so they can run in any process and order."""
 POOL_MAX = 600
 MEASURED_EVERY = 50
 LARGE_SIZE, LARGE_MEASURED_EVERY = 2 << 10, 5
-"""What costs too much for its size is seen in large inputs, and they are few."""
+"""Large inputs are measured more often: they are rare, and they expose superlinear costs."""
 WEIGHED_EVERY = 8
 MEND_SHARE = 0.75
 GOOD_SHARE = 0.4
 FAILURES_MAX = 20
 ADDRESS_SPACE_MAX = 3 << 30
 CPU_S_MAX = 60
-"""Of one input. No verdict comes from it alone unless a decoder hangs: steps are counted, seconds are not."""
+"""The CPU time limit per input. It only catches hangs; slowness is judged by counting steps."""
 
 
 class Batch(NamedTuple):
-    """A part of the work."""
+    """A unit of work for one process."""
 
     target: str
     seed: int
@@ -58,7 +58,7 @@ class Batch(NamedTuple):
 
 
 class Failure(NamedTuple):
-    """An input that a decoder did not stand."""
+    """An input on which a decoder failed."""
 
     target: str
     problem: str
@@ -67,30 +67,30 @@ class Failure(NamedTuple):
 
 
 class Ran(NamedTuple):
-    """What came of a batch."""
+    """The result of a batch."""
 
     batch: Batch
     refused: int
     kinds: dict[str, bytes]
-    """The first input of each kind."""
+    """The first input with each kind of outcome."""
     failures: tuple[Failure, ...]
     steps_per_byte: float
-    """The most, of measured inputs of at least 256 bytes."""
+    """The maximum over the measured inputs of at least 256 bytes."""
     memory_max: int
 
 
-class _Hangs(Exception):
-    """Ends an input that took far too long."""
+class _Timeout(Exception):
+    """Aborts an input that exceeded CPU_S_MAX."""
 
 
-def _hangs(_number: int, _frame: FrameType | None) -> None:
-    raise _Hangs(f"still running after {CPU_S_MAX} s of CPU time")
+def _on_timeout(_number: int, _frame: FrameType | None) -> None:
+    raise _Timeout(f"still running after {CPU_S_MAX} s of CPU time")
 
 
 def limit_process() -> None:
-    """Bound what a worker may take, so that a decoder that asks for more gets a MemoryError."""
+    """Limit a worker's memory and CPU time, so that a runaway decoder gets an exception."""
     resource.setrlimit(resource.RLIMIT_AS, (ADDRESS_SPACE_MAX, ADDRESS_SPACE_MAX))
-    signal.signal(signal.SIGVTALRM, _hangs)
+    signal.signal(signal.SIGVTALRM, _on_timeout)
 
 
 def run_batch(batch: Batch) -> Ran:
@@ -110,7 +110,7 @@ def run_batch(batch: Batch) -> Ran:
 
 
 class _Run:
-    """The inputs of one batch, and what they did."""
+    """The input pool and the outcomes of one batch."""
 
     def __init__(self, target: Target, rng: random.Random, corpus: Sequence[bytes]) -> None:
         self._target = target
@@ -126,12 +126,13 @@ class _Run:
         self.memory_max = 0
 
     def one(self, number: int) -> None:
-        """Make an input and judge it. The first ones are those that others are made of."""
+        """Generate and judge one input. The first inputs are the unmodified seeds and corpus."""
         rng, pool = self._rng, self._pool
         if number < self._given:
             data = pool[number]
         else:
-            # Good ones, or any, and then the newer ones more often: what they do is seen less often.
+            # Mutate a valid seed or any input in the pool, favouring newer ones, whose outcomes are
+            # rarer.
             bases = len(self._good) if rng.random() < GOOD_SHARE else len(pool)
             data = self._mutator.mutate(pool[int(bases * rng.random() ** 0.7)], pool)
             if self._target.mend is not None and rng.random() < MEND_SHARE:
@@ -140,7 +141,7 @@ class _Run:
         self.judge(data, measured=number % every == 0, weighed=number % WEIGHED_EVERY == 0)
 
     def judge(self, data: bytes, *, measured: bool, weighed: bool) -> None:
-        """Judge an input, and keep it if it does something new."""
+        """Judge an input, and add it to the pool if its outcome is new."""
         judged = _judge(self._target, data, measured=measured, weighed=weighed)
         if judged.kind not in self.kinds:
             self.kinds[judged.kind] = data
@@ -165,8 +166,8 @@ class _Run:
 
 
 def _judge(target: Target, data: bytes, *, measured: bool, weighed: bool = False) -> Judged:
-    if signal.getsignal(signal.SIGVTALRM) is not _hangs:
-        # Not in a worker: a test, which has a timeout of its own.
+    if signal.getsignal(signal.SIGVTALRM) is not _on_timeout:
+        # Not in a worker, so this is a test, which has its own timeout.
         return judge(target, data, measured=measured, weighed=weighed)
     signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
     try:
@@ -175,13 +176,13 @@ def _judge(target: Target, data: bytes, *, measured: bool, weighed: bool = False
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
 
 
-# running
+# Running batches
 
 
 def batches(
     names: Sequence[str], *, inputs: int, seed: int, corpus: Corpus | None = None
 ) -> Iterator[Batch]:
-    """Yield batches until there are `inputs`, of one target after the other."""
+    """Yield batches that total `inputs`, cycling through the targets."""
     size = min(BATCH, -(-inputs // len(names)))
     for number in range(-(-inputs // size)):
         name = names[number % len(names)]
@@ -190,7 +191,7 @@ def batches(
 
 
 class Progress:
-    """What is done, and where it is written down."""
+    """The finished batches, optionally persisted so that a run can resume."""
 
     def __init__(self, path: Path | None) -> None:
         self._path = path
@@ -198,7 +199,7 @@ class Progress:
         self._done: dict[tuple[Any, ...], dict[str, Any]] = {}
         if path is not None and path.exists():
             for line in path.read_text().splitlines(keepends=True):
-                # The end of a run may have left half a line.
+                # An interrupted run may have left a partial line.
                 if line.endswith("\n"):
                     self._note(json.loads(line))
             path.write_text("".join(json.dumps(line) + "\n" for line in self._done.values()))
@@ -208,11 +209,11 @@ class Progress:
         self._done[key] = line
 
     def has(self, batch: Batch) -> bool:
-        """Return whether a batch was done by this source."""
+        """Return whether a batch has already run on this source code."""
         return (self._source, *batch[:4]) in self._done
 
     def add(self, ran: Ran) -> None:
-        """Write down what came of a batch."""
+        """Record the result of a batch."""
         line = {
             "source": self._source,
             **ran.batch._asdict(),
@@ -229,7 +230,7 @@ class Progress:
                 file.write(json.dumps(line) + "\n")
 
     def summary(self) -> dict[str, Any]:
-        """Return the sums of this source, by target."""
+        """Return the totals for this source code, by target."""
         targets: dict[str, dict[str, Any]] = {}
         for line in self._done.values():
             if line["source"] != self._source:
@@ -253,7 +254,7 @@ class Progress:
 
 
 def table(summary: dict[str, Any]) -> str:
-    """Return the sums as people read them."""
+    """Format the totals as a table."""
     lines = [
         f"{'decoder':<16}{'inputs':>11}{'accepted':>11}{'rejected':>11}{'kinds':>7}{'failures':>10}"
         f"{'steps/byte':>14}{'memory, KiB':>13}"
@@ -266,7 +267,7 @@ def table(summary: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def _shown(failure: Failure, saved: Path, seed: int) -> str:
+def _describe(failure: Failure, saved: Path, seed: int) -> str:
     text = base64.b64encode(failure.data[:300]).decode()
     return (
         f"{failure.target}: {failure.problem}: {failure.detail}\n  {len(failure.data)} bytes, seed {seed}, base64 {text}\n"
@@ -274,14 +275,14 @@ def _shown(failure: Failure, saved: Path, seed: int) -> str:
     )
 
 
-def _saved(failure: Failure, directory: Path) -> Path:
+def _save(failure: Failure, directory: Path) -> Path:
     directory.mkdir(parents=True, exist_ok=True)
     path = directory / f"{failure.target}-{hashlib.sha256(failure.data).hexdigest()[:12]}.bin"
     path.write_bytes(failure.data)
     return path
 
 
-def _say(text: str) -> None:
+def _print(text: str) -> None:
     sys.stdout.write(text + "\n")
     sys.stdout.flush()
 
@@ -291,8 +292,8 @@ def _one_input(names: Sequence[str], path: Path) -> int:
     worst = 0
     for name in names:
         judged = judge(TARGETS[name], data, measured=True)
-        _say(f"{name}: {judged.problem or judged.kind}: {judged.detail or 'as documented'}")
-        _say(f"  {len(data)} bytes, {judged.steps} steps, {judged.memory} bytes of memory")
+        _print(f"{name}: {judged.problem or judged.kind}: {judged.detail or 'as documented'}")
+        _print(f"  {len(data)} bytes, {judged.steps} steps, {judged.memory} bytes of memory")
         worst = max(worst, int(bool(judged.problem)))
     return worst
 
@@ -363,7 +364,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     ]
     began = time.monotonic()
     shown: set[tuple[str, str, str]] = set()
-    # Also one job is a process of its own: it has limits that this one must not have.
+    # Even a single job runs in a worker, because its resource limits must not apply to this
+    # process.
     with ProcessPoolExecutor(options.jobs, initializer=limit_process) as pool:
         for ran in pool.map(run_batch, work):
             progress.add(ran)
@@ -373,8 +375,8 @@ def main(argv: Sequence[str] | None = None) -> int:
                 key = (failure.target, failure.problem, failure.detail.partition(":")[0])
                 if key not in shown:
                     shown.add(key)
-                    saved = _saved(failure, options.failures)
-                    _say(_shown(failure, saved, options.seed))
+                    saved = _save(failure, options.failures)
+                    _print(_describe(failure, saved, options.seed))
     if corpus is not None and options.keep:
         corpus.save()
     summary = progress.summary()
@@ -382,8 +384,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         options.summary.write_text(json.dumps(summary, indent=1) + "\n")
     took_s = time.monotonic() - began
     ran_now = sum(batch.inputs for batch in work)
-    _say(table(summary))
-    _say(
+    _print(table(summary))
+    _print(
         f"\n{summary['inputs']:,} inputs ({ran_now:,} now, {took_s:.0f} s), {summary['failures']} failed"
     )
     return 1 if summary["failures"] else 0

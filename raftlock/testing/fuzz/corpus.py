@@ -1,19 +1,16 @@
-"""The kept corpus: one text file for each decoder, one input a line in base64, one input of each kind that was met.
-
-It owns these files and their bounds. It must not know decoders.
-"""
+"""The saved corpus: a bounded text file per decoder, with one base64 input per line."""
 
 import base64
 from collections.abc import Mapping
 from pathlib import Path
 
 INPUT_SIZE_MAX = 2 << 10
-"""Larger ones are not kept: they are made of small ones again."""
+"""Larger inputs are not saved: mutation can regrow them from small ones."""
 FILE_SIZE_MAX = 12 << 10
 
 
 class Corpus:
-    """A directory of kept inputs."""
+    """A directory of saved inputs."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -28,7 +25,7 @@ class Corpus:
         return tuple(self._inputs.get(target, ()))
 
     def add(self, target: str, kinds: Mapping[str, bytes]) -> None:
-        """Take inputs while there is room. The caller gives those of kinds that are not there yet."""
+        """Add inputs until the file is full. The caller passes those with new kinds of outcome."""
         known = self._inputs.setdefault(target, {})
         size = sum(map(_line_size, known))
         for data in kinds.values():
@@ -40,7 +37,7 @@ class Corpus:
             known[data] = None
 
     def save(self) -> None:
-        """Write all of it."""
+        """Write all files."""
         self._path.mkdir(parents=True, exist_ok=True)
         for target, inputs in self._inputs.items():
             lines = sorted(base64.b64encode(data).decode() for data in inputs)

@@ -1,7 +1,7 @@
-"""Decoders of what stands on a disk, as targets for the fuzzer: log, votes, identity, snapshots, and the audit.
+"""Fuzz targets for the on-disk formats: the WAL, votes, identity, snapshots and the audit log.
 
-These files have checksums, so most changes would be refused at once. `mend` puts right ones on what was changed: what
-is reached then is what a file by a mistaken writer would reach.
+Checksums would reject most mutations immediately. Each target's `mend` repairs them, so that the
+fuzzer reaches the code that a file from a buggy writer would reach.
 """
 
 import hashlib
@@ -87,21 +87,21 @@ def _with_crc(data: bytes) -> bytes:
 
 
 def _mend_end(data: bytes, rng: random.Random) -> bytes:
-    """Put a right checksum at the end."""
+    """Repair the trailing checksum."""
     del rng
     return _with_crc(data[:-4])
 
 
-# the log
+# The WAL
 
 
 def _segment(data: bytes) -> tuple[Entry, ...]:
-    """Recover a log of one segment, and once more: what was accepted is accepted for good."""
+    """Recover a one-segment log twice, and check that the results are equal."""
     disk = MemoryDisk({SEGMENT: data})
     entries = tuple(Wal(disk, segment_size=SEGMENT_SIZE).recover())
     check(
         tuple(Wal(disk, segment_size=SEGMENT_SIZE).recover()) == entries,
-        "both starts find the same",
+        "a second recovery finds the same entries",
     )
     return entries
 
@@ -129,7 +129,7 @@ def _segment_seeds() -> list[bytes]:
 
 
 def _mend_segment(data: bytes, rng: random.Random) -> bytes:
-    """Write the records anew as they stand there, chained rightly; sometimes numbered rightly, too."""
+    """Re-encode the records with a valid checksum chain and, usually, valid numbers."""
     head = data[:SEGMENT_HEADER_SIZE].ljust(SEGMENT_HEADER_SIZE, b"\0")
     number, size, seed = struct.unpack(">QQI", head[8:28])
     if rng.random() < 0.9:
@@ -149,7 +149,7 @@ def _mend_segment(data: bytes, rng: random.Random) -> bytes:
     return content + data[len(content) :]
 
 
-# votes, identity, snapshots
+# Votes, identity and snapshots
 
 
 def _vote(data: bytes) -> Any:
@@ -170,14 +170,14 @@ _SNAPSHOT = "snapshot-00000000000000000009-0000000000000002.snap"
 
 
 def _snapshot_file(data: bytes) -> Any:
-    """Recover a snapshot, and read it as a start and as a peer do."""
+    """Recover a snapshot, and read it both as at startup and as for a peer."""
     disk = MemoryDisk({_SNAPSHOT: data})
     files = SnapshotFiles(disk)
     meta = files.recover()
-    check(meta is not None, "there is one")
+    check(meta is not None, "a snapshot is found")
     assert meta is not None
     chunks = tuple(files.chunks(meta))
-    check(files.read(meta, 0, meta.size) == data[: meta.size], "it is the file")
+    check(files.read(meta, 0, meta.size) == data[: meta.size], "reading returns the file's bytes")
     return meta, chunks
 
 
@@ -199,21 +199,21 @@ def _snapshot_seeds() -> list[bytes]:
 
 
 def _mend_snapshot(data: bytes, rng: random.Random) -> bytes:
-    """Write each layer anew with right checksums, and let an increment name what its base is then."""
+    """Repair each layer's checksums, and each increment's hash of its base."""
     del rng
     mended = b""
     while len(data) >= 16:
         layer, rest = _mend_layer(data)
         mended += layer
         base = pack(hashlib.sha256(layer).digest())
-        # The first thing there that is packed as a hash is.
+        # The base's hash is the first value encoded as 32 bytes.
         before, found, after = rest.partition(base[:2])
         data = before + base + after[len(base) - 2 :] if found else rest
     return mended + data
 
 
 def _mend_layer(data: bytes) -> tuple[bytes, bytes]:
-    """Return the first layer's head and chunks as they stand there, with right checksums, and what follows it."""
+    """Return the first layer with repaired checksums, and the remaining bytes."""
     size = min(_SIZES.unpack_from(data, 8)[0], len(data) - 16)
     head = data[16 : 16 + size]
     content = b"RLSNAP01" + _SIZES.pack(size, crc32c(head)) + head
@@ -230,9 +230,9 @@ def _mend_layer(data: bytes) -> tuple[bytes, bytes]:
 
 @lru_cache(maxsize=2)
 def _table(*, newest: bool = False) -> tuple[tuple[bytes, ...], tuple[Recorded, ...]]:
-    """Return the chunks of a table in which there is one of everything, and what the audit was told on the way.
+    """Return the snapshot chunks of a table with one of everything, and the audit records that built it.
 
-    `newest`: the chunks as the newest version of the state machine has them.
+    With `newest`, the chunks are in the format of the newest state machine version.
     """
     table = LockTable()
     batches: list[tuple[tuple[Any, ...], ...]] = [
@@ -261,10 +261,10 @@ def _table(*, newest: bool = False) -> tuple[tuple[bytes, ...], tuple[Recorded, 
 
 
 def _load(data: bytes) -> bytes:
-    """Load a snapshot's chunks, an array of them; what they give can be saved and loaded again."""
+    """Load a snapshot from an array of chunks, and return the table's digest."""
     chunks = unpack(data, array_count_max=4_096)
     if type(chunks) is not tuple or any(type(chunk) is not bytes for chunk in chunks):
-        raise BadFrame("no array of chunks")
+        raise BadFrame("not an array of chunks")
     loader = LockTable.loader()
     for chunk in chunks:
         loader.feed(chunk)
@@ -280,7 +280,7 @@ def _load_seeds() -> list[bytes]:
 
 
 def _mutate_chunk(data: bytes, rng: random.Random) -> bytes:
-    """Change what is within a chunk: its tree is not part of the array's."""
+    """Mutate the contents of a chunk, which the outer array's tree mutations see only as bytes."""
     from raftlock.testing.fuzz.mutator import Mutator
 
     try:
@@ -293,7 +293,7 @@ def _mutate_chunk(data: bytes, rng: random.Random) -> bytes:
         return data
 
 
-# the audit
+# The audit log
 
 
 class _OneFile:
@@ -317,7 +317,7 @@ def _audit_raw() -> list[bytes]:
 
 
 def _audit_segment(data: bytes) -> tuple[int, int]:
-    """Verify a finished segment, and read its rows. Damage is raised: verify collects it."""
+    """Verify a finished segment, and raise the first damage that `verify` reports."""
     report = verify(_OneFile(segment_name(1, 7), data))
     if report.damages:
         raise report.damages[0]
@@ -342,7 +342,7 @@ def _audit_seeds() -> list[bytes]:
 
 
 def _mend_audit(data: bytes, rng: random.Random) -> bytes:
-    """Put right checksums on the blocks, and a header on them; sometimes only on the header."""
+    """Repair the blocks' checksums, and either rebuild the header or only repair its hash."""
     offset, mended, blocks = HEADER_SIZE, b"", []
     while data[offset : offset + 4] == BLOCK_MAGIC and len(data) - offset >= 16:
         raw_size, size = struct.unpack_from(">II", data, offset + 4)
@@ -374,10 +374,10 @@ def _mend_pending(data: bytes, rng: random.Random) -> bytes:
 
 
 def _rows(data: bytes) -> int:
-    """Give the rows of one record: a batch and its results, as an array of the two."""
+    """Count the rows of one record, given as the array [batch, results]."""
     values = unpack(data, array_count_max=1 << 16)
     if type(values) is not tuple or len(values) != 2:
-        raise BadFrame("no pair")
+        raise BadFrame("not a pair")
     groups, results = pack(values[0]), pack(values[1])
     entry = Entry(Index(9), Term(1), EntryKind.BATCH, 5, 6, groups)
     return len(list(rows_of(Record(entry, results), everything=True)))
@@ -413,7 +413,7 @@ def _manifest_seeds() -> list[bytes]:
 
 
 def _mend_manifest(data: bytes, rng: random.Random) -> bytes:
-    """Write the JSON in the only form that is accepted."""
+    """Rewrite the JSON in canonical form, the only one that is accepted."""
     import json
 
     del rng

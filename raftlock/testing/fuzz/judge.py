@@ -1,7 +1,7 @@
-"""What an input may do to a decoder, and whether it did: an error that is documented, in bounded memory and time.
+"""The fuzzer's oracle: a decoder must accept an input or raise a documented error, in bounded time and memory.
 
-It owns the verdict. Time is counted in lines and calls of Python, not in seconds, so that a verdict is the same on any
-machine. It must not know which decoders there are.
+Time is counted in Python lines and calls rather than seconds, so that a verdict is the same on
+every machine.
 """
 
 import random
@@ -16,53 +16,56 @@ from typing import Any, NamedTuple
 CRASH, CHANGED, SLOW, LARGE = "crash", "not the same again", "slow", "memory"
 MINIMISING_TRIALS = 3_000
 MEASURED_TRIALS = 40
-"""The same where each trial is measured."""
+"""The limit on minimisation trials when each must be measured, which is slow."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """One decoder, and what it promises."""
+    """A decoder, and the limits that it must keep."""
 
     name: str
     seeds: Callable[[], list[bytes]]
-    """Good inputs, made by the production encoders."""
+    """Returns valid inputs, made by the production encoders."""
     run: Callable[[bytes], Any]
     refuses: tuple[type[Exception], ...]
-    """The errors that are documented."""
+    """The documented errors."""
     encode: Callable[[Any], bytes] | None = None
-    """Where a decoded value can be encoded: decoding that again gives an equal value."""
+    """The encoder, if there is one. Decoding its output must give an equal value."""
     mend: Callable[[bytes, random.Random], bytes] | None = None
-    """Puts right checksums on what was changed, so that the rest of the decoder is reached."""
+    """Repairs the checksums of a mutated input, so that the rest of the decoder is reached."""
     tree: str = ""
     tokens: tuple[bytes, ...] = ()
     steps_per_byte: int = 40
-    """Lines and calls of Python for each byte of input, at most, ..."""
+    """The Python lines and calls allowed per byte of input."""
     steps_flat: int = 20_000
-    """... and for any input."""
+    """The additional steps allowed for any input."""
     memory_per_byte: int = 200
     memory_flat: int = 512 << 10
 
 
 class Judged(NamedTuple):
-    """What came of one input."""
+    """The verdict on one input."""
 
     kind: str
-    """Inputs of one kind do the same as far as can be told from outside: the outcome, without its numbers and names."""
+    """The outcome with its numbers and names removed, which groups inputs that behave alike."""
     refused: bool
     problem: str = ""
-    """One of the four kinds of failure; empty if all is well."""
+    """CRASH, CHANGED, SLOW or LARGE, or "" if the input passed."""
     detail: str = ""
     steps: int = 0
     memory: int = 0
-    """Bytes at the peak, of a measured input."""
+    """The peak allocation in bytes, if it was measured."""
 
 
 class _TooManySteps(BaseException):
-    """Ends a decoder that is over its bound. Not an Exception, so that no decoder takes it for one of its own."""
+    """Aborts a decoder that exceeds its step limit.
+
+    It is not an Exception, so no decoder catches it.
+    """
 
 
 class _Steps:
-    """Counts lines and calls of Python, and calls into C, until a bound."""
+    """Counts Python lines, Python calls and C calls, up to a limit."""
 
     def __init__(self, steps_max: int) -> None:
         self.count = 0
@@ -81,9 +84,10 @@ class _Steps:
 
 
 def judge(target: Target, data: bytes, *, measured: bool, weighed: bool = False) -> Judged:
-    """Give a decoder an input. `measured`: also count its steps and its memory, which takes several times as long.
+    """Run a decoder on an input.
 
-    `weighed`: its memory only.
+    With `measured`, also check steps and memory, which takes several times as long. With `weighed`,
+    check memory only.
     """
     judged = _run(target, data)
     if judged.problem or not (measured or weighed):
@@ -111,32 +115,32 @@ def _run(target: Target, data: bytes) -> Judged:
         value = target.run(data)
     except target.refuses as error:
         if not str(error):
-            return Judged("refused", True, CRASH, f"{type(error).__name__} without a word")
+            return Judged("refused", True, CRASH, f"{type(error).__name__} without a message")
         return Judged(_kind_of_error(error), True)
     except MemoryError as error:
         return Judged("memory", False, LARGE, f"MemoryError {_where(error.__traceback__)}")
-    except Exception as error:  # noqa: BLE001 - any other error is what is looked for
-        return Judged("crash", False, CRASH, _told(error))
+    except Exception as error:  # noqa: BLE001 - any other error is a finding
+        return Judged("crash", False, CRASH, _describe(error))
     kind = "taken " + _shape(value, 2)
-    return Judged(kind, False, *_again(target, value))
+    return Judged(kind, False, *_round_trip(target, value))
 
 
-def _again(target: Target, value: Any) -> tuple[str, str]:
+def _round_trip(target: Target, value: Any) -> tuple[str, str]:
     if target.encode is None:
         return "", ""
     try:
         again = target.run(target.encode(value))
-    except Exception as error:  # noqa: BLE001 - whatever was taken must be taken again
-        return CHANGED, _told(error)
+    except Exception as error:  # noqa: BLE001 - an accepted value must round-trip
+        return CHANGED, _describe(error)
     return ("", "") if again == value else (CHANGED, f"{value!r:.200} became {again!r:.200}")
 
 
-def _told(error: BaseException) -> str:
+def _describe(error: BaseException) -> str:
     return f"{type(error).__name__}: {str(error)[:200]} {_where(error.__traceback__)}"
 
 
 def _where(traceback: TracebackType | None) -> str:
-    """Return the innermost place in our code, which tells failures apart."""
+    """Return the innermost raftlock frame, which distinguishes failures."""
     place = ""
     while traceback is not None:
         code = traceback.tb_frame.f_code
@@ -158,7 +162,7 @@ def _memory(target: Target, data: bytes) -> int:
 
 
 def _steps(target: Target, data: bytes) -> int:
-    """Count the steps of an input; just over the bound if it takes more."""
+    """Count the steps for an input, stopping just above the limit."""
     steps = _Steps(target.steps_flat + target.steps_per_byte * len(data))
     traced, profiled = sys.gettrace(), sys.getprofile()
     sys.setprofile(steps.profiled)
@@ -183,7 +187,7 @@ def _kind_of_error(error: Exception) -> str:
 
 
 def _shape(value: Any, depth: int) -> str:
-    """Return the types within a value, which tell kinds of accepted inputs apart."""
+    """Summarise the types within a value, to distinguish kinds of accepted input."""
     name = type(value).__name__
     if isinstance(value, tuple | list) and depth:
         inner = dict.fromkeys(_shape(item, depth - 1) for item in value[:12])
@@ -194,7 +198,7 @@ def _shape(value: Any, depth: int) -> str:
 
 
 def minimised(target: Target, data: bytes, judged: Judged) -> bytes:
-    """Return a smaller input that fails in the same way: pieces left out, then bytes made zero."""
+    """Return a smaller input that fails in the same way, by deleting pieces and then zeroing bytes."""
     measured = judged.problem in (SLOW, LARGE)
     trials_max = MEASURED_TRIALS if measured else MINIMISING_TRIALS
     trials = 0
@@ -223,7 +227,7 @@ def minimised(target: Target, data: bytes, judged: Judged) -> bytes:
 
 
 def failure_id(judged: Judged) -> tuple[str, str]:
-    """Return what tells one failure from another: its kind and, of a crash, the error and its place."""
+    """Return the key that deduplicates failures: the problem and, for a crash, the exception and location."""
     if judged.problem != CRASH:
         return judged.problem, ""
     return CRASH, f"{judged.detail.partition(':')[0]} {judged.detail.rpartition(' in ')[2]}"

@@ -1,7 +1,6 @@
-"""Makes new inputs of old ones: bytes, lengths, pieces, and the trees that msgpack and JSON stand for.
+"""Mutates inputs: their bytes, length fields and slices, and their msgpack or JSON structure.
 
-It owns the ways to change an input. Everything that chance decides comes from the generator that it is given, so that
-a seed is a run. It must not know what an input is for.
+All randomness comes from the caller's generator, so a seed reproduces a run.
 """
 
 import json
@@ -34,18 +33,18 @@ _DIGITS = re.compile(rb"-?\d+")
 _OPENERS = (b"\x91", b"\xdd\x00\x10\x00\x00", b"\xdc\x10\x00", b"\x81\xa1k", b"[", b'{"a":', b"a.")
 _DEEP = (10, 600, 3_000)
 
-type Way = Callable[[bytes], bytes]
+type Mutation = Callable[[bytes], bytes]
 
 
 class Mutator:
-    """Changes inputs. `tree` is how an input is read as a tree: "msgpack", "json" or not at all."""
+    """Mutates inputs. `tree` is their structured format: "msgpack", "json", or "" for none."""
 
     def __init__(self, rng: random.Random, *, tree: str = "", tokens: Sequence[bytes] = ()) -> None:
         self._rng = rng
         self._tree = tree
         self._tokens = tokens
         self._pool: Sequence[bytes] = (b"",)
-        self._ways: list[Way] = [
+        self._ways: list[Mutation] = [
             self._flip, self._byte, self._byte, self._length, self._length, self._insert, self._delete,
             self._repeat, self._overwrite, self._splice, self._number,
         ]  # fmt: skip
@@ -53,20 +52,20 @@ class Mutator:
             self._ways += [self._token] * 3
         if tree:
             self._ways += [self._change_tree] * 8
-        self._rare: list[Way] = [self._inflate, self._inflate, self._nest, self._random]
+        self._rare: list[Mutation] = [self._inflate, self._inflate, self._nest, self._random]
 
     def mutate(self, data: bytes, pool: Sequence[bytes]) -> bytes:
-        """Return another input, made of `data` and of pieces of the pool."""
+        """Return a mutation of `data`, which may include pieces of inputs from the pool."""
         rng = self._rng
         self._pool = pool
         if rng.random() < 0.03:
             data = rng.choice(self._rare)(data)
         for _ in range(1 + (rng.random() < 0.5) + (rng.random() < 0.25) + rng.randrange(4) // 3):
-            # At each step: a list of a thousand copies, made three times over, would be gigabytes.
+            # Truncate after every step: three nested thousandfold repeats would take gigabytes.
             data = rng.choice(self._ways)(data)[:SIZE_MAX]
         return data
 
-    # bytes
+    # Byte mutations
 
     def _range(self, data: bytes, size_max: int = 64) -> tuple[int, int]:
         begin = self._rng.randrange(len(data) + 1)
@@ -83,7 +82,7 @@ class Mutator:
         return data[:at] + bytes((self._rng.randrange(256),)) + data[at + 1 :]
 
     def _length(self, data: bytes) -> bytes:
-        """Write a number where there may be one: a small change of what stands there, or one of those that hurt."""
+        """Overwrite a possible integer field with a nearby value or a boundary value."""
         rng = self._rng
         width = rng.choice((1, 2, 4, 8))
         at = rng.randrange(len(data) + 1)
@@ -130,10 +129,10 @@ class Mutator:
             end = begin
         return data[:begin] + self._rng.choice(self._tokens) + data[end:]
 
-    # rarely
+    # Rare mutations
 
     def _inflate(self, data: bytes) -> bytes:
-        """Repeat a piece until the input is large: what costs the square of its size is seen there."""
+        """Repeat a piece until the input is large, to expose quadratic costs."""
         begin, end = self._range(data, self._rng.choice((2, 5, 9, 64)))
         piece = self._rng.choice((data[begin:end] or b"\x00", b"\x00"))
         times = self._rng.choice((1_000, 4_000, SIZE_MAX)) // len(piece)
@@ -146,13 +145,13 @@ class Mutator:
     def _random(self, _: bytes) -> bytes:
         return self._rng.randbytes(self._rng.randrange(200))
 
-    # trees
+    # Structural mutations
 
     def _change_tree(self, data: bytes) -> bytes:
         try:
             value = _read_tree(self._tree, data)
             return _write_tree(self._tree, self._changed(value, 0))
-        except Exception as error:  # noqa: BLE001 - not every input is a tree, and not every tree can be written
+        except Exception as error:  # noqa: BLE001 - the input may not parse, or the result may not encode
             del error
             return self._byte(data)
 

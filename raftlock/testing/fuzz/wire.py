@@ -1,4 +1,4 @@
-"""Decoders of what comes over a connection, as targets for the fuzzer: clients, members, HTTP, and the configuration."""
+"""Fuzz targets for external input: client and peer frames, HTTP requests and the configuration."""
 
 import json
 from typing import Any
@@ -49,7 +49,7 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (12, 12, "order:1", False),
     (13, 13, 0, "order:", "", 100, False),
     (13, 13, 2, 1, "", 1, True),
-    # A digit by Unicode that is no number for `int`.
+    # A Unicode digit that `int` rejects.
     (13, 13, 2, 1, "t²", 1, True),
     (14, 14, "order:1", _TOKEN, "operator asked", True),
     (15, 15),
@@ -73,7 +73,7 @@ META = SnapshotMeta(Index(900), Term(7), 10, 20, MEMBERS.encode(), 70_000, bytes
 _SPLITS = (1, 3, 4_096)
 
 
-# frames
+# Framing
 
 
 class _Receiver(FramedProtocol):
@@ -94,9 +94,9 @@ class _Receiver(FramedProtocol):
 
 
 def _frames(data: bytes) -> tuple[bytes, ...]:
-    """Cut a stream, which arrives in pieces of several sizes: the payloads are the same."""
+    """Split a stream into frames with several read sizes, and check that the payloads agree."""
     found = [_received(data, size) for size in _SPLITS]
-    check(found[0][0] == found[1][0] == found[2][0], "pieces make no difference")
+    check(found[0][0] == found[1][0] == found[2][0], "the read size does not affect the payloads")
     payloads, refused = found[0]
     if refused is not None:
         raise refused
@@ -107,7 +107,7 @@ def _frames(data: bytes) -> tuple[bytes, ...]:
 
 def _received(data: bytes, size: int) -> tuple[tuple[bytes, ...], FrameTooLarge | None]:
     receiver = _Receiver()
-    # Byte by byte is for short streams: each read is a call.
+    # Each read is a call, so only short streams are fed byte by byte.
     size = max(size, len(data) // 256)
     for at in range(0, len(data), size):
         part = data[at : at + size]
@@ -123,7 +123,7 @@ def _frame_seeds() -> list[bytes]:
     return [b"".join(frames), *frames, frame(bytes(2_048)), frame(bytes(2_049)), frame(b"") * 9]
 
 
-# clients
+# Client frames
 
 
 def _request(data: bytes) -> tuple[Any, ...]:
@@ -133,20 +133,26 @@ def _request(data: bytes) -> tuple[Any, ...]:
 
 
 def _client_frame(data: bytes) -> classify.ClassifiedFrame:
-    """Do what a node does with a client's frame: decode, check, sort; and what a follower then passes on."""
+    """Decode, validate and classify a client's frame, and check what a follower would forward."""
     requests = classify.decode_frame(data)
     found = classify.sort_out(data, requests, {1}, 1_000, "queue")
     passed = [*found.logged, *found.others]
-    check(len(passed) + len(found.refused) == len(requests), "each is let in or refused, once")
+    check(
+        len(passed) + len(found.refused) == len(requests),
+        "each request is admitted or refused exactly once",
+    )
     for request in passed:
         check_request(request)
     again = unpack(found.passed)
-    check(sorted(map(repr, again)) == sorted(map(repr, passed)), "what is passed on was let in")
+    check(
+        sorted(map(repr, again)) == sorted(map(repr, passed)),
+        "exactly the admitted requests are forwarded",
+    )
     return found
 
 
 def _applied(data: bytes) -> Any:
-    """Apply what the door lets in, as a leader's log does."""
+    """Apply the requests that pass admission, as a leader would."""
     requests = classify.decode_frame(data)
     found = classify.sort_out(data, requests, {1, 2}, 1_000, "queue")
     table = LockTable()
@@ -160,7 +166,7 @@ def _applied(data: bytes) -> Any:
             table.get_info(info[2])
         elif info[0] == Op.LIST:
             table.list_page(info[2], info[3], info[4], info[5])
-    # All of it goes into the snapshot, and comes back.
+    # The resulting state must survive a snapshot.
     loader, stream = LockTable.loader(), table.begin_snapshot()
     while (chunk := stream.next_chunk()) is not None:
         loader.feed(chunk)
@@ -172,7 +178,7 @@ def _client_seeds() -> list[bytes]:
     return [pack([request]) for request in REQUESTS] + [pack(REQUESTS), pack(REQUESTS[5:11] * 20)]
 
 
-# members
+# Peer frames
 
 
 def _peer_seeds() -> list[bytes]:
@@ -243,7 +249,7 @@ def _first_seeds() -> list[bytes]:
 
 
 def _first(data: bytes) -> handshake.FirstFrame:
-    """Decode a first frame, and decide on it as an empty node does."""
+    """Decode a first frame, and evaluate it as an empty node does."""
     message = handshake.decode(data)
     me = {"node_id": NodeId(2), "incarnation": f"{2:032x}", "cluster_id": None}
     if isinstance(message, handshake.PeerHello):
@@ -253,7 +259,7 @@ def _first(data: bytes) -> handshake.FirstFrame:
     return message
 
 
-# HTTP, and the configuration
+# HTTP and the configuration
 
 
 def _http(data: bytes) -> Any:
@@ -261,7 +267,7 @@ def _http(data: bytes) -> Any:
     if "lockToken" in body:
         return bodies.grant(body)
     order = bodies.acquire_order(body)
-    # It becomes an acquire of the protocol, which must let it in.
+    # A valid body must translate to a valid protocol acquire.
     wait_ms, metadata = order.wait_ms, order.metadata
     check_request((6, 1, 1, 0, 1, order.resource, order.owner, order.ttl_ms, wait_ms, metadata))
     return order
@@ -294,7 +300,7 @@ def _encode_config(config: ServerConfig) -> bytes:
     lines = []
     for setting in SETTINGS:
         value = getattr(config, setting.name)
-        # What JSON calls a string is one of TOML's, but for the one control character that JSON leaves as it is.
+        # A JSON string is a valid TOML string, except that JSON does not escape DEL.
         text = str(value) if setting.kind is int else json.dumps(str(value), ensure_ascii=False)
         lines.append(f"{setting.name} = {text}".replace("\x7f", "\\u007f"))
     return "\n".join(lines).encode()
@@ -309,8 +315,9 @@ def _config_seeds() -> list[bytes]:
 
 
 NESTED_MEMORY = 96 << 20
-"""What msgpack takes, at most, of a frame that is nothing but nested headers of arrays that never come: it stops at
-1,024 of them, and makes room for 10,000 values in each."""
+"""The most that msgpack allocates for a frame of nested array headers without contents: it stops at
+a depth of 1,024, and reserves 10,000 values at each level.
+"""
 _MSGPACK = (
     b"\xc0",
     b"\xc2",
