@@ -468,7 +468,7 @@ def test_the_command_tells_a_violation(capsys: pytest.CaptureFixture[str]) -> No
         code = command.main(["--world", "cancel", "--states-max", "1000"])
 
     said = capsys.readouterr().out
-    assert (code, "   6. 0 ms: c1 gets: OK" in said, "never early" in said) == (129, True, True)
+    assert (code, "   6. 0 ms: c1 receives: OK" in said, "never early" in said) == (129, True, True)
 
 
 @pytest.mark.parametrize(
