@@ -1,1 +1,4 @@
-"""Simulated disk, network, clock and cluster around the production cores: shipped, so that users can replay a seed."""
+"""Tools that test the production code: simulator, model checker, fuzzer and history checker.
+
+They ship with the package, so that users can replay a seed.
+"""

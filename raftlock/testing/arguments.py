@@ -1,10 +1,13 @@
-"""What the command lines of the proofs have in common."""
+"""Argument types shared by the testing commands."""
 
 import argparse
 
 
 def positive_count(text: str) -> int:
-    """Read a whole number of 1 or more; 1_000_000 and 1,000,000 are one too. Raise ArgumentTypeError."""
+    """Parse a positive integer, which may contain `_` or `,` separators.
+
+    Raise ArgumentTypeError.
+    """
     try:
         count = int(text.replace("_", "").replace(",", ""))
     except ValueError:

@@ -1,6 +1,6 @@
-"""A real S3 store on this machine, for tests, chaos and benches: run by a program that is not ours.
+"""A real S3-compatible store on this machine, for tests and benchmarks.
 
-It owns how that program is asked, the store's ports and keys. What the program runs is its own affair.
+An external program runs the store. This module invokes it, and chooses the ports and the keys.
 """
 
 import os
@@ -14,10 +14,12 @@ from typing import Any, Literal
 import boto3
 
 SERVER = "RAFTLOCK_TEST_S3"
-"""Names a program `PROGRAM start|pause|resume|stop FOLDER`, with the first of ten ports in S3_PORT and the length of a
-lifecycle day, in seconds, in S3_DAY. The store takes the keys below, and its first start may install it.
+"""The variable that names the control program, or the URL of a running store.
 
-Or the address of a store that runs already: for tests that need not pause it."""
+The program is called as `PROGRAM start|pause|resume|stop FOLDER`, with the first of ten ports in
+S3_PORT and the length of a lifecycle day, in seconds, in S3_DAY. The store must accept KEYS. A URL
+is enough for tests that do not pause the store.
+"""
 KEYS: Mapping[str, str] = {
     "AWS_ACCESS_KEY_ID": "raftlock",
     "AWS_SECRET_ACCESS_KEY": "raftlock-secret",
@@ -26,22 +28,25 @@ REGION = "us-east-1"
 DAY_S = 86_400
 PORTS = 10
 ANSWER_S = 280.0
-"""A first start installs packages."""
+"""The control program's timeout. It is long because the first start may install packages."""
 
 type Verb = Literal["start", "pause", "resume", "stop"]
 
 
 class S3Store:
-    """One store: its program, its folder, its ports."""
+    """A store with its control program, folder and ports."""
 
     def __init__(self, program: str | Path, folder: Path) -> None:
-        """Choose ports. Raise OSError if no ten in a row are free."""
+        """Choose ports. Raise OSError if there are not ten consecutive free ones."""
         self._program, self._folder = program, folder
         self._port = ports_in_a_row()
         self.endpoint = f"http://127.0.0.1:{self._port}"
 
     def do(self, verb: Verb) -> None:
-        """Start, pause, resume or stop it. Raise OSError with what the program said."""
+        """Start, pause, resume or stop the store.
+
+        Raise OSError with the program's message if that fails.
+        """
         if runs_already(str(self._program)):
             raise OSError(f"{self._program} runs already: {SERVER} must name a program here")
         try:
@@ -56,17 +61,17 @@ class S3Store:
             raise OSError(f"{self._program} {verb}: {done.stderr.strip()}")
 
     def client(self) -> Any:
-        """Return boto3's client of it."""
+        """Return a boto3 client for the store."""
         return client_of(self.endpoint)
 
 
 def runs_already(named: str) -> bool:
-    """Return whether SERVER's value is a store's address, not a program."""
+    """Return whether the value of SERVER is a URL rather than a program."""
     return named.startswith(("http://", "https://"))
 
 
 def client_of(endpoint: str) -> Any:
-    """Return boto3's client of the store at an address."""
+    """Return a boto3 client for the store at `endpoint`."""
     return boto3.client(
         "s3", endpoint_url=endpoint, region_name=REGION,
         aws_access_key_id=KEYS["AWS_ACCESS_KEY_ID"],
@@ -75,13 +80,13 @@ def client_of(endpoint: str) -> Any:
 
 
 def audit_settings(url: str, endpoint: str) -> dict[str, str]:
-    """Return the variables by which nodes and commands find an audit there."""
+    """Return the environment variables that point nodes and commands at an audit store."""
     where = {"TIER": url, "ENDPOINT": endpoint, "REGION": REGION}
     return {**{f"RAFTLOCK_AUDIT_{name}": value for name, value in where.items()}, **KEYS}
 
 
 def ports_in_a_row() -> int:
-    """Return the first of ten ports that nothing listens on. Raise OSError if there are none."""
+    """Return the first of ten consecutive free ports. Raise OSError if there are none."""
     for first in range(20_000 + os.getpid() % 500 * 20, 32_000, PORTS):
         with ExitStack() as stack:
             try:

@@ -1,6 +1,7 @@
-"""Which of our modules a program is made of: those that it imports, directly or through others.
+"""Finds and hashes the raftlock modules that a program imports, directly or indirectly.
 
-So that evidence of a long run stays good when something is changed that the run never touches.
+The results of a long run are keyed by this hash, so changes to unrelated code do not invalidate
+them.
 """
 
 import ast
@@ -19,7 +20,7 @@ _ROOTS = {
 
 
 def sources_of(module: str) -> dict[str, Path]:
-    """Return the files of a module, of the packages that it is in, and of all that these import, by module name."""
+    """Return the files of a module, its parent packages and their transitive imports, by module name."""
     found: dict[str, Path] = {}
     todo = [module]
     while todo:
@@ -33,7 +34,7 @@ def sources_of(module: str) -> dict[str, Path]:
 
 
 def _file_of(name: str) -> Path | None:
-    """Return the file of one of our modules; None for anything else."""
+    """Return the file of a raftlock module, or None for any other name."""
     top, *rest = name.split(".")
     if top not in _ROOTS:
         return None
@@ -45,7 +46,10 @@ def _file_of(name: str) -> Path | None:
 
 
 def _imports(source: bytes) -> Iterator[str]:
-    """Yield what a source imports, wherever it does; of `from a import b` both a and a.b, which may be a module."""
+    """Yield all imports in a source.
+
+    `from a import b` yields both a and a.b, which may be a module.
+    """
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
@@ -56,15 +60,15 @@ def _imports(source: bytes) -> Iterator[str]:
 
 
 def is_compiled(module: str) -> bool:
-    """Return whether a module is an extension: calls within it pass by what is patched, and it has no source to edit."""
+    """Return whether a module is compiled, in which case its internal calls cannot be patched."""
     spec = find_spec(module)
     return spec is not None and isinstance(spec.loader, ExtensionFileLoader)
 
 
 def source_id(module: str) -> str:
-    """Return a hash of the source that runs when `module` does: right also when something is not committed.
+    """Return a hash of the source that `module` depends on, including uncommitted changes.
 
-    It is another one where modules are compiled: the ledger of one build is no evidence for the other.
+    Compiled modules hash differently, because results for one build say nothing about the other.
     """
     digest = hashlib.sha256()
     for name, path in sorted(sources_of(module).items()):

@@ -1,8 +1,4 @@
-"""A simulated disk with what a process and an operator do to it: kills, power cuts, failed syncs, rot, replacement.
-
-SimDisk is the port and its crash. Here is what only a whole node needs: what is durable at a moment, and faults that
-know the files of a node.
-"""
+"""The disk of a simulated node: `SimDisk`, plus checks and faults that know a node's files."""
 
 import random
 from contextlib import suppress
@@ -28,23 +24,23 @@ class FaultyDisk(SimDisk):
     def __init__(self, *, rng: random.Random) -> None:
         super().__init__(rng=rng)
         self.slow = 1.0
-        """What every call takes longer."""
+        """The factor by which every operation is slowed."""
 
     def kill(self) -> None:
-        """End the process and nothing else: the page cache stays, and is not durable."""
+        """Kill only the process. The page cache survives, but is still not durable."""
         self.end_process()
 
-    # what is durable
+    # Durability checks
 
     def durable_vote(self) -> list[bytes]:
-        """Return what both copies of the vote hold on the disk itself."""
+        """Return the durable contents of both vote files."""
         found = [self._durable_names.get(name) for name in VOTES]
         return [bytes(file.durable) for file in found if file is not None]
 
     def unsynced(self) -> list[str]:
-        """Return the files of log and vote that hold writes which are not on the disk, or have no durable name.
+        """Return the log and vote files that have unsynced writes or no durable directory entry.
 
-        The log mark behind the first vote does not count: its commit index is written without a sync.
+        The log mark in the first vote file is exempt: its commit index is written without a sync.
         """
         return [
             name
@@ -56,14 +52,16 @@ class FaultyDisk(SimDisk):
             )
         ]
 
-    # rot
+    # Bit rot
 
     def rot(self, pick: float) -> str:
-        """Flip a bit of what is at rest, where a start must notice it. Return where; "" if there is no such place.
+        """Flip a bit at rest that startup must detect.
 
-        Not behind the last seal: rot of exactly the last unsealed record cannot be told from a torn tail (decision 10).
+        Return its location, or "" if there is none.
+
+        Bytes after the last seal are excluded: damage there is indistinguishable from a torn write.
         """
-        places = self._noticeable()
+        places = self._detectable_ranges()
         total = sum(size for _, _, size in places)
         at = int(pick * total)
         for name, start, size in places:
@@ -73,8 +71,8 @@ class FaultyDisk(SimDisk):
             at -= size
         return ""
 
-    def _noticeable(self) -> list[tuple[str, int, int]]:
-        """Return (file, offset, size) of ranges: the log up to its last seal, and the newest snapshot."""
+    def _detectable_ranges(self) -> list[tuple[str, int, int]]:
+        """Return the (file, offset, size) ranges of the log up to its last seal, and of the newest snapshot."""
         found: list[tuple[str, int, int]] = []
         names = [n for n in self.list() if n.startswith(LOG_PREFIX) and not n.endswith(GONE)]
         for name in names:
@@ -83,7 +81,8 @@ class FaultyDisk(SimDisk):
                 found.append((name, 0, sealed))
         snapshots = [name for name in self.list() if name.endswith(".snap")]
         for name in snapshots[-1:]:
-            # Not an increment that has no name yet, which a start cuts; nor a file that has rotted already.
+            # Exclude an uncommitted increment, which startup truncates, and a file that is already
+            # corrupt.
             with suppress(Damaged):
                 found.append((name, 0, read_meta(self, name).size))
         return found

@@ -1,6 +1,6 @@
-"""The plainest disk: the Disk port on a dict of bytes, for runs that look at what a data directory holds.
+"""The simplest `Disk`: a dict of bytes, for tests that inspect or damage a data directory.
 
-A copy of `files` is a copy of the disk, which costs next to nothing. It knows no crash; SimDisk does.
+Copying `files` copies the disk cheaply. It does not model crashes; `SimDisk` does.
 """
 
 import errno
@@ -8,12 +8,12 @@ from collections.abc import Mapping
 
 
 class MemoryDisk:
-    """A directory in memory. What is written is there."""
+    """A directory in memory, in which every write is immediately durable."""
 
     def __init__(self, files: Mapping[str, bytes] | None = None) -> None:
         self.files: dict[str, bytes] = dict(files or {})
         self.writes: list[tuple[dict[str, bytes], str, int, bytes]] | None = None
-        """If a list: each `pwrite` with the files as they were before it."""
+        """If set to a list, it records each `pwrite` with the files as they were before it."""
         self._holder: list[MemoryDisk] = []
 
     def list(self) -> list[str]:
@@ -93,6 +93,6 @@ class MemoryDisk:
 
 
 def overwritten(content: bytes, offset: int, data: bytes) -> bytes:
-    """Return `content` with `data` written at `offset`, zeros in a gap before it."""
+    """Return `content` with `data` written at `offset`. A gap before it is filled with zeros."""
     before = content[:offset].ljust(offset, b"\x00")
     return before + data + content[offset + len(data) :]

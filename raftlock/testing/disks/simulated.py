@@ -1,7 +1,8 @@
-"""A simulated disk that behaves as badly as real ones may: the Disk port of storage in memory.
+"""An in-memory `Disk` that behaves as badly as a real one may.
 
-What is written is seen at once, as through a page cache, and is durable only when synced. A crash keeps, loses or tears
-each unsynced write, sector by sector, and keeps a beginning of the unsynced directory operations.
+Writes are visible at once, as through a page cache, but durable only when synced. A power cut
+keeps, loses or tears each unsynced write, sector by sector, and keeps a prefix of the unsynced
+directory operations.
 """
 
 import copy
@@ -15,14 +16,14 @@ SECTOR_SIZE = 512
 
 
 class CrashPoint(Exception):
-    """The process dies here, between two calls."""
+    """Raised to crash the process between two disk operations."""
 
 
 class Kept(Enum):
-    """What a power cut leaves of what was not synced."""
+    """How much unsynced data survives a power cut."""
 
     SOME = auto()
-    """Each write is kept, lost or torn; the directory operations up to some moment are kept."""
+    """Each write is randomly kept, lost or torn, and a random prefix of directory operations is kept."""
     NOTHING = auto()
     HALF = auto()
     """The first half of each write, and of the directory operations."""
@@ -31,23 +32,23 @@ class Kept(Enum):
 
 @dataclass(slots=True)
 class _File:
-    """One file: what readers see, what is durable, and the writes in between."""
+    """A file's visible contents, its durable contents, and the unsynced writes between them."""
 
     seen: bytearray = field(default_factory=bytearray)
     durable: bytearray = field(default_factory=bytearray)
     unsynced: list[tuple[int, bytes | None]] = field(default_factory=list)
-    """Offset and data of each write. None: the file was cut there."""
+    """The offset and data of each write. None means a truncation at that offset."""
 
 
 class _NameChange(NamedTuple):
-    """A directory operation: a file gets a name, takes another one's, or loses it."""
+    """A directory operation: create, rename or unlink."""
 
     name: str
     file: _File | None = None
     source: str | None = None
 
     def do(self, names: dict[str, _File]) -> None:
-        """Do it to a directory."""
+        """Apply the operation to a directory."""
         if self.file is not None:
             names[self.name] = self.file
         elif self.source is None:
@@ -60,7 +61,7 @@ class SimDisk:
     """A directory of simulated files."""
 
     def __init__(self, *, rng: random.Random, capacity: int | None = None) -> None:
-        """`capacity` in bytes; None: endless."""
+        """`capacity` is in bytes. None means unlimited."""
         self._rng = rng
         self.capacity = capacity
         self._files: dict[str, _File] = {}
@@ -72,44 +73,44 @@ class SimDisk:
         self.calls = 0
         self.syncs = 0
 
-    # faults
+    # Faults
 
     def crash_after(self, calls: int | None) -> None:
-        """Die before the mutating call after the next `calls` ones; None: not at all."""
+        """Allow `calls` more mutating calls, and crash before the next. None cancels the crash."""
         self._calls_left = calls
 
     def fail_once(self, call: str, code: int = errno.EIO) -> None:
-        """Let the next call of this name fail with this errno.
+        """Make the next call with this name fail with this errno.
 
-        A sync that fails is not made good by the next one, as on Linux: what it should have written may be lost, is
-        still seen, and counts as written.
+        As on Linux, a failed sync is not repaired by the next one: its data may be lost, yet
+        remains visible and counts as clean.
         """
         self._failing[call] = code
 
     def fail_no_more(self) -> None:
-        """Let the calls that were to fail succeed."""
+        """Cancel all pending failures."""
         self._failing.clear()
 
     def flip_bit(self, name: str, offset: int, bit: int) -> None:
-        """Rot: flip a bit of what is at rest."""
+        """Flip a bit of a file at rest."""
         file = self._files[name]
         file.seen[offset] ^= 1 << bit
         file.durable[offset] ^= 1 << bit
 
     def shorten(self, name: str, size: int) -> None:
-        """Cut a file at rest."""
+        """Truncate a file at rest."""
         file = self._files[name]
         del file.seen[size:]
         del file.durable[size:]
 
     def end_process(self) -> None:
-        """Kill the process alone: what it wrote stays in the page cache, synced or not."""
+        """Kill only the process. Its writes stay in the page cache, synced or not."""
         self._calls_left = None
         self._failing.clear()
         self._holder.clear()
 
     def crash(self, kept: Kept = Kept.SOME) -> None:
-        """Cut the power: decide what of the unsynced things survived, and forget the process."""
+        """Cut the power: end the process, and decide which unsynced changes survive."""
         self.end_process()
         names = dict(self._durable_names)
         for operation in self._directory_log[: self._kept_operations(kept)]:
@@ -128,7 +129,7 @@ class SimDisk:
         return {Kept.NOTHING: 0, Kept.HALF: count // 2, Kept.ALL: count}[kept]
 
     def _settle(self, file: _File, kept: Kept) -> None:
-        """Decide what of the unsynced writes becomes durable; there are none left."""
+        """Make each unsynced write durable, torn or lost."""
         for offset, data in file.unsynced:
             if data is None:
                 if kept is Kept.ALL or (kept is Kept.SOME and self._rng.random() < 0.5):
@@ -153,7 +154,7 @@ class SimDisk:
             _put(file.durable, offset, data)
 
     def _scatter(self, file: _File, offset: int, data: bytes) -> None:
-        """Keep some sectors of a write and not others, whatever their order."""
+        """Keep a random subset of a write's sectors."""
         end = offset + len(data)
         if len(file.durable) < end:
             file.durable.extend(bytes(end - len(file.durable)))
@@ -169,7 +170,7 @@ class SimDisk:
         return copy.deepcopy(self)
 
     def reseed(self, seed: int) -> None:
-        """Draw what the next faults do anew."""
+        """Reseed the random choices of later faults."""
         self._rng = random.Random(seed)
 
     def beside(self) -> SimDisk:
@@ -196,7 +197,7 @@ class SimDisk:
         change.do(self._files)
         self._directory_log.append(change)
 
-    # the port
+    # The Disk port
 
     def list(self) -> list[str]:
         """See Disk."""
@@ -215,7 +216,7 @@ class SimDisk:
         self._change(_NameChange(name, file=_File()))
 
     def append_zeros(self, name: str, size: int) -> None:
-        """See Disk. When there is no room, what fits is written, as on a real disk."""
+        """See Disk. If space runs out, the part that fits is written, as on a real disk."""
         self._call("append_zeros")
         file = self._file(name)
         offset, fits = len(file.seen), min(size, self._room())
@@ -300,7 +301,7 @@ class SimDisk:
 
 
 def _put(content: bytearray, offset: int, data: bytes) -> None:
-    """Write into what may be shorter, as a sparse file is."""
+    """Write at an offset, zero-filling any gap as in a sparse file."""
     if len(content) < offset:
         content.extend(bytes(offset - len(content)))
     content[offset : offset + len(data)] = data

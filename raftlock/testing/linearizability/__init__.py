@@ -1,7 +1,7 @@
-"""Checks histories of locks for linearizability (Wing and Gong 1993; Lowe 2017), resource by resource.
+"""A linearizability checker for lock histories (Wing and Gong 1993; Lowe 2017).
 
-`python -m raftlock.testing.linearizability FILE` reads a history as JSON lines and says what it breaks. It shares no
-code with what it checks: it sees only what clients saw.
+`python -m raftlock.testing.linearizability FILE` checks a history in JSON Lines. The checker shares
+no code with the service, and sees only what clients observed.
 """
 
 from raftlock.testing.linearizability.check import Report, check_history, check_lock

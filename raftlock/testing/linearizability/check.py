@@ -1,4 +1,4 @@
-"""The whole check of a history: each lock by itself, then what holds across them."""
+"""Checks a whole history: each lock separately, and then the properties that span locks."""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -16,27 +16,30 @@ from raftlock.testing.linearizability.orders import CHECKS
 from raftlock.testing.linearizability.search import Found, Limits, Search, Verdict
 
 CONTEXT = 8
-"""Operations of the longest possible order that a report shows."""
+"""How many operations of the longest valid prefix a report shows."""
 EMPTY = "the history has no answered operation to check"
 
 
 @dataclass(slots=True)
 class Report:
-    """What a check found."""
+    """The result of checking a history."""
 
     operations: int = 0
     resources: int = 0
     configurations: int = 0
     violations: list[str] = field(default_factory=list)
-    """In words, each with the operations around it."""
+    """A description of each violation, with the operations involved."""
     undecided: list[str] = field(default_factory=list)
-    """Resources whose search reached its bounds: the run has failed."""
+    """Resources whose search reached its limits. They count as failures."""
     empty: bool = False
-    """No operation has an outcome that could be checked, so the history shows nothing."""
+    """Whether no operation has a checkable outcome, so that the history proves nothing."""
 
     @property
     def problems(self) -> list[str]:
-        """Return every reason why the history has not passed. Those that are no violation begin with "undecided"."""
+        """Return every reason why the history failed.
+
+        Those that are not violations start with "undecided".
+        """
         undecided = [f"undecided: {resource!r}" for resource in self.undecided]
         return [*self.violations, *undecided, *([f"undecided: {EMPTY}"] if self.empty else [])]
 
@@ -58,20 +61,20 @@ class Report:
 
 
 def check_history(operations: Sequence[Operation], limits: Limits | None = None) -> Report:
-    """Check a history of locks. It is checked a resource at a time: locks do not know each other (Lowe 2017, 4)."""
+    """Check a history one resource at a time, which is valid because locks are independent (Lowe 2017, 4)."""
     limits = limits or Limits()
     report = Report(operations=len(operations), empty=not any(map(_is_evidence, operations)))
     by_resource: dict[str, list[Operation]] = defaultdict(list)
     for op in operations:
         by_resource[op.resource].append(op)
     report.resources = len(by_resource)
-    for resource, mine in by_resource.items():
-        found = check_lock(mine, limits)
+    for resource, resource_ops in by_resource.items():
+        found = check_lock(resource_ops, limits)
         report.configurations += found.configurations
         if found.verdict is Verdict.UNDECIDED:
             report.undecided.append(resource)
         elif found.verdict is Verdict.VIOLATION:
-            report.violations.append(_in_words(resource, found))
+            report.violations.append(_describe_violation(resource, found))
     for name, check in CHECKS.items():
         report.violations += [f"{name}: {text}" for text in check(operations)]
     return report
@@ -82,7 +85,7 @@ def _is_evidence(op: Operation) -> bool:
 
 
 def check_lock(operations: Sequence[Operation], limits: Limits) -> Found:
-    """Search one resource's operations for an order."""
+    """Search for a linearization of one resource's operations."""
     known = frozenset(
         op.token for op in operations if op.f == "acquire" and op.outcome is Outcome.OK
     )
@@ -96,7 +99,7 @@ def check_lock(operations: Sequence[Operation], limits: Limits) -> Found:
     return search.run()
 
 
-def _in_words(resource: str, found: Found) -> str:
+def _describe_violation(resource: str, found: Found) -> str:
     lines = [
         f"{resource!r} has no order that explains its history. The longest valid prefix ends with:"
     ]

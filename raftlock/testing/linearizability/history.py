@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 NEVER_NS = 1 << 62
-"""The return of an operation whose outcome is unknown."""
+"""The return time of an operation whose outcome is unknown."""
 
 FUNCTIONS = frozenset(
     ("acquire", "renew", "change_ttl", "release", "cancel", "check", "get", "force_release")
@@ -31,7 +31,7 @@ _TYPES = frozenset(("invoke", "ok", "fail", "info"))
 
 
 class HistoryError(ValueError):
-    """A line is not an event of a history, or does not follow from the lines before."""
+    """A line is not a valid event, or is inconsistent with the lines before it."""
 
     def __init__(self, line: int, problem: str) -> None:
         super().__init__(f"line {line}: {problem}")
@@ -48,10 +48,10 @@ class Outcome(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
-    """One operation: from its invocation to its answer."""
+    """One operation, from its invocation to its response."""
 
     id: int
-    """Its place in the history: the order of invocations."""
+    """Its position among the history's invocations."""
     process: int | str
     f: str
     outcome: Outcome
@@ -60,32 +60,32 @@ class Operation:
     asked: dict[str, Any] = field(hash=False)
     """The value of the invocation."""
     told: dict[str, Any] = field(hash=False)
-    """The value of the answer; empty if none came."""
+    """The value of the response, or empty if there was none."""
     node: int | str | None = None
 
     @property
     def resource(self) -> str:
-        """Return what it is about."""
+        """Return the name of the lock."""
         return str(self.asked["resource"])
 
     @property
     def status(self) -> str:
-        """Return the status of the answer, "" without one."""
+        """Return the status of the response, or "" if there was none."""
         return str(self.told.get("status", ""))
 
     @property
     def token(self) -> int:
-        """Return the token that it names or was given; 0 for none."""
+        """Return the token that it was granted or that it names, or 0."""
         return int(self.told.get("token") or self.asked.get("token") or 0)
 
     @property
     def holder_token(self) -> int:
-        """Return the token that the answer says holds the resource; 0 for none."""
+        """Return the holder's token according to the response, or 0."""
         return int(self.told.get("holder_token") or 0)
 
     @property
     def deadline_ns(self) -> int:
-        """Return until when the client counts on the lock by this answer; 0 if it says nothing."""
+        """Return until when the response lets the client rely on the lock, or 0."""
         return int(self.told.get("deadline_ns") or 0)
 
     def __str__(self) -> str:
@@ -99,7 +99,7 @@ class Operation:
 
 
 def read_history(path: Path) -> list[Operation]:
-    """Read a history from a file of JSON lines. Raise HistoryError that names the line."""
+    """Read a history from a JSON Lines file. Raise HistoryError, which names the line."""
     with path.open(encoding="utf-8") as lines:
         return operations(_events(lines))
 
@@ -115,7 +115,7 @@ def _events(lines: Iterable[str]) -> Iterator[Any]:
 
 
 def operations(events: Iterable[Any]) -> list[Operation]:
-    """Pair invocations with their answers. An invocation without an answer is of unknown outcome."""
+    """Pair invocations with their responses. An invocation without one has an unknown outcome."""
     open_calls: dict[int | str, tuple[int, dict[str, Any]]] = {}
     found: dict[int, Operation] = {}
     count = 0

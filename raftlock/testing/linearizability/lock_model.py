@@ -1,8 +1,8 @@
-"""What one lock may do: the sequential specification that a history of one resource is searched for.
+"""The sequential specification of one lock, against which a resource's history is checked.
 
-A state is who holds the lock, until when its holder counts on it, and the largest token so far. Leases end by
-themselves, so most steps may also find the lock free, but only when the deadline of its holder may have passed: an end
-before the client's own deadline is exactly what no step allows (guarantees 3 and 10).
+A state is the holder, its deadline and the largest token so far. Leases expire without an
+operation, so most steps may also find the lock free, but only if the holder's deadline may have
+passed. No step allows a lease to end before its client's own deadline (guarantees 3 and 10).
 """
 
 from typing import NamedTuple
@@ -16,12 +16,12 @@ class LockState(NamedTuple):
     """One lock between two operations."""
 
     holder: int = FREE
-    """The token of the grant; 0: nobody holds it."""
+    """The holder's token, or FREE."""
     deadline_ns: int = 0
-    """Until when the holder counts on it, as far as it was told; 0: it was promised nothing."""
+    """Until when the holder may rely on the lock, or 0 if it was promised nothing."""
     token_max: int = 0
     not_before_ns: int = 0
-    """A lease was taken to have ended at this time: what follows happened later."""
+    """When a lease was assumed to have expired. Later operations must take effect after this."""
 
 
 NO_EFFECT = frozenset(
@@ -31,12 +31,13 @@ NO_EFFECT = frozenset(
 
 
 def has_no_effect(op: Operation) -> bool:
-    """Return whether an operation neither changes nor shows anything, whatever its outcome."""
+    """Return whether an operation neither changes nor reveals the lock's state."""
     if op.f == "cancel":
-        # What it withdrew shows in the outcome of its acquire.
+        # Its effect appears in the outcome of the acquire that it cancels.
         return True
     if op.outcome is Outcome.INFO:
-        # An unanswered renewal promised nothing; an unanswered acquire is looked at where a token shows it.
+        # An unanswered renewal promised nothing. An unanswered acquire matters only once its token
+        # is observed.
         return op.f in ("acquire", "renew", "check", "get")
     if op.outcome is Outcome.FAIL and op.status in NO_EFFECT:
         return True
@@ -46,9 +47,10 @@ def has_no_effect(op: Operation) -> bool:
 
 
 def unheard_grants(op: Operation) -> int:
-    """Return how many times an acquire may have held or been offered the lock without a handle coming of it.
+    """Return how many grants or offers an acquire may have received without its client learning of them.
 
-    Once under each key that it gave up, and under its last one unless the answer rules that out.
+    That is one for each request key that it abandoned, and one for its last key unless the response
+    rules it out.
     """
     if op.f != "acquire":
         return 0
@@ -59,7 +61,7 @@ def unheard_grants(op: Operation) -> int:
 
 
 def shown_token(op: Operation) -> int:
-    """Return the token that an answer shows to hold the lock; 0 if it shows none."""
+    """Return the token that a response shows to hold the lock, or 0."""
     if op.outcome is Outcome.INFO:
         return 0
     if op.f == "acquire":
@@ -70,20 +72,20 @@ def shown_token(op: Operation) -> int:
 
 
 def may_act_later(state: LockState, op: Operation) -> bool:
-    """Return whether `op` names a token that is yet to be granted: though refused, an earlier attempt may act on that grant."""
+    """Return whether `op` names a token not yet granted, on which an earlier attempt of it may still act."""
     return op.f in ("release", "force_release", "change_ttl") and op.token > state.token_max
 
 
 def step(state: LockState, op: Operation, known: frozenset[int]) -> tuple[LockState, ...]:
-    """Return the states in which `op` may leave the lock; none if it cannot happen in `state`.
+    """Return the possible states after `op`, or none if it is impossible in `state`.
 
-    `known` are the tokens of acquires that were answered. Any other token that shows up belongs to an acquire of unknown
-    outcome, or to an offer that was not taken up: it may appear and go at any time.
+    `known` holds the tokens of answered acquires. Any other token belongs to an acquire of unknown
+    outcome or to an unaccepted offer, and may appear and disappear at any time.
     """
     if op.return_ns < state.not_before_ns:
         return ()
     found = _step(state, op, known)
-    # Once an operation began after that time, the order of the history says the same.
+    # If this operation began after that time, real-time order already implies the constraint.
     return tuple(s._replace(not_before_ns=0) if s.not_before_ns <= op.call_ns else s for s in found)
 
 
@@ -98,7 +100,7 @@ def _step(state: LockState, op: Operation, known: frozenset[int]) -> list[LockSt
                 if op.token > s.token_max
             ]
         case "acquire":
-            # Token 0: the queue is still being handed on, and nobody holds it.
+            # Token 0 means that nobody holds the lock, but a handover to the queue is pending.
             return _shows(state, op, op.holder_token, known) if op.holder_token else [state]
         case "get":
             shown = shown_token(op)
@@ -137,7 +139,9 @@ def _unanswered(state: LockState, op: Operation) -> list[LockState]:
 
 
 def _shortened(state: LockState, change: Operation) -> LockState:
-    """From the sending of a change on, its client counts with the shorter ttl (L8), less 1 % and 5 ms (guarantee 10)."""
+    """Apply a TTL change from the time it was sent (L8), less the client's margin of 1% and 5 ms
+    (guarantee 10).
+    """
     ttl_ns = int(change.asked.get("ttl_ms") or 0) * 1_000_000
     counts_until_ns = change.call_ns + ttl_ns - ttl_ns // 100 - 5_000_000
     return state._replace(deadline_ns=min(state.deadline_ns, counts_until_ns))
@@ -148,7 +152,7 @@ def _freed(state: LockState) -> LockState:
 
 
 def _free(state: LockState, op: Operation) -> list[LockState]:
-    """Return the state in which the lock is free at this operation; none if its holder still counts on it."""
+    """Return the state in which the lock is free during `op`, or none if its holder still relies on it."""
     if state.holder == FREE:
         return [state]
     if op.return_ns < state.deadline_ns:
@@ -167,7 +171,7 @@ def _shows(state: LockState, op: Operation, token: int, known: frozenset[int]) -
 
 
 def _not_held(state: LockState, op: Operation, known: frozenset[int]) -> list[LockState]:
-    """Return the states in which the token that `op` names does not hold the lock, but the one that it shows does."""
+    """Return the states in which the token that `op` names is not the holder, and any that it reports is."""
     without = _free(state, op) if state.holder == int(op.asked.get("token") or 0) else [state]
     if not op.holder_token:
         return without

@@ -1,6 +1,6 @@
-"""What a history must keep besides each lock's own order: tokens over all locks, queues, and ended sessions.
+"""Checks beyond per-lock linearizability: global token order, queue fairness and ended sessions.
 
-Each check is one pass over the operations in the order of time. They say what is wrong in words.
+Each check yields a description of every violation that it finds.
 """
 
 import heapq
@@ -17,7 +17,9 @@ def _acquired(operations: Sequence[Operation]) -> list[Operation]:
 
 
 def tokens_grow(operations: Sequence[Operation]) -> Iterator[str]:
-    """Yield each grant whose token is not above that of a grant answered before it was asked for (guarantee 2)."""
+    """Yield each grant whose token does not exceed that of a grant completed before it was
+    requested (guarantee 2).
+    """
     returned: list[tuple[int, int, Operation]] = []
     largest: Operation | None = None
     holders: dict[int, Operation] = {}
@@ -35,10 +37,10 @@ def tokens_grow(operations: Sequence[Operation]) -> Iterator[str]:
 
 
 def queues_are_fair(operations: Sequence[Operation]) -> Iterator[str]:
-    """Yield each waiter that was served before one that was known to be queued before it asked (guarantee 5).
+    """Yield each acquire that overtook a waiter known to be queued before it was requested (guarantee 5).
 
-    `queued_ns` in an answer is when the client was told that its acquire waits. Where an operation has none, nothing is
-    known of its place.
+    `queued_ns` is when the client learned that it was queued. Without it, an acquire's position is
+    unknown.
     """
     by_resource: dict[str, list[Operation]] = defaultdict(list)
     for op in _acquired(operations):
@@ -63,7 +65,7 @@ def queues_are_fair(operations: Sequence[Operation]) -> Iterator[str]:
 
 
 def ended_sessions_get_nothing(operations: Sequence[Operation]) -> Iterator[str]:
-    """Yield each grant to a session that was known to have ended before the grant was asked for (rule R9)."""
+    """Yield each grant to a session that was known to have ended before the request (R9)."""
     ended: dict[int, Operation] = {}
     for op in operations:
         session = op.asked.get("session")
@@ -78,25 +80,28 @@ def ended_sessions_get_nothing(operations: Sequence[Operation]) -> Iterator[str]
 
 
 def tokens_have_an_origin(operations: Sequence[Operation]) -> Iterator[str]:
-    """Yield each token that was seen on a resource though no acquire can have been given it.
+    """Yield each token that was observed on a resource but that no acquire can have been granted.
 
-    An acquire explains at most one such token for each of its keys that gave it no handle, and only one that was seen after
-    it was asked for. What an administrator ended at once may have been an offer whose client then asked again.
+    An acquire explains at most one such token per request key that yielded no handle, and only a
+    token observed after it was invoked. A token that was force-released immediately is exempt: it
+    may have been an offer whose client then retried.
     """
     by_resource: dict[str, list[Operation]] = defaultdict(list)
     for op in operations:
         by_resource[op.resource].append(op)
-    for mine in by_resource.values():
-        known = {op.token for op in _acquired(mine)}
-        known |= {op.token for op in mine if op.f == "force_release" and op.asked.get("now")}
+    for resource_ops in by_resource.values():
+        known = {op.token for op in _acquired(resource_ops)}
+        known |= {
+            op.token for op in resource_ops if op.f == "force_release" and op.asked.get("now")
+        }
         first_seen: dict[int, Operation] = {}
-        for op in mine:
+        for op in resource_ops:
             token = shown_token(op)
             if token and token not in known:
                 seen = first_seen.get(token)
                 if seen is None or op.return_ns < seen.return_ns:
                     first_seen[token] = op
-        silent = sorted(op.call_ns for op in mine for _ in range(unheard_grants(op)))
+        silent = sorted(op.call_ns for op in resource_ops for _ in range(unheard_grants(op)))
         used = 0
         for op in sorted(first_seen.values(), key=lambda op: op.return_ns):
             if used >= len(silent) or silent[used] > op.return_ns:
@@ -111,4 +116,4 @@ CHECKS = {
     "queues are fair": queues_are_fair,
     "ended sessions get nothing": ended_sessions_get_nothing,
 }
-"""The checks by the names under which they are reported."""
+"""The checks, by the names under which they are reported."""

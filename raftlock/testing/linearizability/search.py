@@ -1,6 +1,6 @@
-"""The search for an order: Wing and Gong's algorithm with Lowe's memory of what was tried, bounded in time and size.
+"""The search for a linearization: Wing and Gong's algorithm with Lowe's memoisation, bounded in time and size.
 
-It knows operations by their intervals and a model by its `step`. It must not know what a lock is.
+It is generic: it uses only the operations' intervals and the model's `step` function.
 """
 
 import time
@@ -15,37 +15,37 @@ type Step[State] = Callable[[State, Operation], tuple[State, ...]]
 
 
 class Verdict(Enum):
-    """What a search found."""
+    """The outcome of a search."""
 
     LINEARIZABLE = "linearizable"
     VIOLATION = "violation"
     UNDECIDED = "undecided"
-    """The bounds were reached. A run that ends so has proved nothing, and counts as failed."""
+    """A limit was reached. This proves nothing, so it counts as a failure."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """How far a search of one resource may go."""
+    """The limits on the search of one resource."""
 
     configurations_max: int = 2_000_000
-    """Pairs of what was put in order and the states it leads to; about 200 bytes each."""
+    """A configuration is a set of placed operations with its possible states, and takes about 200 bytes."""
     seconds_max: float = 60.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Found:
-    """How a search ended."""
+    """The result of a search."""
 
     verdict: Verdict
     configurations: int
     longest: tuple[Operation, ...] = ()
-    """A violation: the longest order that was possible."""
+    """For a violation, the longest valid prefix."""
     stuck: tuple[Operation, ...] = ()
-    """A violation: the operations that were open then, none of which could come next."""
+    """For a violation, the operations open after that prefix, none of which can come next."""
 
 
 class _Frame[State: Hashable](NamedTuple):
-    """A point to come back to: what was placed there, and what may be tried next."""
+    """A backtracking point: what was placed so far, and the candidates not yet tried."""
 
     length: int
     placed: _Placed
@@ -54,12 +54,12 @@ class _Frame[State: Hashable](NamedTuple):
 
 
 class _Placed(NamedTuple):
-    """Which operations are in the order, as bits."""
+    """The set of operations placed in the order, as bitmaps."""
 
     first: int
-    """All answered operations before this one are."""
+    """All answered operations before this position are placed."""
     window: int
-    """The answered ones from `first` on."""
+    """The bitmap of answered operations from `first` on."""
     unanswered: int
 
 
@@ -76,11 +76,12 @@ class Search[State: Hashable]:
         may_act_later: Callable[[State, Operation], bool] = lambda _, __: False,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """`may_act_later`: whether an operation that leaves a state as it is could change one that follows from it."""
+        """`may_act_later` says whether an operation that leaves a state unchanged could change a later one."""
         self._may_act_later = may_act_later
         ops = sorted(operations, key=lambda op: (op.call_ns, op.id))
         self._ops = [op for op in ops if op.return_ns != NEVER_NS]
-        # Apart, for they stay open for ever: a search must not walk past them again and again. Their places go on.
+        # Unanswered operations stay open forever, so they are kept apart to avoid rescanning them.
+        # Their positions follow those of the answered ones.
         self._unanswered = [op for op in ops if op.return_ns == NEVER_NS]
         self._initial = frozenset((initial,))
         self._step = step
@@ -112,7 +113,7 @@ class Search[State: Hashable]:
             if not frames:
                 return self._violation(best, len(seen))
             frame = frames[-1]
-            # Take back what later frames placed, and try the next one.
+            # Undo what deeper frames placed, and try the next candidate.
             del order[frame.length :]
             position, states = frame.candidates.pop()
             order.append(position)
@@ -134,9 +135,9 @@ class Search[State: Hashable]:
         return _Placed(first, window, unanswered)
 
     def _open(self, placed: _Placed) -> tuple[list[int], int]:
-        """Return the answered operations that may come next, and when the first of them returned.
+        """Return the answered operations that may come next, and their earliest return time.
 
-        Such an operation was called before any other one that is not in the order had returned.
+        An operation may come next if it was called before any other unplaced one returned.
         """
         ops = self._ops
         first, window, _ = placed
@@ -152,10 +153,11 @@ class Search[State: Hashable]:
         return found, earliest
 
     def _settle(self, placed: _Placed, states: frozenset[State], order: list[int]) -> _Placed:
-        """Place every open operation that changes nothing: to place it at once never hurts, and saves its permutations.
+        """Greedily place every open operation that changes nothing, to avoid trying its permutations.
 
-        (It left every state as it is, so it needs none of the steps before; and what it says of the state, such as which
-        token holds a lock, does not come true a second time. One that may act later is left to the search.)
+        This is safe: the operation leaves every state unchanged, and what it observes, such as a
+        token holding the lock, cannot become true a second time. One that may act later is left to
+        the search.
         """
         again = True
         while again:
@@ -173,7 +175,7 @@ class Search[State: Hashable]:
     def _candidates(
         self, placed: _Placed, states: frozenset[State]
     ) -> list[tuple[int, frozenset[State]]]:
-        """Return what may come next with the states it leads to; the most promising last."""
+        """Return the possible next operations with their resulting states, the most promising last."""
         answered, earliest = self._open(placed)
         answered.sort(key=lambda position: -self._ops[position].return_ns)
         count = len(self._ops)

@@ -1,1 +1,1 @@
-"""Bugs planted in the production code, to see that the simulator is not blind: `python -m raftlock.testing.mutants`."""
+"""Mutation testing: plants bugs in the production code, to show that the checks detect them."""

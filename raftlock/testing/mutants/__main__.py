@@ -56,7 +56,7 @@ def _names(options: argparse.Namespace) -> list[str]:
 
 
 def _without_compiled(names: Sequence[str]) -> list[str]:
-    """Return the bugs that can be planted in this build, and name the others."""
+    """Return the bugs that can be planted in this build, and print those that cannot."""
     left = []
     for name in names:
         if any(is_compiled(edit.where.partition(":")[0]) for edit in BUGS[name].edits):
@@ -69,7 +69,7 @@ def _without_compiled(names: Sequence[str]) -> list[str]:
 def _each[Item, Result](
     do: Callable[[Item], Result], items: Sequence[Item], jobs: int
 ) -> Iterator[tuple[Item, Result]]:
-    """Yield each item with what came of it, as it comes."""
+    """Yield each item with its result, in completion order."""
     if jobs <= 1:
         for item in items:
             yield item, do(item)
@@ -86,8 +86,8 @@ def _line(hunted: Hunted) -> str:
     return f"{hunted.name:<58} {by:<30} {hunted.at:<16} {took}  {(hunted.error or hunted.text)[:120]}".rstrip()
 
 
-def _check_sound(hunted: Sequence[Hunted], names: Sequence[str], jobs: int) -> int:
-    """Run what was run until a bug was caught once more without. Return how much failed."""
+def _check_unchanged(hunted: Sequence[Hunted], names: Sequence[str], jobs: int) -> int:
+    """Repeat the runs and directed tests on the unchanged code. Return the number of failures."""
     runs = sorted({run for one in hunted if one.by for run in one.runs})
     failed = 0
     for (profile, seed), failure in _each(sound, runs, jobs):
@@ -104,7 +104,7 @@ def _check_sound(hunted: Sequence[Hunted], names: Sequence[str], jobs: int) -> i
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Hunt, and print the table. Return the exit code."""
+    """Plant the selected bugs, print the results and return the exit code."""
     options = _arguments(argv)
     names = _names(options)
     if not names:
@@ -125,7 +125,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         hunted.append(one)
         print(_line(one), flush=True)
     missed = [one.name for one in hunted if not one.by]
-    failed = _check_sound(hunted, names, options.jobs)
+    failed = _check_unchanged(hunted, names, options.jobs)
     took_s = time.perf_counter() - began
     print(
         f"{len(hunted)} bugs, {len(hunted) - len(missed)} caught, {len(missed)} missed, {took_s:.0f} s"

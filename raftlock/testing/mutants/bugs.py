@@ -1,4 +1,4 @@
-"""All planted bugs in one list, each with a name of its own."""
+"""All planted bugs, by name."""
 
 from raftlock.testing.mutants import (
     answer_bugs,
@@ -29,6 +29,6 @@ BUGS: dict[str, Mutant] = {
 
 
 def share(count: int, part: int) -> list[str]:
-    """Return at most `count` names, spread evenly over the list: parts 0, 1, 2, ... take turns, and leave out none."""
+    """Return at most `count` evenly spaced names. Consecutive values of `part` cover all bugs."""
     parts = -(-len(BUGS) // count)
     return list(BUGS)[part % parts :: parts]

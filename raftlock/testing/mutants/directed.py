@@ -1,6 +1,6 @@
-"""Plays one test of this repository in this process, with whatever is planted in it.
+"""Runs a directed test in this process, so that it sees the planted bug.
 
-It owns the way into pytest and out again. A directed test is a hand-made world that fails when one rule is broken.
+A directed test builds the specific scenario in which breaking one rule shows.
 """
 
 import contextlib
@@ -11,18 +11,21 @@ from raftlock.testing.mutants.planting import DoesNotApply
 
 _CHECKOUT = Path(__file__).parents[3]
 ROOT = _CHECKOUT if (_CHECKOUT / "pyproject.toml").exists() else Path.cwd()
-"""Of a source checkout. An installed package has no tests, and plays those of the folder that it is run in."""
+"""The source checkout.
+
+An installed package has no tests, and uses those in the current directory.
+"""
 
 
 class _Failures:
-    """A plugin that keeps what the failures say."""
+    """A pytest plugin that collects failure messages."""
 
     def __init__(self) -> None:
         self.texts: list[str] = []
         self.passed = 0
 
     def pytest_runtest_logreport(self, report: object) -> None:
-        """Take what pytest reports of a phase of a test."""
+        """Record the result of one phase of a test."""
         if getattr(report, "failed", False):
             text = str(getattr(report, "longreprtext", "")).strip()
             errors = [line[2:].strip() for line in text.splitlines() if line.startswith("E ")]
@@ -32,20 +35,23 @@ class _Failures:
 
 
 def play(test: str) -> str:
-    """Return how a test failed; empty if it passed. Raise DoesNotApply when there is no such test."""
+    """Run a test and return its failure, or "" if it passed.
+
+    Raise DoesNotApply if it cannot be run.
+    """
     try:
-        # Not at the top: a package that is only installed has neither pytest nor tests, and hunts by seeds all the same.
+        # Imported late: an installed package has no pytest, but can still search by seeds.
         import pytest
     except ImportError as error:
         raise DoesNotApply(f"{test} needs pytest, which is not installed") from error
     path = ROOT / "tests" / test
     failures = _Failures()
     options = ["-q", "-x", "-p", "no:cacheprovider", "-p", "no:randomly", f"--rootdir={ROOT}"]
-    said = io.StringIO()
-    with contextlib.redirect_stdout(said), contextlib.redirect_stderr(said):
+    output = io.StringIO()
+    with contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
         pytest.main([*options, str(path)], plugins=[failures])
     if failures.texts:
         return failures.texts[0]
     if not failures.passed:
-        raise DoesNotApply(f"{path} cannot be run: {said.getvalue().strip()[-300:]}")
+        raise DoesNotApply(f"{path} cannot be run: {output.getvalue().strip()[-300:]}")
     return ""

@@ -1,7 +1,4 @@
-"""The hunt for planted bugs: runs of the simulator, or one directed test, until something notices.
-
-It owns what counts as caught. It must not know what the bugs are.
-"""
+"""Searches for a planted bug, with simulator seeds or its directed test, and decides whether it was caught."""
 
 import re
 import time
@@ -17,16 +14,16 @@ type Run = tuple[str, int]
 """(profile, seed)"""
 DIRECTED = "directed test"
 OUTDATED = re.compile(r"NameError|AttributeError: (?!'NoneType')")
-"""A failure that any run would have, whether or not a check can see the bug."""
+"""Failures that mean that the edit is outdated, and not that a check detected the bug."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hunted:
-    """How the hunt for one bug went."""
+    """The result of the search for one bug."""
 
     name: str
     by: str
-    """The invariant that was violated, "crash" for a check of production code, or a directed test; empty: nobody noticed."""
+    """What caught it: an invariant's name, "crash" or DIRECTED. Empty if nothing did."""
     at: str
     """Profile and seed, or the test's name."""
     text: str
@@ -38,7 +35,7 @@ class Hunted:
 
 
 def hunt(name: str, seeds: Sequence[int]) -> Hunted:
-    """Run with a bug planted until something notices or the seeds are used up, however long that takes."""
+    """Run with a bug planted until it is caught or the seeds run out. There is no time limit."""
     mutant = BUGS[name]
     began = time.perf_counter()
     runs: list[Run] = []
@@ -46,7 +43,7 @@ def hunt(name: str, seeds: Sequence[int]) -> Hunted:
     try:
         with planted(mutant):
             if mutant.directed:
-                # A property draws its examples by chance, and now and then none of them meets the bug.
+                # Try twice: a property test's random examples occasionally miss the bug.
                 text = play(mutant.directed) or play(mutant.directed)
                 by, at = (DIRECTED, mutant.directed.split("::")[-1]) if text else ("", "")
             else:
@@ -78,12 +75,12 @@ def _search(mutant: Mutant, seeds: Sequence[int], runs: list[Run]) -> tuple[str,
 
 
 def sound(run: Run) -> str:
-    """Run a seed of the unchanged code. Return how it failed; empty if it did not."""
+    """Run a seed on the unchanged code. Return its failure, or ""."""
     profile, seed = run
     result = run_seed(seed, profile)
     return result.failure.strip().splitlines()[-1] if result.failure else ""
 
 
 def plays_sound(test: str) -> str:
-    """Play a directed test with the unchanged code. Return how it failed; empty if it did not."""
+    """Run a directed test on the unchanged code. Return its failure, or ""."""
     return play(test)

@@ -1,4 +1,4 @@
-"""Bugs of changes of the members: who is asked for, let in, counted, and when it is said (thesis 4, decision 13)."""
+"""Planted bugs in membership changes: their preconditions, their answers, and node identity (thesis 4)."""
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 

@@ -1,7 +1,7 @@
-"""How a bug is planted: a piece of one production function's source is replaced, and the function's code with it.
+"""Plants a bug by editing a production function's source and swapping in the recompiled code.
 
-It owns the way of a patch into a running process and out again. A function keeps its identity, so every module that
-imported it, and every table that refers to it, has the bug too. It must not know which bugs there are.
+The function object keeps its identity, so every module that imported it, and every dispatch table
+that refers to it, gets the bug too.
 """
 
 import ast
@@ -16,17 +16,17 @@ from typing import Any
 
 
 class DoesNotApply(Exception):
-    """The production code has changed: the patch must follow it, or the bug would be planted nowhere."""
+    """An edit no longer matches the production code, and must be updated."""
 
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """One piece of one function replaced by another."""
+    """A text replacement in one function."""
 
     where: str
     """module:name or module:Class.name"""
     old: str
-    """Stands exactly once in the function's source, whose first line begins at column 0."""
+    """Must occur exactly once in the function's dedented source."""
     new: str
 
 
@@ -36,13 +36,15 @@ class Mutant:
 
     name: str
     breaks: str
-    """What goes wrong, and against which rule or decision."""
+    """What goes wrong, and which rule that violates."""
     edits: tuple[Edit, ...]
     profiles: tuple[str, ...] = ("default",)
-    """Under which the simulator should catch it, tried in this order at each seed."""
+    """The simulator profiles expected to catch it, tried in this order for each seed."""
     directed: str = ""
-    """A test (file::name, below tests/) that must fail, where random seeds would take too long: a hand-made world for
-    exactly this. It is played instead of the profiles."""
+    """A test (file::name, relative to tests/) that must fail.
+
+    It is run instead of the profiles, for bugs that random seeds would take too long to find.
+    """
 
 
 def find(where: str) -> FunctionType:
@@ -66,7 +68,10 @@ def find(where: str) -> FunctionType:
 
 
 def edited_source(where: str, edits: tuple[Edit, ...]) -> str:
-    """Return a function's source with all of its edits made. Raise DoesNotApply where one does not fit."""
+    """Return a function's source with its edits applied.
+
+    Raise DoesNotApply if one does not match.
+    """
     source = textwrap.dedent(inspect.getsource(find(where)))
     for edit in edits:
         count = source.count(edit.old)
@@ -77,7 +82,7 @@ def edited_source(where: str, edits: tuple[Edit, ...]) -> str:
 
 
 def _code_of(source: str, function: FunctionType) -> CodeType:
-    """Compile a function's source, and return its code alone: nothing of it is run here."""
+    """Compile a function's source and return its code object, without executing anything."""
     name = function.__name__
     tree = ast.parse(source)
     definition = tree.body[0]
@@ -91,7 +96,7 @@ def _code_of(source: str, function: FunctionType) -> CodeType:
 
 
 def codes(mutant: Mutant) -> list[tuple[FunctionType, CodeType]]:
-    """Return each function that a bug changes, with the code that it shall have."""
+    """Return each function that a bug changes, with its replacement code."""
     found: list[tuple[FunctionType, CodeType]] = []
     for where in dict.fromkeys(edit.where for edit in mutant.edits):
         function = find(where)
@@ -108,13 +113,13 @@ def codes(mutant: Mutant) -> list[tuple[FunctionType, CodeType]]:
 
 @contextmanager
 def planted(mutant: Mutant) -> Iterator[None]:
-    """Run with a bug in the production code, and take it out again. Raise DoesNotApply if it does not fit."""
+    """Plant a bug for the duration of the block. Raise DoesNotApply if an edit does not match."""
     changes = codes(mutant)
-    sound = [(function, function.__code__) for function, _ in changes]
+    originals = [(function, function.__code__) for function, _ in changes]
     try:
         for function, code in changes:
             function.__code__ = code
         yield
     finally:
-        for function, code in sound:
+        for function, code in originals:
             function.__code__ = code

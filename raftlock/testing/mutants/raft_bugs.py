@@ -1,4 +1,4 @@
-"""Bugs of consensus: votes, terms, logs, commitment, membership (Raft; decisions 3, 11, 18)."""
+"""Planted bugs in Raft: votes, terms, replication, commitment, snapshots and membership."""
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
@@ -13,7 +13,7 @@ _AT_ONCE = Edit(
     "    elif self.hard_state_number > self.durable_number:\n",
     "    if False:\n",
 )
-"""What leaves does not wait for the term and vote either, whoever sends it."""
+"""Removes the safeguard that holds every outgoing message until the term and vote are durable."""
 
 BUGS: tuple[Mutant, ...] = (
     Mutant(
@@ -262,8 +262,8 @@ BUGS: tuple[Mutant, ...] = (
         ),
         directed="paper/test_thesis.py::test_one_change_at_a_time",
     ),
-    # TimeoutNow to a laggard alone is harmless: voters compare logs in a transfer too, so the laggard raises the term,
-    # loses, and leadership comes back after one election. With voters that trust a transfer it is not.
+    # Sending TimeoutNow to a lagging node is harmless by itself: voters still compare logs, so it
+    # loses the election. The bug also needs voters that trust a transfer.
     Mutant(
         name="a transfer to a laggard that voters trust",
         breaks="a leadership transfer elects a node that lacks committed entries (thesis 3.10)",

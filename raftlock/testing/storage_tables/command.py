@@ -33,14 +33,14 @@ CRASHED, SHORTENED, FLIPPED, INTERRUPTED = (
 RIGHT, REFUSED, LAST_LOST, WRONG = OUTCOMES = ("right", "refused", "last lost", "wrong")
 LOG, LAST_SEGMENT, SNAPSHOT = "log, sealed", "last record, not sealed", "snapshot"
 BOTH_VOTES = " and ".join(VOTES)
-"""The same damage in both copies of the vote: neither can stand in for the other."""
+"""Identical damage in both vote files, so that neither can substitute for the other."""
 FILE_ROWS = (LOG, LAST_SEGMENT, SNAPSHOT, *VOTES, BOTH_VOTES, IDENTITY)
 EXAMPLES_MAX = 5
 SECTORS_MAX = 10
 
 
 class Verdict(NamedTuple):
-    """What came of one case."""
+    """The outcome of one case."""
 
     outcome: str
     detail: str = ""
@@ -50,7 +50,7 @@ type Case = tuple[str, Callable[[], Verdict]]
 
 
 class Task(NamedTuple):
-    """A part of one row of a table: the cases `first`, `first + step`, and so on."""
+    """A share of one table row: the cases `first`, `first + step`, and so on."""
 
     table: str
     row: str
@@ -59,14 +59,14 @@ class Task(NamedTuple):
 
 
 class Counted(NamedTuple):
-    """What came of a task."""
+    """The outcome counts of a task."""
 
     task: Task
     counts: dict[str, int]
     examples: list[str]
 
 
-# judging
+# Judging
 
 
 def judge(
@@ -76,10 +76,10 @@ def judge(
     refusal_names: str | None = None,
     last_lost: Recovered | None = None,
 ) -> Verdict:
-    """Open a directory and say whether what comes back is right.
+    """Open a directory, and classify the result.
 
-    `refusal_names` is the file that a refusal must name; None if there must be none. `last_lost` is the state without
-    the last record, where its rot cannot be told from a torn write.
+    `refusal_names` is the file that a refusal must name, or None if refusing is wrong. `last_lost`
+    is the state without the last record, for damage that is indistinguishable from a torn write.
     """
     try:
         _, recovered = Store.open(MemoryDisk(files), node_id=NODE, config=CONFIG)
@@ -96,11 +96,11 @@ def judge(
     return Verdict(WRONG, "a different state was recovered without an error")
 
 
-# the cases of a row
+# Generating cases
 
 
 def cases(table: str, row: str) -> Iterator[Case]:
-    """Yield the cases of one row, each a name for people and what judges it."""
+    """Yield the cases of one row, each as a description and a function that judges it."""
     if table == CRASHED:
         for torn in record().torn:
             if torn.what == row:
@@ -131,17 +131,18 @@ def _judge_torn(torn: Torn, kept: tuple[tuple[int, int], ...]) -> Verdict:
     file = torn.files[torn.name]
     for begin, end in kept:
         file = overwritten(file, torn.offset + begin, torn.data[begin:end])
-    # Not acknowledged, so both are right: the state before the write and, if all of it was kept, the one after.
+    # The write was not acknowledged, so the earlier state is right, and so is the later one if all
+    # of it was kept.
     whole = sum(end - begin for begin, end in kept) == len(torn.data)
     right = (torn.before, torn.after) if whole else (torn.before,)
     if torn.name == VOTES[1] or (torn.name in VOTES and torn.offset == MARK_OFFSET):
-        # The other copy, or the record that the mark is about, was written before.
+        # The first vote file, or the record that the mark refers to, was already written.
         right = (torn.after,)
     return judge(torn.files | {torn.name: file}, right)
 
 
 def sector_parts(offset: int, size: int) -> list[tuple[int, int]]:
-    """Return the parts of a write that are kept or lost as a whole: sectors, or several of a long write."""
+    """Split a write into parts that are kept or lost whole: sectors, or groups of them for a long write."""
     part_size = SECTOR_SIZE * -(-size // (SECTOR_SIZE * SECTORS_MAX))
     parts = []
     begin = 0
@@ -153,20 +154,20 @@ def sector_parts(offset: int, size: int) -> list[tuple[int, int]]:
 
 
 class Spot(NamedTuple):
-    """A file that is damaged, and what may come of it."""
+    """A file to damage, and the acceptable results."""
 
     name: str
     files: dict[str, bytes]
     right: Recovered
     last_lost: Recovered | None = None
-    """The state without the last record, if that is not sealed."""
+    """The state without the last record, if that record is not sealed."""
     unsealed_from: int = 0
     also: tuple[str, ...] = ()
-    """Files that are damaged in the same way."""
+    """Other files that get the same damage."""
 
     def judge(self, content: bytes, *, offset: int) -> Verdict:
-        """Put other content, which differs from `offset` on, in the file's place, and judge what comes back."""
-        # One copy of the vote is enough, so damage of the other must not keep the node from starting.
+        """Replace the file with `content`, which first differs at `offset`, and judge the recovery."""
+        # One vote file is enough, so damage to only one must not prevent startup.
         names = (self.name, *self.also)
         refusal_names = None if self.name in VOTES and not self.also else " and ".join(names)
         last_lost = self.last_lost if offset >= self.unsealed_from else None
@@ -197,7 +198,8 @@ def _spots(row: str) -> Iterator[Spot]:
 
 
 def _shortened(spot: Spot) -> Iterator[Case]:
-    # A segment is preallocated, so its size always tells; nothing is lost then.
+    # Segments are preallocated, so truncation is always detectable and must never lose a record
+    # silently.
     strict = spot._replace(last_lost=None)
     content = spot.files[spot.name]
     for size in range(len(content)):
@@ -223,7 +225,7 @@ def _judge_flip(spot: Spot, offset: int, bit: int) -> Verdict:
     return spot.judge(overwritten(content, offset, flipped), offset=offset)
 
 
-# running
+# Running
 
 
 def run_task(task: Task) -> Counted:
@@ -275,7 +277,7 @@ def _sum(parts: Sequence[Counted]) -> Counted:
 
 
 def tables_text(results: Sequence[Counted]) -> str:
-    """Return the tables as people read them."""
+    """Format the results as tables."""
     lines: list[str] = []
     table = ""
     for result in results:

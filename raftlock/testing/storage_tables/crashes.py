@@ -1,7 +1,4 @@
-"""A crash between every two calls that the production Store makes of the disk, and between those of the start after it.
-
-It owns the steps that are interrupted. It must not know tables.
-"""
+"""Crashes the production Store between every two disk calls of an operation, and of the recovery after it."""
 
 import copy
 import random
@@ -17,17 +14,17 @@ from raftlock_wire.entry import HardState
 from raftlock_wire.ids import NodeId, Term
 
 SEEDS = 6
-"""Draws of what a power cut leaves, besides nothing, half of each write, and all of it."""
+"""The number of random power-cut outcomes, in addition to keeping nothing, half or all."""
 
 
 class Fate(NamedTuple):
-    """How the process ends. `kept` None: the process alone is killed."""
+    """How the process ends: a power cut or, if `kept` is None, a kill."""
 
     kept: Kept | None
     seed: int = 0
 
     def end(self, disk: SimDisk) -> None:
-        """End it."""
+        """End the process on this disk."""
         disk.reseed(self.seed)
         if self.kept is None:
             disk.end_process()
@@ -52,7 +49,7 @@ FATES_AT_START = (
 
 
 class Step(NamedTuple):
-    """One step of the Store that a crash may interrupt."""
+    """A Store operation to interrupt, and its setup."""
 
     prepare: Callable[[Run], object]
     act: Callable[[Run], object]
@@ -88,7 +85,7 @@ def _with_snapshot(run: Run) -> None:
 
 
 def _near_end_of_segment(run: Run) -> None:
-    """Write records until the next of 700 bytes needs another segment."""
+    """Append records until the next one of 700 bytes would need a new segment."""
     _history(run)
     while True:
         tried = copy.deepcopy(run)
@@ -99,7 +96,7 @@ def _near_end_of_segment(run: Run) -> None:
 
 
 def _full(run: Run, *, room: int) -> None:
-    """Leave the volume without room for another segment, but for so many bytes."""
+    """Leave only `room` bytes free on the volume, too few for another segment."""
     _history(run)
     run.append(2_000)
     disk = _disk(run)
@@ -146,7 +143,7 @@ STEPS: dict[str, Step] = {
 
 
 def start(disk: SimDisk) -> Recovered:
-    """Start on a directory as a node does."""
+    """Open a directory as a node does at startup."""
     if not Store.is_formatted(disk):
         Store.format(disk, node_id=NODE, incarnation=INCARNATION)
     _, recovered = Store.open(disk, node_id=NODE, config=CONFIG)
@@ -154,7 +151,10 @@ def start(disk: SimDisk) -> Recovered:
 
 
 def crash_cases(name: str) -> Iterator[tuple[str, Callable[[], str]]]:
-    """Yield, for each call of a step and each fate, what the case is and a function that says what went wrong."""
+    """Yield a description and a check for each crash point and fate.
+
+    A check returns the problem, or "".
+    """
     prepare, act = STEPS[name]
     before = Run(SimDisk(rng=random.Random(0)))
     prepare(before)
@@ -167,7 +167,10 @@ def crash_cases(name: str) -> Iterator[tuple[str, Callable[[], str]]]:
 
 
 def _problem(before: Run, after: Run, act: Callable[[Run], object], call: int, fate: Fate) -> str:
-    """Interrupt a step before its call number `call`, and each start after it. Return what is wrong, or nothing."""
+    """Crash a step before disk call `call`, then each recovery after it.
+
+    Return the problem, or "".
+    """
     run = copy.deepcopy(before)
     disk = _disk(run)
     finished = _until_crash(disk, call, lambda: act(run))
@@ -193,14 +196,14 @@ def _start_problem(crashed: SimDisk, allowed: tuple[Recovered, ...]) -> str:
             finished = _until_crash(disk, call, partial(start, disk))
             fate.end(disk)
             again = start(disk)
-            # What a start has found and finished with is durable: another one finds the same.
+            # A completed recovery makes its state durable, so the next one must find the same.
             if again not in ((found,) if finished else allowed):
                 return f"start interrupted at call {call}, {fate}: a different state was recovered: {again}"
     return ""
 
 
 def _until_crash(disk: SimDisk, calls: int, action: Callable[[], object]) -> bool:
-    """Do something until a crash after so many calls. Return whether it was finished."""
+    """Run `action` with a crash after `calls` disk calls. Return whether it finished first."""
     disk.crash_after(calls)
     try:
         action()

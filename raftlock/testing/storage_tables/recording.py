@@ -1,6 +1,6 @@
-"""A recorded run of the production Store: the data directory that the tables of `storage_tables` damage.
+"""A recorded run of the production Store, which yields the data directories that the tables damage.
 
-It owns the run and the twin that says what must come back. It must not know how the directory is damaged.
+A simple model, the *twin*, follows the run and says what recovery must return.
 """
 
 import random
@@ -28,14 +28,14 @@ TTL_MS = 60_000
 
 
 def entry(index: int, term: int, size: int, rng: random.Random) -> Entry:
-    """Return an entry whose data nobody can guess."""
+    """Return an entry with random data."""
     now_us = index * 1_000
     return Entry(Index(index), Term(term), EntryKind.BATCH, now_us, now_us, rng.randbytes(size))
 
 
 @dataclass(slots=True)
 class Twin:
-    """What the directory must hold: a list of entries and a few values."""
+    """A model of what the directory must contain."""
 
     cluster_id: str | None = None
     hard_state: HardState = field(default_factory=lambda: HardState(Term(0), NodeId(0)))
@@ -45,12 +45,12 @@ class Twin:
 
     @property
     def last_index(self) -> int:
-        """Return where the log ends."""
+        """Return the last log index."""
         base = self.snapshot.index if self.snapshot is not None else 0
         return self.entries[-1].index if self.entries else base
 
     def recovered(self) -> Recovered:
-        """Return what `Store.open` must say."""
+        """Return what `Store.open` must recover."""
         known = self.cluster_id is not None
         return Recovered(
             node_id=NODE,
@@ -69,7 +69,7 @@ class Twin:
 
 
 class Run:
-    """A Store at work on a disk, and its twin."""
+    """Applies each operation to both a Store and its twin."""
 
     def __init__(self, disk: Disk, *, seed: int = 0) -> None:
         self.disk = disk
@@ -78,7 +78,7 @@ class Run:
         self._number = 0
         self._store: Store | None = None
         self.received: SnapshotMeta | None = None
-        """A snapshot that was received and is not installed."""
+        """A snapshot that was received but not yet installed."""
 
     @property
     def store(self) -> Store:
@@ -87,12 +87,12 @@ class Run:
         return self._store
 
     def format(self) -> None:
-        """Make the directory a node's, and open it."""
+        """Format the directory, and open it."""
         Store.format(self.disk, node_id=NODE, incarnation=INCARNATION)
         self.open()
 
     def open(self) -> Recovered:
-        """Open the directory, as at a start. Return what it holds."""
+        """Open the directory as at startup, and return what was recovered."""
         self._store, recovered = Store.open(self.disk, node_id=NODE, config=CONFIG)
         return recovered
 
@@ -109,7 +109,7 @@ class Run:
         self._write(Write(self._next(), self.twin.hard_state, ()))
 
     def append(self, *sizes: int, first: int | None = None, vote: HardState | None = None) -> None:
-        """Write one record of entries of these sizes, from `first` on, or at the end of the log."""
+        """Write one record with entries of these sizes, starting at `first` or at the end of the log."""
         twin = self.twin
         if vote is not None:
             twin.hard_state = vote
@@ -120,11 +120,14 @@ class Run:
         self._write(Write(self._next(), vote, tuple(new)))
 
     def write_again(self, entries: list[Entry]) -> None:
-        """Write these entries, as they are, in one record."""
+        """Write these entries unchanged, in one record."""
         self._write(Write(self._next(), None, tuple(entries)))
 
     def write_together(self, *writes: tuple[int | None, tuple[int, ...]]) -> int:
-        """Make several writes durable at once; a new term or None, and sizes of entries; those of the n-th begin at index n."""
+        """Make several writes durable together, and return the last one's number.
+
+        Each is (a new term or None, entry sizes). The entries of the nth write start at index n.
+        """
         made = []
         for number, (term, sizes) in enumerate(writes, 1):
             vote = HardState(Term(term), NodeId(term)) if term is not None else None
@@ -142,11 +145,13 @@ class Run:
     def save_snapshot(self, index: int, *sizes: int) -> None:
         """Save a snapshot of the state after `index`, in chunks of these sizes."""
         meta = self.write_snapshot(self.store, index, *sizes)
-        self._took(meta)
+        self._adopt_snapshot(meta)
 
     def save_increment(self, index: int, *sizes: int) -> None:
-        """Add an increment to the snapshot, likewise."""
-        self._took(self.write_snapshot(self.store, index, *sizes, base=self.twin.snapshot))
+        """Add an increment to the snapshot, in chunks of these sizes."""
+        self._adopt_snapshot(
+            self.write_snapshot(self.store, index, *sizes, base=self.twin.snapshot)
+        )
 
     def write_snapshot(
         self,
@@ -156,7 +161,10 @@ class Run:
         term: int | None = None,
         base: SnapshotMeta | None = None,
     ) -> SnapshotMeta:
-        """Write a snapshot into a store's directory and return its name; of the log's own term if none is given."""
+        """Write a snapshot to a store, and return its metadata.
+
+        `term` defaults to that of the entry at `index`.
+        """
         if term is None:
             term = next((e.term for e in self.twin.entries if e.index == index), Term(9))
         writer = store.begin_snapshot(
@@ -187,9 +195,9 @@ class Run:
         """Install the received snapshot."""
         assert self.received is not None
         self.store.install_snapshot(self.received)
-        self._took(self.received)
+        self._adopt_snapshot(self.received)
 
-    def _took(self, meta: SnapshotMeta) -> None:
+    def _adopt_snapshot(self, meta: SnapshotMeta) -> None:
         agrees = any((e.index, e.term) == (meta.index, meta.term) for e in self.twin.entries)
         self.twin.entries = [e for e in self.twin.entries if agrees and e.index > meta.index]
         self.twin.snapshot = meta
@@ -215,7 +223,7 @@ class Image:
 
     files: dict[str, bytes]
     holds: Recovered
-    """What must come back."""
+    """What recovery must return."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,12 +242,12 @@ class Torn:
 
 @dataclass(frozen=True, slots=True)
 class Recording:
-    """What the run left."""
+    """The directories and the writes that the run produced."""
 
     sealed: Image
-    """The log ends in a seal."""
+    """The directory with a log that ends in a seal."""
     unsealed: Image
-    """The same with one more record."""
+    """The same directory with one more record."""
     unsealed_from: int
     """The offset of that record in the last segment."""
     torn: tuple[Torn, ...]
@@ -255,7 +263,7 @@ class _Recorder:
         return Image(dict(self.disk.files), self.run.twin.recovered())
 
     def tear(self, what: str, step: Callable[[], None]) -> None:
-        """Do a step, and keep its writes for the table of crashes."""
+        """Run a step, and record its writes for the table of torn writes."""
         before = self.run.twin.recovered()
         self.disk.writes = []
         step()
@@ -267,7 +275,7 @@ class _Recorder:
 
 @lru_cache(maxsize=1)
 def record() -> Recording:
-    """Do the run: about 64 KiB of log, votes, an identity and a snapshot with an increment, through the production Store."""
+    """Run the Store to produce about 64 KiB of log, votes, an identity and a snapshot with an increment."""
     recorder = _Recorder()
     run = recorder.run
     run.format()
