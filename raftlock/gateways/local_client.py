@@ -21,7 +21,7 @@ from raftlock.gateways.http.audit import RecordsPage
 from raftlock.gateways.http.bodies import AcquireBody, ForceReleaseBody, Grant, Page
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.local_connection import Answer, Asked, Core, LocalConnection, NotServed
-from raftlock.server.runtime.rlimit import Priority
+from raftlock.gateways.ports import Priority
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 

@@ -1,1 +1,1 @@
-"""The node: the pure replica and its parts, and the wiring that joins them to sockets, threads and files."""
+"""The node's process: the sockets, threads, files and configuration around the pure replica."""

@@ -1,22 +1,20 @@
-"""A node's data directory and what it says of the node: its identity, its cluster, and the state to start from.
-
-It owns the way from recovered storage to a Driver. It must not know sockets.
-"""
+"""A node's data directory: its identity, its cluster, and the recovered state that a replica starts from."""
 
 import os
 import random
 import secrets
 from collections.abc import Callable
+from pathlib import Path
 
 from raftlock.audit import AuditDisk, AuditLog, CutRule, Keep
 from raftlock.locks import VERSIONS, LockTable, Versions
-from raftlock.raft import Raft, RaftConfig
+from raftlock.raft import Diverged, Raft, RaftConfig, RolledBack
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.disk.jobs import Loaded, load_snapshot
 from raftlock.replica.handshake import BootstrapSet, Callee, PeerHello
 from raftlock.replica.replica import Replica
 from raftlock.server.config.load import ServerConfig
-from raftlock.storage import Disk, NotOurs, Prepared, Recovered, Store, StoreConfig
+from raftlock.storage import Disk, NotOurs, OsDisk, Prepared, Recovered, Store, StoreConfig
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.ids import NodeId
 from raftlock_wire.invariant import InvariantViolation
@@ -33,9 +31,10 @@ def open_store(
     open_audit: Callable[[], AuditDisk] | None = None,
     audit_rule: CutRule | None = None,
 ) -> DataDir:
-    """Open a data directory; format it first if it is empty, with a random incarnation if none is given.
+    """Open a data directory. An empty one is formatted first, by default with a random incarnation.
 
-    `open_audit` opens the directory of the audit, None: it is off. `audit_rule` is for tests: it must be every node's.
+    `open_audit` opens the audit directory, and is None if the audit is off. `audit_rule` is for tests, and must be the
+    same on every node.
     """
     if not Store.is_formatted(disk):
         Store.format(disk, node_id=node_id, incarnation=incarnation or secrets.token_hex(16))
@@ -43,15 +42,47 @@ def open_store(
         disk, node_id=node_id, config=StoreConfig(segment_size=segment_size)
     )
     if recovered.cluster_id is None and (recovered.snapshot is not None or recovered.entries):
-        # It would bring the old cluster's locks into the one that it gets.
+        # Joining a cluster now would bring the old cluster's locks into it.
         raise NotOurs(
             "`raftlock recover` was interrupted in this directory: empty it and run the command again"
         )
     return DataDir(store, recovered, open_audit() if open_audit is not None else None, audit_rule)
 
 
+def replace_advice(node_id: int) -> str:
+    """Return the remedy for a data directory that has lost data while the other members are intact."""
+    return (
+        f"Replace this node: run `raftlock members remove {node_id}`, start it on an empty data directory, "
+        "and run `raftlock members add`. If a majority of the nodes has lost data, use `raftlock recover`"
+    )
+
+
+def halt(data_dir: Path, node_id: int, cause: RolledBack | Diverged) -> str:
+    """Mark the directory so that no later start uses it, and return the explanation.
+
+    Only the current leader's memory holds the evidence. Without the mark, a supervisor could restart the node under the
+    next leader, which would accept it.
+    """
+    if isinstance(cause, RolledBack):
+        why = (
+            f"this directory is an older copy, or has lost data: {cause}. {replace_advice(node_id)}"
+        )
+    else:
+        why = (
+            f"{cause}. A majority of the nodes has lost data or was restored from older copies, and locks may have been "
+            "granted twice. This directory is unchanged. Stop all nodes, and run `raftlock recover` on the directory "
+            "that was written last"
+        )
+    disk = OsDisk(data_dir)
+    try:
+        Store.halt(disk, why)
+    finally:
+        disk.close()
+    return why
+
+
 class DataDir:
-    """Who this node is, as its disk says."""
+    """An open data directory, and the identity that it gives this node."""
 
     def __init__(
         self,
@@ -62,17 +93,17 @@ class DataDir:
     ) -> None:
         self.store = store
         self.audit: AuditLog | None = None
-        """From `make_driver` on, where the audit is on."""
+        """Set by `make_driver`, if the audit is on."""
         self._audit_disk = audit_disk
         self._audit_rule = audit_rule
         self._recovered: Recovered | None = recovered
-        """Until `make_driver` has handed it to the core."""
+        """None once `make_driver` has handed it to the replica."""
         self.node_id = recovered.node_id
         self.incarnation = recovered.incarnation
         self.cluster_id: str | None = recovered.cluster_id
         self.first_membership: Membership = recovered.first_membership or Membership()
         known_ms = recovered.logged_renewal_ttl_ms
-        # 0 is a value: every renewal goes through the log.
+        # 0 is valid: every renewal goes through the log.
         self.logged_renewal_ttl_ms = LOGGED_RENEWAL_TTL_MS_DEFAULT if known_ms is None else known_ms
         self.audit_full = recovered.audit_full
         self.first_version = recovered.first_version
@@ -94,7 +125,7 @@ class DataDir:
         self.first_version = message.first_version
 
     def hello(self, to_id: NodeId, membership: Membership, version_max: int) -> PeerHello:
-        """Return the hello to a member, with the members that this node knows now."""
+        """Build the hello for a peer, which carries this node's view of the membership."""
         assert self.cluster_id is not None
         return PeerHello(
             PROTOCOL_VERSION,
@@ -111,7 +142,7 @@ class DataDir:
         )
 
     def callee(self, membership: Membership, committed: Membership) -> Callee:
-        """Return this node as one that is called: by the members in force, and the last that are committed."""
+        """Describe this node for judging an inbound handshake, given the current and the committed membership."""
         return Callee(self.node_id, self.incarnation, self.cluster_id, membership, committed)
 
     def make_driver(
@@ -123,12 +154,12 @@ class DataDir:
         versions: Versions = VERSIONS,
         memory_size: int = 0,
     ) -> Replica:
-        """Build the core from what the disk held, once. Raise UnknownVersion for a later build's state (decision 7)."""
+        """Build the replica from the recovered state, once. Raise UnknownVersion if a newer build wrote that state."""
         recovered = self._recovered
-        # A second core would begin with another log than the disk has by then.
+        # A second replica would start from a log that no longer matches the disk.
         if recovered is None:
             raise InvariantViolation("a data directory has one core at a time")
-        # The first write must not wait for a whole segment: a leader would be taken for lost meanwhile.
+        # Preallocate now. If the first write had to wait for a whole segment, followers would time the leader out.
         while self.store.prepare() in (Prepared.MORE, Prepared.BEHIND):
             pass
         snapshot = recovered.snapshot
@@ -157,7 +188,7 @@ class DataDir:
             now_us=now_us,
             recovered_commit_index=self.store.commit_index,
         )
-        # The core has the log now. Held here too, what it compacts would stay in memory for as long as the process lives.
+        # Raft owns the entries now. A reference here would keep compacted entries in memory forever.
         self._recovered = None
         assert self.cluster_id is not None
         if self._audit_disk is not None:
@@ -165,7 +196,7 @@ class DataDir:
                 size=config.audit_size,
                 age_us=config.audit_hours * 3_600_000_000,
                 ships=bool(config.audit_tier),
-                # Until the replica knows what the cluster wants: that is in the log, which is not applied yet.
+                # The safe choice until the log is applied and the cluster's `audit_full` setting is known.
                 refuse=True,
             )
             self.audit = AuditLog(
@@ -199,7 +230,7 @@ class DataDir:
         )
 
     def close(self) -> None:
-        """Close the files and let go of the directory."""
+        """Close the files and unlock the directory."""
         self.store.close()
         if self._audit_disk is not None:
             self._audit_disk.close()

@@ -1,55 +1,58 @@
-"""Leaders that are lost again and again, or for long, for the log. It owns when that is worth a line. It must not know why."""
+"""Decides when frequent elections, or a long time without a leader, deserve a warning."""
 
 from collections import deque
 
 from raftlock_wire.ids import NO_NODE
 
 WINDOW_S = 300.0
-MANY = 3
-"""So many leaders lost within the window are no accident."""
-SAY_EVERY_S = 60.0
-NONE_S = 10.0
-"""An election is over by then, also on a slow machine."""
+CHANGES_MIN = 3
+"""This many leader changes within the window indicate a problem."""
+WARN_EVERY_S = 60.0
+LEADERLESS_S = 10.0
+"""An election finishes within this time, even on a slow machine."""
 
 
 class Elections:
-    """What this node saw of leaders, over the last minutes."""
+    """The leader changes that this node has seen recently."""
 
     def __init__(self) -> None:
         self._term = 0
-        self._lost: deque[float] = deque(maxlen=1_000)
-        """When a new leader was learned of, after another one."""
-        self._said_s: float | None = None
-        self._none_since_s: float | None = None
-        self._none_said_s: float | None = None
+        self._changes: deque[float] = deque(maxlen=1_000)
+        """When each leader change was observed."""
+        self._warned_s: float | None = None
+        self._leaderless_since_s: float | None = None
+        self._leaderless_warned_s: float | None = None
 
-    def none_leads(self, now_s: float) -> int:
-        """Learn that no leader is known. Return for how many seconds already, or 0 when there is nothing to say, or not yet."""
-        if self._none_since_s is None:
-            self._none_since_s = now_s
-        for_s = now_s - self._none_since_s
-        if for_s < NONE_S:
+    def no_leader(self, now_s: float) -> int:
+        """Record that no leader is known. Return for how many seconds if a warning is due, and otherwise 0."""
+        if self._leaderless_since_s is None:
+            self._leaderless_since_s = now_s
+        for_s = now_s - self._leaderless_since_s
+        if for_s < LEADERLESS_S:
             return 0
-        if self._none_said_s is not None and now_s - self._none_said_s < SAY_EVERY_S:
+        if (
+            self._leaderless_warned_s is not None
+            and now_s - self._leaderless_warned_s < WARN_EVERY_S
+        ):
             return 0
-        self._none_said_s = now_s
+        self._leaderless_warned_s = now_s
         return int(for_s)
 
     def led(self, now_s: float, *, term: int, leader: int) -> int:
-        """Learn who leads. Return how many leaders were lost lately, or 0 when there is nothing to say, or not yet."""
+        """Record the current leader. Return the number of recent changes if a warning is due, and otherwise 0."""
         if leader != NO_NODE:
-            self._none_since_s = self._none_said_s = None
+            self._leaderless_since_s = self._leaderless_warned_s = None
         if leader == NO_NODE or term <= self._term:
             return 0
-        # The first is no loss: this node started, or came back from behind a partition.
+        # The first leader that a node sees is not a change.
         if self._term:
-            self._lost.append(now_s)
+            self._changes.append(now_s)
         self._term = term
-        while self._lost and now_s - self._lost[0] > WINDOW_S:
-            self._lost.popleft()
-        if len(self._lost) < MANY:
+        while self._changes and now_s - self._changes[0] > WINDOW_S:
+            self._changes.popleft()
+        if len(self._changes) < CHANGES_MIN:
             return 0
-        if self._said_s is not None and now_s - self._said_s < SAY_EVERY_S:
+        if self._warned_s is not None and now_s - self._warned_s < WARN_EVERY_S:
             return 0
-        self._said_s = now_s
-        return len(self._lost)
+        self._warned_s = now_s
+        return len(self._changes)

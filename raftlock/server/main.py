@@ -1,4 +1,4 @@
-"""Runs one node as a process: `serve` blocks until it is told to stop."""
+"""The entry point of a node's process."""
 
 import asyncio
 import gc
@@ -14,8 +14,7 @@ from raftlock.locks import UnknownVersion
 from raftlock.raft import Diverged, RolledBack
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.variables import unread
-from raftlock.server.data_dir import DataDir, open_store
-from raftlock.server.halting import halt, replace_advice
+from raftlock.server.data_dir import DataDir, halt, open_store, replace_advice
 from raftlock.server.node import Node
 from raftlock.server.runtime.build import build_name
 from raftlock.server.runtime.rlimit import raise_file_limit
@@ -26,7 +25,9 @@ from raftlock_wire.ids import NodeId
 log = logging.getLogger("raftlock")
 
 SWITCH_INTERVAL_S = 0.0005
-"""The disk thread waits so long for a long turn to let it run, not the default 5 ms. For short ones see `DiskThread.give_way`."""
+"""How long a long turn can keep the GIL from the disk thread (default: 5 ms). For short turns see
+`DiskThread.give_way`.
+"""
 
 
 def serve(config: ServerConfig) -> None:
@@ -38,11 +39,11 @@ def serve(config: ServerConfig) -> None:
             log, "variable_unread", level=logging.WARNING, variable=name, nearest=near or "none"
         )
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    # What a start reads makes no garbage, and looking at it again and again would double the time (decision 17).
+    # Loading creates no cyclic garbage, and scanning the growing table repeatedly would double the startup time.
     gc.disable()
     raise_file_limit(tls=bool(config.tls_cert))
-    # The system's resolver waits 5 s for each answer and asks twice: a link would wait that long for a name server that
-    # is gone, also after it is back. Read at the first lookup.
+    # By default the resolver waits 5 s per attempt, so a peer link would stay down that long after a DNS server has
+    # come back. The variable is read at the first lookup.
     os.environ.setdefault("RES_OPTIONS", "timeout:1 attempts:2")
     try:
         uvloop.run(_serve(config, _open(config)))
@@ -53,12 +54,12 @@ def serve(config: ServerConfig) -> None:
         advice = replace_advice(config.node_id)
         raise StorageError(f"data_dir {config.data_dir}: {error}. {advice}") from error
     except (StorageError, AuditDamaged, UnknownVersion) as error:
-        # A version that this build does not know is an older build on a directory with which nothing is wrong.
+        # No advice to replace the node: UnknownVersion, for one, means an older build on a healthy directory.
         raise StorageError(f"data_dir {config.data_dir}: {error}") from error
 
 
 def log_end(error: Exception) -> bool:
-    """Log why the node ends, if the log is for programs: who reads it line by line gets no line that is none."""
+    """Log a fatal error if the log is JSON, where a plain-text line would break parsers. Return whether it was logged."""
     if logs.writes_json():
         logs.event(log, "failed", level=logging.ERROR, why=str(error))
     return logs.writes_json()

@@ -1,6 +1,6 @@
-"""What the wiring counts: turns, stalls of the loop, bytes, and the disk's time. The core counts for itself.
+"""Measurements that need a real clock or socket: turns, event loop stalls, traffic and disk latency.
 
-It owns the clocks that metrics need. It must not know how metrics are asked for.
+The replica keeps its own counters, and `samples` turns both into metrics.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ WATCH_EVERY_S = 0.05
 
 
 class Traffic:
-    """Frames and bytes one way."""
+    """Frames and bytes in one direction."""
 
     __slots__ = ("bytes", "frames")
 
@@ -34,7 +34,7 @@ class Traffic:
 
 
 class Meter:
-    """One node's numbers, from its start on."""
+    """A node's counters and histograms since it started."""
 
     def __init__(self) -> None:
         self.turns = Histogram(DURATION_US)
@@ -50,29 +50,29 @@ class Meter:
         self.peers_refused = dict.fromkeys(PEER_REASONS, 0)
         self.http_refused = dict.fromkeys(HTTP_REASONS, 0)
         self.refused_by: dict[NodeId, int] = {}
-        """Members that did not take this node's calls, and how often."""
+        """How often each peer has refused this node's hello."""
         self.notices: dict[str, int] = {}
-        """Events of the core (elected, stepped_down, leader, snapshot_saved, ...) by name."""
+        """Counts of the replica's events (elected, stepped_down, leader, snapshot_saved, ...) by name."""
         self.snapshot_size = 0
         self.snapshots = Histogram(DURATION_US)
         self._watch: asyncio.TimerHandle | None = None
 
     def turn(self, began_us: int, ended_us: int, counters: Counters | None) -> None:
-        """Count a turn, what was sent at its end included."""
+        """Record a turn, including the time spent sending its output."""
         took_us = ended_us - began_us
         self.turns.observe(took_us)
-        # The watch sees only the part of a stall that lies after its time: up to 50 ms less.
+        # The stall timer sees only the part of a stall after its deadline, which can be 50 ms less.
         self.longest_stall_us = max(self.longest_stall_us, took_us)
         if counters is not None and counters.answered_since:
             counters.turn_ended(ended_us)
 
     @property
-    def frames_came(self) -> int:
-        """Return how many frames clients and members have sent. Any thread may ask."""
+    def frames_received(self) -> int:
+        """Return the number of frames received from clients and peers. Thread-safe."""
         return self.from_clients.frames + self.from_peers.frames
 
     def notice(self, event: str) -> None:
-        """Count an event of the core."""
+        """Count an event of the replica."""
         self.notices[event] = self.notices.get(event, 0) + 1
 
     def snapshot_saved(self, size: int, took_us: int) -> None:
@@ -80,28 +80,26 @@ class Meter:
         self.snapshot_size = size
         self.snapshots.observe(took_us)
 
-    # the loop
-
     def watch(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Look every 50 ms how late the loop is: the next timer is set from now, so one stall counts once."""
+        """Measure every 50 ms how late the event loop runs. Each timer starts from now, so a stall counts once."""
         due = loop.time() + WATCH_EVERY_S
 
-        def look() -> None:
+        def measure() -> None:
             late_us = max(0, int((loop.time() - due) * 1e6))
             self.stalls.observe(late_us)
             self.longest_stall_us = max(self.longest_stall_us, late_us)
             self.watch(loop)
 
-        self._watch = loop.call_at(due, look)
+        self._watch = loop.call_at(due, measure)
 
     def stop(self) -> None:
-        """Look no more."""
+        """Stop measuring stalls."""
         if self._watch is not None:
             self._watch.cancel()
 
 
 class TimedRunner(JobRunner):
-    """Does the disk's jobs and times them. Only the disk thread writes its numbers; the loop reads them."""
+    """Runs and times disk jobs. Only the disk thread writes the measurements; the event loop reads them."""
 
     def __init__(self, store: Store) -> None:
         super().__init__(store)
@@ -114,7 +112,7 @@ class TimedRunner(JobRunner):
         self._snapshot_began_ns = 0
 
     def run(self, job: Job) -> Any:
-        """Do one job, timed."""
+        """Run and time one job."""
         began_ns = time.monotonic_ns()
         result = super().run(job)
         took_us = (time.monotonic_ns() - began_ns) // 1_000
@@ -127,7 +125,7 @@ class TimedRunner(JobRunner):
         name = job_name(job)
         histogram = self.others.get(name)
         if histogram is None:
-            # Put in place whole: the loop may be copying it.
+            # Replace the dict instead of mutating it: the event loop may be iterating over it.
             histogram = Histogram(DURATION_US)
             self.others = {**self.others, name: histogram}
         histogram.observe(took_us)
@@ -140,6 +138,6 @@ class TimedRunner(JobRunner):
 
 
 def job_name(job: Job) -> str:
-    """Return a job's name as the label has it: SaveSnapshotJob is save_snapshot."""
+    """Return a job's metric label: SaveSnapshotJob becomes save_snapshot."""
     words = re.findall("[A-Z][a-z]*", type(job).__name__.removesuffix("Job"))
     return "_".join(words).lower()

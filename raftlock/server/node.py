@@ -1,23 +1,25 @@
-"""The wiring of one node: sockets, the disk thread and the clock around a Driver.
+"""Connects a `Replica` to sockets, threads and the clock.
 
-It owns what is impure, and decides nothing: everything that matters happens in `Driver.turn`.
+The replica makes every decision, in `Replica.turn`. The node feeds it input, schedules its turns and carries out their
+effects.
 """
 
 import asyncio
 import logging
 import random
 import time
-from typing import Any, Protocol
+from collections.abc import Callable
+from typing import Any
 
 from raftlock.gateways.http.server import HttpServer
+from raftlock.gateways.ports import ClientPort
 from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.raft import Diverged, RolledBack
 from raftlock.replica import handshake
 from raftlock.replica.disk.jobs import Job
 from raftlock.replica.effects import Effects
 from raftlock.replica.replica import Replica
-from raftlock.server.audit.shipped_file import ShippedFile
-from raftlock.server.audit.shipper_process import Shipping, shipper_command
+from raftlock.server.audit.shipper_process import ShippedFile, ShipperSupervisor, shipper_command
 from raftlock.server.audit.threads import AuditThreads
 from raftlock.server.config.exposure import mismatches, open_ports
 from raftlock.server.config.load import ServerConfig
@@ -34,8 +36,10 @@ from raftlock.server.runtime import gc_policy
 from raftlock.server.runtime.disk_thread import DiskThread
 from raftlock.server.runtime.memory import memory_limit
 from raftlock.server.runtime.rlimit import Descriptors, file_limit
-from raftlock.server.runtime.timer import Alarm
+from raftlock.server.runtime.timer import TurnTimer
+from raftlock.server.samples import node_samples
 from raftlock.telemetry import logs
+from raftlock.telemetry.exposition import Samples
 from raftlock.transport.connections import Connection
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
@@ -43,32 +47,12 @@ from raftlock_wire.membership import Member, Membership
 
 log = logging.getLogger("raftlock.node")
 
-HAND_OVER_S = 1.0
-"""A node that stops waits so long for another one to lead."""
-
-
-class ClientPort(Protocol):
-    """What a client's conversation with this node goes through: a socket, or an HTTP request's lane."""
-
-    tag: int
-    address: str
-    principal: str
-    """Who the client is, by the certificate that it had to show; empty where none is asked for."""
-    wanted: bool
-    """Whether more requests are welcome, as it was told last."""
-
-    def send(self, payload: bytes) -> None:
-        """Take one payload for the client."""
-
-    def close(self) -> None:
-        """End the conversation after what was sent."""
-
-    def want_input(self, wanted: bool) -> None:
-        """Learn whether more requests are welcome."""
+TRANSFER_TIMEOUT_S = 1.0
+"""How long a stopping leader waits for its leadership transfer."""
 
 
 class Node:
-    """One running node. Create it in a running loop; `run` returns when it has stopped."""
+    """One running node. Create it inside a running event loop; `run` returns when it has stopped."""
 
     def __init__(self, config: ServerConfig, store: DataDir) -> None:
         self._config = config
@@ -84,9 +68,9 @@ class Node:
         self._stopped = asyncio.Event()
         self._stopping = False
         self._turn_due = False
-        self._alarm = Alarm(self._loop, clock=self._now_us, due=self._read_first)
+        self._timer = TurnTimer(self._loop, clock=self._now_us, due=self._wake_after_io)
         self._connections: dict[int, ClientPort] = {}
-        # A result meant for a connection of an earlier life of this process finds none: ids start anywhere.
+        # IDs start at random, so that a late answer for a connection of an earlier process matches none of ours.
         self._next_conn_id = self._rng.randrange(1, 1 << 50)
         self.descriptors = Descriptors(files=file_limit(), tls=bool(config.tls_cert))
         self.log_throttle = LogThrottle()
@@ -100,27 +84,27 @@ class Node:
         """The membership, and this node's entry in it, when its addresses were last checked."""
         self.runner: TimedRunner | None = None
         self._http = HttpServer(self) if config.http == "on" else None
-        self.shipping: Shipping | None = None
+        self.shipping: ShipperSupervisor | None = None
         if config.audit_tier:
-            self.shipping = Shipping(shipper_command(config), ShippedFile(config))
+            self.shipping = ShipperSupervisor(shipper_command(config), ShippedFile(config))
 
-    # life
+    # Lifecycle
 
     async def run(self) -> None:
-        """Serve until `stop` is called or the disk fails. Raise what ended it, if that was an error."""
+        """Serve until `stop` or `fail` is called, and raise the error given to `fail`."""
         peer_server = await listen(
             "peer_address",
             *self._config.listeners["peer_address"],
             self._peer_listener.incoming,
             tls=self.certificates.for_members,
-            refused=self._peer_listener.without_tls,
+            refused=self._peer_listener.tls_failed,
         )
         client_server = await listen(
             "client_address",
             *self._config.listeners["client_address"],
             self._client_listener.incoming,
             tls=self.certificates.for_clients,
-            refused=self._client_listener.without_tls,
+            refused=self._client_listener.tls_failed,
         )
         try:
             self.reloader.start()
@@ -139,8 +123,8 @@ class Node:
             if self._store.cluster_id is None:
                 logs.event(log, "waiting", why="no_cluster", incarnation=self._store.incarnation)
             elif self._replica is None:
-                # A bootstrap may have come since the peers' port is open, and has started the replica then.
-                self.start_driver()
+                # The peer port is already open, so a bootstrap may have started the replica by now.
+                self.start_replica()
             await self._stopped.wait()
         finally:
             client_server.close()
@@ -161,8 +145,8 @@ class Node:
         if self._failure is not None:
             raise self._failure
 
-    def start_driver(self) -> None:
-        """Begin to take part in the cluster that the store knows."""
+    def start_replica(self) -> None:
+        """Start participating in the cluster that the data directory belongs to."""
         self._replica = self._store.make_driver(
             self._config, now_us=self._now_us(), rng=self._rng, memory_size=memory_limit()
         )
@@ -183,29 +167,29 @@ class Node:
         self.wake()
 
     def fail(self, error: BaseException) -> None:
-        """End the process for an error that nothing may follow (decision 12, style: a bug)."""
+        """Stop the node because of a disk failure or a bug. After either, its state cannot be trusted."""
         if self._failure is None:
             self._failure = error
         self._stopped.set()
 
     async def stop(self) -> None:
-        """Hand leadership over, say goodbye, and let `run` return."""
+        """Transfer leadership, disconnect the clients, and make `run` return."""
         if self._stopping:
             return
         self._stopping = True
         try:
             await self._leave()
         finally:
-            # Also after a bug: the next signal would change nothing, and the node lets nobody in any more.
+            # Even after a bug: the node already refuses clients, and would ignore a second signal.
             self._stopped.set()
 
     async def _leave(self) -> None:
         replica = self._replica
         if replica is not None:
-            until = self._loop.time() + HAND_OVER_S
+            until = self._loop.time() + TRANSFER_TIMEOUT_S
             if replica.hand_over(self._now_us()):
                 self.wake()
-                # Leadership ends in a turn of the replica, which tells nobody: it is looked at now and then.
+                # The replica does not signal the end of its leadership, so poll.
                 while replica.is_leader and self._loop.time() < until:  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
             if self._http is not None:
@@ -215,10 +199,10 @@ class Node:
         for connection in list(self._connections.values()):
             connection.close()
 
-    # turns
+    # Turns
 
     def wake(self) -> None:
-        """Take a turn when the input that is ready has been read."""
+        """Schedule a turn for after the pending input has been read."""
         if not self._turn_due:
             self._turn_due = True
             self._loop.call_soon(self._turn)
@@ -238,21 +222,21 @@ class Node:
             logs.event(log, "version_unknown", level=logging.ERROR, why=str(error))
             self.fail(error)
             return
-        except Exception as error:  # noqa: BLE001 - a bug: the process ends, and does not go on without half of a turn
+        except Exception as error:  # noqa: BLE001 - a bug: the node cannot continue after half a turn
             logs.event(log, "failed", level=logging.ERROR, error=repr(error), exc_info=True)
             self.fail(error)
             return
-        liar = self._replica.raft.contradicted_by
-        if liar != NO_NODE:
+        contradicting_peer = self._replica.raft.contradicted_by
+        if contradicting_peer != NO_NODE:
             self._replica.raft.contradicted_by = NO_NODE
             why = "its message contradicts what this node knows about the current term"
-            self.log_throttle.say("bad_peer_frame", peer=liar, why=why)
-            self._peers.hang_up(liar)
+            self.log_throttle.warn("bad_peer_frame", peer=contradicting_peer, why=why)
+            self._peers.hang_up(contradicting_peer)
         self._peers.follow()
         if self._replica.raft.membership is not self._membership:
             self._check_advertised(self._replica.raft.membership)
         if self._replica.raft.leader_id == NO_NODE and not self._replica.removal.known:
-            self._say_none_leads()
+            self._warn_if_leaderless()
         if self.shipping is not None:
             self.shipping.lead(leads=self._replica.serving)
             self._replica.recorder.shipped(self.shipping.spans)
@@ -261,15 +245,15 @@ class Node:
         gc_policy.after_turn()
         if effects.wake_us <= ended_us:
             assert self._disk is not None
-            # Not here and now: this turn's frames leave first.
+            # Deferred, so that this turn's frames are sent first.
             self._loop.call_soon(self._disk.give_way)
             self.wake()
         else:
-            self._alarm.set(effects.wake_us, ended_us)
+            self._timer.set(effects.wake_us, ended_us)
 
-    def _read_first(self) -> None:
-        # The loop runs timers before it looks at the sockets. After a stall, what has come meanwhile is read first: a
-        # leader that was heard must not be taken for a lost one (decision 17).
+    def _wake_after_io(self) -> None:
+        # The event loop runs timers before it polls sockets. After a stall, read pending input first, or a leader whose
+        # heartbeats are waiting in the socket would be timed out.
         self._loop.call_soon(self.wake)
 
     def _carry_out(self, effects: Effects) -> None:
@@ -296,7 +280,7 @@ class Node:
         for event, fields in effects.notices:
             if event == "client_refused":
                 self.meter.clients_refused[str(fields["reason"])] += 1
-                self.log_throttle.say(event, **fields)
+                self.log_throttle.warn(event, **fields)
                 continue
             self.meter.notice(event)
             logs.notice(log, event, fields)
@@ -306,7 +290,7 @@ class Node:
                 self._count_elections(int(fields["term"]), int(fields["leader"]))
 
     def _check_advertised(self, membership: Membership) -> None:
-        """Warn if the cluster sends clients or members elsewhere, as a copy of a data directory does."""
+        """Warn if the membership advertises other addresses for this node, as happens with a copied data directory."""
         self._membership = membership
         member = membership.get(NodeId(self._config.node_id))
         if member and member != self._member and member.incarnation == self._store.incarnation:
@@ -327,8 +311,8 @@ class Node:
                 election_min_ms=self._config.election_min_ms,
             )
 
-    def _say_none_leads(self) -> None:
-        seconds = self._elections.none_leads(time.monotonic())
+    def _warn_if_leaderless(self) -> None:
+        seconds = self._elections.no_leader(time.monotonic())
         if seconds:
             unreached = [p for p in self._peers.addresses if not self._peers.connected_to(p)]
             names = ",".join(map(str, sorted(unreached))) or "none"
@@ -336,7 +320,7 @@ class Node:
 
     @staticmethod
     def _now_us() -> int:
-        # Rounded up: a receipt may never be before the clock's own reading (L4).
+        # Round up: a lease must never be counted from before its request was received (L4).
         return -(-time.monotonic_ns() // 1_000)
 
     def _job_done(self, job: Job, result: Any) -> None:
@@ -344,7 +328,7 @@ class Node:
         if self._replica.job_done(job, result):
             self.wake()
 
-    # clients
+    # Clients
 
     @property
     def replica(self) -> Replica | None:
@@ -353,12 +337,12 @@ class Node:
 
     @property
     def stopping(self) -> bool:
-        """Return whether the node lets nobody in any more, because it is being stopped."""
+        """Return whether the node is shutting down and refuses new clients."""
         return self._stopping
 
     def attach(self, port: ClientPort) -> str:
-        """Let a client in. Return why not, or empty text."""
-        _, why = self.unwelcome()
+        """Admit a client. Return the reason for refusing it, or ""."""
+        _, why = self.refusal()
         if why or self._replica is None:
             return why
         port.tag = self._next_conn_id
@@ -374,8 +358,8 @@ class Node:
         else:
             self.descriptors.http_requests += change
 
-    def unwelcome(self) -> tuple[str, str]:
-        """Return why no client is let in now: the reason that is counted, and the same in words. Empty if one is."""
+    def refusal(self) -> tuple[str, str]:
+        """Return why clients are refused now, as a metric label and a message. Both are empty if they are admitted."""
         if self._replica is None:
             return "no_cluster", "this node has no cluster yet"
         if self._stopping:
@@ -383,16 +367,16 @@ class Node:
         return "", ""
 
     def make_room_for_client(self) -> bool:
-        """Return whether the client port may have one more connection. Close an idle one of HTTP if that is needed."""
+        """Return whether another client connection fits, closing an idle HTTP connection if necessary."""
         if self.descriptors.clients >= self.descriptors.clients_max:
             return False
         return not self.descriptors.all_in_use or (self._http is not None and self._http.evict())
 
     def client_frame(self, connection: ClientPort, payload: bytes) -> None:
-        """Take a client's frame."""
+        """Pass a client's frame to the replica."""
         if self._replica is not None and connection.tag:
             self.meter.from_clients.add(len(payload))
-            # Nothing more is read from one with too much without an answer (decision 16).
+            # Backpressure: stop reading from a client that has too many unanswered requests.
             wanted = self._replica.client_frame(connection.tag, payload)
             if wanted != connection.wanted:
                 connection.want_input(wanted)
@@ -400,9 +384,9 @@ class Node:
                 self.wake()
 
     def complain(self, address: str, reason: str, why: str) -> None:
-        """Count and log that a client is turned away or given up."""
+        """Count and log a refused or dropped client."""
         self.meter.clients_refused[reason] += 1
-        self.log_throttle.say("client_refused", address=address, reason=reason, why=why)
+        self.log_throttle.warn("client_refused", address=address, reason=reason, why=why)
 
     def client_disconnected(self, connection: ClientPort) -> None:
         """Forget a client's connection."""
@@ -411,28 +395,28 @@ class Node:
             self._replica.client_closed(connection.tag)
             self.wake()
 
-    # peers
+    # Peers
 
     def peer_frame(self, connection: Connection, peer: NodeId, payload: bytes) -> None:
-        """Take a member's frame."""
+        """Pass a peer's frame to the replica."""
         assert self._replica is not None
         self.meter.from_peers.add(len(payload))
         try:
             wants_turn = self._replica.peer_frame(peer, payload)
         except BadFrame as error:
             self.meter.peers_refused["bad_frame"] += 1
-            self.log_throttle.say("bad_peer_frame", peer=peer, why=str(error))
+            self.log_throttle.warn("bad_peer_frame", peer=peer, why=str(error))
             connection.abort()
             return
         if wants_turn:
             self.wake()
 
     def audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> bool:
-        """Have a part of the audit read for a member. Return whether it will be answered."""
+        """Queue the read of an audit segment part for a peer. Return whether it will be answered."""
         return self.audit_threads is not None and self.audit_threads.asked(connection, ask)
 
     def peer_lost(self, peer: NodeId) -> None:
-        """Learn that a link with a member is gone."""
+        """Tell the replica that a connection to or from a peer was lost."""
         if self._replica is not None:
             self._replica.link_lost(peer)
             self.wake()
@@ -442,43 +426,43 @@ class Node:
         """Return the highest version of the state machine that this build knows."""
         return max(VERSIONS)
 
-    def peer_said(self, peer: NodeId, version_max: int) -> None:
-        """Learn by a member's hello that a link with it stands, and which version of the state machine it knows."""
+    def peer_connected(self, peer: NodeId, version_max: int) -> None:
+        """Tell the replica that a peer is connected, and the highest state machine version that it supports."""
         if self._replica is not None:
             self._replica.link_made(peer, version_max)
             self.wake()
 
     def greeted(self, peer: NodeId, *, removed: bool) -> None:
-        """Learn how a member answered our call."""
+        """Tell the replica whether a peer considers this node removed."""
         if self._replica is not None:
             self._replica.removal.greeted(peer, removed=removed)
             self.wake()
 
     def bootstrap(self, message: handshake.BootstrapSet) -> str:
-        """Take a first membership, from the command or from a member. Return why not, or empty text."""
+        """Accept a first membership from `raftlock bootstrap` or a peer. Return the reason for refusing, or ""."""
         if self._stopped.is_set():
             return "the node is shutting down"
         if self._store.cluster_id is not None:
             if self._store.cluster_id != message.cluster_id:
                 return f"this node already belongs to cluster {self._store.cluster_id}"
-            # No log settles it: nodes that were told differently would stay so.
+            # This value is not in the log, so nodes that were given different ones would never converge.
             if self._store.audit_full != message.audit_full:
                 return f"audit_full is {self._store.audit_full} on this node, as set by the first bootstrap"
             return ""
         try:
             self._store.set_cluster(message)
-            self.start_driver()
-        except Exception as error:  # noqa: BLE001 - raised on, it would only close the caller's connection
-            # Half of a bootstrap would look like a whole one: the node ends, and begins anew with what the disk has.
+            self.start_replica()
+        except Exception as error:  # noqa: BLE001 - propagating it would only close the caller's connection
+            # A partial bootstrap would look complete. Exit, so that the next start begins from what is on disk.
             self.fail(error)
             return f"the node failed and is shutting down: {error}"
         return ""
 
-    # for HTTP and metrics
+    # HTTP and metrics
 
     @property
     def store(self) -> DataDir:
-        """Return who this node is."""
+        """Return the data directory."""
         return self._store
 
     @property
@@ -488,14 +472,44 @@ class Node:
 
     @property
     def peer_addresses(self) -> dict[NodeId, str]:
-        """Return the other members and where they listen. Any thread may ask."""
+        """Return the address of every peer. Thread-safe."""
         return self._peers.addresses
 
     def peer_is_connected(self, peer: NodeId) -> bool:
-        """Return whether our link to a member is up."""
+        """Return whether the outbound connection to a peer is up."""
         return self._peers.connected_to(peer)
 
     @property
     def config(self) -> ServerConfig:
         """Return this node's configuration."""
         return self._config
+
+    @property
+    def cluster_id(self) -> str:
+        """Return the cluster's ID, or "" while the node has none."""
+        return self._store.cluster_id or ""
+
+    def samples(self) -> Samples:
+        """Return the current value of every metric."""
+        return node_samples(self)
+
+    def warn(self, event: str, **fields: object) -> None:
+        """Log a rate-limited warning."""
+        self.log_throttle.warn(event, **fields)
+
+    def count_http_refusal(self, reason: str) -> None:
+        """Count a refused or dropped HTTP connection."""
+        self.meter.http_refused[reason] += 1
+
+    async def listen_http(
+        self, incoming: Callable[[], asyncio.BaseProtocol], refused: Callable[[str, str], None]
+    ) -> Callable[[], None]:
+        """Open the HTTP port, and return the function that closes it."""
+        listener = await listen(
+            "http_address",
+            *self._config.listeners["http_address"],
+            incoming,
+            tls=self.certificates.for_clients,
+            refused=refused,
+        )
+        return listener.close

@@ -1,26 +1,23 @@
-"""The values of all metrics at one moment, gathered when somebody asks.
-
-It owns which value belongs to which name. It must not know how they are shown.
-"""
+"""Collects the current value of every metric for a scrape."""
 
 import time
-from functools import cache
-from importlib.metadata import PackageNotFoundError, version
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from raftlock.audit import AuditLog
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.leases.timers import Timers
 from raftlock.replica.replica import Replica
 from raftlock.replica.status import ROLES
-from raftlock.server.audit.shipper_process import Shipping
+from raftlock.server.audit.shipper_process import ShipperSupervisor
+from raftlock.server.audit.threads import AuditThreads
+from raftlock.server.config.reload import Reloader
+from raftlock.server.data_dir import DataDir
 from raftlock.server.meter import Meter, TimedRunner
+from raftlock.server.net.certificates import Certificates
 from raftlock.telemetry.counters import EVENTS, Counters
 from raftlock.telemetry.exposition import Samples, Value
-from raftlock_wire.ids import NO_NODE
-
-if TYPE_CHECKING:
-    from raftlock.server.node import Node
+from raftlock.version import package_version
+from raftlock_wire.ids import NO_NODE, NodeId
 
 _US = 1e-6
 _ONE: tuple[str, ...] = ()
@@ -28,15 +25,41 @@ _ONE: tuple[str, ...] = ()
 type Found = dict[str, dict[tuple[str, ...], Value]]
 
 
-def node_samples(node: Node) -> Samples:
-    """Return every metric of a node. Before it has a cluster most of them have no value."""
+class MeteredNode(Protocol):
+    """The parts of a node that have metrics."""
+
+    meter: Meter
+    certificates: Certificates
+    reloader: Reloader
+    runner: TimedRunner | None
+    audit_threads: AuditThreads | None
+    shipping: ShipperSupervisor | None
+
+    @property
+    def replica(self) -> Replica | None:
+        """Return the replica, or None while the node has no cluster."""
+
+    @property
+    def store(self) -> DataDir:
+        """Return the data directory."""
+
+    @property
+    def connection_count(self) -> int:
+        """Return the number of attached clients."""
+
+    def peer_is_connected(self, peer: NodeId) -> bool:
+        """Return whether the outbound connection to a peer is up."""
+
+
+def node_samples(node: MeteredNode) -> Samples:
+    """Return a node's metrics. Most are absent until it has a cluster."""
     found: Found = {
         "raftlock_build_info": {(package_version(),): 1},
         "raftlock_has_cluster": {_ONE: int(node.replica is not None)},
     }
-    _wiring(found, node.meter)
+    _process(found, node.meter)
     found["raftlock_tls_expiry_timestamp_seconds"] = {
-        (name,): end_s for name, end_s in node.certificates.ends_s.items()
+        (name,): end_s for name, end_s in node.certificates.expiries_s.items()
     }
     found["raftlock_reload_failed"] = {
         (name,): int(failed) for name, failed in node.reloader.failed.items()
@@ -47,10 +70,10 @@ def node_samples(node: Node) -> Samples:
         _table(found, node.replica)
         _leases(found, node.replica)
         if node.replica.counters is not None:
-            _core(found, node.replica.counters)
+            _replica_counters(found, node.replica.counters)
         _audit(found, node.replica, node.store.audit)
-        if node.audit_threads is not None and node.audit_threads.gaps is not None:
-            filler = node.audit_threads.gaps.filler
+        if node.audit_threads is not None and node.audit_threads.backfill is not None:
+            filler = node.audit_threads.backfill.filler
             found["raftlock_audit_filled_total"] = {_ONE: filler.filled}
             found["raftlock_audit_fetch_refused_total"] = {_ONE: filler.refused}
             found["raftlock_audit_fetched_bytes_total"] = {_ONE: filler.fetched_size}
@@ -61,16 +84,7 @@ def node_samples(node: Node) -> Samples:
     return found
 
 
-@cache
-def package_version() -> str:
-    """Return this package's version. It is read from the disk once."""
-    try:
-        return version("raftlock")
-    except PackageNotFoundError:
-        return "unknown"
-
-
-def _wiring(found: Found, meter: Meter) -> None:
+def _process(found: Found, meter: Meter) -> None:
     found["raftlock_turns_total"] = {_ONE: meter.turns.count}
     found["raftlock_turn_duration_seconds"] = {_ONE: (meter.turns, _US)}
     found["raftlock_loop_stall_seconds"] = {_ONE: (meter.stalls, _US)}
@@ -105,7 +119,7 @@ def _wiring(found: Found, meter: Meter) -> None:
     found["raftlock_snapshot_duration_seconds"] = {_ONE: (meter.snapshots, _US)}
 
 
-def _consensus(found: Found, node: Node, replica: Replica) -> None:
+def _consensus(found: Found, node: MeteredNode, replica: Replica) -> None:
     raft = replica.raft
     found["raftlock_role"] = {(role,): int(replica.standing.role == role) for role in ROLES}
     found["raftlock_members"] = {
@@ -171,7 +185,7 @@ def _overdue_us(replica: Replica, leases: Deadlines) -> int:
     return 0 if next_us is None else max(0, replica.clock.stamp_us - next_us)
 
 
-def _core(found: Found, counters: Counters) -> None:
+def _replica_counters(found: Found, counters: Counters) -> None:
     found["raftlock_operations_total"] = {**counters.by_operation()}
     found["raftlock_refusals_total"] = {(r,): n for r, n in counters.refusals.items()}
     found["raftlock_forwarded_requests_total"] = {_ONE: counters.forwarded}
@@ -187,7 +201,7 @@ def _core(found: Found, counters: Counters) -> None:
     found["raftlock_entries_applied_total"] = {_ONE: counters.entries_applied}
 
 
-def _disk(found: Found, node: Node, runner: TimedRunner) -> None:
+def _disk(found: Found, node: MeteredNode, runner: TimedRunner) -> None:
     found["raftlock_wal_sync_duration_seconds"] = {_ONE: (runner.syncs, _US)}
     found["raftlock_wal_written_bytes_total"] = {_ONE: runner.written_bytes}
     found["raftlock_wal_size_bytes"] = {_ONE: node.store.store.log_bytes}
@@ -202,7 +216,7 @@ def _audit(found: Found, replica: Replica, audit: AuditLog | None) -> None:
     if audit is None:
         return
     recorder = replica.recorder
-    # The log's own, which also knows what was recorded before this process began.
+    # Ask the log, not the recorder, which does not know what earlier processes recorded.
     recorded = audit.last_index
     found["raftlock_audit_recorded_index"] = {_ONE: recorded}
     found["raftlock_audit_lag_entries"] = {_ONE: max(0, replica.applied_index - recorded)}
@@ -222,7 +236,7 @@ def _audit(found: Found, replica: Replica, audit: AuditLog | None) -> None:
     }
 
 
-def _shipping(found: Found, shipping: Shipping) -> None:
+def _shipping(found: Found, shipping: ShipperSupervisor) -> None:
     found["raftlock_audit_ship_running"] = {_ONE: int(shipping.pid != 0)}
     found["raftlock_audit_ship_active"] = {_ONE: int(shipping.leads)}
     found["raftlock_audit_ship_restarts_total"] = {_ONE: shipping.restarts}
@@ -231,15 +245,15 @@ def _shipping(found: Found, shipping: Shipping) -> None:
         (kind,): count for kind, count in shipping.failures.items()
     }
     found["raftlock_audit_ship_last_pass_timestamp_seconds"] = {_ONE: shipping.passed_s}
-    stands = shipping.stands
-    # A node that stands by learns only now and then what the other one has shipped: its lag would be none.
-    if not shipping.leads or stands is None:
+    backlog = shipping.backlog
+    # A standby only occasionally learns what the leader has shipped, so its lag would be misleading.
+    if not shipping.leads or backlog is None:
         return
-    behind_s = max(0.0, time.time() - stands["since_us"] / 1e6) if stands["segments"] else 0.0
+    behind_s = max(0.0, time.time() - backlog["since_us"] / 1e6) if backlog["segments"] else 0.0
     found["raftlock_audit_ship_lag_seconds"] = {_ONE: behind_s}
-    found["raftlock_audit_ship_lag_bytes"] = {_ONE: stands["size"]}
+    found["raftlock_audit_ship_lag_bytes"] = {_ONE: backlog["size"]}
     found["raftlock_audit_ship_segments"] = {
-        ("local",): stands["segments"],
-        ("shipped",): stands["there"],
+        ("local",): backlog["segments"],
+        ("shipped",): backlog["there"],
     }
     found["raftlock_audit_ship_missing_entries"] = {_ONE: shipping.missing}

@@ -13,10 +13,10 @@ def test_a_flood_is_ten_lines_a_second_and_a_count(caplog: pytest.LogCaptureFixt
     complaints = LogThrottle(clock=lambda: now_s[0])
     with caplog.at_level(logging.WARNING, logger="raftlock.node"):
         for number in range(1_000):
-            complaints.say("client_refused", why=number)
-        complaints.say("peer_refused", why="another kind")
+            complaints.warn("client_refused", why=number)
+        complaints.warn("peer_refused", why="another kind")
         now_s[0] = 1.0
-        complaints.say("client_refused", why="later")
+        complaints.warn("client_refused", why="later")
 
     said = [(vars(record)["event"], vars(record)["fields"]) for record in caplog.records]
     assert said == [
@@ -33,9 +33,9 @@ def test_the_same_of_the_same_host_is_a_line_a_minute(caplog: pytest.LogCaptureF
     with caplog.at_level(logging.WARNING, logger="raftlock.node"):
         for call in range(5 * 100):
             now_s[0] = call / 5
-            complaints.say("peer_refused", address=f"10.0.0.1:{40_000 + call}", why="not a member")
+            complaints.warn("peer_refused", address=f"10.0.0.1:{40_000 + call}", why="not a member")
             if call == 50:
-                complaints.say("peer_refused", address="10.0.0.2:40000", why="not a member")
+                complaints.warn("peer_refused", address="10.0.0.2:40000", why="not a member")
 
     assert [vars(record)["fields"] for record in caplog.records] == [
         {"address": "10.0.0.1:40000", "why": "not a member"},

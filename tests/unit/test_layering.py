@@ -25,8 +25,14 @@ ALLOWED = {
     "raftlock.telemetry": {"raftlock_wire"},
     "raftlock.loadgen": {"raftlock_wire", "raftlock.transport", "raftlock.client"},
     "raftlock.replica": CORES,
-    "raftlock.gateways": {*CORES, "raftlock.replica", "raftlock.transport", "raftlock.server"},
-    "raftlock.server": {*CORES, "raftlock.replica", "raftlock.transport", "raftlock.gateways"},
+    "raftlock.gateways": {*CORES, "raftlock.replica", "raftlock.transport", "raftlock.version"},
+    "raftlock.server": {
+        *CORES,
+        "raftlock.replica",
+        "raftlock.transport",
+        "raftlock.gateways",
+        "raftlock.version",
+    },
     "raftlock.admin": {*CORES, "raftlock.replica", "raftlock.transport", "raftlock.server"},
     "raftlock.cli": {
         "raftlock_wire",

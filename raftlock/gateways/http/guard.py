@@ -11,7 +11,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import cast
 
-from raftlock.server.runtime.rlimit import Descriptors
+from raftlock.gateways.http.ports import ConnectionBudget
 from raftlock.transport.connections import address_text, is_silence, tune
 from raftlock_wire.limits import (
     CLIENT_SILENCE_MS,
@@ -27,7 +27,7 @@ class Guards:
         self,
         make_protocol: Callable[[], asyncio.Protocol],
         refused: Callable[[str, str, str], None],
-        descriptors: Descriptors,
+        descriptors: ConnectionBudget,
     ) -> None:
         """`refused` is told the address of a connection that is turned away or given up, the reason, and why in words."""
         self._make_protocol = make_protocol

@@ -1,18 +1,16 @@
 """Whether this node lives and serves, its status, and its metrics."""
 
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from aiohttp import web
 
 from raftlock.gateways.http.locks import NO_STORE, answer
 from raftlock.gateways.http.openapi import document
+from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem
-from raftlock.server.samples import package_version
 from raftlock.telemetry.exposition import Exposition
-
-if TYPE_CHECKING:
-    from raftlock.server.node import Node
+from raftlock.version import package_version
 
 CAUGHT_UP_US = 1_000_000
 """A node has caught up when its table has all that the leader had committed so long ago."""
@@ -21,7 +19,7 @@ CAUGHT_UP_US = 1_000_000
 class NodeHandlers:
     """What is asked of the node itself, whoever leads."""
 
-    def __init__(self, node: Node, exposition: Exposition | None) -> None:
+    def __init__(self, node: HttpHost, exposition: Exposition | None) -> None:
         self._node = node
         self._exposition = exposition
         self._started_s = time.monotonic()

@@ -7,8 +7,8 @@ request still carries the page's domain as its Host. So a node answers only to h
 import socket
 from fnmatch import fnmatchcase
 
-from raftlock.server.config.addresses import canonical, ip_of
-from raftlock.server.config.load import ServerConfig
+from raftlock.gateways.http.ports import HttpSettings
+from raftlock.transport.hosts import canonical, ip_of
 
 PRIVATE_SUFFIXES = (".localhost", ".local", ".internal", ".home.arpa", ".svc")
 """Nobody can register a name below these in the public DNS. The last is Kubernetes' short form of a service's name."""
@@ -19,11 +19,10 @@ MONITORING_PATHS = frozenset({"/healthz", "/readyz", "/metrics"})
 class HostCheck:
     """Decides whether a request could come from a rebound web page."""
 
-    def __init__(self, config: ServerConfig) -> None:
+    def __init__(self, config: HttpSettings) -> None:
         self._tls = bool(config.tls_cert)
         self._checks_keys = bool(config.access)
-        addresses = (config.client_address, config.peer_address, config.http_address)
-        own = [*map(_without_port, addresses), config.listen_host, socket.gethostname()]
+        own = [*config.own_hosts, socket.gethostname()]
         self._patterns = {canonical(host) for host in (*own, *config.http_host_patterns)}
 
     def allows(self, host_header: str, path: str, *, has_key: bool) -> bool:

@@ -5,7 +5,7 @@ from typing import Any
 from raftlock.audit.query.rows import OPERATIONS
 from raftlock.gateways.http.bodies import KNOWN_FIELDS
 from raftlock.gateways.http.problems import KINDS, URN
-from raftlock.server.samples import package_version
+from raftlock.version import package_version
 from raftlock_wire import limits
 from raftlock_wire.messages import GrantState
 

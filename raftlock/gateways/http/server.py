@@ -10,7 +10,6 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from aiohttp import web
 
@@ -21,13 +20,12 @@ from raftlock.gateways.http.guard import Guards
 from raftlock.gateways.http.health import NodeHandlers
 from raftlock.gateways.http.hosts import HostCheck
 from raftlock.gateways.http.locks import CALLER, LockHandlers, caller_of, not_served
+from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.http.protocol import REQUEST_ID, Protocol, as_response, new_id
 from raftlock.gateways.local_client import Caller, Gateway
 from raftlock.gateways.local_connection import NotServed
-from raftlock.server.net.listening import Listener, listen
-from raftlock.server.runtime.rlimit import Priority
-from raftlock.server.samples import node_samples
+from raftlock.gateways.ports import Priority
 from raftlock.telemetry import logs
 from raftlock.telemetry.exposition import Exposition, Samples
 from raftlock.telemetry.histogram import DURATION_US, Histogram
@@ -37,9 +35,6 @@ from raftlock_wire.limits import (
     HTTP_IDLE_TIMEOUT_S,
     NONCE_SIZE,
 )
-
-if TYPE_CHECKING:
-    from raftlock.server.node import Node
 
 log = logging.getLogger("raftlock.http")
 
@@ -62,12 +57,12 @@ def clock_s() -> float:
 class HttpServer:
     """Serves HTTP for one node."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: HttpHost) -> None:
         self._node = node
         self._gateway = Gateway(
             node,
             admit=self._admit,
-            cluster_id=lambda: node.store.cluster_id or "",
+            cluster_id=lambda: node.cluster_id,
             clock=clock_s,
             jitter=random.SystemRandom().random,
             nonces=lambda: secrets.token_bytes(NONCE_SIZE),
@@ -85,7 +80,7 @@ class HttpServer:
         )
         self._hosts = HostCheck(node.config)
         self._guards: Guards | None = None
-        self._socket: Listener | None = None
+        self._close_port: Callable[[], None] | None = None
         self._in_progress = 0
         self._answered: dict[tuple[str, ...], float] = {}
         self._durations: dict[str, Histogram] = {}
@@ -97,27 +92,20 @@ class HttpServer:
         await self._runner.setup()
         server = self._runner.server
         assert server is not None
-        refused = self._node.meter.http_refused
-
-        def bad_http() -> None:
-            refused["bad_http"] += 1
-
+        bad_http = partial(self._node.count_http_refusal, "bad_http")
         self._guards = Guards(
             lambda: Protocol(server, bad_http=bad_http, idle_timeout_s=HTTP_IDLE_TIMEOUT_S),
             self._refused,
             self._node.descriptors,
         )
-        self._socket = await listen(
-            "http_address",
-            *self._node.config.listeners["http_address"],
+        self._close_port = await self._node.listen_http(
             self._guards.incoming,
-            tls=self._node.certificates.for_clients,
-            refused=lambda address, why: self._refused(address, "tls", why),
+            lambda address, why: self._refused(address, "tls", why),
         )
 
     def _refused(self, address: str, reason: str, why: str) -> None:
-        self._node.meter.http_refused[reason] += 1
-        self._node.log_throttle.say("client_refused", address=address, reason=reason, why=why)
+        self._node.count_http_refusal(reason)
+        self._node.warn("client_refused", address=address, reason=reason, why=why)
 
     def evict(self) -> bool:
         """Close an idle connection to free its descriptor. Return whether there was one."""
@@ -129,8 +117,8 @@ class HttpServer:
 
     async def stop(self) -> None:
         """Stop listening, and end what is under way."""
-        if self._socket is not None:
-            self._socket.close()
+        if self._close_port is not None:
+            self._close_port()
         await self._runner.cleanup()
         await self._gateway.stop()
 
@@ -186,9 +174,7 @@ class HttpServer:
             return
         what = "blocking acquires" if priority is Priority.WAIT else "this kind of request"
         why = f"{requests_max} requests are in progress on this node, which is its limit for {what}"
-        self._node.log_throttle.say(
-            "http_refused", address=caller.address, reason="overloaded", why=why
-        )
+        self._node.warn("http_refused", address=caller.address, reason="overloaded", why=why)
         raise Problem("overloaded", why, retry_after_ms=1_000)
 
     def _oldest_record(self) -> Oldest | None:
@@ -201,7 +187,7 @@ class HttpServer:
             return
         why = f"Host: {show(host)} is not an allowed host name; add it to the node's http_hosts"
         address = "unknown" if request.transport is None else address_text(request.transport)
-        self._node.log_throttle.say("http_refused", address=address, reason="host", why=why)
+        self._node.warn("http_refused", address=address, reason="host", why=why)
         raise Problem("forbidden", why, field="Host")
 
     # what is counted
@@ -216,7 +202,7 @@ class HttpServer:
 
     def _samples(self) -> Samples:
         return {
-            **node_samples(self._node),
+            **self._node.samples(),
             "raftlock_http_requests_total": {**self._answered},
             "raftlock_http_request_duration_seconds": {
                 (route,): (histogram, 1e-6) for route, histogram in self._durations.items()

@@ -1,7 +1,7 @@
-"""Fetches the audit segments that this node lacks from the other members, a part at a time, in the background.
+"""Fetches missing audit segments from the other members, in the background and at a limited rate.
 
-It owns the thread, its pace, and its own short connections to the peer ports: the links of consensus carry none of it.
-It must not know what a segment holds: `raftlock.audit.segments.backfill` says what to believe.
+Each part travels on a short-lived connection of its own, so backfill never delays Raft's messages. Segments are
+verified against the hash chain (`raftlock.audit.segments.backfill`), so peers need not be trusted.
 """
 
 import errno
@@ -39,19 +39,19 @@ from raftlock_wire.ids import NodeId
 
 log = logging.getLogger("raftlock.gaps")
 
-LOOK_EVERY_S = 5.0
-LOOK_EVERY_MAX_S = 600.0
-"""After looks that filled nothing the next one is later, up to this: nobody has what is missing, for now."""
+POLL_EVERY_S = 5.0
+POLL_EVERY_MAX_S = 600.0
+"""The polling interval doubles up to this while no member has the missing segments."""
 ASK_TIMEOUT_S = 2.0
 DISK_FREE_MIN = 256 << 20
-"""What a fetched segment leaves free on the disk at least: it must never be what fills it."""
+"""Backfill always leaves this much disk space free."""
 
 type Ask = Callable[[int, int, int, int], Part]
-"""(node, first, last, offset) to that part. Raises OSError or BadFrame for a node that gives no answer."""
+"""Fetches a part, given (node, first, last, offset). Raises OSError or BadFrame if the node does not answer."""
 
 
-class Standing(NamedTuple):
-    """What the filler must know of its node now. Made on the loop, read by the thread."""
+class BackfillView(NamedTuple):
+    """The node's state as backfill needs it. Produced on the event loop and read by the backfill thread."""
 
     kept: Kept
     others: Mapping[NodeId, str]
@@ -59,20 +59,20 @@ class Standing(NamedTuple):
 
 
 class Spool:
-    """The file that a segment is gathered in."""
+    """The temporary file that a segment is downloaded to."""
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / FETCHED
         self._fd = -1
 
     def begin(self) -> None:
-        """Empty it."""
+        """Start with an empty file."""
         self.close()
         self._path.unlink(missing_ok=True)
         self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
 
     def write(self, data: bytes) -> None:
-        """Add to its end."""
+        """Append to the file."""
         view = memoryview(data)
         while view:
             view = view[os.write(self._fd, view) :]
@@ -82,29 +82,29 @@ class Spool:
         return os.pread(self._fd, size, offset)
 
     def end(self) -> None:
-        """Make it durable."""
+        """Sync and close the file."""
         os.fdatasync(self._fd)
         self.close()
 
     def drop(self) -> None:
-        """Remove it."""
+        """Delete the file."""
         self.close()
         self._path.unlink(missing_ok=True)
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the file, if it is open."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
     def free_bytes(self) -> int:
-        """Return what is free on its disk."""
+        """Return the free space on the file's disk."""
         stat = os.statvfs(self._path.parent)
         return stat.f_bavail * stat.f_frsize
 
 
-class Filler:
-    """Fills gaps, a segment a step. One thread at a time may call it."""
+class Backfiller:
+    """Fills gaps in the audit log, one segment per step. Not thread-safe."""
 
     def __init__(
         self,
@@ -114,52 +114,54 @@ class Filler:
         keep: Keep,
         ask: Ask,
         fill: Callable[[int], Finished | None],
-        rest: Callable[[int], None],
+        throttle: Callable[[int], None],
     ) -> None:
-        """`fill` puts the spooled segment in its place; `rest` is told of bytes that were moved, and sets the pace."""
+        """`fill` installs the downloaded segment. `throttle` is given each transfer's size and sleeps to limit the
+        rate.
+        """
         self._files = Directory(directory)
         self._spool = Spool(directory)
         self._cluster_id = cluster_id
         self._keep = keep
         self._ask = ask
         self._fill = fill
-        self._rest = rest
+        self._throttle = throttle
         self.filled = 0
-        """Segments that came from other nodes, since the start of the process."""
+        """Segments installed since the process started."""
         self.refused = 0
-        """Segments that came and were not what the chain vouches for."""
+        """Segments that failed verification against the hash chain."""
         self.fetched_size = 0
 
-    def step(self, standing: Standing) -> bool:
-        """Fetch one segment. Return whether there may be more; False: nobody has what is missing, or nothing is."""
-        if not standing.kept.gaps or not standing.others:
+    def step(self, view: BackfillView) -> bool:
+        """Fetch one segment. Return False if nothing is missing or no member has it."""
+        if not view.kept.gaps or not view.others:
             return False
         try:
             for wanted in gaps_to_fill(self._files):
-                for peer in random.sample(sorted(standing.others), len(standing.others)):
-                    if self._from(peer, wanted, standing.kept):
+                for peer in random.sample(sorted(view.others), len(view.others)):
+                    if self._fetch_from(peer, wanted, view.kept):
                         return True
         except OSError:
-            # The limits took a file away meanwhile, or this disk does not do it now. What must not be lost is written
-            # by others, and they meet its errors too.
+            # Retention deleted a file meanwhile, or the disk is failing. Backfill is optional: the writers of essential
+            # data will meet a disk error too, and report it.
             return False
         except AuditDamaged as damage:
             logs.event(log, "audit_fetch_refused", level=logging.WARNING, why=str(damage))
         return False
 
-    def _from(self, peer: NodeId, wanted: Wanted, kept: Kept) -> bool:
-        """Fetch the last segment of a gap from a member. Return whether it is in its place."""
+    def _fetch_from(self, peer: NodeId, wanted: Wanted, kept: Kept) -> bool:
+        """Fetch the last segment of a gap from a member. Return whether it was installed."""
         try:
             part = self._ask(peer, 0, wanted.gap.last, 0)
             if not part.size:
                 return False
             header = check_head(part, wanted, cluster_id=self._cluster_id)
             size = part.size
-            if not self._has_room(header, size, kept) or not self._gather(
+            if not self._has_room(header, size, kept) or not self._download(
                 peer, header, part, wanted
             ):
                 return False
-            check_blocks(self._spool.pread, header, size, rest=self._rest)
+            check_blocks(self._spool.pread, header, size, rest=self._throttle)
             self._spool.end()
         except AuditDamaged as damage:
             self.refused += 1
@@ -169,7 +171,7 @@ class Filler:
             )
             return False
         except OSError, BadFrame:
-            # It is away, or an older build that does not know the question, or this disk is full: later.
+            # The peer is down or too old to know this request, or our disk is full. A later step retries.
             self._spool.drop()
             return False
         finished = self._fill(wanted.gap.first)
@@ -184,8 +186,8 @@ class Filler:
             self._files, header, size, held=kept.held, keep=self._keep
         )
 
-    def _gather(self, peer: NodeId, header: Header, part: Part, wanted: Wanted) -> bool:
-        """Write the whole file to the spool, from its first part on. Return whether all of it came."""
+    def _download(self, peer: NodeId, header: Header, part: Part, wanted: Wanted) -> bool:
+        """Download a segment to the spool, starting with the given part. Return whether it is complete."""
         size, offset = part.size, 0
         self._spool.begin()
         while True:
@@ -193,50 +195,50 @@ class Filler:
             self._spool.write(data)
             offset += len(data)
             self.fetched_size += len(data)
-            self._rest(len(data))
+            self._throttle(len(data))
             if offset == size:
                 return True
             part = self._ask(peer, header.first, wanted.gap.last, offset)
             if part.size != size or not part.data:
-                # It was deleted there meanwhile.
+                # The peer deleted the segment meanwhile.
                 self._spool.drop()
                 return False
 
 
-class Ending(Exception):
-    """The node is being stopped."""
+class Stopped(Exception):
+    """Unwinds the backfill thread when the node stops."""
 
 
-class GapFilling:
-    """The thread. The loop calls start, stop and done; everything else is the thread's."""
+class BackfillThread:
+    """Runs a `Backfiller` on a thread. The event loop calls only `start`, `stop` and `done`."""
 
     def __init__(
         self,
         directory: Path,
         *,
-        who: Callable[[int, int, int], handshake.AuditAsk],
+        make_request: Callable[[int, int, int], handshake.AuditAsk],
         cluster_id: str,
         keep: Keep,
-        standing: Callable[[], Standing],
+        view: Callable[[], BackfillView],
         submit: Callable[[FillJob], None],
         tls: Callable[[], ssl.SSLContext | None],
     ) -> None:
-        """`who` makes a question in this node's name; `submit` gives the audit thread a job."""
-        self._who = who
-        self._standing = standing
+        """`make_request` builds a request in this node's name. `submit` queues a job for the audit thread."""
+        self._make_request = make_request
+        self._view = view
         self._submit = submit
         self._tls = tls
-        self._ending = threading.Event()
+        self._stopping = threading.Event()
         self._results: queue.SimpleQueue[Finished | None] = queue.SimpleQueue()
         self._sock: socket.socket | None = None
         self._thread = threading.Thread(target=self._run, name="raftlock-gaps", daemon=True)
-        self.filler = Filler(
+        self.filler = Backfiller(
             directory,
             cluster_id=cluster_id,
             keep=keep,
             ask=self._ask,
             fill=self._fill,
-            rest=self._rest,
+            throttle=self._throttle,
         )
 
     def start(self) -> None:
@@ -244,62 +246,64 @@ class GapFilling:
         self._thread.start()
 
     def stop(self) -> None:
-        """End the thread."""
-        self._ending.set()
+        """Stop the thread, interrupting any transfer."""
+        self._stopping.set()
         sock = self._sock
         if sock is not None:
             try:
                 interrupt(sock)
             except OSError as error:
-                # It was closed, or is not connected yet: a call ends by its timeout at the latest.
+                # The socket is closed or still connecting, and then its timeout ends the attempt.
                 if error.errno not in (errno.ENOTCONN, errno.EBADF):
                     raise
         if self._thread.is_alive():
-            # A name server that does not answer may hold it for longer: no reason for the node not to end.
+            # An unresponsive DNS server can block the thread for longer, which must not delay shutdown.
             self._thread.join(ASK_TIMEOUT_S)
 
     def done(self, result: Finished | None) -> None:
-        """Learn what became of a FillJob."""
+        """Hand the result of a FillJob to the thread."""
         self._results.put(result)
 
-    # the thread
+    # On the backfill thread
 
     def _run(self) -> None:
-        wait_s = LOOK_EVERY_S
+        wait_s = POLL_EVERY_S
         try:
-            while not self._ending.wait(wait_s * random.uniform(0.5, 1.0)):
-                gaps = self._standing().kept.gaps
+            while not self._stopping.wait(wait_s * random.uniform(0.5, 1.0)):
+                gaps = self._view().kept.gaps
                 more = False
-                while self.filler.step(self._standing()):
+                while self.filler.step(self._view()):
                     more = True
-                wait_s = LOOK_EVERY_S if more or not gaps else min(2 * wait_s, LOOK_EVERY_MAX_S)
-        except Ending:
+                wait_s = POLL_EVERY_S if more or not gaps else min(2 * wait_s, POLL_EVERY_MAX_S)
+        except Stopped:
             return
 
-    def _rest(self, size: int) -> None:
-        if self._ending.wait(size / limits.AUDIT_FETCH_BYTES_PER_S):
-            raise Ending
+    def _throttle(self, size: int) -> None:
+        if self._stopping.wait(size / limits.AUDIT_FETCH_BYTES_PER_S):
+            raise Stopped
 
     def _fill(self, gap_first: int) -> Finished | None:
         self._submit(FillJob(gap_first))
-        while not self._ending.is_set():
+        while not self._stopping.is_set():
             try:
                 return self._results.get(timeout=0.1)
             except queue.Empty:
                 continue
-        raise Ending
+        raise Stopped
 
     def _ask(self, peer: int, first: int, last: int, offset: int) -> Part:
-        if self._ending.is_set():
-            raise Ending
-        endpoint = self._standing().others.get(NodeId(peer))
+        if self._stopping.is_set():
+            raise Stopped
+        endpoint = self._view().others.get(NodeId(peer))
         if endpoint is None:
             raise ConnectionError("the node is no longer a member")
-        question = handshake.encode(self._who(first, last, offset)._replace(to_id=NodeId(peer)))
+        request = handshake.encode(
+            self._make_request(first, last, offset)._replace(to_id=NodeId(peer))
+        )
         with connect(endpoint, timeout_s=ASK_TIMEOUT_S, tls=self._tls()) as sock:
             self._sock = sock
             try:
-                sock.sendall(frame(question))
+                sock.sendall(frame(request))
                 size = int.from_bytes(receive(sock, 4), "big")
                 if size > 2 * limits.AUDIT_PART_SIZE_MAX:
                     raise BadFrame(f"the audit segment part of {size} bytes is too large")

@@ -1,7 +1,7 @@
-"""The shipper of a node: a process of its own, started again when it dies, and told whether this node leads.
+"""Supervises the audit shipper: a child process that is restarted when it dies and ships while this node leads.
 
-A thread owns the process. The loop only notes whether the node leads, and reads what the thread has counted: neither a
-crash of the shipper nor a slow store takes a moment of it.
+A thread manages the child. The event loop only sets the leadership flag and reads counters, so neither a crash of the
+shipper nor a slow store can delay it.
 """
 
 import contextlib
@@ -14,27 +14,59 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import suppress
 from typing import Any
 
 from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.audit.shipping.backoff import Backoff
 from raftlock.audit.shipping.worker import FAILURES, LEAD, STAND_BY, Order
-from raftlock.server.audit.shipped_file import ShippedFile, Spans
+from raftlock.audit.stores.whole_file import whole_file
 from raftlock.server.config.load import ServerConfig
 from raftlock.telemetry import logs
 
 log = logging.getLogger("raftlock.shipping")
 
 STEADY_S = 60.0
-"""A shipper that lived so long is started again at once: the failures before it do not count."""
+"""A shipper that ran for this long resets the restart backoff."""
 LINE_SIZE_MAX = 64 << 10
 READ_SIZE = 64 << 10
-COMPLAIN_EVERY_S = 60.0
-"""A failure of the same kind is logged at most so often; the metrics count all."""
+LOG_EVERY_S = 60.0
+"""Each kind of failure is logged at most this often. The metrics count every one."""
+SHIPPED = "shipped.json"
+
+type Spans = tuple[tuple[int, int], ...]
+"""Ranges of log indexes, as (first, last)."""
+
+
+class ShippedFile:
+    """Remembers across restarts which ranges have been shipped. Not thread-safe.
+
+    Without it, a node that starts while the store is unreachable would take all its segments for unshipped, and drop
+    them or refuse acquires.
+    """
+
+    def __init__(self, config: ServerConfig) -> None:
+        self._path = config.data_dir / AUDIT_DIRECTORY / SHIPPED
+        self._place = {"tier": config.audit_tier, "endpoint": config.audit_endpoint}
+
+    def read(self) -> Spans | None:
+        """Return the saved ranges, or None if the file is unreadable or describes another store."""
+        try:
+            report = json.loads(self._path.read_bytes())
+            spans = tuple((int(first), int(last)) for first, last in report.pop("spans"))
+        except OSError, ValueError, LookupError, TypeError, AttributeError:
+            return None
+        return spans if report == self._place else None
+
+    def write(self, spans: Spans) -> None:
+        """Save the ranges. If that fails, the old ones remain, and are still true."""
+        # No fsync: losing the file in a power failure only means that nothing is known.
+        with suppress(OSError), whole_file(self._path) as file:
+            file.write(json.dumps({**self._place, "spans": spans}).encode())
 
 
 def shipper_command(config: ServerConfig) -> list[str]:
-    """Return the command of a node's shipper."""
+    """Return the command line of this node's shipper."""
     order = Order(
         directory=str(config.data_dir / AUDIT_DIRECTORY),
         url=config.audit_tier,
@@ -46,8 +78,8 @@ def shipper_command(config: ServerConfig) -> list[str]:
     return [sys.executable, "-m", "raftlock.audit.shipping.worker", order.encode()]
 
 
-class Shipping:
-    """Keeps a node's shipper running. The loop calls start, lead and stop; everything else is the thread's."""
+class ShipperSupervisor:
+    """Keeps the shipper running. The event loop calls only `start`, `lead` and `stop`."""
 
     def __init__(self, command: list[str], file: ShippedFile) -> None:
         self._command = command
@@ -55,54 +87,54 @@ class Shipping:
         self._backoff = Backoff(random.Random())
         self._thread = threading.Thread(target=self._run, name="raftlock-shipping", daemon=True)
         self._wake_read, self._wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-        self._ending = False
-        self._told: bool | None = None
-        self._complained: dict[str, float] = {}
+        self._stopping = False
+        self._role_sent: bool | None = None
+        self._logged_at: dict[str, float] = {}
         self.leads = False
-        """Whether this node's shipper is the one that ships."""
+        """Whether this node leads, which makes its shipper the active one."""
         self.pid = 0
-        """0: it does not run."""
+        """0 while no shipper is running."""
         self.restarts = 0
         self.shipped = 0
         self.failures = dict.fromkeys(FAILURES, 0)
         self.passed_s = 0.0
-        """When a whole pass last ended; 0: none has."""
-        self.stands: dict[str, int] | None = None
-        """What the store lacks of this node's segments, as the shipper last said; None: it has not said it yet."""
+        """When the last complete pass ended, or 0."""
+        self.backlog: dict[str, int] | None = None
+        """The shipper's last report of what remains to be shipped, or None before the first."""
         self.spans: Spans | None = None
-        """What this node need not keep for the store, as a shipper last said; None: none has seen the store yet."""
+        """The ranges that this node need not keep for the store, or None while they are unknown."""
         self.missing = 0
-        """Entries that neither the store nor this node has, which keep a day open."""
+        """Entries that neither the store nor this node has. They keep their day from being closed."""
 
     def start(self) -> None:
         """Start the thread."""
         self._thread.start()
 
     def lead(self, *, leads: bool) -> None:
-        """Note whether this node leads."""
+        """Record whether this node is the leader."""
         if leads != self.leads:
             self.leads = leads
             self._wake()
 
     def stop(self) -> None:
-        """End the shipper, which may be killed at any moment, and the thread."""
-        self._ending = True
+        """Kill the shipper, which is safe at any moment, and stop the thread."""
+        self._stopping = True
         if self._thread.is_alive():
             self._wake()
             self._thread.join()
 
     def _wake(self) -> None:
-        # A full pipe wakes the thread as well.
+        # If the pipe is full, the thread will wake anyway.
         with contextlib.suppress(BlockingIOError):
             os.write(self._wake_write, b"w")
 
-    # the thread
+    # On the supervisor thread
 
     def _run(self) -> None:
-        while not self._ending:
+        while not self._stopping:
             began_s = time.monotonic()
-            code = self._one_life()
-            if self._ending:
+            code = self._run_shipper()
+            if self._stopping:
                 break
             if time.monotonic() - began_s >= STEADY_S:
                 self._backoff.reset()
@@ -111,16 +143,16 @@ class Shipping:
                 log, "shipper_ended", level=logging.WARNING, code=code, again_in_s=round(wait_s, 1)
             )
             until_s = time.monotonic() + wait_s
-            while not self._ending and (left_s := until_s - time.monotonic()) > 0:
+            while not self._stopping and (left_s := until_s - time.monotonic()) > 0:
                 _readable([self._wake_read], left_s)
                 self._drain()
             self.restarts += 1
 
-    def _one_life(self) -> int:
-        """Start a shipper and follow it to its end. Return its exit code; negative: the signal that ended it."""
+    def _run_shipper(self) -> int:
+        """Run one shipper until it exits. Return its exit code, or the negated signal number."""
         try:
-            # Without preexec_fn this is a vfork: a large node is not copied, nor stopped for longer than an exec. A
-            # group of its own: Ctrl-C at a terminal is for the node, which ends its shipper.
+            # Without preexec_fn this uses vfork, so a large node is neither copied nor paused for longer than an exec.
+            # A separate process group keeps Ctrl-C from the shipper: the node stops it.
             process = subprocess.Popen(
                 self._command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, process_group=0
             )
@@ -130,7 +162,7 @@ class Shipping:
         with process:
             assert process.stdin is not None
             os.set_blocking(process.stdin.fileno(), False)
-            self._told, self.pid = None, process.pid
+            self._role_sent, self.pid = None, process.pid
             logs.event(log, "shipper_started", pid=process.pid)
             try:
                 self._follow(process)
@@ -142,8 +174,8 @@ class Shipping:
     def _follow(self, process: subprocess.Popen[bytes]) -> None:
         assert process.stdout is not None
         output, rest = process.stdout.fileno(), b""
-        while not self._ending:
-            self._tell(process)
+        while not self._stopping:
+            self._send_role(process)
             ready = _readable([output, self._wake_read])
             if self._wake_read in ready:
                 self._drain()
@@ -151,26 +183,26 @@ class Shipping:
                 data = os.read(output, READ_SIZE)
                 *lines, rest = (rest + data).split(b"\n")
                 for line in lines:
-                    # A library may print something.
-                    if line.startswith(b'{"event"') and not self._understood(line):
+                    # Ignore anything that a library prints.
+                    if line.startswith(b'{"event"') and not self._handle_line(line):
                         return
                 if not data or len(rest) > LINE_SIZE_MAX:
                     return
 
-    def _tell(self, process: subprocess.Popen[bytes]) -> None:
+    def _send_role(self, process: subprocess.Popen[bytes]) -> None:
         leads = self.leads
-        if leads == self._told:
+        if leads == self._role_sent:
             return
-        self._told = leads
+        self._role_sent = leads
         assert process.stdin is not None
         line = (LEAD if leads else STAND_BY) + "\n"
         try:
             os.write(process.stdin.fileno(), line.encode())
         except BlockingIOError:
-            # It has not read thousands of these: it hangs.
+            # Thousands of lines are unread, so the shipper is hung.
             process.kill()
         except BrokenPipeError:
-            # It has ended: its output says so next.
+            # The shipper has exited, and its output will reach EOF next.
             return
         logs.event(log, "ships" if leads else "ships_not")
 
@@ -178,52 +210,51 @@ class Shipping:
         with contextlib.suppress(BlockingIOError):
             os.read(self._wake_read, READ_SIZE)
 
-    def _understood(self, line: bytes) -> bool:
-        """Take a line that the shipper said. False: it says what none of this version does, and is started again."""
+    def _handle_line(self, line: bytes) -> bool:
+        """Handle a line of output. Return False if it is malformed, in which case the shipper is restarted."""
         try:
-            self._take(line)
+            self._handle_report(line)
         except (ValueError, LookupError, TypeError) as error:
             why = f"unexpected output from the shipper, {line[:200]!r}: {error!r}"
             logs.event(log, "ship_failed", level=logging.WARNING, kind="said", why=why)
             return False
         return True
 
-    def _take(self, line: bytes) -> None:
-        """Take a line that the shipper said."""
-        said: dict[str, Any] = json.loads(line)
-        match said["event"]:
+    def _handle_report(self, line: bytes) -> None:
+        report: dict[str, Any] = json.loads(line)
+        match report["event"]:
             case "shipped":
                 self.shipped += 1
-                logs.event(log, "shipped", key=said["key"])
+                logs.event(log, "shipped", key=report["key"])
             case "failed":
-                self._failed(said["kind"], said["why"])
+                self._failed(report["kind"], report["why"])
             case "stands":
-                self.stands = {n: said[n] for n in ("segments", "size", "since_us", "there")}
-                self._take_spans(said["shipped"])
-                self.missing = said.get("missing", self.missing)
-                if said["passed"]:
+                self.backlog = {n: report[n] for n in ("segments", "size", "since_us", "there")}
+                self._update_spans(report["shipped"])
+                self.missing = report.get("missing", self.missing)
+                if report["passed"]:
                     self.passed_s = time.time()
 
-    def _take_spans(self, said: list[tuple[int, int]] | None) -> None:
-        if said is not None:
-            spans = tuple((first, last) for first, last in said)
+    def _update_spans(self, report: list[tuple[int, int]] | None) -> None:
+        if report is not None:
+            spans = tuple((first, last) for first, last in report)
             if spans != self.spans:
                 self._file.write(spans)
             self.spans = spans
         elif self.spans is None:
-            # None since the node's start has seen the store. What one saw before that is still so.
+            # No shipper has reached the store since the node started, but what was shipped earlier is still there.
             self.spans = self._file.read()
 
     def _failed(self, kind: str, why: str) -> None:
         self.failures[kind] += 1
         now_s = time.monotonic()
-        if now_s - self._complained.get(kind, -COMPLAIN_EVERY_S) >= COMPLAIN_EVERY_S:
-            self._complained[kind] = now_s
+        if now_s - self._logged_at.get(kind, -LOG_EVERY_S) >= LOG_EVERY_S:
+            self._logged_at[kind] = now_s
             logs.event(log, "ship_failed", level=logging.WARNING, kind=kind, why=why)
 
 
 def _readable(descriptors: list[int], timeout_s: float | None = None) -> list[int]:
-    """Return which descriptors can be read. Not by select(2): with a thousand clients they are beyond its 1,024."""
+    """Return the readable descriptors. select(2) would fail on descriptors above 1,023, which a busy node has."""
     with selectors.DefaultSelector() as selector:
         for descriptor in descriptors:
             selector.register(descriptor, selectors.EVENT_READ)

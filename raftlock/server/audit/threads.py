@@ -1,47 +1,122 @@
-"""The threads of a node's audit: one records, one reads for clients and members, one fetches what this node lacks.
-
-It owns the threads and who is told of what they did. It must not know what they do.
-"""
+"""The audit's threads: one records, one reads for clients and peers, and one backfills missing segments."""
 
 import asyncio
+import time
 from collections import deque
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any, Protocol
 
 from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.audit.segments.backfill import Part
+from raftlock.audit.segments.reader import Directory
 from raftlock.replica import handshake
 from raftlock.replica.audit.jobs import AuditJob, AuditRunner, FillJob, FitJob
-from raftlock.replica.audit.query_jobs import PartJob, RecordsJob, RecordsRead
+from raftlock.replica.audit.query_jobs import PartJob, RecordsJob, RecordsRead, RecordsRunner
 from raftlock.replica.effects import Effects
 from raftlock.replica.replica import Replica
-from raftlock.server.audit.backfill import GapFilling, Standing
+from raftlock.server.audit.backfill import BackfillThread, BackfillView
 from raftlock.server.audit.disk_budget import spare_size
-from raftlock.server.audit.query_thread import records_thread
+from raftlock.server.config.load import ServerConfig
+from raftlock.server.data_dir import DataDir
+from raftlock.server.meter import Meter
+from raftlock.server.net.certificates import Certificates
 from raftlock.server.runtime.disk_thread import DiskThread
 from raftlock.transport.connections import Connection
 from raftlock_wire import limits
-from raftlock_wire.ids import NO_NODE
-
-if TYPE_CHECKING:
-    from raftlock.server.node import Node
+from raftlock_wire.ids import NO_NODE, NodeId
 
 FIT_EVERY_S = 0.25
-"""The disk is measured this often, also while nothing is recorded: others may fill it, or free it."""
+"""How often disk space is checked, even while nothing is recorded: other programs may use or free it."""
+SLICE_S = 0.000_2
+REST = 3
+"""While the node is busy, the query thread sleeps this many times as long as it worked."""
+PAGE_S = 0.5
+"""A page is cut short after this long, because a client abandons an attempt after two seconds."""
+
+
+def paced(
+    frames_received: Callable[[], int],
+    *,
+    clock: Callable[[], float] = time.perf_counter,
+    rest: Callable[[float], None] = time.sleep,
+) -> Callable[[], bool]:
+    """Return a callback to run after each record, which sleeps between slices and says whether the page has time left.
+
+    A query competes with the event loop for the GIL, which changes hands promptly only when its holder gives it up. So
+    the thread works for one slice, and then sleeps if `frames_received` shows that the loop had input. The loop waits
+    at most for a slice or for one entry to be decoded, and an idle node reads at full speed.
+    """
+    began = clock()
+    until = began + PAGE_S
+    seen = frames_received()
+
+    def has_time() -> bool:
+        nonlocal began, seen
+        now = clock()
+        if now - began >= SLICE_S:
+            before, seen = seen, frames_received()
+            rest(REST * (now - began) if seen != before else 0)
+            began = now = clock()
+        return now < until
+
+    return has_time
+
+
+def start_query_thread(
+    directory: Path | None,
+    *,
+    frames_received: Callable[[], int],
+    done: Callable[[RecordsJob | PartJob, RecordsRead | Part], None],
+    failed: Callable[[BaseException], None],
+) -> DiskThread[RecordsJob | PartJob]:
+    """Start the thread that reads audit records. `directory` is None if the audit is off."""
+    runner = RecordsRunner(
+        None if directory is None else Directory(directory), pace=partial(paced, frames_received)
+    )
+    thread = DiskThread(runner, name="raftlock-records", done=done, failed=failed)
+    thread.start()
+    return thread
+
+
+class AuditHost(Protocol):
+    """What the audit's threads need from the node."""
+
+    meter: Meter
+    certificates: Certificates
+
+    @property
+    def config(self) -> ServerConfig:
+        """Return the node's configuration."""
+
+    @property
+    def store(self) -> DataDir:
+        """Return the data directory."""
+
+    @property
+    def peer_addresses(self) -> dict[NodeId, str]:
+        """Return the address of every peer. Must be thread-safe."""
+
+    def wake(self) -> None:
+        """Schedule a turn."""
+
+    def fail(self, error: BaseException) -> None:
+        """Stop the node with an error."""
 
 
 class AuditThreads:
-    """What runs beside a node's replica for the audit. Everything is called on the loop."""
+    """Runs the replica's audit jobs and returns their results to it. All methods are called on the event loop."""
 
-    def __init__(self, node: Node, replica: Replica) -> None:
+    def __init__(self, node: AuditHost, replica: Replica) -> None:
         self._node = node
         self._replica = replica
         self._asked: deque[Connection] = deque()
-        """Members that wait for a part, in the order of the jobs."""
+        """Peers that are waiting for a segment part, in the order of their jobs."""
         store, config = node.store, node.config
         self._stopped = False
         self._audit: DiskThread[AuditJob] | None = None
-        self.gaps: GapFilling | None = None
+        self.backfill: BackfillThread | None = None
         directory = None
         audit = store.audit
         if audit is not None:
@@ -51,35 +126,38 @@ class AuditThreads:
             )
             assert store.cluster_id is not None
             cluster_id = store.cluster_id
-            self.gaps = GapFilling(
+            self.backfill = BackfillThread(
                 directory,
-                who=lambda first, last, offset: handshake.AuditAsk(
+                make_request=lambda first, last, offset: handshake.AuditAsk(
                     store.node_id, store.incarnation, NO_NODE, cluster_id, first, last, offset
                 ),
                 cluster_id=cluster_id,
                 keep=audit.keep,
-                standing=lambda: Standing(audit.kept, node.peer_addresses),
+                view=lambda: BackfillView(audit.kept, node.peer_addresses),
                 submit=self._audit.submit,
                 tls=node.certificates.to_members,
             )
-        self._records = records_thread(
-            directory, came=lambda: node.meter.frames_came, done=self._read, failed=node.fail
+        self._records = start_query_thread(
+            directory,
+            frames_received=lambda: node.meter.frames_received,
+            done=self._read,
+            failed=node.fail,
         )
 
     def start(self) -> None:
-        """Start what does not run yet."""
+        """Start recording and backfill. The query thread is already running."""
         if self._audit is not None:
             self._audit.start()
             self._fit()
-        if self.gaps is not None:
-            self.gaps.start()
+        if self.backfill is not None:
+            self.backfill.start()
 
     def _fit(self) -> None:
         if self._audit is not None and not self._stopped:
             self._audit.submit(FitJob(partial(spare_size, self._node.config)))
 
     def submit(self, effects: Effects) -> None:
-        """Have done what a turn wants."""
+        """Queue the audit jobs of a turn."""
         for audit_job in effects.audit_jobs:
             assert self._audit is not None
             self._audit.submit(audit_job)
@@ -87,16 +165,16 @@ class AuditThreads:
             self._records.submit(records_job)
 
     def stop(self, *, finish: bool) -> None:
-        """End the threads. `finish`: after what was given to them."""
+        """Stop the threads. With `finish`, wait for their queued jobs."""
         self._stopped = True
-        if self.gaps is not None:
-            self.gaps.stop()
+        if self.backfill is not None:
+            self.backfill.stop()
         for thread in (self._audit, self._records):
             if thread is not None and finish:
                 thread.stop()
 
     def asked(self, connection: Connection, ask: handshake.AuditAsk) -> bool:
-        """Have a part read for a member. Return false where too many wait."""
+        """Queue the read of a segment part for a peer. Return False if too many are queued."""
         if len(self._asked) >= limits.AUDIT_PARTS_MAX:
             return False
         self._asked.append(connection)
@@ -105,14 +183,14 @@ class AuditThreads:
 
     def _done(self, job: AuditJob, result: Any) -> None:
         if isinstance(job, FillJob):
-            assert self.gaps is not None
-            self.gaps.done(result)
+            assert self.backfill is not None
+            self.backfill.done(result)
             return
         if isinstance(job, FitJob):
-            # Only once this one is done, so that they do not pile up behind a slow disk.
+            # Scheduled only now, so that these jobs cannot pile up behind a slow disk.
             asyncio.get_running_loop().call_later(FIT_EVERY_S, self._fit)
         self._replica.audit_job_done(job, result)
-        # Nearly all of them change nothing that a turn would act on, and the next turn takes them.
+        # Most results need no action, and can wait for the next turn.
         if self._replica.wants_audit_jobs:
             self._node.wake()
 

@@ -1,12 +1,12 @@
-"""The access file of a node: TOML to rules, and what is wrong with it. It must not know whom it is about.
+"""Parses and reloads the access file, which holds API key hashes and access rules.
 
 [keys]
-billing = "sha256:…"      # of its key; several in a list, while one replaces another
+billing = "sha256:…"      # the key's hash, or a list of hashes during a rotation
 
 [[allow]]
-who = ["billing"]         # owners of keys, names in certificates, or "*"
+who = ["billing"]         # key names, certificate names, or "*"
 may = ["lock"]
-locks = ["billing/"]      # what the names begin with; left out: all
+locks = ["billing/"]      # name prefixes; all locks if omitted
 """
 
 import difflib
@@ -27,14 +27,14 @@ from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
 
 log = logging.getLogger("raftlock.node")
 
-KEY_BEGINS = "raftlock_"
-"""So that those who look for secrets in the wrong places find them."""
+KEY_PREFIX = "raftlock_"
+"""Lets secret scanners recognize a leaked key."""
 KEY_SIZE = 32
-"""Random bytes of a key. Nobody guesses so many: a plain hash of it is as good as a slow one."""
+"""Random bytes in a key. That is too many to guess, so a fast hash is as safe as a slow one."""
 _DIGEST = re.compile(r"\s*sha256:\s*([0-9a-f]{64})(\s+\*?-)?\s*", re.IGNORECASE)
-"""Also as PowerShell prints a hash, in capitals, and as `sha256sum` does, with `-` for its input."""
+"""Also accepts PowerShell's upper case, and the trailing `-` that `sha256sum` prints for stdin."""
 _EMPTY_DIGESTS = (digest_of(""), digest_of("\n"))
-"""What hashing a variable that is not set gives."""
+"""The result of hashing an unset shell variable."""
 _RULE_FIELDS = ("who", "may", "locks")
 
 
@@ -42,7 +42,7 @@ class AccessFile:
     """The access file of a running node."""
 
     def __init__(self, path: str, *, clock: Callable[[], float] = time.monotonic) -> None:
-        """Read it. Raise ConfigError."""
+        """Read the file, or raise ConfigError."""
         self._path = path
         self._watched = WatchedFiles([path], clock=clock)
         self.access = read_access(path)
@@ -53,7 +53,7 @@ class AccessFile:
         return self._watched.is_stale
 
     def read_again(self) -> bool:
-        """Read it if it has changed. Return whether `access` is another one now."""
+        """Reload the file if it has changed. Return whether `access` was replaced."""
         if not self._watched.changed():
             return False
         try:
@@ -61,18 +61,18 @@ class AccessFile:
         except ConfigError as error:
             logs.event(log, "access_unreadable", level=logging.WARNING, why=error.problem)
             return False
-        self._watched.take()
+        self._watched.mark_in_use()
         logs.event(log, "access_read_again", file=self._path)
         return True
 
 
 def new_key() -> str:
     """Return a new random key."""
-    return KEY_BEGINS + secrets.token_urlsafe(KEY_SIZE)
+    return KEY_PREFIX + secrets.token_urlsafe(KEY_SIZE)
 
 
 def read_access(path: str) -> Access:
-    """Read an access file. Raise ConfigError, which says where in it what is wrong."""
+    """Read an access file, or raise a ConfigError that locates the mistake."""
     try:
         with Path(path).open("rb") as file:
             data = file.read(FILE_SIZE_MAX + 1)
@@ -84,13 +84,13 @@ def read_access(path: str) -> Access:
 
 
 def access_of(content: Mapping[str, Any], *, where: str) -> Access:
-    """Return what a decoded file says. Raise ConfigError."""
+    """Convert a decoded file to rules, or raise ConfigError."""
 
     def wrong(place: str, problem: str) -> ConfigError:
         return ConfigError("access", f"{where}: {place}: {problem}")
 
     if not content:
-        # So it is for a moment while somebody writes it: taken then, it would close every client that has a key.
+        # A file is briefly empty while it is rewritten. Accepting that would disconnect every client with a key.
         raise wrong("the file", "it is empty")
     _only_known(content, ("keys", "allow"), "the file", wrong)
     keys, allow = content.get("keys", {}), content.get("allow", [])
@@ -99,9 +99,9 @@ def access_of(content: Mapping[str, Any], *, where: str) -> Access:
     if not isinstance(allow, list) or not all(isinstance(rule, dict) for rule in allow):
         raise wrong("allow", "expected an array of tables: begin each rule with [[allow]]")
     owners: dict[str, str] = {}
-    for name, said in keys.items():
+    for name, raw in keys.items():
         _check_name(name, f"keys.{name}", wrong)
-        for one in said if isinstance(said, list) else [said]:
+        for one in raw if isinstance(raw, list) else [raw]:
             digest = _digest(one, f"keys.{name}", wrong)
             if owners.setdefault(digest, name) != name:
                 raise wrong(f"keys.{name}", f"{owners[digest]} has the same key")
@@ -112,14 +112,14 @@ def access_of(content: Mapping[str, Any], *, where: str) -> Access:
 _Wrong = Callable[[str, str], ConfigError]
 
 
-def _digest(said: Any, place: str, wrong: _Wrong) -> str:
-    """Return the hash of a key in lower case. No message repeats what was written: it may be the key itself."""
-    if isinstance(said, dict):
+def _digest(raw: Any, place: str, wrong: _Wrong) -> str:
+    """Return a key's hash in lower case. Errors never quote the value, which may be the key itself."""
+    if isinstance(raw, dict):
         raise wrong(place, 'a name with dots needs quotes, as in "a.b" = "sha256:…"')
-    if isinstance(said, str) and KEY_BEGINS in said:
+    if isinstance(raw, str) and KEY_PREFIX in raw:
         problem = "this is the key itself: use the hash that `raftlock access key` prints"
         raise wrong(place, problem)
-    found = _DIGEST.fullmatch(said) if isinstance(said, str) else None
+    found = _DIGEST.fullmatch(raw) if isinstance(raw, str) else None
     if found is None:
         problem = "expected sha256: and 64 hex digits, as printed by `raftlock access key`"
         raise wrong(place, problem)
@@ -129,13 +129,13 @@ def _digest(said: Any, place: str, wrong: _Wrong) -> str:
     return digest
 
 
-def _rule(said: Mapping[str, Any], place: str, wrong: _Wrong) -> Rule:
-    _only_known(said, _RULE_FIELDS, place, wrong)
+def _rule(raw: Mapping[str, Any], place: str, wrong: _Wrong) -> Rule:
+    _only_known(raw, _RULE_FIELDS, place, wrong)
     for field in ("who", "may"):
-        if field not in said:
+        if field not in raw:
             raise wrong(place, f"{field} is missing")
     fields = {}
-    for field, value in said.items():
+    for field, value in raw.items():
         texts = [value] if isinstance(value, str) else value
         if not isinstance(texts, list) or not all(isinstance(text, str) for text in texts):
             raise wrong(f"{place}, {field}", 'expected a list of strings, such as ["billing"]')
@@ -146,16 +146,16 @@ def _rule(said: Mapping[str, Any], place: str, wrong: _Wrong) -> Rule:
     for word in may:
         if word not in MAY:
             raise wrong(f"{place}, may", f"{word!r} is not one of {', '.join(MAY)}")
-    for begins in fields.get("locks", ()):
-        if "*" in begins:
-            problem = f"{begins!r} contains a *: write a plain prefix, without wildcards"
+    for prefix in fields.get("locks", ()):
+        if "*" in prefix:
+            problem = f"{prefix!r} contains a *: write a plain prefix, without wildcards"
             raise wrong(f"{place}, locks", problem)
     locks = tuple(fields.get("locks", ("",)))
     return Rule(frozenset(fields["who"]), frozenset(may), locks)
 
 
-def _only_known(said: Mapping[str, Any], known: Sequence[str], place: str, wrong: _Wrong) -> None:
-    for field, value in said.items():
+def _only_known(raw: Mapping[str, Any], known: Sequence[str], place: str, wrong: _Wrong) -> None:
+    for field, value in raw.items():
         if field not in known:
             if isinstance(value, str) and _DIGEST.fullmatch(value):
                 raise wrong(place, f"the key of {field!r} is misplaced: move its line below [keys]")
@@ -170,6 +170,6 @@ def _check_name(name: str, place: str, wrong: _Wrong) -> None:
 
 
 def problem_of_name(name: str) -> str:
-    """Return why nobody can have this name; "" if somebody can."""
+    """Return why a principal cannot have this name, or "" if it can."""
     fits = 1 <= len(name.encode()) <= PRINCIPAL_SIZE_MAX
     return "" if fits else f"a name must be 1 to {PRINCIPAL_SIZE_MAX} bytes long"

@@ -1,16 +1,11 @@
-"""Who can reach a node: ports that are open to anybody, and advertised addresses that may lead elsewhere."""
+"""Checks for unauthenticated ports, and for advertised addresses that may not lead to this node."""
 
 from typing import NamedTuple
 
-from raftlock.server.config.addresses import (
-    canonical,
-    ip_of,
-    is_loopback,
-    is_wildcard,
-    split_address,
-)
+from raftlock.server.config.addresses import split_address
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.schema import ConfigError
+from raftlock.transport.hosts import canonical, ip_of, is_loopback, is_wildcard
 from raftlock_wire.membership import Member
 
 
@@ -25,7 +20,7 @@ class Mismatch(NamedTuple):
 def open_ports(config: ServerConfig) -> list[str]:
     """Return the ports that listen beyond loopback without authentication, by the names of their settings."""
     clients = bool(config.tls_client_ca or config.access)
-    # The peer port knows no access keys, and with TLS it always requires a certificate.
+    # The peer port does not use access keys, and with TLS it always requires a certificate.
     authenticated = {
         "client_address": clients,
         "http_address": clients,
@@ -80,7 +75,7 @@ def _leads_here(advertised: str, configured: str, listener: tuple[str, int]) -> 
     has_name = ip_of(host) is None or ip_of(listen_host) is None
     if is_loopback(listen_host):
         return has_name and is_loopback(host)
-    # Which addresses a wildcard or a name stands for is not known here, so the configuration is believed.
+    # Names and wildcards are not resolved here, so the configuration is trusted.
     as_configured = canonical(host) == canonical(split_address(configured)[0])
     return as_configured and (has_name or is_wildcard(listen_host))
 

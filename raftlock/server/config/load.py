@@ -1,4 +1,4 @@
-"""The configuration of a node: what the fields in `settings` come to together."""
+"""A node's validated configuration, including the checks that involve several settings."""
 
 import difflib
 from collections.abc import Mapping
@@ -7,8 +7,9 @@ from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raftlock.server.config.addresses import canonical, is_host, split_address
+from raftlock.server.config.addresses import split_address
 from raftlock.server.config.schema import SETTINGS, ConfigError, check_host
+from raftlock.transport.hosts import canonical, is_host
 
 if TYPE_CHECKING:
     from raftlock.audit.stores.put_options import PutOptions
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerConfig:
-    """One node. What each field means stands in SETTINGS."""
+    """The configuration of one node. `SETTINGS` documents each field."""
 
     node_id: int
     data_dir: Path
@@ -110,8 +111,8 @@ class ServerConfig:
 
         for setting in SETTINGS:
             if setting.name in ("audit_move", "audit_expire", "audit_object_lock"):
-                said = getattr(self, setting.name) != setting.default
-                if said and parse_place(self.audit_tier).scheme != "s3":
+                given = getattr(self, setting.name) != setting.default
+                if given and parse_place(self.audit_tier).scheme != "s3":
                     problem = "applies only to an S3 bucket, but audit_tier is a directory"
                     raise ConfigError(setting.name, problem)
         try:
@@ -121,7 +122,7 @@ class ServerConfig:
 
     @property
     def put_options(self) -> PutOptions:
-        """Return how the shipper writes."""
+        """Return the shipper's upload options."""
         from raftlock.audit.stores.put_options import PutOptions
 
         return PutOptions(
@@ -142,6 +143,12 @@ class ServerConfig:
         if self.http == "on":
             found["http_address"] = split_address(self.http_address)
         return found
+
+    @property
+    def own_hosts(self) -> list[str]:
+        """Return the hosts in this node's own addresses."""
+        addresses = (self.client_address, self.peer_address, self.http_address)
+        return [*(address.rpartition(":")[0] for address in addresses), self.listen_host]
 
     @property
     def http_host_patterns(self) -> list[str]:
@@ -173,8 +180,8 @@ def config_from(values: Mapping[str, Any]) -> ServerConfig:
 
 
 def check_tier(url: str, *, audit: str, put: PutOptions) -> None:
-    """Accept an address of a tier and how it is written to, where there is something to ship."""
-    # Here, so that the client's commands work where only the client is installed.
+    """Validate the audit tier's URL and upload options, or raise ConfigError."""
+    # Imported late, so that the client's commands work where only the client is installed.
     from raftlock.audit.stores.put_options import BadPutOption
     from raftlock.audit.stores.store import BadTier, parse_place
 

@@ -1,6 +1,6 @@
-"""Every field of a node's configuration, with its unit, its default and what is allowed.
+"""Every setting of a node, with its unit, default and allowed values.
 
-`SETTINGS` is the one list: the TOML file, the flags, the RAFTLOCK_… variables and the printed example are made of it.
+The TOML file, the flags, the RAFTLOCK_… variables and the example configuration are all derived from `SETTINGS`.
 """
 
 import re
@@ -8,8 +8,9 @@ import textwrap
 from dataclasses import dataclass
 from typing import Any
 
-from raftlock.server.config.addresses import is_host, split_address, split_advertised
+from raftlock.server.config.addresses import split_address, split_advertised
 from raftlock.server.config.user_paths import data_directory, expand
+from raftlock.transport.hosts import is_host
 
 EXAMPLE_WIDTH = 100
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -21,7 +22,7 @@ SYNONYMS = {
     "warn": "warning",
 }
 """Other common spellings of a choice."""
-# As in raftlock.audit.stores.put_options, which is not here where only the client is installed.
+# Duplicated from raftlock.audit.stores.put_options, which a client-only installation lacks.
 AUDIT_ENCRYPTIONS = ("default", "AES256", "aws:kms", "aws:kms:dsse")
 AUDIT_CLASSES = ("STANDARD", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR")
 
@@ -36,19 +37,19 @@ class ConfigError(ValueError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setting:
-    """One field: where it may be said, and what it may be."""
+    """One setting: its names, its type and its allowed values."""
 
     name: str
     doc: str
     kind: type[int] | type[str]
     default: int | str | None = None
-    """None: it is required."""
+    """None if the setting is required."""
     low: int = 0
     high: int = 0
     choices: tuple[str, ...] = ()
     address: bool = False
-    told: bool = False
-    """Whether others are told this address, to connect there."""
+    advertised: bool = False
+    """Whether the address is advertised for others to connect to."""
     path: bool = False
     flag: str = ""
     switch: bool = False
@@ -66,7 +67,7 @@ class Setting:
 
     @property
     def allowed(self) -> str:
-        """Return what is allowed, in words."""
+        """Describe the allowed values."""
         if self.kind is int:
             return f"a whole number from {self.low} to {self.high}"
         if self.choices:
@@ -75,11 +76,11 @@ class Setting:
 
     @property
     def allowed_first(self) -> str:
-        """Return the same for the beginning of a sentence. The rest is as it must be written: AES256."""
+        """Return `allowed` with its first letter capitalized. `str.capitalize` would spoil values such as AES256."""
         return self.allowed[0].upper() + self.allowed[1:]
 
     def parse(self, value: Any) -> Any:
-        """Return what a value from a file, flag or variable means. One that means nothing is left for `check`."""
+        """Normalize a value from a file, flag or variable. An invalid one is left for `check` to reject."""
         if self.choices and isinstance(value, str | int) and value not in self.choices:
             word = (value if isinstance(value, str) else _show(value)).strip().lower()
             word = SYNONYMS.get(word, word)
@@ -105,7 +106,7 @@ class Setting:
         elif not isinstance(value, str):
             raise ConfigError(self.name, f"{_show(value)} is not text")
         elif self.address:
-            check_address(self.name, value, advertised=self.told)
+            check_address(self.name, value, advertised=self.advertised)
 
 
 SETTINGS = (
@@ -128,7 +129,7 @@ SETTINGS = (
         flag="--client",
         kind=str,
         address=True,
-        told=True,
+        advertised=True,
         default="127.0.0.1:7401",
         doc="The address that clients connect to. The node listens on it and advertises it.",
     ),
@@ -137,7 +138,7 @@ SETTINGS = (
         flag="--peer",
         kind=str,
         address=True,
-        told=True,
+        advertised=True,
         default="127.0.0.1:7411",
         doc="The address that the other nodes connect to. The node listens on it and advertises it.",
     ),
@@ -397,7 +398,7 @@ SETTINGS = (
 
 
 def example() -> str:
-    """Return a whole configuration file, each field with its meaning, what is allowed and its default."""
+    """Return a complete configuration file that documents every setting."""
     lines = [
         "# The configuration of one raftlock node.",
         "# Flags override environment variables, which override this file.",
@@ -423,7 +424,7 @@ def example() -> str:
 
 
 def check_address(name: str, value: str, *, advertised: bool = True) -> None:
-    """Accept host:port. An address that is `advertised` must be one that others can connect to."""
+    """Validate host:port. An `advertised` address must be one that others can connect to."""
     try:
         split_advertised(value) if advertised else split_address(value)
     except ValueError as error:
@@ -431,7 +432,7 @@ def check_address(name: str, value: str, *, advertised: bool = True) -> None:
 
 
 def check_host(name: str, value: str) -> None:
-    """Accept a name or an IP address, with brackets or without."""
+    """Validate a host name or an IP address, with or without brackets."""
     if not is_host(value):
         raise ConfigError(
             name, f"{_show(value)} is not a host name or IP address (leave out the port)"
@@ -442,7 +443,7 @@ def _show(value: Any) -> str:
     try:
         text = repr(value)
     except ValueError:
-        # Python writes no number of thousands of digits.
+        # Python refuses to format an integer with thousands of digits.
         return "a number this large"
     except RecursionError:
         return "a value that is nested too deeply"

@@ -1,4 +1,4 @@
-"""The TOML files of a node, read so that whatever is wrong with one is said in words."""
+"""Reads TOML files with bounded effort and helpful error messages."""
 
 import tomllib
 import unicodedata
@@ -9,11 +9,11 @@ from raftlock.server.config.schema import ConfigError
 
 FILE_SIZE_MAX = 64 << 10
 DOTS_MAX = 64
-"""In one line of a file: what Python's TOML parser does for a dotted key grows with the square of its parts."""
+"""Per line. tomllib takes quadratic time in the number of parts of a dotted key."""
 
 
 def read_file(path: Path) -> dict[str, Any]:
-    """Read a TOML file. Raise ConfigError when it cannot be read or is no TOML."""
+    """Read a TOML file, or raise ConfigError."""
     try:
         with path.open("rb") as file:
             data = file.read(FILE_SIZE_MAX + 1)
@@ -23,11 +23,11 @@ def read_file(path: Path) -> dict[str, Any]:
 
 
 def parse(data: bytes, *, where: str) -> dict[str, Any]:
-    """Decode a TOML file. Raise ConfigError, which names the file, when it is none."""
+    """Decode TOML, or raise a ConfigError that names the file."""
     if len(data) > FILE_SIZE_MAX:
         raise ConfigError("config", f"{where}: it is larger than {FILE_SIZE_MAX} bytes")
     try:
-        text = data.decode("utf-8-sig")  # Windows' editors put a mark before it.
+        text = data.decode("utf-8-sig")  # Windows editors add a byte order mark.
         for number, line in enumerate(text.split("\n"), 1):
             if line.count(".") > DOTS_MAX and not line.lstrip().startswith("#"):
                 problem = f"line {number} has {line.count('.')} dots; the limit is {DOTS_MAX}"

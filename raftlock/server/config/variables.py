@@ -1,4 +1,4 @@
-"""The RAFTLOCK_ variables that nothing reads: most likely a misspelt field. It must not know what fields mean."""
+"""Finds RAFTLOCK_ environment variables that nothing reads, which are probably misspelled settings."""
 
 import difflib
 import re
@@ -14,13 +14,13 @@ OTHERS = frozenset(
         "RAFTLOCK_CHAOS_NAMESPACE", "RAFTLOCK_BENCH_NAMESPACE",
     }
 )  # fmt: skip
-"""What other commands, the compose file, tests and tools of this project read: a node has them by inheritance."""
+"""Variables of other commands, the compose file, tests and tools, which a node may inherit."""
 _OF_A_SERVICE = re.compile(r"RAFTLOCK_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_\w+)?)")
-"""Kubernetes gives these to every container beside a service named raftlock."""
+"""Kubernetes sets these in every container of a namespace that has a service named raftlock."""
 
 
 def unread(environment: Iterable[str] | Mapping[str, str]) -> list[tuple[str, str]]:
-    """Return the variables that nothing reads, each with the nearest one that a node does; empty: none is near."""
+    """Return each unknown variable with the closest known one, or with "" if none is close."""
     known = [setting.variable.removeprefix(PREFIX) for setting in SETTINGS] + ["CONFIG"]
     found = []
     for name in sorted(environment):

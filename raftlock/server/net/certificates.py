@@ -1,7 +1,4 @@
-"""The certificates of a node: what its ports show and believe, read again when the files change.
-
-It owns which file stands for whom. It must not know what a connection is for.
-"""
+"""A node's TLS contexts, which are rebuilt when the certificate files change."""
 
 import logging
 import math
@@ -21,12 +18,12 @@ log = logging.getLogger("raftlock.node")
 
 FIELDS = ("tls_cert", "tls_key", "tls_ca", "tls_client_ca")
 SOON_S = 14 * 86_400.0
-"""A certificate that ends within this time is worth a warning."""
+"""Warn about a certificate that expires within this time."""
 WARN_EVERY_S = 86_400.0
 
 
 class Contexts(NamedTuple):
-    """Made of the same files, and replaced together. All are None on a node without TLS."""
+    """Contexts that are built from the same files and replaced together. All are None without TLS."""
 
     for_clients: ssl.SSLContext | None = None
     for_members: ssl.SSLContext | None = None
@@ -34,30 +31,30 @@ class Contexts(NamedTuple):
 
 
 class Certificates:
-    """The contexts of a node; None where it speaks no TLS. Any thread may ask for one; ask anew for each connection."""
+    """Provides the current TLS contexts, or None without TLS. Thread-safe; ask again for every connection."""
 
     def __init__(
         self, config: ServerConfig, *, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        """Read the files. Raise ConfigError, which names the field whose file is not what it must be."""
+        """Read the files, or raise a ConfigError that names the setting at fault."""
         self._files = {name: getattr(config, name) for name in FIELDS if getattr(config, name)}
         self._watched = WatchedFiles(self._files.values(), clock=clock)
         self._clock = clock
         self._warn_at_s = clock()
-        self.ends_s: dict[str, float] = {}
-        """For each field: when the first certificate in its file ends, in seconds since 1970."""
+        self.expiries_s: dict[str, float] = {}
+        """Per setting: the earliest expiry of a certificate in its file, as Unix time."""
         self._contexts = self._read()
 
     def for_clients(self) -> ssl.SSLContext | None:
-        """Return the context of the ports for clients and HTTP."""
+        """Return the server context of the client and HTTP ports."""
         return self._contexts.for_clients
 
     def for_members(self) -> ssl.SSLContext | None:
-        """Return the context of the port for members."""
+        """Return the server context of the peer port."""
         return self._contexts.for_members
 
     def to_members(self) -> ssl.SSLContext | None:
-        """Return the context of calls to members."""
+        """Return the client context for connections to peers."""
         return self._contexts.to_members
 
     @property
@@ -71,20 +68,20 @@ class Certificates:
             try:
                 self._contexts = self._read()
             except (ConfigError, OSError) as error:
-                # Half of a new pair, perhaps: it is looked at again, and the old one is shown meanwhile.
+                # Perhaps only half of a new pair is written. Keep the old one, and retry at the next check.
                 logs.event(log, "tls_unreadable", level=logging.WARNING, why=str(error))
             else:
-                self._watched.take()
+                self._watched.mark_in_use()
                 logs.event(log, "tls_read_again", files=" ".join(self._files.values()))
                 self._warn_at_s = self._clock()
         self._warn()
 
     def soon(self) -> dict[str, int]:
-        """Return the fields whose certificates end soon, and in how many days. Not above 0: they have ended."""
+        """Return the days left for each setting whose certificate expires soon: 0 or less if it has expired."""
         now_s = time.time()
         return {
             name: math.ceil((end_s - now_s) / 86_400)
-            for name, end_s in self.ends_s.items()
+            for name, end_s in self.expiries_s.items()
             if end_s - now_s < SOON_S
         }
 
@@ -104,7 +101,7 @@ class Certificates:
         client_ca = self._files.get("tls_client_ca")
         try:
             contexts = Contexts(
-                # A member may ask as a client does: its health check shows its own certificate.
+                # Members may act as clients: a node's health check presents the node's own certificate.
                 called(cert, key, callers=(client_ca, ca) if client_ca else ()),
                 called(cert, key, callers=(ca,)),
                 calling(ca, cert, key),
@@ -113,5 +110,5 @@ class Certificates:
             field = next(name for name, path in self._files.items() if path == error.path)
             raise ConfigError(field, error.problem) from error
         ends = {name: first_end(path) for name, path in self._files.items() if name != "tls_key"}
-        self.ends_s = {name: end_s for name, end_s in ends.items() if end_s is not None}
+        self.expiries_s = {name: end_s for name, end_s in ends.items() if end_s is not None}
         return contexts

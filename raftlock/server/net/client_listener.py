@@ -1,40 +1,58 @@
-"""What happens to the connections of the client port, told to the node.
-
-It owns how one is turned away, and why for what it does or does not. It must not know what a frame says.
-"""
+"""Accepts or refuses connections to the client port, and passes their frames to the node."""
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import Protocol
 
+from raftlock.gateways.ports import LocalNode
 from raftlock.replica.admission.connections import goodbye
+from raftlock.replica.replica import Replica
+from raftlock.server.meter import Meter
+from raftlock.server.runtime.rlimit import Descriptors
 from raftlock.transport.client_connection import ClientConnection
 from raftlock.transport.connections import Closer, Connection
 from raftlock.transport.frames import why_too_large
 from raftlock_wire import limits
 from raftlock_wire.errors import FrameTooLarge
 
-if TYPE_CHECKING:
-    from raftlock.server.node import Node
+
+class ClientHost(LocalNode, Protocol):
+    """What the client port needs from the node."""
+
+    meter: Meter
+    descriptors: Descriptors
+
+    @property
+    def replica(self) -> Replica | None:
+        """Return the replica, or None while the node has no cluster."""
+
+    def refusal(self) -> tuple[str, str]:
+        """Return why clients are refused now, as a metric label and a message, or two empty strings."""
+
+    def make_room_for_client(self) -> bool:
+        """Return whether another connection fits."""
+
+    def complain(self, address: str, reason: str, why: str) -> None:
+        """Count and log a refused or dropped client."""
 
 
 class ClientListener:
-    """Hands the life of client connections to the node."""
+    """The `ClientHandler` of all client connections."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ClientHost) -> None:
         self._node = node
         self._closer = Closer()
 
     def incoming(self) -> Connection:
-        """Make the protocol of a new connection."""
+        """Create the protocol for a new connection."""
         return ClientConnection(self, closer=self._closer)
 
-    def without_tls(self, address: str, why: str) -> None:
-        """Learn of a caller who did not come through the TLS handshake."""
+    def tls_failed(self, address: str, why: str) -> None:
+        """Report a failed TLS handshake."""
         self._node.complain(address, "tls", why)
 
     def connected(self, connection: Connection) -> None:
-        """Let a client in, and close what says no hello in time."""
-        reason, why = self._node.unwelcome()
+        """Admit or refuse a client, and start its hello timeout."""
+        reason, why = self._node.refusal()
         if not why and not self._node.make_room_for_client():
             reason, why = "limit", f"more than {self._node.descriptors.clients} connections"
         if why:
@@ -51,45 +69,45 @@ class ClientListener:
         self._node.complain(connection.address, reason, why)
         connection.send(goodbye("refused", why))
         if reason == "limit":
-            # At once: one that lingers would take the descriptor that is missing.
+            # Close at once: a lingering connection would use the descriptor that we are short of.
             connection.hang_up()
         else:
             connection.close()
 
     def _check_hello(self, connection: Connection) -> None:
         assert self._node.replica is not None
-        origin = self._node.replica.clients.local.get(connection.tag)
-        if origin is not None and not origin.greeted:
+        client = self._node.replica.clients.local.get(connection.tag)
+        if client is not None and not client.greeted:
             why = f"no hello within {limits.HELLO_TIMEOUT_MS} ms"
             self._node.complain(connection.address, "no_hello", why)
             connection.send(goodbye("hello", why))
             connection.close()
 
     def received(self, connection: Connection, payload: bytes) -> None:
-        """Take a frame; after the first one, which is a hello or the last, frames may be large."""
+        """Pass on a frame. The first is a valid hello or ends the connection, so later ones may be large."""
         connection.frame_size_max = limits.FRAME_SIZE_MAX
         self._node.client_frame(connection, payload)
 
     def refused(self, connection: Connection, error: FrameTooLarge) -> None:
-        """See ConnectionHandler."""
-        self._turn_away(connection, "frame_too_large", why_too_large(error))
+        """Disconnect a client whose frame is too large."""
+        self._disconnect(connection, "frame_too_large", why_too_large(error))
 
     def unfinished(self, connection: Connection) -> None:
-        """See ClientHandler."""
+        """Disconnect a client that takes too long to finish a frame."""
         why = f"a frame that began is not whole after {limits.FRAME_TIMEOUT_MS} ms"
-        self._turn_away(connection, "frame_too_slow", why)
+        self._disconnect(connection, "frame_too_slow", why)
 
-    def _turn_away(self, connection: Connection, reason: str, why: str) -> None:
+    def _disconnect(self, connection: Connection, reason: str, why: str) -> None:
         self._node.complain(connection.address, reason, why)
         connection.send(goodbye(reason, why))
         connection.close()
 
     def unread(self, connection: Connection) -> None:
-        """See ConnectionHandler."""
+        """Report a client that has stopped reading."""
         self._node.complain(connection.address, "unread", "the client is not reading its answers")
 
     def disconnected(self, connection: Connection) -> None:
-        """See ConnectionHandler."""
+        """Detach the client, and report it if the connection timed out."""
         if connection.timed_out:
             self._node.complain(
                 connection.address,

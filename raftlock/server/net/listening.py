@@ -1,4 +1,4 @@
-"""The ports of a node: one that cannot be had is named by its field."""
+"""Opens a listening port, with or without TLS."""
 
 import asyncio
 import os
@@ -13,7 +13,7 @@ LISTEN_BACKLOG = 4_096
 
 
 class Listener(Protocol):
-    """A port that is open."""
+    """A listening port."""
 
     def close(self) -> None:
         """Stop listening."""
@@ -28,9 +28,9 @@ async def listen(
     tls: Callable[[], ssl.SSLContext | None],
     refused: Callable[[str, str], None],
 ) -> Listener:
-    """Listen. Raise OSError that names the configuration's field, the address and the reason.
+    """Listen, or raise an OSError that names the setting, the address and the reason.
 
-    `refused` is told the address of who comes through no TLS handshake, and why.
+    `refused` is called with the remote address and the reason when a TLS handshake fails.
     """
     try:
         if tls() is not None:
@@ -40,7 +40,7 @@ async def listen(
         loop = asyncio.get_running_loop()
         return await loop.create_server(incoming, host, port, backlog=LISTEN_BACKLOG)
     except OSError as error:
-        # The number alone is meant for programs, and the text of a failed bind repeats it.
-        said = error.strerror or str(error)
-        why = os.strerror(error.errno) if error.errno and error.errno > 0 else said
+        # asyncio's message for a failed bind repeats the errno and the address.
+        message = error.strerror or str(error)
+        why = os.strerror(error.errno) if error.errno and error.errno > 0 else message
         raise OSError(f"{field}: cannot listen on {host}:{port}: {why}") from error

@@ -1,15 +1,14 @@
-"""What happens to the calls that come to the port of the nodes: from members, from `raftlock bootstrap`, and from strangers.
+"""Handles the handshake on the peer port, for members, `raftlock bootstrap` and strangers.
 
-It owns a caller's first frame, and why one is turned away. A member's call it hands to `Peers`. It must not know what
-members say.
+A connection that turns out to be from a member is handed to `Peers`.
 """
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from raftlock.replica import handshake
 from raftlock.server.data_dir import DataDir
-from raftlock.server.net.peers import SILENT, UNREAD, Peers
+from raftlock.server.net.peers import SILENT, UNREAD, Peers, PeersHost
 from raftlock.transport.connections import Connection
 from raftlock.transport.frames import why_too_large
 from raftlock_wire import limits
@@ -17,31 +16,41 @@ from raftlock_wire.errors import BadFrame, FrameTooLarge
 from raftlock_wire.ids import NodeId
 from raftlock_wire.membership import Membership
 
-if TYPE_CHECKING:
-    from raftlock.server.node import Node
-
 CLAIMED_S = 5.0
-"""An empty node is claimed by a cluster for so long after a call. Its members call several times a second."""
+"""An empty node refuses other clusters for this long after a member of its old one connects. Members retry much faster."""
+
+
+class PeerPortHost(PeersHost, Protocol):
+    """What the peer port needs from the node."""
+
+    def peer_frame(self, connection: Connection, peer: NodeId, payload: bytes) -> None:
+        """Handle a member's frame."""
+
+    def bootstrap(self, message: handshake.BootstrapSet) -> str:
+        """Accept a first membership. Return the reason for refusing, or ""."""
+
+    def audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> bool:
+        """Queue the read of an audit segment part. Return whether it will be answered."""
 
 
 class PeerListener:
-    """All calls that have come in."""
+    """The `ConnectionHandler` of all inbound connections on the peer port."""
 
-    def __init__(self, node: Node, store: DataDir, peers: Peers) -> None:
+    def __init__(self, node: PeerPortHost, store: DataDir, peers: Peers) -> None:
         self._node = node
         self._store = store
         self._peers = peers
         self._open: dict[Connection, None] = {}
         self._claimed = ("", 0.0)
-        """The cluster whose members took this empty node for one that they know, and until when that counts."""
+        """The cluster that still lists this empty node with its old data, and when that claim expires."""
 
     def close(self) -> None:
-        """End all calls."""
+        """Close all inbound connections."""
         for connection in list(self._open):
             connection.close()
 
     def incoming(self) -> Connection:
-        """Make the protocol of a call that comes in."""
+        """Create the protocol for a new connection."""
         return Connection(
             self,
             frame_size_max=limits.HELLO_FRAME_SIZE_MAX,
@@ -49,15 +58,15 @@ class PeerListener:
             silence_ms=limits.PEER_SILENCE_MS,
         )
 
-    def without_tls(self, address: str, why: str) -> None:
-        """Learn of a caller who did not come through the TLS handshake."""
+    def tls_failed(self, address: str, why: str) -> None:
+        """Report a failed TLS handshake."""
         self._peers.complain("peer_refused", address, "tls", why)
 
     def connected(self, connection: Connection) -> None:
-        """Let a caller say who it is, and close what does not in time."""
+        """Limit the number of unidentified connections, and start the hello timeout."""
         self._open[connection] = None
-        if len(self._open) - self._peers.caller_count > limits.PEER_CALLERS_MAX:
-            self._turn_away(
+        if len(self._open) - self._peers.inbound_count > limits.PEER_CALLERS_MAX:
+            self._reject(
                 connection,
                 "limit",
                 f"more than {limits.PEER_CALLERS_MAX} connections that are not from known members",
@@ -69,54 +78,52 @@ class PeerListener:
 
     def _check_hello(self, connection: Connection) -> None:
         if connection in self._open and not connection.tag:
-            self._turn_away(connection, "no_hello", f"no hello within {limits.HELLO_TIMEOUT_MS} ms")
+            self._reject(connection, "no_hello", f"no hello within {limits.HELLO_TIMEOUT_MS} ms")
 
-    def _turn_away(self, connection: Connection, reason: str, why: str) -> None:
+    def _reject(self, connection: Connection, reason: str, why: str) -> None:
         self._peers.complain("peer_refused", connection.address, reason, why)
         connection.abort()
 
     def received(self, connection: Connection, payload: bytes) -> None:
-        """See ConnectionHandler."""
+        """Pass on a member's frame, or handle a handshake request."""
         if connection.tag:
             self._node.peer_frame(connection, NodeId(connection.tag), payload)
             return
         try:
             message = handshake.decode(payload)
         except BadFrame as error:
-            self._turn_away(connection, "bad_frame", str(error))
+            self._reject(connection, "bad_frame", str(error))
             return
         match message:
             case None:
-                self._tell(connection)
+                self._send_identity(connection)
             case handshake.VersionAsk():
                 connection.send(handshake.encode(handshake.VersionTell(self._node.version_max)))
             case handshake.BootstrapSet():
-                self._set(connection, message)
+                self._handle_bootstrap(connection, message)
             case handshake.PeerHello():
                 self._accept(connection, message)
             case handshake.AuditAsk():
                 self._audit_asked(connection, message)
             case _:
-                self._turn_away(
-                    connection, "bad_frame", "the first frame is not a handshake request"
-                )
+                self._reject(connection, "bad_frame", "the first frame is not a handshake request")
 
     def refused(self, connection: Connection, error: FrameTooLarge) -> None:
-        """See ConnectionHandler."""
-        self._turn_away(connection, "frame_too_large", why_too_large(error))
+        """Abort a connection whose frame is too large."""
+        self._reject(connection, "frame_too_large", why_too_large(error))
 
     def unread(self, connection: Connection) -> None:
-        """See ConnectionHandler."""
+        """Report a peer that has stopped reading."""
         self._peers.complain("peer_lost", connection.address, "unread", UNREAD)
 
     def disconnected(self, connection: Connection) -> None:
-        """See ConnectionHandler."""
+        """Forget a connection, and report it if it timed out."""
         if connection.timed_out:
             self._peers.complain("peer_lost", connection.address, "silent", SILENT)
         self._open.pop(connection, None)
-        self._peers.caller_lost(connection)
+        self._peers.inbound_lost(connection)
 
-    def _tell(self, connection: Connection) -> None:
+    def _send_identity(self, connection: Connection) -> None:
         store, config = self._store, self._node.config
         connection.send(
             handshake.encode(
@@ -130,7 +137,7 @@ class PeerListener:
             )
         )
 
-    def _set(self, connection: Connection, message: handshake.BootstrapSet) -> None:
+    def _handle_bootstrap(self, connection: Connection, message: handshake.BootstrapSet) -> None:
         store = self._store
         why = handshake.refuse_first(
             message.first_membership,
@@ -143,10 +150,10 @@ class PeerListener:
         connection.send(handshake.encode(handshake.BootstrapDone(not why, why)))
 
     def _bootstrap(self, message: handshake.BootstrapSet) -> str:
-        """Take a first membership, unless another cluster has this node. Return why not, or empty text.
+        """Accept a first membership unless another cluster claims this node. Return the reason for refusing, or "".
 
-        A member with an emptied disk would make a cluster of its own, and grant what the others have granted: clients
-        that know the addresses of all come to either.
+        Otherwise a member whose disk was wiped could form a second cluster. Clients that know all the addresses would
+        reach both, and both would grant the same locks.
         """
         cluster_id, until_s = self._claimed
         if message.cluster_id != cluster_id and asyncio.get_running_loop().time() < until_s:
@@ -157,7 +164,7 @@ class PeerListener:
         return self._node.bootstrap(message)
 
     def _audit_asked(self, connection: Connection, ask: handshake.AuditAsk) -> None:
-        """Let a member that lacks a part of the audit have it: one a connection, which is no link of consensus."""
+        """Serve one audit segment part to a member. The connection carries nothing else."""
         replica = self._node.replica
         if replica is None:
             connection.abort()
@@ -165,14 +172,14 @@ class PeerListener:
         callee = self._store.callee(replica.raft.membership, replica.raft.committed_membership)
         refusal = handshake.judge_ask(ask, callee)
         if refusal is not None:
-            self._turn_away(connection, *refusal)
+            self._reject(connection, *refusal)
         elif not self._node.audit_asked(connection, ask):
             connection.abort()
 
     def _accept(self, connection: Connection, hello: handshake.PeerHello) -> None:
         store, replica = self._store, self._node.replica
         if replica is None and store.cluster_id is not None:
-            # The port listens a moment before this node takes part: the caller tries again.
+            # The port opens just before the replica starts. The peer will retry.
             connection.abort()
             return
         known = (
@@ -204,4 +211,4 @@ class PeerListener:
             self._peers.complain("peer_refused", connection.address, *refusal)
             connection.close()
             return
-        self._peers.caller_accepted(connection, hello)
+        self._peers.inbound_accepted(connection, hello)

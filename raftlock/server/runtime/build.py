@@ -1,4 +1,4 @@
-"""Which of the two builds this process runs (docs/operations.md#the-compiled-build)."""
+"""Tells the compiled build from the plain one."""
 
 from importlib.machinery import EXTENSION_SUFFIXES
 
@@ -6,5 +6,5 @@ from raftlock.replica import replica
 
 
 def build_name() -> str:
-    """Return "compiled" or "plain". A build has all of its compiled modules or none, so one of them tells."""
+    """Return "compiled" or "plain". A build compiles all eligible modules or none, so checking one is enough."""
     return "compiled" if replica.__file__.endswith(tuple(EXTENSION_SUFFIXES)) else "plain"

@@ -1,4 +1,4 @@
-"""A thread that writes and syncs (decision 3), for the log or the audit: jobs go in, and come back in order."""
+"""A worker thread for blocking disk I/O, so that a slow fsync never delays heartbeats."""
 
 import asyncio
 import contextlib
@@ -10,18 +10,18 @@ from pathlib import Path
 from typing import Any, Protocol
 
 GIVE_WAY_S = 0.000_001
-"""The shortest sleep. Linux adds 50 us, and in those a thread that waits has woken up."""
+"""The shortest possible sleep. Linux adds 50 us of timer slack, which is enough for a waiting thread to wake."""
 
 
 class Runner[JobT](Protocol):
-    """Does a job and returns its result."""
+    """Executes the jobs of a `DiskThread`."""
 
     def run(self, job: JobT) -> Any:
-        """Do one job. What it raises ends the process."""
+        """Run one job and return its result. Any exception ends the process."""
 
 
 class DiskThread[JobT]:
-    """Runs jobs one after the other, off the loop. The number of jobs under way is bounded by the replica."""
+    """Runs jobs in order, off the event loop. The replica bounds how many are queued."""
 
     def __init__(
         self,
@@ -35,9 +35,9 @@ class DiskThread[JobT]:
         self._done = done
         self._failed = failed
         self._jobs: queue.SimpleQueue[JobT | None] = queue.SimpleQueue()
-        self._given = 0
+        self._submitted = 0
         self._finished = 0
-        """Only the thread counts this one up."""
+        """Written only by the worker thread."""
         self._loop = asyncio.get_running_loop()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
@@ -46,8 +46,8 @@ class DiskThread[JobT]:
         self._thread.start()
 
     def submit(self, job: JobT) -> None:
-        """Give it a job; `done` is called on the loop with the result."""
-        self._given += 1
+        """Queue a job. `done` is called with its result on the event loop."""
+        self._submitted += 1
         self._jobs.put(job)
 
     def give_way(self) -> None:
@@ -58,26 +58,26 @@ class DiskThread[JobT]:
         thread has woken up. So back-to-back iterations shorter than the interval would block a log write, and with it every
         commit, for as long as they continue. A shorter interval only moves the threshold; a real sleep hands the GIL over.
         """
-        if self._finished < self._given:
+        if self._finished < self._submitted:
             time.sleep(GIVE_WAY_S)
 
     def stop(self) -> None:
-        """Finish what was given, and end the thread."""
+        """Finish the queued jobs and stop the thread."""
         self._jobs.put(None)
         self._thread.join()
 
     def _run(self) -> None:
-        self._tell_name()
+        self._set_os_name()
         while (job := self._jobs.get()) is not None:
             try:
                 result = self._runner.run(job)
-            except BaseException as error:  # noqa: BLE001 - whatever failed here, the process must not go on (decision 12)
+            except BaseException as error:  # noqa: BLE001 - after a failed write or fsync the disk's state is unknown
                 self._loop.call_soon_threadsafe(self._failed, error)
                 return
             self._finished += 1
             self._loop.call_soon_threadsafe(self._done, job, result)
 
-    def _tell_name(self) -> None:
-        """Give the thread its name in the system too, where that is Linux: `top -H` and `ps -L` show who works."""
+    def _set_os_name(self) -> None:
+        """Set the thread's name in Linux, for `top -H` and `ps -L`."""
         with contextlib.suppress(OSError):
             Path(f"/proc/self/task/{threading.get_native_id()}/comm").write_text(self._thread.name)

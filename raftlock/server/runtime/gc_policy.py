@@ -1,4 +1,4 @@
-"""Schedule Python's cyclic garbage collector so that it never stalls the event loop (decision 17).
+"""Schedule Python's cyclic garbage collector so that it never stalls the event loop.
 
 A full collection pauses the process for a time proportional to the lock table, which can exceed an election timeout. So
 automatic collection is off, everything loaded at startup is frozen, and only the young generations are collected: every 50 ms,
@@ -13,25 +13,24 @@ import asyncio
 import gc
 import sys
 
-LOOK_EVERY_S = 0.05
-"""What came since the last time is looked at: at 67,000 operations a second a quarter of a second of it took up to 19 ms."""
-LOOKS_A_GENERATION = 5
-"""What outlives one look is looked at once more, with the next of so many: for cycles that nobody knows of."""
+COLLECT_EVERY_S = 0.05
+"""A collection scans what was allocated since the last one, so a short interval keeps each pause short."""
+COLLECTIONS_PER_GENERATION = 5
+"""Every so many collections also scan the survivors of earlier ones, as a safety net for unknown cycles."""
 YOUNG_MAX = 20_000
-"""With so many more objects than at the last look it looks at the end of a turn. Where as many go as come, only the time
-bounds a look."""
+"""Collect after a turn if the net number of new objects exceeds this. With balanced churn only the timer applies."""
 
 
 def begin(loop: asyncio.AbstractEventLoop) -> None:
-    """Take the collector over: what there is now lives as long as the process, and is never looked at again."""
-    # No collection first: the whole table is young when it has just been loaded.
+    """Take over garbage collection. Everything that exists now is frozen and never scanned again."""
+    # Do not collect first: a freshly loaded table is entirely in the young generation.
     gc.freeze()
     gc.disable()
-    _look_later(loop)
+    _schedule_collection(loop)
 
 
 def after_turn() -> None:
-    """Look at what is young, if that is much."""
+    """Collect the young generations if they have grown large."""
     if gc.get_count()[0] > YOUNG_MAX:
         gc.collect(_oldest_young_generation())
 
@@ -45,10 +44,10 @@ def _oldest_young_generation() -> int:
     return 1 if sys.version_info >= (3, 14, 5) else 0
 
 
-def _look_later(loop: asyncio.AbstractEventLoop) -> None:
-    def look() -> None:
-        is_due = gc.get_count()[1] + 1 >= LOOKS_A_GENERATION
+def _schedule_collection(loop: asyncio.AbstractEventLoop) -> None:
+    def collect() -> None:
+        is_due = gc.get_count()[1] + 1 >= COLLECTIONS_PER_GENERATION
         gc.collect(_oldest_young_generation() if is_due else 0)
-        _look_later(loop)
+        _schedule_collection(loop)
 
-    loop.call_later(LOOK_EVERY_S, look)
+    loop.call_later(COLLECT_EVERY_S, collect)

@@ -2,32 +2,22 @@
 
 import resource
 import sys
-from enum import Enum, auto
 
+from raftlock.gateways.ports import Priority
 from raftlock_wire import limits
 
 FILES_OWN = 384
-"""Descriptors that no client may use: for the log, snapshots, the audit, and the peer port."""
+"""Descriptors that clients may not use, kept for the log, snapshots, the audit and the peer port."""
 RESERVE = 128
 """Descriptors that each of the client port and HTTP keeps, whatever the other uses. No long poll may use HTTP's."""
 SHARED_MIN = 16
-"""Connections that a node takes however low its limit is."""
+"""The number of connections that a node accepts however low its limit is."""
 TLS_PORTS = 3
-"""For clients, for members, and HTTP."""
-
-
-class Priority(Enum):
-    """What an HTTP request is for. A busy node refuses them in this order; probes are never refused."""
-
-    WAIT = auto()
-    """A long poll, which may keep its connection for an hour."""
-    ORDINARY = auto()
-    HOLDER = auto()
-    """It keeps, checks or ends a grant. Refusing it loses a lock, or keeps those who wait from getting one."""
+"""The client, peer and HTTP ports."""
 
 
 class Descriptors:
-    """The descriptors for connections. They go to whichever port uses them, apart from a reserve for each."""
+    """The budget of descriptors for connections, which the client port and HTTP share apart from a reserve for each."""
 
     def __init__(self, *, files: int, tls: bool) -> None:
         handshakes = TLS_PORTS * handshakes_max(files) if tls else 0
@@ -41,22 +31,22 @@ class Descriptors:
 
     @property
     def clients_max(self) -> int:
-        """Return how many connections the client port may have now, if idle HTTP connections make way."""
+        """Return the current limit on client connections, assuming that idle HTTP connections are evicted."""
         unused = self._total - self.http_requests - self._reserve
         return min(limits.CONNECTIONS_MAX, max(self._reserve, unused))
 
     @property
     def all_in_use(self) -> bool:
-        """Return whether one more connection, of either port, needs another one to close."""
+        """Return whether a new connection on either port requires closing another."""
         return self.clients + self.http_connections >= self._total
 
     @property
     def http_connections_max(self) -> int:
-        """Return how many HTTP connections there may be now."""
+        """Return the current limit on HTTP connections."""
         return min(limits.HTTP_CONNECTIONS_MAX, self._total - max(self.clients, self._reserve))
 
     def http_requests_max(self, priority: Priority) -> int:
-        """Return how many requests may be under way for one of this priority to be refused."""
+        """Return the number of requests in progress at which those of this priority are refused."""
         connections = self.http_connections_max
         waits = min(limits.HTTP_REQUESTS_MAX, connections - self._reserve)
         match priority:
@@ -65,7 +55,7 @@ class Descriptors:
             case Priority.ORDINARY:
                 return (waits + connections) // 2
             case Priority.HOLDER:
-                # Without a quorum these last for seconds too, and a liveness probe must still get through.
+                # Without a quorum even these take seconds, and a liveness probe must still get through.
                 return connections - self._reserve // 4
 
 
@@ -76,12 +66,12 @@ def file_limit() -> int:
 
 
 def handshakes_max(files: int) -> int:
-    """Return how many callers of one port may be in their TLS handshake: one that says nothing has a descriptor, too."""
+    """Return the limit on concurrent TLS handshakes per port. Even a silent one uses a descriptor."""
     return max(1, min(limits.TLS_HANDSHAKES_MAX, files // 16))
 
 
 def raise_file_limit(*, tls: bool) -> None:
-    """Allow this process as many open files as connections may need, as far as the hard limit lets it."""
+    """Raise the soft limit on open files to what the connections may need, up to the hard limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = limits.CONNECTIONS_MAX + limits.HTTP_CONNECTIONS_MAX + FILES_OWN
     if tls:

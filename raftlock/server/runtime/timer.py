@@ -1,14 +1,11 @@
-"""The time of the next turn, which nearly every turn puts off.
-
-It owns the loop's timer for it. It must not know what is due.
-"""
+"""The timer for the next turn, which is cheap to postpone because nearly every turn postpones it."""
 
 import asyncio
 from collections.abc import Callable
 
 
-class Alarm:
-    """Calls `due` at the time that was set last, on a clock in microseconds."""
+class TurnTimer:
+    """Calls `due` at the most recently set time, on a clock in microseconds."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, *, clock: Callable[[], int], due: Callable[[], None]
@@ -19,12 +16,12 @@ class Alarm:
         self._due_us = 0
         self._timer: asyncio.TimerHandle | None = None
         self._timer_us = 0
-        """When the timer ends: earlier than the turn is due, if that was put off since."""
+        """When the event loop's timer fires, which is before `_due_us` if that has been postponed."""
 
     def set(self, due_us: int, now_us: int) -> None:
-        """Call at `due_us`, and not at the time that was set before."""
+        """Replace the deadline."""
         self._due_us = due_us
-        # A timer of the loop costs as much as a small turn: one that is put off is set again when it ends.
+        # Creating a timer costs as much as a small turn, so a postponed one is re-armed only when it fires.
         if self._timer is None or due_us < self._timer_us:
             self._start(now_us)
 
@@ -32,11 +29,11 @@ class Alarm:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_us = self._due_us
-        # The loop counts whole milliseconds: rounded down, the timer would end before the time.
+        # The event loop counts whole milliseconds, and rounding down would fire early.
         delay_ms = -(-(self._due_us - now_us) // 1_000)
-        self._timer = self._loop.call_later(delay_ms / 1_000, self._ended)
+        self._timer = self._loop.call_later(delay_ms / 1_000, self._fired)
 
-    def _ended(self) -> None:
+    def _fired(self) -> None:
         self._timer = None
         now_us = self._clock()
         if now_us < self._due_us:

@@ -18,6 +18,7 @@ from raftlock.gateways.http.server import HttpServer
 from raftlock.server.config.load import ServerConfig, config_from
 from raftlock.server.log_throttle import LogThrottle
 from raftlock.server.meter import Meter
+from raftlock.server.node import Node
 from raftlock.server.runtime.rlimit import Descriptors
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Op
@@ -32,13 +33,16 @@ class BrokenNode:
     connection_count = 0
     runner = None
     shipping = None
+    cluster_id = "c"
+    # The real node's side of the HTTP port, on this stand-in's attributes.
+    samples, warn = Node.samples, Node.warn
+    count_http_refusal, listen_http = Node.count_http_refusal, Node.listen_http
 
     def __init__(self, config: ServerConfig) -> None:
-        self.config = config
+        self.config = self._config = config
         self.log_throttle = LogThrottle()
         self.descriptors = Descriptors(files=1_024, tls=False)
-        self.store = SimpleNamespace(cluster_id="c")
-        self.certificates = SimpleNamespace(for_clients=lambda: None, ends_s={})
+        self.certificates = SimpleNamespace(for_clients=lambda: None, expiries_s={})
         self.reloader = SimpleNamespace(failed={})
         self.replica = None
         self.meter = Meter()

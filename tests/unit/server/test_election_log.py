@@ -1,6 +1,12 @@
 """Leaders that are lost again and again are worth a line, at most one a minute."""
 
-from raftlock.server.election_log import MANY, NONE_S, SAY_EVERY_S, WINDOW_S, Elections
+from raftlock.server.election_log import (
+    CHANGES_MIN,
+    LEADERLESS_S,
+    WARN_EVERY_S,
+    WINDOW_S,
+    Elections,
+)
 
 
 def test_a_first_leader_is_no_loss() -> None:
@@ -16,9 +22,9 @@ def test_many_are_told_with_their_number_once_a_minute() -> None:
     elections = Elections()
     said = [elections.led(10.0 * n, term=n + 1, leader=1 + n % 2) for n in range(12)]
 
-    assert MANY == 3
+    assert CHANGES_MIN == 3
     assert said == [0, 0, 0, 3, 0, 0, 0, 0, 0, 9, 0, 0]
-    assert SAY_EVERY_S == 60
+    assert WARN_EVERY_S == 60
 
 
 def test_what_is_long_ago_does_not_count() -> None:
@@ -32,10 +38,10 @@ def test_what_is_long_ago_does_not_count() -> None:
 def test_a_time_without_a_leader_is_told_and_again_each_minute() -> None:
     """Not an election, and not what was before the last leader."""
     elections = Elections()
-    assert [elections.none_leads(now_s) for now_s in (0, 1, NONE_S - 1)] == [0, 0, 0]
-    elections.led(NONE_S, term=1, leader=2)
+    assert [elections.no_leader(now_s) for now_s in (0, 1, LEADERLESS_S - 1)] == [0, 0, 0]
+    elections.led(LEADERLESS_S, term=1, leader=2)
 
     began_s = 100
-    said = {s: elections.none_leads(began_s + s) for s in range(200)}
+    said = {s: elections.no_leader(began_s + s) for s in range(200)}
 
     assert {s: told for s, told in said.items() if told} == {10: 10, 70: 70, 130: 130, 190: 190}

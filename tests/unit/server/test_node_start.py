@@ -100,7 +100,7 @@ async def test_a_bootstrap_that_fails_halfway_ends_the_node(
 ) -> None:
     """A node that cannot store its new cluster exits, so `raftlock bootstrap` does not report success."""
     node, command = a_node(tmp_path)
-    monkeypatch.setattr(node, "start_driver", Mock(side_effect=error))
+    monkeypatch.setattr(node, "start_replica", Mock(side_effect=error))
     said = []
 
     async def bootstrapped(_: HttpServer) -> None:
@@ -191,7 +191,7 @@ async def test_the_disk_thread_has_its_chance_between_turns_that_follow_at_once(
 
     node._replica = Mock(turn=turn, raft=Mock(contradicted_by=NO_NODE), counters=None)
     node._disk = Mock(give_way=lambda: steps.append("give way"))
-    for part in ("audit_threads", "_peers", "_alarm"):
+    for part in ("audit_threads", "_peers", "_timer"):
         monkeypatch.setattr(node, part, Mock())
 
     node.wake()

@@ -11,7 +11,7 @@ from raftlock.audit import AuditDamaged
 from raftlock.gateways.http import audit as http
 from raftlock.gateways.http.problems import Problem
 from raftlock.replica.audit.query_jobs import RecordsJob, RecordsRead, RecordsRunner
-from raftlock.server.audit.query_thread import PAGE_S, REST, SLICE_S, paced
+from raftlock.server.audit.threads import PAGE_S, REST, SLICE_S, paced
 from raftlock_wire import limits
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Op, check_request

@@ -16,7 +16,7 @@ from raftlock.audit.segments.verify import verify
 from raftlock.replica.audit.query_jobs import PartJob, RecordsRunner
 from raftlock.replica.handshake import AuditAsk, Callee, judge_ask
 from raftlock.server.audit import backfill as gaps
-from raftlock.server.audit.backfill import Filler, Standing
+from raftlock.server.audit.backfill import Backfiller, BackfillView
 from raftlock.storage import OsDisk
 from raftlock_wire.ids import NodeId
 from tests.unit.audit.kit import CLUSTER, audit_on, records, sim_disk, twin_files
@@ -44,13 +44,13 @@ class Lacking:
         self.wrong: dict[int, int] = {}
         """Node to the number of the part that it gives with another byte."""
         self.lost: set[int] = set()
-        self.filler = Filler(
+        self.filler = Backfiller(
             folder,
             cluster_id=CLUSTER,
             keep=Keep(),
             ask=self.ask,
             fill=self.log.fill,
-            rest=self.rest,
+            throttle=self.rest,
         )
 
     def rest(self, size: int) -> None:
@@ -72,7 +72,7 @@ class Lacking:
     def fill_up(self) -> int:
         """Fetch until nothing comes any more. Return how many segments came."""
         steps = 0
-        while self.filler.step(Standing(self.log.kept, PEERS)):
+        while self.filler.step(BackfillView(self.log.kept, PEERS)):
             steps += 1
         return steps
 
@@ -158,7 +158,7 @@ def test_what_has_no_place_is_not_fetched(node: Lacking) -> None:
     audit_on(node.has[2]).append(records())
     kept = node.log.kept._replace(held=Keep().size)
 
-    moved = node.filler.step(Standing(kept, PEERS))
+    moved = node.filler.step(BackfillView(kept, PEERS))
 
     assert (moved, node.asked > 0, node.filler.fetched_size) == (False, True, 0)
 
@@ -167,8 +167,8 @@ def test_nothing_is_asked_without_a_gap_or_without_others(node: Lacking) -> None
     """A node that is whole, and one that is alone, cost nothing."""
     audit_on(node.has[2]).append(records())
 
-    alone = node.filler.step(Standing(node.log.kept, {}))
-    whole = node.filler.step(Standing(node.log.kept._replace(gaps=0), PEERS))
+    alone = node.filler.step(BackfillView(node.log.kept, {}))
+    whole = node.filler.step(BackfillView(node.log.kept._replace(gaps=0), PEERS))
 
     assert (alone, whole, node.asked) == (False, False, 0)
 
@@ -228,16 +228,16 @@ def test_a_node_ends_while_a_name_is_looked_up(
         raise OSError("no answer")
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
-    monkeypatch.setattr(gaps, "LOOK_EVERY_S", 0.01)
+    monkeypatch.setattr(gaps, "POLL_EVERY_S", 0.01)
     monkeypatch.setattr(gaps, "ASK_TIMEOUT_S", 0.1)
-    filling = gaps.GapFilling(
+    filling = gaps.BackfillThread(
         tmp_path,
-        who=lambda first, last, offset: AuditAsk(
+        make_request=lambda first, last, offset: AuditAsk(
             NodeId(1), "1", NodeId(0), "c", first, last, offset
         ),
         cluster_id="c",
         keep=Keep(),
-        standing=lambda: Standing(Kept(gaps=1), {NodeId(2): "n2:7411"}),
+        view=lambda: BackfillView(Kept(gaps=1), {NodeId(2): "n2:7411"}),
         submit=Mock(),
         tls=lambda: None,
     )

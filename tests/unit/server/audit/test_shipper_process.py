@@ -14,8 +14,12 @@ from pathlib import Path
 import pytest
 
 from raftlock.audit import AUDIT_DIRECTORY
-from raftlock.server.audit.shipped_file import SHIPPED, ShippedFile
-from raftlock.server.audit.shipper_process import Shipping, shipper_command
+from raftlock.server.audit.shipper_process import (
+    SHIPPED,
+    ShippedFile,
+    ShipperSupervisor,
+    shipper_command,
+)
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.schema import ConfigError
 
@@ -50,7 +54,7 @@ def soon(condition: Callable[[], object]) -> None:
 
 def test_a_shipper_is_told_each_change_of_who_leads() -> None:
     """First that it stands by, then each change; and it is ended by stop."""
-    shipping = Shipping(program(ECHO), NOWHERE)
+    shipping = ShipperSupervisor(program(ECHO), NOWHERE)
     shipping.start()
     try:
         for told, leads in enumerate((False, True, False), 1):
@@ -65,7 +69,7 @@ def test_a_shipper_is_told_each_change_of_who_leads() -> None:
 def test_a_shipper_that_ends_is_started_again() -> None:
     """Again and again, each counted; a program that is not there as well."""
     for command in (program("raise SystemExit(3)"), ["/nowhere/raftlock"]):
-        shipping = Shipping(command, NOWHERE)
+        shipping = ShipperSupervisor(command, NOWHERE)
         shipping.start()
         soon(lambda s=shipping: s.restarts >= 2)
         shipping.stop()
@@ -75,7 +79,7 @@ def test_a_shipper_that_ends_is_started_again() -> None:
 
 def test_failures_are_counted_by_kind_and_noise_is_passed_over() -> None:
     """Each failed pass counts; what is no line of a shipper changes nothing."""
-    shipping = Shipping(program(NOISE), NOWHERE)
+    shipping = ShipperSupervisor(program(NOISE), NOWHERE)
     shipping.start()
     soon(lambda: shipping.failures["conflict"])
     shipping.stop()
@@ -90,17 +94,17 @@ def saying(*spans: list[list[int]] | None) -> list[str]:
     return program(f"import sys\nprint({chr(10).join(lines)!r}, flush=True)\nsys.stdin.read()")
 
 
-def spans_of(shipping: Shipping) -> tuple[tuple[int, int], ...] | None:
+def spans_of(shipping: ShipperSupervisor) -> tuple[tuple[int, int], ...] | None:
     """Return what is known after the shipper has said everything."""
     shipping.start()
-    soon(lambda: shipping.stands)
+    soon(lambda: shipping.backlog)
     shipping.stop()
     return shipping.spans
 
 
 def test_what_the_store_has_is_still_known_when_the_shipper_starts_anew() -> None:
     """None has seen it: None. One that has not seen it yet does not make the node forget what the one before it saw."""
-    shipping = Shipping(saying([[1, 9]], None), NOWHERE)
+    shipping = ShipperSupervisor(saying([[1, 9]], None), NOWHERE)
 
     assert (shipping.spans, spans_of(shipping)) == (None, ((1, 9),))
 
@@ -110,19 +114,21 @@ def test_a_node_that_starts_in_an_outage_knows_what_was_shipped_before(tmp_path:
     config = ServerConfig(node_id=1, data_dir=tmp_path, audit_tier="s3://b/p")
     elsewhere = replace(config, audit_endpoint="http://10.0.0.9:9000")
     (tmp_path / AUDIT_DIRECTORY).mkdir()
-    spans_of(Shipping(saying([[1, 9]], [[3, 12]]), ShippedFile(config)))
+    spans_of(ShipperSupervisor(saying([[1, 9]], [[3, 12]]), ShippedFile(config)))
 
-    known = [spans_of(Shipping(saying(None), ShippedFile(one))) for one in (config, elsewhere)]
+    known = [
+        spans_of(ShipperSupervisor(saying(None), ShippedFile(one))) for one in (config, elsewhere)
+    ]
     file = tmp_path / AUDIT_DIRECTORY / SHIPPED
     file.write_bytes(file.read_bytes()[:-3])
 
     assert known == [((3, 12),), None]
-    assert spans_of(Shipping(saying(None), ShippedFile(config))) is None
+    assert spans_of(ShipperSupervisor(saying(None), ShippedFile(config))) is None
 
 
 def test_a_shipper_that_does_not_listen_delays_nobody() -> None:
     """Changes are noted without waiting for it, and stop ends it."""
-    shipping = Shipping(program(DEAF), NOWHERE)
+    shipping = ShipperSupervisor(program(DEAF), NOWHERE)
     shipping.start()
     soon(lambda: shipping.pid)
     for number in range(20_000):
@@ -139,7 +145,7 @@ def test_a_shipper_that_does_not_listen_delays_nobody() -> None:
 def test_a_shipper_that_says_what_nobody_understands_is_started_again(line: dict[str, str]) -> None:
     """The thread goes on: it once ended with the first such line, and nothing was shipped any more."""
     text = f"import sys\nprint({json.dumps(json.dumps(line))}, flush=True)\nsys.stdin.read()"
-    shipping = Shipping(program(text), NOWHERE)
+    shipping = ShipperSupervisor(program(text), NOWHERE)
     shipping.start()
     soon(lambda: shipping.restarts >= 2)
     shipping.stop()
@@ -149,7 +155,7 @@ def test_a_shipper_is_started_again_on_a_node_with_a_thousand_clients() -> None:
     """Its pipes' descriptors are beyond what select(2) can name: the second life once ended the thread."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, max(soft, 4_096)), hard))
-    shipping = Shipping(program(ECHO), NOWHERE)
+    shipping = ShipperSupervisor(program(ECHO), NOWHERE)
     with contextlib.ExitStack() as stack:
         for _ in range(1_100):
             stack.callback(os.close, os.open(os.devnull, os.O_RDONLY))

@@ -74,4 +74,4 @@ async def test_certificates_are_reloaded_without_a_connection(
     await asyncio.sleep(2 * reloading.POLL_EVERY_S)
     reloader.stop()
 
-    assert reloader.certificates.ends_s["tls_cert"] == until.timestamp()
+    assert reloader.certificates.expiries_s["tls_cert"] == until.timestamp()

@@ -106,7 +106,7 @@ def test_files_saved_on_windows_are_read(tmp_path: Path, field: str) -> None:
         tmp_path, field, lambda pem: codecs.BOM_UTF8 + pem.rstrip().replace(b"\n", b"\r\n")
     )
 
-    assert list(Certificates(saved).ends_s) == ["tls_cert", "tls_ca"]
+    assert list(Certificates(saved).expiries_s) == ["tls_cert", "tls_ca"]
 
 
 @pytest.mark.parametrize(

@@ -71,7 +71,7 @@ async def test_a_member_is_asked_only_while_its_answer_would_come(
         replica=SimpleNamespace(raft=raft),
         version_max=1,
         greeted=lambda peer, removed: None,
-        peer_said=lambda peer, version_max: None,
+        peer_connected=lambda peer, version_max: None,
         peer_lost=lambda peer: None,
     )
     cluster_id, incarnation = cluster_id_of(MEMBERS), "2" * 32
@@ -80,14 +80,16 @@ async def test_a_member_is_asked_only_while_its_answer_would_come(
         cluster_id=cluster_id, incarnation=incarnation, node_id=2, callee=lambda *_: callee
     )
     listener, peers = port_of(node, store)
-    monkeypatch.setattr(peers, "_know", lambda hello: None)
+    monkeypatch.setattr(peers, "_learn_address", lambda hello: None)
     peers._members = {m.node_id: m for m in MEMBERS.members}
     hello = handshake.PeerHello(
         1, NodeId(1), "1" * 32, NodeId(2), cluster_id, MEMBERS.encode(), 60_000, 1, MEMBERS.encode()
     )  # fmt: skip
     ours, theirs = cast(Connection, Caller()), cast(Connection, Caller())
 
-    peers.called(ours, NodeId(1), handshake.HelloAnswer(True, "", "1" * 32, 1, removed=False))
+    peers.hello_answered(
+        ours, NodeId(1), handshake.HelloAnswer(True, "", "1" * 32, 1, removed=False)
+    )
     found = [peers.can_ask(NodeId(1))]
     listener.received(theirs, handshake.encode(hello))
     found.append(peers.can_ask(NodeId(1)))
@@ -160,7 +162,7 @@ async def test_a_member_with_an_emptied_disk_makes_no_cluster_of_its_own(
     node = SimpleNamespace(
         replica=None,
         version_max=1,
-        log_throttle=SimpleNamespace(say=lambda *_, **__: None),
+        log_throttle=SimpleNamespace(warn=lambda *_, **__: None),
         meter=SimpleNamespace(peers_refused=Counter()),
         bootstrap=take,
     )
@@ -188,21 +190,21 @@ async def test_a_member_with_an_emptied_disk_makes_no_cluster_of_its_own(
 def test_a_member_is_called_where_either_membership_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who was down, or is new, knows old addresses; a caller may know old ones, too. So they take turns."""
     raft = SimpleNamespace(membership=MEMBERS, committed_membership=MEMBERS)
-    log_throttle = SimpleNamespace(say=lambda *_, **__: None)
+    log_throttle = SimpleNamespace(warn=lambda *_, **__: None)
     node = SimpleNamespace(replica=SimpleNamespace(raft=raft), log_throttle=log_throttle)
     peers = Peers(cast(Any, node), cast(Any, SimpleNamespace(node_id=2)), jitter=lambda: 0.5)
-    monkeypatch.setattr(peers, "_call_members", lambda: None)
+    monkeypatch.setattr(peers, "_update_links", lambda: None)
     peers._members = {m.node_id: m for m in MEMBERS.members}
     theirs = MEMBERS.with_member(Member(NodeId(1), "1" * 32, "n9:7411", "n9:7401"))
     hello = handshake.PeerHello(
         1, NodeId(1), "1" * 32, NodeId(2), cluster_id_of(MEMBERS), MEMBERS.encode(), 60_000, 1, theirs.encode()
     )  # fmt: skip
-    peers._know(hello)
+    peers._learn_address(hello)
     called = []
 
     for _ in range(3):
         called.append(peers._address(NodeId(1)))
-        peers._unreached(NodeId(1), OSError("nobody there"))
+        peers._dial_failed(NodeId(1), OSError("nobody there"))
 
     assert called == ["n1:7411", "n9:7411", "n1:7411"]
 
@@ -226,7 +228,7 @@ async def test_a_caller_that_goes_while_a_node_stops_is_no_bug() -> None:
         async def stop(self) -> None:
             """See Link."""
             stopped.append(self)
-            peers.caller_lost(cast(Connection, theirs))
+            peers.inbound_lost(cast(Connection, theirs))
 
     peers._followed = (MEMBERS, MEMBERS)
     peers._introduced = {NodeId(4): known._replace(node_id=NodeId(4))}

@@ -83,7 +83,7 @@ async def test_a_young_cycle_is_freed_by_the_next_look() -> None:
     """However many objects are old."""
     gc_policy.begin(asyncio.get_running_loop())
     old, survived = [], 0
-    for _ in range(gc_policy.LOOKS_A_GENERATION):
+    for _ in range(gc_policy.COLLECTIONS_PER_GENERATION):
         old.append([[number] for number in range(2 * gc_policy.YOUNG_MAX)])
         cycle: Any = asyncio.Event()
         cycle.itself, alive = cycle, weakref.ref(cycle)
@@ -105,7 +105,7 @@ def test_what_outlives_a_look_is_looked_at_once_more() -> None:
     due.pop()()
     del cycle
 
-    for _ in range(gc_policy.LOOKS_A_GENERATION - 1):
+    for _ in range(gc_policy.COLLECTIONS_PER_GENERATION - 1):
         due.pop()()
 
     assert alive() is None

@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from raftlock.server.runtime.rlimit import Descriptors, Priority, handshakes_max
+from raftlock.gateways.ports import Priority
+from raftlock.server.runtime.rlimit import Descriptors, handshakes_max
 from raftlock_wire import limits
 
 

@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.server.runtime.timer import Alarm
+from raftlock.server.runtime.timer import TurnTimer
 
 
 class Loop:
@@ -40,7 +40,7 @@ def test_it_calls_at_the_time_that_was_set_last(steps: list[tuple[int, int]]) ->
     """Once, never early, and at most the millisecond late that the loop counts in."""
     loop = Loop()
     rang: list[int] = []
-    alarm = Alarm(loop, clock=lambda: loop.now_us, due=lambda: rang.append(loop.now_us))  # type: ignore[arg-type]
+    alarm = TurnTimer(loop, clock=lambda: loop.now_us, due=lambda: rang.append(loop.now_us))  # type: ignore[arg-type]
     due_us = 0
     for pause_us, delay_us in steps:
         loop.pass_to(loop.now_us + pause_us)
@@ -55,7 +55,7 @@ def test_it_calls_at_the_time_that_was_set_last(steps: list[tuple[int, int]]) ->
 def test_putting_it_off_needs_no_timer() -> None:
     """A busy node takes thousands of turns a second, and each of them puts the next one off."""
     loop = Loop()
-    alarm = Alarm(loop, clock=lambda: loop.now_us, due=lambda: None)  # type: ignore[arg-type]
+    alarm = TurnTimer(loop, clock=lambda: loop.now_us, due=lambda: None)  # type: ignore[arg-type]
     for turn in range(100):
         loop.pass_to(turn * 100)
         alarm.set(loop.now_us + 30_000, loop.now_us)

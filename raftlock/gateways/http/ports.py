@@ -1,0 +1,91 @@
+"""What the HTTP gateway needs from the node that runs it."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Protocol
+
+from raftlock.gateways.ports import LocalNode, Priority
+from raftlock.replica.replica import Replica
+from raftlock.telemetry.exposition import Samples
+
+
+class HttpSettings(Protocol):
+    """The node's settings that concern HTTP."""
+
+    @property
+    def node_id(self) -> int:
+        """Return the node's ID."""
+
+    @property
+    def metrics(self) -> str:
+        """Return "on" if /metrics is served."""
+
+    @property
+    def tls_cert(self) -> str:
+        """Return the certificate's path, or "" without TLS."""
+
+    @property
+    def access(self) -> str:
+        """Return the access file's path, or "" if keys are not checked."""
+
+    @property
+    def own_hosts(self) -> list[str]:
+        """Return the hosts in the node's own addresses."""
+
+    @property
+    def http_host_patterns(self) -> list[str]:
+        """Return the additional Host values to accept."""
+
+
+class ConnectionBudget(Protocol):
+    """HTTP's share of the node's file descriptors."""
+
+    http_connections: int
+    """Open connections, which the gateway keeps up to date."""
+    http_requests: int
+    """Requests that are attached to the node, which the node keeps up to date."""
+
+    @property
+    def http_connections_max(self) -> int:
+        """Return the current limit on connections."""
+
+    def http_requests_max(self, priority: Priority) -> int:
+        """Return the number of requests in progress at which those of this priority are refused."""
+
+
+class HttpHost(LocalNode, Protocol):
+    """The node as the HTTP gateway sees it."""
+
+    @property
+    def config(self) -> HttpSettings:
+        """Return the node's settings."""
+
+    @property
+    def descriptors(self) -> ConnectionBudget:
+        """Return the limits on connections and requests."""
+
+    @property
+    def cluster_id(self) -> str:
+        """Return the cluster's ID, or "" while the node has none."""
+
+    @property
+    def replica(self) -> Replica | None:
+        """Return the replica, or None while the node has no cluster."""
+
+    @property
+    def stopping(self) -> bool:
+        """Return whether the node is shutting down."""
+
+    def samples(self) -> Samples:
+        """Return the node's metrics, apart from the gateway's own."""
+
+    def warn(self, event: str, **fields: object) -> None:
+        """Log a rate-limited warning."""
+
+    def count_http_refusal(self, reason: str) -> None:
+        """Count a refused or dropped connection."""
+
+    async def listen_http(
+        self, incoming: Callable[[], asyncio.BaseProtocol], refused: Callable[[str, str], None]
+    ) -> Callable[[], None]:
+        """Open the HTTP port, and return the function that closes it. `refused` is told of failed TLS handshakes."""

@@ -1,0 +1,48 @@
+"""The interfaces between a gateway and the node that runs it."""
+
+from enum import Enum, auto
+from typing import Protocol
+
+
+class Priority(Enum):
+    """What a request is for. A busy node sheds requests in this order, and never sheds health probes."""
+
+    WAIT = auto()
+    """A blocking acquire, which may keep its connection for an hour."""
+    ORDINARY = auto()
+    HOLDER = auto()
+    """Renews, checks or ends a grant. Refusing it would lose a lock, or keep waiters from getting one."""
+
+
+class ClientPort(Protocol):
+    """A client as the node sees it: a socket, or a gateway's in-process connection."""
+
+    tag: int
+    """The connection ID, which the node assigns."""
+    address: str
+    principal: str
+    """The name in the client's certificate, or "" if none was required."""
+    wanted: bool
+    """The last value passed to `want_input`."""
+
+    def send(self, payload: bytes) -> None:
+        """Deliver a frame to the client."""
+
+    def close(self) -> None:
+        """Close the connection after the frames already sent."""
+
+    def want_input(self, wanted: bool) -> None:
+        """Resume or pause reading requests."""
+
+
+class LocalNode(Protocol):
+    """The node as its clients see it."""
+
+    def attach(self, port: ClientPort) -> str:
+        """Admit a client. Return the reason for refusing it, or ""."""
+
+    def client_frame(self, connection: ClientPort, payload: bytes) -> None:
+        """Handle a client's frame."""
+
+    def client_disconnected(self, connection: ClientPort) -> None:
+        """Forget a client."""
