@@ -1,6 +1,7 @@
-"""What a caller may pass to a client. A wrong value raises ValueError that names it and what is allowed.
+"""Validation of the client's arguments.
 
-A check that returns a value returns the one to use: see `plain`.
+An invalid value raises a ValueError that names it and says what is allowed. Where a function
+returns a value, use that in place of the original: it has been normalised (see `plain`).
 """
 
 import ipaddress
@@ -24,12 +25,12 @@ type Tls = ssl.SSLContext | Callable[[], ssl.SSLContext] | None
 
 
 def plain[Value](value: Value) -> Value:
-    """Return text or an integer as the built-in type, which is all that the protocol knows; anything else as it is.
+    """Convert a string or integer to the built-in type, which the encoder requires.
 
-    Enum members, Django's SafeString and NumPy's integers stand for their values.
+    This covers enum members, Django's SafeString and NumPy's integers. Other values are unchanged.
     """
     if isinstance(value, str):
-        # Not str(value): for a member of `class Job(str, Enum)` that is "Job.REPORT".
+        # Not str(value), which gives "Job.REPORT" for a member of `class Job(str, Enum)`.
         return cast("Value", str.__str__(value))
     if isinstance(value, bool) or not isinstance(value, Integral):
         return value
@@ -37,7 +38,7 @@ def plain[Value](value: Value) -> Value:
 
 
 def endpoints(value: str | Iterable[str]) -> list[str]:
-    """Return the distinct addresses in a string, or in several. Commas or white space separate them."""
+    """Return the distinct addresses in one or more strings, split at commas and white space."""
     if isinstance(value, bytes) or not isinstance(value, Iterable):
         raise ValueError(f"endpoints: {value!r} is not a string or a list of host:port")
     found: list[str] = []
@@ -58,7 +59,7 @@ def endpoint(value: str) -> str:
 
 
 def host_and_port(value: str) -> tuple[str, int]:
-    """Split an address; brackets around an IPv6 address are taken off."""
+    """Split an address, removing the brackets from an IPv6 host."""
 
     def refused(hint: str) -> ValueError:
         return ValueError(
@@ -96,7 +97,7 @@ def _ipv6(text: str) -> str | None:
 
 
 def milliseconds(name: str, seconds: float, low_ms: int, high_ms: int) -> int:
-    """Return seconds as milliseconds within bounds."""
+    """Convert seconds to milliseconds, and check the bounds."""
     if isinstance(seconds, bool) or not isinstance(seconds, Real):
         raise ValueError(
             f"{name}: {seconds!r} is not a number of seconds"
@@ -111,12 +112,12 @@ def milliseconds(name: str, seconds: float, low_ms: int, high_ms: int) -> int:
 
 
 def ttl_milliseconds(ttl: float | None) -> int:
-    """Return a lock's ttl in milliseconds; 0 for one that lives in its session."""
+    """Return a lock's TTL in milliseconds, or 0 for a lock that is tied to its session."""
     return 0 if ttl is None else milliseconds("ttl", ttl, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
 
 
 def wait_milliseconds(wait: float) -> int:
-    """Return how long to wait at most, in milliseconds; 0: not at all."""
+    """Return the longest wait in milliseconds."""
     try:
         return milliseconds("wait", wait, 0, limits.WAIT_MS_MAX)
     except ValueError as error:
@@ -124,13 +125,13 @@ def wait_milliseconds(wait: float) -> int:
 
 
 def flag(name: str, value: bool) -> None:
-    """Check a yes or no."""
+    """Check that a value is a bool."""
     if not isinstance(value, bool):
         raise ValueError(f"{name}: {value!r} is neither True nor False")
 
 
 def resource(value: str) -> str:
-    """Return a resource's name."""
+    """Return a valid resource name."""
     value = plain(value)
     checked(lambda: check_resource(value))
     utf8("resource", value)
@@ -138,14 +139,14 @@ def resource(value: str) -> str:
 
 
 def grant(name: str, token: int) -> tuple[str, int]:
-    """Return a resource's name and a token."""
+    """Return a valid resource name and token."""
     name, token = resource(name), plain(token)
     checked(lambda: check_request((int(Op.CHECK), 1, name, token)))
     return name, token
 
 
 def owner(value: str) -> str:
-    """Return an owner's name."""
+    """Return a valid owner label."""
     value = plain(value)
     checked(lambda: check_owner(value))
     utf8("owner", value)
@@ -153,7 +154,8 @@ def owner(value: str) -> str:
 
 
 def metadata(value: Mapping[str, str] | None) -> dict[str, str] | None:
-    """Return a copy of metadata: every attempt must send the same, whatever the caller does with the original."""
+    """Return a copy, so that every attempt sends the same even if the caller changes the original.
+    """
     if isinstance(value, Mapping):
         value = {plain(key): plain(item) for key, item in value.items()}
     checked(lambda: check_metadata(value))
@@ -161,7 +163,7 @@ def metadata(value: Mapping[str, str] | None) -> dict[str, str] | None:
 
 
 def request(value: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Return a whole request. It must be encodable: one that is not would hold up all others behind it."""
+    """Return a valid request. One that cannot be encoded would block all those behind it."""
     value = tuple(map(plain, value))
     checked(lambda: check_request(value))
     checked(lambda: pack(value))
@@ -169,7 +171,7 @@ def request(value: tuple[Any, ...]) -> tuple[Any, ...]:
 
 
 def reason(value: str) -> None:
-    """Check the reason for ending a lock, or for changing the members."""
+    """Check the reason that an administrative request records in the audit log."""
     if not isinstance(value, str):
         raise ValueError(f"reason: {value!r} is not a string")
     utf8("reason", value)
@@ -178,7 +180,7 @@ def reason(value: str) -> None:
 
 
 def access_key(value: str | None) -> str | None:
-    """Return an access key without what a file adds around it. The error for a wrong one does not quote it."""
+    """Strip the BOM and white space that a file may add to an API key. Errors never quote it."""
     if value is None:
         return None
     key = value.removeprefix(_BOM).strip() if isinstance(value, str) else ""
@@ -193,7 +195,7 @@ def tls(value: Tls) -> ssl.SSLContext | None:
     if value is None:
         return None
     context = value() if callable(value) else value
-    # gevent replaces the class with a subclass: a context made before that is as good.
+    # gevent replaces SSLContext with a subclass. Accept contexts created before that too.
     if not isinstance(context, unpatched("ssl", "SSLContext")):
         raise ValueError(
             f"tls: {context!r} is not an ssl.SSLContext; use ssl.create_default_context(cafile=...)"
@@ -202,7 +204,7 @@ def tls(value: Tls) -> ssl.SSLContext | None:
 
 
 def utf8(name: str, value: str) -> None:
-    """Refuse half of a surrogate pair: a name from the command line that was not UTF-8 has such."""
+    """Reject lone surrogates, which Python produces for command-line bytes that are not UTF-8."""
     try:
         value.encode()
     except UnicodeEncodeError as error:
@@ -210,7 +212,7 @@ def utf8(name: str, value: str) -> None:
 
 
 def node_id(value: int) -> int:
-    """Return a node's id."""
+    """Return a valid node ID."""
     value = plain(value)
     if type(value) is not int or not 1 <= value <= limits.NODE_ID_MAX:
         raise ValueError(f"node_id: {value!r} is not an integer from 1 to {limits.NODE_ID_MAX}")
@@ -218,7 +220,7 @@ def node_id(value: int) -> int:
 
 
 def checked[Value](check: Callable[[], Value]) -> Value:
-    """Return what a check returns; what the protocol does not allow is a ValueError."""
+    """Run a check of the wire package, converting its errors to ValueError."""
     try:
         return check()
     except UnicodeEncodeError as error:

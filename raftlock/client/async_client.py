@@ -1,7 +1,7 @@
-"""AsyncClient: the client's core on asyncio, with any event loop.
+"""The asyncio client.
 
-It owns the futures that callers wait for. Everything that matters is decided in `ClientSession`, and carried out by
-`Link`.
+`ClientSession` makes the protocol's decisions and `Link` does the I/O. This module validates
+arguments and turns the core's callbacks into futures.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ REQUEST_TIMEOUT_MS_MIN, REQUEST_TIMEOUT_MS_MAX = 100, 600_000
 CLOSE_TIMEOUT_S = 2.0
 HOLDER_TIMEOUT_S = 1.0
 GIVE_UP_S = 2.0
-"""How long a caller waits for an acquire to be cancelled after its time; then the outcome is unknown to it."""
+"""How long to wait for the cancel of a timed-out acquire before raising OutcomeUnknown."""
 
 
 class AsyncClient(Queries):
@@ -69,7 +69,7 @@ class AsyncClient(Queries):
     """
 
     _loop: asyncio.AbstractEventLoop | None = None
-    """The one that it was started on."""
+    """The loop that the client was started on."""
 
     def __init__(
         self,
@@ -118,7 +118,7 @@ class AsyncClient(Queries):
         self._waiting = PendingCalls()
         self._closing: asyncio.Task[None] | None = None
 
-    # life
+    # Lifecycle
 
     async def __aenter__(self) -> AsyncClient:
         self.start()
@@ -140,10 +140,11 @@ class AsyncClient(Queries):
     def __del__(
         self, warn: Callable[..., None] = warnings.warn, getpid: Callable[[], int] = os.getpid
     ) -> None:
-        # The functions are bound early: at the end of the interpreter the modules may be gone.
+        # The functions are bound as defaults, because modules may be gone at interpreter exit.
         if self._loop is None or self._closing is not None or getpid() != self._pid:
             return
-        # A lock refers to its client, so while the loop runs none is held here. After its end they are left to expire.
+        # A Lock refers to its client, so none is held if the loop is still running. If the loop is
+        # closed, any locks are left to expire.
         if not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._begin_close, CLOSE_TIMEOUT_S)
         warn("unclosed raftlock AsyncClient", ResourceWarning, stacklevel=1, source=self)
@@ -164,7 +165,7 @@ class AsyncClient(Queries):
         if self._closing is None:
             self._check_loop()
             self._closing = self._begin_close(timeout)
-        # The caller may be the body of a lock, which is cancelled here: the rest goes on without it.
+        # Shielded, because closing cancels the caller if it is inside a lock's block.
         await asyncio.shield(self._closing)
 
     def _begin_close(self, timeout_s: float) -> asyncio.Task[None]:
@@ -180,7 +181,7 @@ class AsyncClient(Queries):
             await self._link.stop()
             self._waiting.close()
 
-    # locks
+    # Locks
 
     def lock(
         self,
@@ -261,8 +262,8 @@ class AsyncClient(Queries):
         while True:
             result = await self._acquire_once(resource, wait=wait, **wanted)
             past_us = client_now_us() - began_us
-            # With its session an acquire loses its place, and so it does with an offer that it did not hear of in time.
-            # Neither says that somebody has the lock, nor that the caller's time is up.
+            # An acquire loses its place in the queue if its session expires or it misses an offer.
+            # Neither means that the lock is held or that the wait is over, so try again.
             if (
                 isinstance(result, Lock)
                 or result.status not in (Status.SESSION_EXPIRED, Status.NOT_HELD)
@@ -301,7 +302,7 @@ class AsyncClient(Queries):
             ttl_ms=ttl_ms,
             wait_ms=wait_ms,
             metadata=metadata,
-            # A lock that is not wanted any more when it is granted helps nobody: a little longer than the wait.
+            # The server times the wait. This limit covers a cluster that does not respond.
             limit_us=now_us + (wait_ms + self._timeout_ms) * 1_000,
             on_done=resolver(future),
             renews=renew,
@@ -314,7 +315,7 @@ class AsyncClient(Queries):
             if not future.done() and wanted.begun:
                 await asyncio.wait({future}, timeout=GIVE_UP_S)
         except asyncio.CancelledError:
-            # The caller left: cancel until that is answered, in the background (guarantee 7).
+            # The caller is gone. Release or cancel in the background, so no grant is orphaned.
             result = future.result() if future.done() else None
             if isinstance(result, AcquireResult) and result.handle is not None:
                 self._core.release(result.handle, client_now_us())
@@ -335,7 +336,7 @@ class AsyncClient(Queries):
         return await self._with_holder(resource, answer) if wait_ms else answer
 
     async def _with_holder(self, resource: str, result: AcquireResult) -> AcquireResult:
-        """Add who has the lock to the end of a wait, which does not say so. A hint: it may have changed since."""
+        """Add the current holder to a TIMEOUT, which does not name one. It is only a hint."""
         if result.status is not Status.TIMEOUT:
             return result
         with contextlib.suppress(TimeoutError, RaftlockError):
@@ -376,7 +377,8 @@ class AsyncClient(Queries):
                     lock.handle, ttl_ms, client_now_us(), until_us, done
                 )
             )
-            # HELD: the lease has another rev, by a renewal that was under way, or by an earlier attempt of this change.
+            # HELD means that the revision changed, through a concurrent renewal or an earlier
+            # attempt of this change.
             if answer[1] != Status.HELD or answer[4] == ttl_ms:
                 break
         if answer[1] == Status.NOT_HELD:
@@ -410,7 +412,7 @@ class AsyncClient(Queries):
         """Internal: return a handle's deadline on the client's clock."""
         return self._core.deadline_us(handle) if handle.state is HandleState.HELD else 0
 
-    # requests
+    # Requests
 
     async def _request(self, build: Callable[[int], tuple[Any, ...]]) -> tuple[Any, ...]:
         code, _, *fields = arguments.request(build(1))
@@ -437,7 +439,7 @@ class AsyncClient(Queries):
         return cast("tuple[Any, ...]", result)
 
     def _explained(self, error: RaftlockError) -> RaftlockError:
-        """Return an error that says why no node was asked, if none was."""
+        """Replace an Unavailable without a message, from a request that was never sent."""
         asked = str(error) or not isinstance(error, Unavailable)
         return error if asked else Unavailable(self._unreachable)
 
@@ -460,7 +462,7 @@ class AsyncClient(Queries):
         self._check_loop()
 
     def _check_loop(self) -> None:
-        # On another one it would wait for ever: nobody there reads the answers, nor looks at the deadlines.
+        # On another loop a call would hang, since nothing there reads responses or runs timers.
         if self._loop is not None and asyncio.get_running_loop() is not self._loop:
             raise RuntimeError(
                 "this client belongs to the event loop that started it: create one for each loop"

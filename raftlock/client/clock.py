@@ -1,4 +1,4 @@
-"""The clock that a client counts its deadlines on: one that goes on while the machine sleeps (guarantee 10)."""
+"""The clock for the client's deadlines: monotonic, and running while the machine is suspended."""
 
 import sys
 import time
@@ -7,20 +7,20 @@ from typing import Any
 
 
 def choose_clock(platform: str, source: Any) -> Callable[[], int]:
-    """Return the nanosecond clock for a platform. `source` offers what the time module offers there.
+    """Return a platform's nanosecond clock. `source` is its `time` module.
 
-    A clock that stands still while the machine sleeps would let a holder wake up and believe in a lease that the
-    server ended long ago.
+    With a clock that stops during suspend, a holder could wake up and rely on a lease that expired
+    long ago.
     """
     if hasattr(source, "CLOCK_BOOTTIME"):
         boot_time = source.CLOCK_BOOTTIME
         return lambda: int(source.clock_gettime_ns(boot_time))
     if platform == "darwin" and hasattr(source, "clock_gettime_ns"):
-        # On macOS this clock counts sleep; time.monotonic() there does not.
+        # On macOS, CLOCK_MONOTONIC includes sleep, but time.monotonic() does not.
         monotonic = source.CLOCK_MONOTONIC
         return lambda: int(source.clock_gettime_ns(monotonic))
     if platform == "win32":
-        # The performance counter counts sleep.
+        # The performance counter includes sleep.
         return lambda: int(source.perf_counter_ns())
     return lambda: int(source.monotonic_ns())
 

@@ -97,7 +97,6 @@ class ChangeRefused(Refused):
         self.why = str(details[1]) if len(details) > 1 else ""
 
     def __str__(self) -> str:
-        """Return why."""
         return self.why or super().__str__()
 
 
@@ -132,5 +131,5 @@ _TYPES = {
 
 
 def refusal(status: Status, details: tuple[Any, ...]) -> Refused:
-    """Return the exception for a refusal."""
+    """Return the exception for a refusal's status."""
     return _TYPES.get(status, Refused)(status, details)

@@ -52,7 +52,8 @@ class FencingGuard:
             self._highest[resource] = token
             self._highest.move_to_end(resource)
             if len(self._highest) > self._resources_max:
-                # Tokens grow over all resources, so the floor refuses nothing that is newer than what was forgotten.
+                # Tokens increase across all resources, so the floor never rejects a grant that is
+                # newer than the evicted ones.
                 _, forgotten = self._highest.popitem(last=False)
                 self._floor = max(self._floor, forgotten)
 

@@ -1,4 +1,4 @@
-"""A lock as the user of AsyncClient holds it, and the body of `async with` that ends when the lock does."""
+"""The asyncio client's Lock, and the `async with` block that is cancelled when it is lost."""
 
 import asyncio
 import os
@@ -12,19 +12,19 @@ from raftlock.client.errors import LockLost, RaftlockError
 
 
 class Keeper(Protocol):
-    """What a lock needs of its client."""
+    """What a Lock needs from its client."""
 
     def deadline_us(self, handle: Handle) -> int:
-        """Return until when a handle may be believed."""
+        """Return the time until which the lock is certain to be held."""
 
     async def release(self, lock: Lock) -> None:
         """Release a lock."""
 
     def release_later(self, lock: Lock) -> None:
-        """Release a lock without waiting for the answer."""
+        """Release a lock without waiting for the response."""
 
     async def change_ttl(self, lock: Lock, ttl: float) -> None:
-        """Give a lock another ttl."""
+        """Change a lock's TTL."""
 
 
 class Lock:
@@ -39,16 +39,15 @@ class Lock:
         self._handle = handle
         self._pid = os.getpid()
         self._is_lost = handle.state is HandleState.LOST
-        """It may be, between its grant and this moment, when nobody listened yet."""
+        """The lock can be lost between its grant and the creation of this object."""
         self._lost: asyncio.Event | None = None
-        """Made when somebody asks for it: it is larger than all the rest of a lock."""
+        """Created on demand, because an Event is larger than the rest of the lock."""
         self._callbacks: tuple[Callable[[Lock], None], ...] = ()
         handle.on_lost = self._on_lost
         self._body: asyncio.Task[Any] | None = None
         self._cancelling = 0
         self._cancelled = False
 
-    # `async with lock`: as in the block of client.lock(), of a lock that is held already
 
     async def __aenter__(self) -> Lock:
         if self._body is not None:
@@ -56,7 +55,7 @@ class Lock:
                 "this lock is already in use by a `with` block, which will release it"
             )
         if not self.held:
-            # The release is owed to others; there is no body that would have to end first.
+            # No block will run, so release now for the sake of any waiters.
             self.release_later()
             raise LockLost(self.resource, self.token, self.why_lost)
         body = asyncio.current_task()
@@ -69,7 +68,8 @@ class Lock:
         if self._body is None:
             return
         if self._body is asyncio.current_task():
-            # It lets go late, by itself. Cancelled now, it would hear of it at its next await: that may be behind the block.
+            # The block found the loss itself, in a late release. Cancelling it now would take
+            # effect at its next await, which may be after the block.
             asyncio.get_running_loop().call_soon(self._stop)
             return
         self._cancelled = True
@@ -83,13 +83,14 @@ class Lock:
     ) -> None:
         body, self._body = self._body, None
         assert body is not None
-        # Only our own cancellation becomes LockLost: one that the caller asked for goes through.
+        # Only our own cancellation becomes LockLost. One from outside propagates.
         outer = body.cancelling() - self._cancelled > self._cancelling
         if self._cancelled:
             body.uncancel()
-        # By the clock too: a body that kept the loop busy beyond the deadline ends before `lost` is set.
+        # This reads the clock: a block that stalled the loop past the deadline ends before `lost`
+        # is set.
         if self.overtaken:
-            # The body has ended only now: before, a release would have let the next holder in beside it (L11).
+            # Release only now. Any earlier, the next holder could have overlapped the block (L11).
             self.release_later()
             if (isinstance(error, asyncio.CancelledError) and outer) or isinstance(error, LockLost):
                 return
@@ -101,7 +102,8 @@ class Lock:
         try:
             await asyncio.shield(self.release())
         except RaftlockError:
-            # It is asked on in the background. What ended the body says more: a cancellation above all.
+            # The release is retried in the background. The block's own exception matters more,
+            # especially a cancellation.
             if error is None:
                 raise
 
@@ -199,7 +201,8 @@ class Lock:
             try:
                 callback(self)
             except Exception as error:  # noqa: BLE001 - it is the caller's, and may raise anything
-                # No further: it would end the client's look at its deadlines, and leave other bodies running.
+                # Propagating it would abort the deadline check, and leave the blocks of other lost
+                # locks running.
                 asyncio.get_running_loop().call_exception_handler(
                     {"message": f"a callback for the loss of {self!r} failed", "exception": error}
                 )
@@ -211,7 +214,7 @@ class Lock:
 
 
 class Holding:
-    """`async with client.lock(...)`: the body is cancelled when the lock is lost, and LockLost leaves the block."""
+    """The context manager that `AsyncClient.lock` returns."""
 
     def __init__(self, acquire: Callable[[], Coroutine[Any, Any, Lock]]) -> None:
         self._acquire = acquire
@@ -219,7 +222,8 @@ class Holding:
         self._lock: Lock | None = None
 
     async def __aenter__(self) -> Lock:
-        # Before the acquire: a second task would otherwise leave the first one's lock, or have its own released by it.
+        # Check before acquiring, or two tasks that share this object would release each other's
+        # locks.
         if self._in_use:
             raise RuntimeError(
                 "this context manager is in use: call client.lock() once for each block"

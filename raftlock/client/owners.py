@@ -1,4 +1,4 @@
-"""How people see a client that was not given a name: who runs it, where, and in which process."""
+"""The default owner label of a client's locks."""
 
 import getpass
 import os
@@ -6,10 +6,10 @@ import socket
 
 
 def default_owner() -> str:
-    """Return user@host:pid; a user id without a name is `uid-` and its number."""
+    """Return `user@host:pid`. A user without a name appears as `uid-N`."""
     try:
         user = getpass.getuser()
     except KeyError, OSError, ImportError:
-        # A container's user id may have no name; Windows has no such id.
+        # In a container, the UID may have no name. Windows has no UIDs.
         user = f"uid-{os.getuid()}" if hasattr(os, "getuid") else "unknown"
     return f"{user}@{socket.gethostname()}:{os.getpid()}"

@@ -1,4 +1,4 @@
-"""The calls of an AsyncClient that wait for an answer, and their end when the client is closed."""
+"""The futures of an AsyncClient's unfinished calls, which fail when the client is closed."""
 
 import asyncio
 from collections.abc import Callable
@@ -8,25 +8,25 @@ from raftlock.client.errors import ClientClosed
 
 
 class PendingCalls:
-    """The futures that callers wait for."""
+    """The futures that callers are waiting for."""
 
     def __init__(self) -> None:
         self._futures: set[asyncio.Future[Any]] = set()
 
     def add(self, future: asyncio.Future[Any]) -> None:
-        """Let `close` end a future, if nothing else does. Added when it was asked for: what was not is never answered."""
+        """Track a future until it is done. Add it only once its request has been started."""
         self._futures.add(future)
         future.add_done_callback(self._futures.discard)
 
     def close(self) -> None:
-        """Let every caller that still waits hear that the client was closed: nothing else would ever answer it."""
+        """Resolve every remaining future with ClientClosed, since no response will come."""
         for future in list(self._futures):
             if not future.done():
                 future.set_result(ClientClosed("the client was closed during the call"))
 
 
 def resolver(future: asyncio.Future[Any]) -> Callable[[Any], None]:
-    """Return what sets a future that may have been left meanwhile."""
+    """Return a callback that sets a future's result, unless it is already done or cancelled."""
 
     def resolve(result: Any) -> None:
         if not future.done():

@@ -1,7 +1,4 @@
-"""What a client asks without a session: who holds what, the audit, the members of the cluster.
-
-It owns the requests and what their answers mean. It must not know how a request gets its answer.
-"""
+"""AsyncClient's requests that need no session: reads, the audit log and administration."""
 
 import builtins
 from abc import ABC, abstractmethod
@@ -25,11 +22,12 @@ from raftlock_wire.status import Status
 
 
 class Queries(ABC):
-    """The questions of AsyncClient."""
+    """The methods of AsyncClient that need only `_request`."""
 
     @abstractmethod
     async def _request(self, build: Callable[[int], tuple[Any, ...]]) -> tuple[Any, ...]:
-        """Check a request, ask it, and return its answer. Raise ValueError, or why there is no answer."""
+        """Validate and send a request, and return its response. Raise ValueError or RaftlockError.
+        """
 
     async def renew_token(self, resource: str, token: int) -> bool:
         """Renew a lease once by its token, from any process. Return whether it was renewed.
@@ -40,7 +38,7 @@ class Queries(ABC):
         resource, token = arguments.grant(resource, token)
         answer = await self._request(lambda i: (int(Op.RENEW), i, ((resource, token),)))
         status = Status(answer[3][0][0])
-        # Leases are answered one by one: an outcome that is not known is no "not held" (guarantee 9).
+        # Each lease has its own status, and an unknown outcome must not be read as "not held".
         if status is Status.UNKNOWN:
             raise OutcomeUnknown(f"it is unknown whether {resource!r} was renewed")
         if status not in (Status.OK, Status.NOT_HELD, Status.ENDING):
@@ -133,7 +131,7 @@ class Queries(ABC):
         )
         return bool(answer[1] == Status.OK)
 
-    # the audit
+    # The audit log
 
     async def audit_page(
         self,
@@ -176,7 +174,7 @@ class Queries(ABC):
                 yield record
             from_index, position = page.next_index, page.next_position
 
-    # the members of the cluster
+    # Membership
 
     async def members(self) -> Members:
         """Return the cluster's members, as the leader sees them."""
@@ -225,7 +223,7 @@ class Queries(ABC):
         arguments.reason(reason)
         await self._request(lambda i: (int(Op.REMOVE_MEMBER), i, *of))
 
-    # the settings of the cluster
+    # Cluster settings
 
     async def settings(self) -> dict[str, int | str]:
         """Return the cluster-wide settings by name."""

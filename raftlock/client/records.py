@@ -1,7 +1,4 @@
-"""What a client asks of the audit, and a page of the answer.
-
-It owns the shape of the request and of the answer. It must not know connections.
-"""
+"""Audit log queries: the filter, its request, and a page of results."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -71,7 +68,7 @@ class AuditPage:
 def audit_request(
     question: AuditQuestion, *, from_index: int = 1, from_position: int = 0, limit: int
 ) -> Callable[[int], tuple[Any, ...]]:
-    """Return what makes the request with a request id. Raise ValueError or BadField for what is not allowed."""
+    """Return a builder of the AUDIT_READ request. Raise ValueError or BadField if it is invalid."""
     rest: tuple[Any, ...] = (
         from_index, from_position, question.resource, question.prefix, question.owner, question.token,
         question.operation, _microseconds("since", question.since), _microseconds("until", question.until), limit,
@@ -85,7 +82,7 @@ def audit_request(
 
 
 def audit_page(answer: tuple[Any, ...]) -> AuditPage:
-    """Return what an OK says."""
+    """Decode a successful response to AUDIT_READ."""
     applied_index, spans, next_index, next_position, complete, records = answer[3:9]
     return AuditPage(
         applied_index=applied_index,
@@ -98,7 +95,10 @@ def audit_page(answer: tuple[Any, ...]) -> AuditPage:
 
 
 def check_whole(page: AuditPage, from_index: int) -> None:
-    """Raise RecordsMissing for a hole before or in a page. What lies before the first record of all is none."""
+    """Raise RecordsMissing for a gap before or within a page.
+
+    A read from index 1 may start anywhere, since that means "from the oldest record".
+    """
     behind = from_index - 1
     for first, last in page.spans:
         if 0 < behind < first - 1:

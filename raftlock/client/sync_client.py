@@ -1,6 +1,6 @@
-"""Client: the same client for programs without asyncio. It renews in a thread of its own; many threads may share it.
+"""The synchronous client: a thread-safe wrapper of an AsyncClient on a background thread.
 
-It owns an Engine for each process that uses it. Everything else is AsyncClient's, on that engine's loop.
+Each process that uses a Client starts its own Engine, which holds that thread.
 """
 
 import builtins
@@ -26,7 +26,8 @@ from raftlock.transport.threads import unpatched
 from raftlock_wire import limits
 
 _mutex = unpatched("_thread", "RLock")()
-"""Guards the start and the close of every Client. Reentrant: a finalizer or a signal handler may close one meanwhile."""
+"""Guards starting and closing any Client. Reentrant, as finalizers and signal handlers may close.
+"""
 
 
 class Client:
@@ -82,9 +83,9 @@ class Client:
             tls=tls,
             access_key=access_key,
         )
-        self._make()  # What is not allowed is said here, not at the first use.
+        self._make()  # Validate the arguments now, not at first use.
 
-    # life
+    # Lifecycle
 
     def __enter__(self) -> Client:
         self.start()
@@ -115,7 +116,7 @@ class Client:
         if engine is None or engine.closing or sys.is_finalizing() or engine.pid != os.getpid():
             return
         engine.close_when_idle()
-        # A pool worker is handed a new copy with each task: it did not open that one, and need not close it.
+        # A pool worker unpickles a copy with each task, and is not expected to close it.
         if not self._is_copy:
             what = "unclosed raftlock Client: locks that it still holds are renewed until the program ends"
             warnings.warn(what, ResourceWarning, stacklevel=1, source=self)
@@ -127,7 +128,7 @@ class Client:
         `__del__`.
         """
         if sys.is_finalizing():
-            # Its thread no longer runs. What could be released was released just before.
+            # The background thread no longer runs, and the exit handler has released what it could.
             return
         with _mutex:
             self._closed = True
@@ -151,7 +152,7 @@ class Client:
             self.close()
         raise ClientClosed("the client is closed")
 
-    # locks
+    # Locks
 
     def lock(
         self,
@@ -258,7 +259,7 @@ class Client:
             result = await engine.client.try_acquire(
                 resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
             )
-            # Made on the loop: a loss can come only after the new lock listens for it.
+            # Create it on the loop, so that it is listening before a loss can be reported.
             return SyncLock(engine, result, self) if isinstance(result, Lock) else result
 
         def unwanted(result: SyncLock | AcquireResult) -> None:
@@ -275,7 +276,7 @@ class Client:
         """Change a lock's TTL, in seconds, as `lock.change_ttl(ttl)` does."""
         lock.change_ttl(ttl)
 
-    # by name and token
+    # By name and token
 
     def release_token(self, resource: str, token: int) -> bool:
         """Release a lock by its token, from any process. Return whether the token held the lock.
@@ -355,7 +356,7 @@ class Client:
             lambda client: client.force_release(resource, token, reason=reason, now=now)
         )
 
-    # the audit
+    # The audit log
 
     def audit_page(
         self,
@@ -393,7 +394,7 @@ class Client:
             yield from page.records
             from_index, position = page.next_index, page.next_position
 
-    # the members of the cluster
+    # Membership
 
     def members(self) -> Members:
         """Return the cluster's members, as the leader sees them."""
@@ -447,7 +448,7 @@ class Client:
             lambda client: client.remove_member(node_id, incarnation=incarnation, reason=reason)
         )
 
-    # the settings of the cluster
+    # Cluster settings
 
     def settings(self) -> dict[str, int | str]:
         """Return the cluster-wide settings by name."""
@@ -479,7 +480,7 @@ class Client:
 
 
 def _after_fork_in_child() -> None:
-    # Another thread of the parent may have held the mutex: here nobody will ever release that one.
+    # Another thread may have held the mutex at the fork, and does not exist here to release it.
     global _mutex
     _mutex = unpatched("_thread", "RLock")()
 

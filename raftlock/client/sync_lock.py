@@ -1,4 +1,4 @@
-"""A lock as the user of Client holds it, and the body of `with` that learns at its end whether it was overtaken."""
+"""The synchronous client's lock, and the `with` block that reports a loss when it ends."""
 
 import contextlib
 import os
@@ -18,7 +18,7 @@ from raftlock.transport.threads import unpatched
 
 
 class _Loss:
-    """Who is to be told that a lock is lost. The loop refers to this, not to the SyncLock, so that one can be dropped."""
+    """The listeners for a lock's loss. The loop refers only to this, so a SyncLock can be freed."""
 
     def __init__(self, callbacks: Callbacks) -> None:
         self.latch = Latch()
@@ -27,7 +27,7 @@ class _Loss:
         self._listeners: list[Callable[[], None]] = []
 
     def listen(self, listener: Callable[[], None]) -> bool:
-        """Add a listener. Return False, without adding it, if the lock is lost already."""
+        """Add a listener, or return False if the lock is already lost."""
         with self._mutex:
             if self.latch.is_set():
                 return False
@@ -35,7 +35,7 @@ class _Loss:
             return True
 
     def happened(self, lock: Lock) -> None:
-        """Tell everybody; called on the loop."""
+        """Notify the listeners. Called on the loop."""
         del lock
         with self._mutex:
             self.latch.set()
@@ -51,9 +51,9 @@ class SyncLock:
     """
 
     def __init__(self, engine: Engine, lock: Lock, client: object) -> None:
-        """Listen for the end of `lock`; called on the loop."""
+        """Wrap `lock`. Called on the loop."""
         self._client = client
-        """Kept alive: a client is not closed as garbage while the program has one of its locks."""
+        """Keeps the client from being garbage-collected while the program has one of its locks."""
         self._engine = engine
         self._lock = lock
         self._pid = os.getpid()
@@ -81,22 +81,23 @@ class SyncLock:
         try:
             self._end(error)
         except BaseException:
-            # Ctrl-C may come before anything was asked, and nobody else would release it.
+            # Ctrl-C can arrive before the release is sent, and nothing else would send it.
             self.leave()
             raise
 
     def _end(self, error: BaseException | None) -> None:
-        """Release the lock at the end of its block. Raise LockLost if it was lost before."""
+        """Release the lock at the end of its block. Raise LockLost if it was lost before then."""
         if not self.overtaken:
             try:
                 self.release()
             except RaftlockError:
-                # It is asked on in the background. What ended the body says more: Ctrl-C above all.
+                # The release is retried in the background. The block's own exception matters more,
+                # especially Ctrl-C.
                 if error is None:
                     raise
             return
         why = self.why_lost
-        # The body has ended only now: before, a release would have let the next holder in beside it (L11).
+        # Release only now. Any earlier, the next holder could have overlapped the block (L11).
         self.leave()
         if error is None or (isinstance(error, Exception) and not isinstance(error, LockLost)):
             raise LockLost(self.resource, self.token, why) from error
@@ -134,7 +135,7 @@ class SyncLock:
     def lost(self) -> threading.Event:
         """An event that is set when the lock is lost. Releasing the lock does not set it."""
         if self._elsewhere:
-            # Not the parent's event: a thread that does not exist here may have held its mutex at the fork.
+            # Not the parent's event, whose mutex another thread may have held at the fork.
             over = Latch()
             over.set()
             return over
@@ -182,7 +183,8 @@ class SyncLock:
             try:
                 self._engine.run(self._lock.release)
             except BaseException:
-                # Interrupted at once, it is taken back before it has begun. What was asked is not asked again.
+                # An early interrupt cancels the release before it starts. If it did start, this
+                # does nothing.
                 self.leave()
                 raise
 
@@ -209,7 +211,7 @@ class SyncLock:
 
 
 class SyncHolding:
-    """`with client.lock(...)`: LockLost leaves the block if the lock was lost before its end."""
+    """The context manager that `Client.lock` returns."""
 
     def __init__(self, acquire: Callable[[], SyncLock]) -> None:
         self._acquire = acquire
@@ -217,7 +219,8 @@ class SyncHolding:
         self._lock: SyncLock | None = None
 
     def __enter__(self) -> SyncLock:
-        # Before the acquire: a second thread would otherwise leave the first one's lock, or have its own released by it.
+        # Check before acquiring, or two threads that share this object would release each other's
+        # locks.
         if not self._in_use.acquire(blocking=False):
             raise RuntimeError(
                 "this context manager is in use: call client.lock() once for each block"
@@ -228,7 +231,7 @@ class SyncHolding:
             return self._lock.__enter__()
         except BaseException:
             if self._lock is not None:
-                # Interrupted behind the acquire: there is no block that would release it.
+                # Interrupted after the acquire, so no block will release the lock.
                 self._lock.leave()
             self._in_use.release()
             raise

@@ -39,7 +39,7 @@ class LockInfo:
 
 
 def lock_info(info: tuple[Any, ...]) -> LockInfo:
-    """Return what an info of the protocol says."""
+    """Decode the protocol's info tuple."""
     (
         resource,
         state,
@@ -111,7 +111,7 @@ class Members:
 
 
 def members_info(cluster_id: str, settled: bool, rows: tuple[Any, ...]) -> Members:
-    """Return what the answer to MEMBERS says."""
+    """Decode the response to MEMBERS."""
     return Members(
         cluster_id=cluster_id,
         settled=settled,
@@ -183,6 +183,6 @@ class NodeStatus:
 
 
 def node_status(values: dict[str, Any]) -> NodeStatus:
-    """Return what the answer to NODE_STATUS says; fields that this version does not know are left out."""
+    """Decode the response to NODE_STATUS, ignoring fields that this version does not know."""
     names = NodeStatus.__dataclass_fields__
     return NodeStatus(**{name: value for name, value in values.items() if name in names})

@@ -1,7 +1,4 @@
-"""A connection of a load: frames, the hello and one session, and nothing that a load does not need.
-
-It owns the bytes and the opening of the session. What is sent, and what is done with the answers, is its subclass's.
-"""
+"""A minimal client connection for generating load: framing, the hello and one session."""
 
 import asyncio
 import os
@@ -17,27 +14,27 @@ from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 OWN_IDS = 1 << 40
-"""Request ids from here on are the connection's own; a load has those below."""
+"""Request IDs from this one up are for the hello and the session. Subclasses use those below."""
 _HELLO, _OPEN, _KEEP_ALIVE, _CLOSE = OWN_IDS, OWN_IDS + 1, OWN_IDS + 2, OWN_IDS + 3
 OPENING_TIMEOUT_S = 30.0
 REOPEN_AFTER_S = 0.05
-"""An election is under way: the same nonce is sent again, so that there is one session however often."""
+"""The delay before retrying open_session, as in an election. Its nonce makes it idempotent."""
 SESSION_TTL_MS = 60_000
 OPENING_AT_ONCE = 100
 REPEAT_AFTER_S = 0.02
-"""How long a request that was not taken waits: a load must not be what keeps an election from ending."""
+"""The delay before retrying a request, so that the load does not prolong an election."""
 
 
 class LeanConnection(asyncio.Protocol):
-    """One connection with its session. Subclasses fill in `answered` and `lost`."""
+    """One connection with its session. Subclasses implement `answered` and `lost`."""
 
     def __init__(self) -> None:
         self.opened: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        """The session's id, once it is open."""
+        """Resolves to the session's ID once it is open."""
         self.session = 0
         self._transport: asyncio.Transport | None = None
         self._buffer = bytearray()
-        # Its own, and small to begin with: `packb` makes one of 256 KiB for each frame.
+        # Reuse a small packer: `packb` would allocate a 256 KiB buffer for each frame.
         self._encode = msgpack.Packer(use_bin_type=True, buf_size=256).pack
         self._nonce = os.urandom(16)
         self.access_key: str | None = None
@@ -45,38 +42,38 @@ class LeanConnection(asyncio.Protocol):
         self._to_repeat: list[tuple[Any, ...]] = []
         self._repeated: set[int] = set()
 
-    # for subclasses
+    # For subclasses
 
     def answered(self, messages: list[tuple[Any, ...]]) -> None:
-        """Take answers to what the load sent, and events (their first element is 0)."""
+        """Handle responses to the subclass's requests, and events, whose request ID is 0."""
 
     def messages_of(self, payload: bytearray) -> Sequence[tuple[Any, ...]]:
-        """Return what a frame has for `answered`."""
+        """Decode a frame into messages for `answered`."""
         frame: tuple[Any, ...] = msgpack.unpackb(payload, use_list=False)
         return frame[1:]
 
     def lost(self) -> None:
-        """Learn that the connection is gone and was not closed from here."""
+        """Handle a loss of the connection that `close` did not cause."""
 
     def send(self, frame: Sequence[tuple[Any, ...]]) -> None:
-        """Send requests in one frame. On a connection that is gone they are gone too."""
+        """Send requests in one frame, or drop them if the connection is closed."""
         self.send_encoded(self._encode(frame))
 
     def send_encoded(self, payload: bytes) -> None:
-        """Do as `send` for the encoding of a frame."""
+        """Like `send`, for a frame that is already encoded."""
         transport = self._transport
         if transport is not None and not transport.is_closing():
             transport.write(len(payload).to_bytes(FRAME_HEADER_SIZE, "big") + payload)
 
     def repeat(self, request: tuple[Any, ...]) -> None:
-        """Send a request again, as it was, after a pause: its answer was not final, and a retry is safe."""
+        """Retry a request unchanged after a delay, because its response was not final."""
         if not self._to_repeat:
             asyncio.get_running_loop().call_later(REPEAT_AFTER_S, self._send_again)
         self._to_repeat.append(request)
         self._repeated.add(request[1])
 
     def released_before(self, message: tuple[Any, ...]) -> bool:
-        """Return whether this answer says that an earlier attempt of a repeated release had its effect."""
+        """Return whether this NOT_HELD answers a retried release whose earlier attempt worked."""
         return message[1] == Status.NOT_HELD and message[0] in self._repeated
 
     def _send_again(self) -> None:
@@ -86,7 +83,7 @@ class LeanConnection(asyncio.Protocol):
     # asyncio.Protocol
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Say hello; its answer opens the session."""
+        """Send the hello. Its response triggers open_session."""
         self._transport = transport  # type: ignore[assignment]
         self._send_own(
             (
@@ -101,7 +98,7 @@ class LeanConnection(asyncio.Protocol):
         )
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Fail what waits for this connection."""
+        """Fail `opened` if it is pending, and call `lost`."""
         if not self.opened.done():
             self.opened.set_exception(
                 exc or ConnectionResetError("the server closed the connection")
@@ -111,7 +108,7 @@ class LeanConnection(asyncio.Protocol):
             self.lost()
 
     def data_received(self, data: bytes) -> None:
-        """Hand on the answers of all whole frames at once, so that what follows them goes out in one frame a read."""
+        """Pass on all complete frames' messages at once, so that each read causes one write."""
         buffer = self._buffer
         buffer += data
         messages: list[Any] = []
@@ -123,7 +120,7 @@ class LeanConnection(asyncio.Protocol):
             messages += self.messages_of(buffer[start + 4 : after])
             start = after
         del buffer[:start]
-        # The load's own answers are nearly all there is: those of the connection are looked for only when one is due.
+        # Session responses are rare, so scan for them only while one is expected.
         if self._own_in_flight:
             for message in messages:
                 if message[0] >= OWN_IDS:
@@ -133,14 +130,14 @@ class LeanConnection(asyncio.Protocol):
         if messages:
             self.answered(messages)
 
-    # the session
+    # The session
 
     def keep_alive(self) -> None:
-        """Keep the session for another ttl."""
+        """Extend the session by its TTL."""
         self._send_own((int(Op.KEEP_ALIVE), _KEEP_ALIVE, self.session))
 
     def close(self) -> None:
-        """Close the session, and the connection."""
+        """Close the session and the connection."""
         transport = self._transport
         if transport is not None:
             if self.session:
@@ -167,7 +164,7 @@ class LeanConnection(asyncio.Protocol):
             elif message[2] or message[1] in (Status.FORBIDDEN, Status.UNAUTHENTICATED):
                 self._refused(message)
             else:
-                # Not taken, or not known (NO_QUORUM, UNKNOWN, OVERLOADED): no leader yet. Whoever waits has a limit.
+                # NO_QUORUM, UNKNOWN or OVERLOADED. Retry until `open_all` times out.
                 asyncio.get_running_loop().call_later(REOPEN_AFTER_S, self._open)
 
     def _refused(self, message: tuple[Any, ...]) -> None:
@@ -185,7 +182,7 @@ async def open_all[Opened: LeanConnection](
     tls: ssl.SSLContext | None = None,
     access_key: str | None = None,
 ) -> list[Opened]:
-    """Open `count` connections and their sessions, a hundred at once. Those that are open are closed if one fails."""
+    """Open `count` connections with sessions, in batches. If one fails, close them all."""
     loop = asyncio.get_running_loop()
     host, port = host_and_port(endpoint)
     opened: list[Opened] = []
@@ -208,7 +205,7 @@ async def open_all[Opened: LeanConnection](
 
 
 async def sleep_and_keep_alive(connections: Sequence[LeanConnection], seconds: float) -> None:
-    """Sleep while the sessions of the connections are kept alive."""
+    """Sleep while keeping the connections' sessions alive."""
     loop = asyncio.get_running_loop()
     until = loop.time() + seconds
     every = SESSION_TTL_MS / 3_000

@@ -1,7 +1,4 @@
-"""A load generator that speaks the protocol with real sessions, lean enough not to be the limit.
-
-It owns connections that keep a number of operations in flight: acquire a fenced lease, release it, on many resources.
-"""
+"""A closed-loop load of acquires and releases, cheap enough not to be the bottleneck."""
 
 import asyncio
 import os
@@ -30,7 +27,7 @@ LEASE_TTL_MS = 10_000
 
 
 class Terms(NamedTuple):
-    """The last fields of a load's acquires. `ttl_ms` 0: the locks live with the session."""
+    """The last fields of each acquire. A `ttl_ms` of 0 ties the lock to the session."""
 
     ttl_ms: int = LEASE_TTL_MS
     wait_ms: int = 0
@@ -42,17 +39,17 @@ OWN_LEASE = Terms()
 
 @dataclass(slots=True)
 class Tally:
-    """What a load did: counts, and latencies in seconds (eight bytes each: a minute's are a hundred megabytes)."""
+    """A load's results. Latencies are in seconds, in an array because there are millions."""
 
     operations: int = 0
     latencies: array[float] = field(default_factory=lambda: array("d"))
     statuses: dict[str, int] = field(default_factory=dict)
-    """Answers other than OK, by their names."""
+    """Counts of events and of responses other than OK, by name."""
     token_errors: int = 0
-    """Tokens that did not grow on one connection's slot."""
+    """The number of tokens that were not larger than the previous one in their slot."""
 
     def percentiles_ms(self, *shares: float) -> list[float]:
-        """Return latencies in milliseconds below which these shares of the operations are; 0 if there are none."""
+        """Return the latency in milliseconds at each quantile (0 to 1), or 0 without samples."""
         values = sorted(self.latencies)
         last = len(values) - 1
         return [
@@ -62,9 +59,10 @@ class Tally:
 
 
 class LoadConnection(LeanConnection):
-    """A connection with `depth` slots that acquire and release for as long as it runs.
+    """A connection with `depth` slots, each of which alternately acquires and releases.
 
-    A slot keeps its resource. With `new_names` each acquire is of one that never came before, as orders or jobs are.
+    A slot reuses its resource name. With `new_names`, every acquire uses a new one, as locks on
+    orders or jobs do.
     """
 
     def __init__(
@@ -85,8 +83,8 @@ class LoadConnection(LeanConnection):
         self._running = False
         self._open_requests = 0
         self.idle = asyncio.Event()
-        # A slot's request id is its number + 1; it acquires and releases in turn.
-        # Names of this run only: a lease that an earlier run left behind must not be in the way.
+        # A slot's request ID is its number plus 1. Names are unique to this run, so that leases
+        # left by an earlier run cannot block it.
         run = os.urandom(3).hex()
         self._first_names = [f"bench:{run}:{number}:{slot}" for slot in range(depth)]
         self._names = self._first_names.copy()
@@ -96,15 +94,15 @@ class LoadConnection(LeanConnection):
         self._sent_at = [0.0] * depth
 
     def lost(self) -> None:
-        """Count the loss: what was in flight has no answer."""
+        """Count the lost connection, and stop waiting for its responses."""
         self._tally.statuses["connection lost"] = self._tally.statuses.get("connection lost", 0) + 1
         self._running = False
         self.idle.set()
 
-    # the load
+    # The load
 
     def start(self) -> None:
-        """Begin: every slot acquires."""
+        """Send every slot's first acquire."""
         self._running = True
         self._n = 1
         self._sent_at = [time.perf_counter()] * self._depth
@@ -112,13 +110,13 @@ class LoadConnection(LeanConnection):
         self.send([self._acquire(slot) for slot in range(self._depth)])
 
     def stop(self) -> None:
-        """Send nothing new; `idle` is set when everything is answered."""
+        """Stop sending. `idle` is set once every request is answered."""
         self._running = False
         if not self._open_requests:
             self.idle.set()
 
     def answered(self, messages: list[tuple[Any, ...]]) -> None:
-        """Send what follows the answers in one frame: a release after a grant, an acquire after a release."""
+        """Send each answered slot's next request, all in one frame."""
         now = time.perf_counter()
         tally, tokens, sent_at = self._tally, self._tokens, self._sent_at
         names, session, ns = self._names, self.session, self._ns
@@ -151,7 +149,7 @@ class LoadConnection(LeanConnection):
                 ns[slot] = n
                 if suffix:
                     names[slot] = self._first_names[slot] + suffix
-                # In line, as `_acquire` has it: a call more is a tenth of what an operation costs here.
+                # `_acquire`, inlined: a function call is a significant part of this loop's cost.
                 send(
                     (
                         _ACQUIRE, slot + 1, session, slot, n, names[slot], "bench", ttl_ms, wait_ms, metadata,
@@ -170,7 +168,7 @@ class LoadConnection(LeanConnection):
         return (_ACQUIRE, slot + 1, *key, self._names[slot], "bench", *self._terms)
 
     def _odd(self, slot: int, message: tuple[Any, ...]) -> bool:
-        """Count an event, or an answer other than OK. Return whether the slot's operation is over."""
+        """Count an event or a response other than OK. Return whether the operation is over."""
         if self._tokens[slot] and self.released_before(message):
             return True
         name = (Status(message[1]) if slot >= 0 else Event(message[1])).name
@@ -190,7 +188,7 @@ async def find_leader(
     timeout: float = OPENING_TIMEOUT_S,  # noqa: ASYNC109 - over many attempts
     tls: ssl.SSLContext | None = None,
 ) -> str:
-    """Return the address of the node that leads, as the nodes' own status says."""
+    """Poll the endpoints, and return the one that reports being a healthy leader."""
     deadline = time.monotonic() + timeout
     while time.monotonic() < deadline:
         for endpoint in endpoints:
@@ -217,9 +215,9 @@ async def run_load(
     access_key: str | None = None,
     meter: AbstractContextManager[None] | None = None,
 ) -> tuple[Tally, float]:
-    """Drive `connections` x `depth` operations in flight for `seconds`. Return the tally and the time that it took.
+    """Keep `connections * depth` operations in flight. Return the tally and the seconds measured.
 
-    `meter` is entered for just that time: not while connections open, warm up or close.
+    `meter` is entered only for the measured period, without setup, warm-up and teardown.
     """
     tally = Tally()
     make = partial(LoadConnection, depth=depth, tally=tally, new_names=new_names, terms=terms)

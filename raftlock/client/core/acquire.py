@@ -1,6 +1,7 @@
-"""One acquire, from its key to a handle or to nothing: asking, waiting, taking up an offer, cancelling (rules R, L10).
+"""The state machine of one acquire: request, wait in the queue, accept an offer, or cancel.
 
-It owns the way of one key. It must not know how requests travel.
+An acquire is identified by its key, (session, slot, n), which makes retries idempotent. It is
+reported as failed only once no attempt can still be granted (R4).
 """
 
 from collections.abc import Callable
@@ -42,7 +43,7 @@ class AcquireResult:
 
 
 def check_taken(result: AcquireResult) -> None:
-    """Raise Unavailable if nobody need have the lock, as far as is known: None would say that somebody has it."""
+    """Raise Unavailable unless the lock is known to be held, which is what returning None means."""
     in_the_way = result.status in (Status.HELD, Status.TIMEOUT)
     why = result.why or ("" if in_the_way else result.status.name)
     if why and not result.holder_token:
@@ -63,7 +64,7 @@ _RETRY = frozenset({Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED})
 
 
 class Acquire:
-    """What the application wants, and where it stands."""
+    """One acquire: its arguments and its progress."""
 
     def __init__(
         self,
@@ -77,7 +78,7 @@ class Acquire:
         on_done: Callable[[AcquireResult | RaftlockError], None],
         renews: bool = True,
     ) -> None:
-        """Want `resource`. `ttl_ms` 0: in the session. After `limit_us`, on the client's clock, it is cancelled."""
+        """A `ttl_ms` of 0 ties the lock to the session. It is cancelled at the time `limit_us`."""
         self.resource = resource
         self.owner = owner
         self.ttl_ms = ttl_ms
@@ -95,21 +96,21 @@ class Acquire:
         self._report: AcquireResult | RaftlockError | None = None
         self._not_taken = ""
         self._overloaded = ("", 0.0)
-        """The reason and the suggested pause of the last answer, if that was OVERLOADED."""
+        """The cause and retry delay in seconds of the last response, if that was OVERLOADED."""
 
     @property
     def begun(self) -> bool:
-        """Return whether it was ever asked; before, it waits for a session."""
+        """Whether it has a key. Until then it is waiting for a session."""
         return self._state is not _State.NEW
 
-    # from the client
+    # Inputs
 
     def bind(self, client: ClientSession) -> None:
-        """Belong to a client."""
+        """Set the client that sends this acquire's requests and receives its handle."""
         self._client = client
 
     def begin(self, session: SessionView, slot: int, n: int, now_us: int) -> None:
-        """Ask, with the key (session, slot, n) (R1)."""
+        """Send the acquire under the key (session, slot, n)."""
         self._session, self.slot, self.n = session, slot, n
         self._state = _State.ASKING
         session_id = session.session_id
@@ -123,7 +124,7 @@ class Acquire:
         self._start(Ask(build, self._answered, self._at_limit, self.limit_us, session_id), now_us)
 
     def give_up(self, now_us: int) -> None:
-        """Withdraw it at the caller's wish: cancelled until that is answered (guarantee 7)."""
+        """Abandon the acquire. The cancel is retried until answered, so no grant is orphaned."""
         self.given_up = True
         if self._state is _State.NEW and self._client is not None:
             self._client.forget(self)
@@ -132,16 +133,16 @@ class Acquire:
             self._cancel(AcquireResult(status=Status.CANCELLED), now_us)
 
     def fail(self, error: RaftlockError) -> None:
-        """End without ever having been sent."""
+        """Fail an acquire that was never sent."""
         self._finish(error)
 
     def ask_again(self, now_us: int) -> None:
-        """Ask again with the same key: something may have been missed (L9)."""
+        """Resend under the same key, because an event for it may have been missed (L9)."""
         if self._state in (_State.ASKING, _State.QUEUED) and self._ask is not None:
             self.client.asking.again(self._ask, now_us)
 
     def event(self, event: Answer, now_us: int) -> None:
-        """Take a pushed event of this key."""
+        """Handle an OFFERED or TIMEOUT event for this key."""
         if self._state not in (_State.ASKING, _State.QUEUED):
             return
         if event[1] == Event.TIMEOUT:
@@ -150,32 +151,30 @@ class Acquire:
             self._take_up(event[7], now_us)
 
     def session_doubted(self, now_us: int) -> None:
-        """The client counts the session as over, but the server may not: withdraw."""
+        """Cancel: the session has passed its local deadline, but may be alive on the server."""
         if self._state in (_State.ASKING, _State.QUEUED, _State.TAKING_UP):
             self._cancel(AcquireResult(status=Status.SESSION_EXPIRED), now_us)
 
     def session_expired(self, now_us: int) -> None:
-        """The server says that the session is over: the key has no later effect, but may have had one (R9)."""
+        """Handle the server's end of the session. The key may have been granted before it (R9)."""
         if self._state in (_State.ASKING, _State.QUEUED, _State.TAKING_UP, _State.CANCELLING):
             self._look(now_us)
 
     def cluster_gone(self) -> None:
-        """Another cluster answers now: nothing of this key is there, and what is granted under it is another client's."""
+        """Finish without cleanup: in the new cluster, this key could be another client's."""
         self._finish(self._report or AcquireResult(status=Status.SESSION_EXPIRED))
 
     @property
     def client(self) -> ClientSession:
-        """Return the client."""
         assert self._client is not None
         return self._client
 
     @property
     def session(self) -> SessionView:
-        """Return the session of the key."""
         assert self._session is not None
         return self._session
 
-    # asking
+    # Requesting
 
     def _start(self, ask: Ask, now_us: int) -> None:
         if self._ask is not None and not self._ask.over:
@@ -211,7 +210,7 @@ class Acquire:
         session.hi = max(session.hi, answer[3])
         if status is Status.OK:
             if in_session and answer[3] < session.hi:
-                # Something was done to the session that this answer does not know of (L9).
+                # The response predates a session event that may have ended this grant (L9).
                 return False
             return self._granted(ask, answer)
         if status is Status.OFFERED:
@@ -241,7 +240,8 @@ class Acquire:
         if not ttl_us:
             self._make_handle(token, rev, 0, 0)
             return True
-        # Counted from the first attempt (guarantee 10): what a retry gets is the recorded outcome, which re-arms nothing.
+        # Count from the first attempt: a retry gets the recorded outcome and does not extend the
+        # lease.
         deadline_us = ask.first_us + ttl_us - margin_us(ttl_us)
         if now_us >= deadline_us:
             self._take_up(token, now_us)
@@ -252,14 +252,14 @@ class Acquire:
 
     def _refused(self, ask: Ask, answer: Answer) -> bool:
         if not answer[2] and answer[1] == Status.BAD_REQUEST and answer[3] == "session":
-            # This connection does not carry the session (any more): it is attached again first.
+            # The session is not attached to this connection. Attach it, then retry.
             self.client.attach_again(self.session)
             return False
         error = refusal(Status(answer[1]), tuple(answer[3:]))
         if answer[2] or ask.attempts == 1:
             self._finish(error)
         else:
-            # Only this attempt was refused; an earlier one may yet take effect (R4).
+            # Only this attempt was refused. An earlier one may still take effect (R4).
             self._cancel(error, self.client.now_us)
         return True
 
@@ -267,7 +267,8 @@ class Acquire:
         if self._state is _State.ASKING and self._not_taken in ("", Status.NO_QUORUM.name):
             error = failure(ask, "")
             if isinstance(error, Unavailable):
-                # Nothing can come of it (R4), and where nobody leads a cancel would not be answered either.
+                # No node accepted an attempt, so there is nothing to cancel (R4). Without a leader,
+                # a cancel would not be answered either.
                 self._finish(error)
                 return
         unanswered = "" if self._state is _State.QUEUED else "no response in time"
@@ -281,7 +282,7 @@ class Acquire:
         self._cancel(report, self.client.now_us)
 
     def _rejected(self, ask: Ask, error: RaftlockError) -> None:
-        """Tell the caller now, and withdraw in the background: no cancel is answered while the key is rejected."""
+        """Fail the caller now and cancel in the background: cancels need a valid API key too."""
         on_done, self._on_done = self._on_done, lambda _: None
         if self._state is _State.ASKING:
             on_done(rejection(ask, error))
@@ -289,10 +290,10 @@ class Acquire:
             on_done(OutcomeUnknown(f"the acquire of {self.resource!r} is being cancelled: {error}"))
         self.give_up(self.client.now_us)
 
-    # an offer
+    # Accepting an offer
 
     def _take_up(self, token: int, now_us: int) -> None:
-        """Renew once: only then is the lock held (L10)."""
+        """Renew the grant once. The lock is held only when that renewal succeeds (L10)."""
         self._state = _State.TAKING_UP
         items = [(self.resource, token)]
 
@@ -310,7 +311,8 @@ class Acquire:
                 ttl_us = self.ttl_ms * 1_000
                 deadline_us = sent_us + ttl_us - margin_us(ttl_us) if ttl_us else 0
                 if ttl_us and self.client.now_us >= deadline_us:
-                    # The answer took longer than the lease: a handle would be lost before it was told. Ask once more.
+                    # The response took longer than the TTL, so the handle would already have
+                    # expired. Renew again.
                     return False
                 self._make_handle(token, item[2], deadline_us, sent_us + ttl_us // 3)
                 return True
@@ -330,7 +332,7 @@ class Acquire:
     def _make_handle(self, token: int, rev: int, deadline_us: int, next_renew_us: int) -> None:
         client = self.client
         if client.closing:
-            # Nobody will renew it.
+            # A closing client would not renew it.
             self._cancel(AcquireResult(status=Status.SESSION_EXPIRED), client.now_us)
             return
         handle = Handle(
@@ -347,10 +349,10 @@ class Acquire:
         client.add_handle(handle)
         self._finish(AcquireResult(status=Status.OK, handle=handle))
 
-    # withdrawing
+    # Cancelling
 
     def _cancel(self, report: AcquireResult | RaftlockError, now_us: int) -> None:
-        """Cancel until that is answered. From here on no answer to the acquire makes a handle (R3)."""
+        """Cancel until answered. No later response to the acquire may create a handle (R3)."""
         self._state = _State.CANCELLING
         self._report = report
         session_id, slot, n = self.session.session_id, self.slot, self.n
@@ -371,7 +373,7 @@ class Acquire:
         self._start(ask, now_us)
 
     def _look(self, now_us: int) -> None:
-        """Look whether the key has a grant that outlives its session, and release it (R9)."""
+        """Find and release a grant of this key whose own lease outlives the session (R9)."""
         self._state = _State.LOOKING
         key = (self.session.session_id, self.slot, self.n)
         report = self._report or AcquireResult(status=Status.SESSION_EXPIRED)
@@ -404,7 +406,8 @@ class Acquire:
         self._start(ask, self.client.now_us)
 
     def _hidden(self) -> OutcomeUnknown:
-        """Return how it ends when the rules have changed, and this client may not look any more (R9)."""
+        """Return the error for a client that has lost the permission to find or release its grant.
+        """
         why = f"this client may hold {self.resource!r} until the lease expires, and is no longer allowed to check"
         return OutcomeUnknown(why)
 
@@ -414,7 +417,7 @@ class Acquire:
         self._state = _State.DONE
         if self._ask is not None and not self._ask.over:
             self.client.asking.finish(self._ask)
-        # It refers back to this: both would be left to the garbage collector.
+        # Break the reference cycle through the call's callbacks.
         self._ask = None
         if self._session is not None:
             self._session.slots.give_back(self.slot, self)

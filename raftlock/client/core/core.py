@@ -1,8 +1,8 @@
-"""The client's core: "The client, in any language" of the contract, without input or output.
+"""The client algorithm of wire/PROTOCOL.md ("The client, in any language"), without I/O.
 
-It puts together the session, the leases and the acquires of one client. Time comes in with every call, requests go out
-in `asking.outbox`, and what the application waits for is called back. AsyncClient and the simulator drive the same
-object.
+It combines one client's session, leases and acquires. Time is an argument, outgoing requests
+collect in `calls.outbox`, and results are delivered by callback. AsyncClient and the simulator
+drive the same object.
 """
 
 from collections.abc import Callable
@@ -19,7 +19,7 @@ from raftlock_wire.status import Status
 
 
 class ClientSession:
-    """One client. Calls take `now_us`, read from the client's clock before anything is sent."""
+    """One client. `now_us` must be read before the resulting requests are sent."""
 
     def __init__(self, *, rng: Rng, nonces: Callable[[], bytes], session_ttl_ms: int) -> None:
         self.asking = Asking(rng)
@@ -32,7 +32,7 @@ class ClientSession:
         )
         self._leases = self._sessions.leases
         self._waiting: dict[Acquire, None] = {}
-        """Those that wait for a session."""
+        """Acquires that are waiting for a session, in order."""
         self.leader_id = 0
         self.node_id = 0
         self.cluster_id = ""
@@ -41,21 +41,21 @@ class ClientSession:
 
     @property
     def now_us(self) -> int:
-        """Return the client's clock at the last call."""
+        """The time of the latest input."""
         return self.asking.now_us
 
-    # the connection
+    # The connection
 
     @staticmethod
     def hello(
         client_name: str, access_key: str | None = None, cluster_id: str | None = None
     ) -> tuple[Any, ...]:
-        """Return the first request of a connection. With `cluster_id`, a node of another cluster refuses it."""
+        """Return a connection's first request. With `cluster_id`, other clusters refuse it."""
         versions = (PROTOCOL_VERSION, PROTOCOL_VERSION)
         return (int(Op.HELLO), 1, *versions, cluster_id, access_key, client_name)
 
     def connected(self, hello_answer: Answer, now_us: int) -> None:
-        """Begin on a connection whose hello was answered OK."""
+        """Start using a connection whose hello was accepted."""
         self.asking.now_us = now_us
         self.node_id = hello_answer[5]
         self.nodes = dict(hello_answer[6])
@@ -67,22 +67,23 @@ class ClientSession:
         self.tick(now_us)
 
     def rejected(self, error: RaftlockError, now_us: int) -> None:
-        """Learn that no node accepts the access key: callers are told at once, rather than at their timeouts."""
+        """Fail waiting callers now, rather than at their timeouts: no node accepts the API key."""
         self.asking.now_us = now_us
         self._session_refused(error)
         self.asking.rejected(error)
 
     def disconnected(self, now_us: int) -> None:
-        """Learn that the connection is gone. That alone ends no lock."""
+        """Handle the loss of the connection, which by itself ends no lock."""
         self.asking.now_us = now_us
         self.asking.lost_connection(now_us)
 
     def received(self, leader_id: int, messages: list[Answer], now_us: int) -> None:
-        """Take the messages of one frame."""
+        """Handle the messages of one frame."""
         self.asking.now_us = now_us
         self.asking.heard(now_us)
         self.leader_id = leader_id
-        # Deadlines first: what an answer says that is read after one comes too late, and makes no handle.
+        # Check deadlines first: a response that is read after one has passed must not create a
+        # handle.
         self._leases.expire(now_us)
         if not self.closing:
             self._sessions.tick(now_us)
@@ -94,20 +95,20 @@ class ClientSession:
 
     @property
     def why_no_session(self) -> str:
-        """Return why the cluster has not opened a session for this client; empty text: nobody has refused one."""
+        """Why the last attempt to open a session was refused, or an empty string."""
         return self._sessions.why_none
 
     @property
     def wants_node(self) -> str | None:
-        """Return the address of the leader when another node is connected (every answer says who leads)."""
+        """The leader's address, if the client is connected to another node."""
         if not self.leader_id or self.leader_id == self.node_id:
             return None
         return self.nodes.get(self.leader_id)
 
-    # acquires
+    # Acquires
 
     def acquire(self, wanted: Acquire, now_us: int) -> None:
-        """Begin an acquire. Its result is called back; `cancel` ends it before."""
+        """Start an acquire, opening a session if needed. Its `on_done` gets the result."""
         self.asking.now_us = now_us
         if len(self.asking) + len(self._waiting) >= REQUESTS_MAX:
             raise TooManyRequests(
@@ -121,7 +122,7 @@ class ClientSession:
             self._waiting[wanted] = None
 
     def forget(self, acquire: Acquire) -> None:
-        """Drop an acquire that waits for a session: it was never asked."""
+        """Drop an acquire that is still waiting for a session."""
         self._waiting.pop(acquire, None)
 
     def _begin(self, session: SessionView, acquire: Acquire, now_us: int) -> None:
@@ -147,54 +148,54 @@ class ClientSession:
             acquire.fail(error)
 
     def attach_again(self, session: SessionView) -> None:
-        """Learn that the connection does not carry a session."""
+        """Reattach a session that the node says is not attached to this connection."""
         self._sessions.attach_again(session)
 
-    # leases
+    # Leases
 
     @property
     def handles(self) -> list[Handle]:
-        """Return the handles that are held."""
+        """The handles that are held."""
         return self._leases.held
 
     def held_under(self, resource: str, token: int) -> Handle | None:
-        """Return the handle that this client holds for a resource under a token."""
+        """Return the handle for this resource and token, if this client holds it."""
         handle = self._leases.of_token(token)
         return handle if handle is not None and handle.resource == resource else None
 
     def add_handle(self, handle: Handle) -> None:
-        """Keep a handle, and renew it if it has a lease of its own."""
+        """Track a handle, and renew it if it has its own lease."""
         self._leases.add(handle)
 
     def deadline_us(self, handle: Handle) -> int:
-        """Return until when a handle may be believed."""
+        """Return the time until which the lock is certain to be held."""
         return self._leases.deadline_us(handle)
 
     def release(self, handle: Handle, now_us: int, done: Result | None = None) -> None:
-        """Release a lock: asked until answered, or until its lease is over (guarantee 7)."""
+        """Release a lock, retrying until answered or until the lease must have expired."""
         self.asking.now_us = now_us
         self._leases.release(handle, now_us, done)
 
     def release_token(
         self, resource: str, token: int, now_us: int, until_us: int, done: Result
     ) -> None:
-        """Release by token, for a lock that this object did not acquire."""
+        """Release a lock that this client has no handle for."""
         self.asking.now_us = now_us
         self._leases.release_token(resource, token, now_us, until_us, done)
 
     def change_ttl(
         self, handle: Handle, ttl_ms: int, now_us: int, until_us: int, done: Result
     ) -> None:
-        """Set the ttl of a lock with a lease of its own."""
+        """Change the TTL of a lock that has its own lease."""
         self.asking.now_us = now_us
         self._leases.change_ttl(handle, ttl_ms, now_us, until_us, done)
 
-    # all else
+    # Other requests
 
     def request(
         self, build: Callable[[int], tuple[Any, ...]], now_us: int, until_us: int, done: Result
     ) -> None:
-        """Ask anything that needs no session until it is answered for good; `done` gets the answer or an error."""
+        """Retry a request that needs no session. `done` gets the final response or an error."""
         self.asking.now_us = now_us
 
         def answered(ask: Ask, answer: Answer, sent_us: int) -> bool:
@@ -209,33 +210,33 @@ class ClientSession:
         self.asking.bounded(build, answered, until_us, done, now_us)
 
     def close(self, now_us: int) -> None:
-        """Release every lock, close the session; what is not answered runs out by itself."""
+        """Release the locks and close the session. If no response comes, they expire."""
         self.asking.now_us = now_us
         self.closing = True
         self._leases.close(now_us)
         self._sessions.close()
 
-    # time
+    # Time
 
     def tick(self, now_us: int) -> None:
-        """Do what is due: deadlines first, since a lock past its deadline must not be believed a moment longer."""
+        """Run the timers. Deadlines come first, so that nothing acts on an expired lock."""
         self.asking.now_us = now_us
         self._leases.expire(now_us)
         if not self.closing:
             self._sessions.tick(now_us)
         self.asking.tick(now_us)
-        # After what was given up: a lease may be due because of it.
+        # After the calls, because a renewal that has just timed out makes its leases due again.
         self._leases.renew_due(now_us)
 
     def next_deadline_us(self) -> int | None:
-        """Return when `tick` has work, or None."""
+        """Return when `tick` is next due, or None."""
         asking_us = self.asking.next_deadline_us()
         times = self._leases.due_us() + self._sessions.due_us()
         return min(times if asking_us is None else [*times, asking_us], default=None)
 
     @property
     def busy(self) -> bool:
-        """Return whether anything is still being asked."""
+        """Whether any call is unfinished."""
         return len(self.asking) > 0
 
 

@@ -1,4 +1,4 @@
-"""A lock as its holder sees it: the token, and the deadline that the holder counts with (guarantee 10)."""
+"""The client's record of a grant, with the deadline until which it can rely on it."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -6,12 +6,12 @@ from enum import Enum, auto
 
 
 def margin_us(ttl_us: int) -> int:
-    """Return what a client takes off a ttl: clocks may differ in rate by 1 %, and 5 ms (guarantee 10)."""
+    """Return the safety margin to subtract from a TTL: 1% for clock drift, plus 5 ms."""
     return ttl_us // 100 + 5_000
 
 
 class HandleState(Enum):
-    """What a handle is."""
+    """Whether a grant is still held, and if not, how it ended."""
 
     HELD = auto()
     RELEASED = auto()
@@ -20,54 +20,55 @@ class HandleState(Enum):
 
 @dataclass(slots=True, eq=False)
 class Handle:
-    """One grant that this client holds. Times are microseconds of the client's own clock."""
+    """One grant of this client. Times are in microseconds on the client's clock."""
 
     resource: str
     token: int
     owner: str
     ttl_us: int
-    """Of its own lease; 0: it lives with the session, whose deadline is its own."""
+    """The shortest TTL that the lease may have, or 0 if the lock is tied to its session."""
     session: int
     rev: int
     own_deadline_us: int
-    """For a lease of its own; for a lock cut out of its session, the deadline that it had, for good (L9)."""
+    """The deadline of its own lease, or the session's deadline at the time it was frozen (L9)."""
     renews: bool = True
-    """False for a lock that is left to its ttl."""
+    """False for a lease that is left to expire."""
     state: HandleState = HandleState.HELD
     why_lost: str = ""
     release_owed: bool = False
-    """Lost by the client's own count only: the server may still keep it, until it is released or runs out."""
+    """The lock is lost locally, but the server may keep it until it is released or expires."""
     known_ttl_us: int = 0
-    """Its lease's ttl as the server said it last."""
+    """The TTL that the server last reported."""
     changes: list[int] = field(default_factory=list)
-    """The ttls of changes that are under way: the shortest of all counts (L8)."""
+    """The TTLs of changes in flight. Any of them may already be in force (L8)."""
     doubted_ttl_us: int = 0
-    """The shortest of changes that were given up without an answer, and may yet take effect; 0: there is none."""
+    """The shortest TTL among changes that timed out and may still take effect, or 0."""
     frozen: bool = False
-    """ENDING: the deadline moves no more."""
+    """The grant is ENDING, so its deadline can no longer be extended."""
     next_renew_us: int = 0
     renewing: bool = False
-    """Whether a renewal of it is under way."""
+    """Whether a renewal is in flight."""
     on_lost: Callable[[Handle], None] | None = None
 
     def __post_init__(self) -> None:
         self.known_ttl_us = self.ttl_us
 
     def learn(self, rev: int, ttl_us: int) -> None:
-        """Take what the server says of the lease."""
+        """Record the revision and TTL that the server reports."""
         if rev > self.rev:
-            # A change names the rev that was known then: those that were given up can take no effect any more.
+            # A change is conditional on the revision it was sent with, so those that timed out can
+            # no longer take effect.
             self.doubted_ttl_us = 0
         if rev >= self.rev:
             self.rev, self.known_ttl_us = rev, ttl_us
         self.count_ttl()
 
     def count_ttl(self) -> None:
-        """Count with the shortest ttl that the lease may have."""
+        """Set `ttl_us` to the shortest TTL that the lease may have."""
         doubted = [self.doubted_ttl_us] if self.doubted_ttl_us else []
         self.ttl_us = min([self.known_ttl_us, *doubted, *self.changes])
 
     @property
     def in_session(self) -> bool:
-        """Return whether the lock has no lease of its own."""
+        """Whether the lock is tied to its session instead of having its own lease."""
         return self.ttl_us == 0

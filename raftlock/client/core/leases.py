@@ -1,6 +1,7 @@
-"""The leases that a client holds: their deadlines, their renewals, and how they end (guarantees 7 and 10).
+"""The locks that a client holds: their deadlines, renewals, TTL changes and releases.
 
-It owns the handles. It must not know of sessions more than until when one may be believed.
+A deadline is counted from when the request was sent, less a margin, so it always passes before the
+server expires the lease.
 """
 
 from collections.abc import Callable, Sequence
@@ -25,53 +26,52 @@ RENEW_RETRY_US = 50_000
 
 
 class Leases:
-    """The handles that are held. A lock that lives in its session has its session's deadline."""
+    """The held handles. A lock that is tied to a session shares the session's deadline."""
 
     def __init__(
         self, asking: Asking, *, session_ttl_ms: int, session_alive_us: Callable[[int], int]
     ) -> None:
-        """Ask through `asking`; `session_alive_us` says until when a session, by its id, may be believed."""
+        """`session_alive_us` returns the deadline of the session with a given ID."""
         self._asking = asking
         self._session_ttl_us = session_ttl_ms * 1_000
         self._session_alive_us = session_alive_us
         self._held: dict[Handle, None] = {}
         self._of_token: dict[int, Handle] = {}
         self._living: dict[int, dict[Handle, None]] = {}
-        """By session: the handles whose deadline is the session's, as it stands."""
+        """The handles that follow their session's deadline, by session ID."""
         self._deadlines: Timers[Handle] = Timers()
-        """Those of all other handles."""
+        """The deadlines of all other handles."""
         self._renewals: Timers[Handle] = Timers()
-        """When each lease of its own is to be renewed, while no renewal of it is under way."""
+        """The next renewal of each lease that has none in flight."""
         self._retry_us = RENEW_RETRY_US
-        """The next pause after a renewal without an outcome."""
+        """The backoff for the next renewal whose outcome is unknown."""
 
     @property
     def held(self) -> list[Handle]:
-        """Return the handles that are held."""
+        """The held handles, in the order of acquisition."""
         return list(self._held)
 
     def of_session(self, session_id: int) -> list[Handle]:
-        """Return the handles that live in a session."""
+        """Return the handles that are tied to a session."""
         return [h for h in self._held if h.in_session and h.session == session_id]
 
     def of_token(self, token: int) -> Handle | None:
-        """Return the handle that is held under a token."""
+        """Return the held handle with this token, if any."""
         return self._of_token.get(token)
 
     def deadline_us(self, handle: Handle) -> int:
-        """Return until when a handle may be believed: a lock in a session has its session's deadline, as it stands."""
+        """Return the time until which the lock is certain to be held."""
         if not handle.in_session or handle.frozen:
             return handle.own_deadline_us
         return self._session_alive_us(handle.session)
 
     def add(self, handle: Handle) -> None:
-        """Keep a handle, and renew it if it has a lease of its own."""
+        """Track a handle, and renew it if it has its own lease."""
         self._held[handle] = None
         self._of_token[handle.token] = handle
         self._look_again(handle)
 
     def _drop(self, handle: Handle) -> None:
-        """Keep a handle no longer, if it is kept."""
         self._held.pop(handle, None)
         if self._of_token.get(handle.token) is handle:
             del self._of_token[handle.token]
@@ -80,7 +80,7 @@ class Leases:
         self._renewals.drop(handle)
 
     def _look_again(self, handle: Handle) -> None:
-        """Keep the times of a handle, as they are now: whatever changes a handle ends with this."""
+        """Update a handle's timers. Every change to a handle must end with this."""
         if handle not in self._held:
             return
         lives = handle.in_session and not handle.frozen
@@ -92,7 +92,7 @@ class Leases:
         )
 
     def _live(self, handle: Handle, *, lives: bool) -> None:
-        """Let a handle's deadline be its session's, or not."""
+        """Set whether a handle follows its session's deadline."""
         if lives:
             self._living.setdefault(handle.session, {})[handle] = None
         elif (living := self._living.get(handle.session)) is not None:
@@ -101,14 +101,17 @@ class Leases:
                 del self._living[handle.session]
 
     def freeze(self, handle: Handle) -> None:
-        """Keep the deadline that a handle has, for good: its lease runs out (ENDING)."""
+        """Fix a handle's deadline, because its grant is ENDING and can no longer be renewed."""
         if not handle.frozen:
             handle.own_deadline_us = self.deadline_us(handle)
             handle.frozen = True
             self._look_again(handle)
 
     def lose(self, handle: Handle, why: str, *, release_owed: bool = True) -> None:
-        """Count a handle as lost, and say so. It is not released here: only when its body has ended (L11)."""
+        """Mark a handle as lost and notify its holder.
+
+        It is not released here, because the work that it protects may still be running (L11).
+        """
         if handle.state is not HandleState.HELD:
             return
         handle.state = HandleState.LOST
@@ -119,14 +122,14 @@ class Leases:
             handle.on_lost(handle)
 
     def renew_soon(self, session_id: int) -> None:
-        """Let the leases of their own that a session acquired be renewed at once: a loss is learned by the answer."""
+        """Renew now the leases that a session acquired, to learn whether any was lost."""
         for handle in self._held:
             if handle.renews and not handle.in_session and handle.session == session_id:
                 handle.next_renew_us = self._asking.now_us
                 self._look_again(handle)
 
     def renew_due(self, now_us: int) -> None:
-        """Renew what is due, in as few requests as hold it."""
+        """Renew the leases that are due, in as few requests as possible."""
         if not self._asking.connected:
             return
         due = self._renewals.take_due(now_us)
@@ -159,12 +162,13 @@ class Leases:
         no_outcomes = [(int(Status.UNKNOWN),)] * len(handles)
         for handle in handles:
             handle.renewing = True
-        # Once: some may be lost before it is asked again, and renewed they would be kept from who waits for them.
+        # One attempt only. A retry could renew leases that were lost in the meantime, and keep them
+        # from their waiters.
         ask = Ask(lambda i: (int(Op.RENEW), i, items), renewed, given_up, once=True)
         self._asking.start(ask, now_us)
 
     def _pause_us(self, *, failed: bool) -> int:
-        """Return how long to wait before leases without an outcome are renewed again: ever longer while there are such."""
+        """Return the delay before the next renewal, which doubles while outcomes are unknown."""
         if not failed:
             self._retry_us = RENEW_RETRY_US
             return 0
@@ -172,7 +176,7 @@ class Leases:
         return self._asking.jittered(pause_us)
 
     def _renewed(self, handle: Handle, item: Answer, sent_us: int) -> bool:
-        """Take what a renewal says of a lease. Return whether it says anything."""
+        """Apply one lease's renewal result. Return False if its outcome is unknown."""
         status = item[0]
         if handle.state is not HandleState.HELD:
             return True
@@ -189,12 +193,14 @@ class Leases:
         return True
 
     def release(self, handle: Handle, now_us: int, done: Result | None = None) -> None:
-        """Release a lock: asked until answered, or until its lease is over (guarantee 7).
+        """Release a lock, retrying until answered or until the lease must have expired.
 
-        One that was lost at the client's own deadline too: its body has ended now, and nobody need wait for the lease.
+        A lock that was lost at the local deadline is released too: the protected work has now
+        ended, so waiters need not wait for the expiry.
         """
         if handle.state is HandleState.HELD and now_us >= self.deadline_us(handle):
-            # Its body kept the loop busy beyond the deadline: it is told that it was lost, not that it let go in time.
+            # The holder blocked the event loop past the deadline. Report a loss, not a timely
+            # release.
             self.lose(handle, "its deadline passed")
         if handle.state is not HandleState.HELD and not handle.release_owed:
             if done is not None:
@@ -203,7 +209,7 @@ class Leases:
         handle.release_owed = False
         if handle.state is HandleState.HELD:
             handle.state = HandleState.RELEASED
-            # It cannot be lost any more, and who listens refers back to it.
+            # It can no longer be lost, and the callback forms a reference cycle.
             handle.on_lost = None
             self._drop(handle)
         self._ask_release(handle.resource, handle.token, done, now_us, self._lease_end_us(handle))
@@ -211,11 +217,11 @@ class Leases:
     def release_token(
         self, resource: str, token: int, now_us: int, until_us: int, done: Result
     ) -> None:
-        """Release by token, for a lock that this object did not acquire."""
+        """Release a lock that this client has no handle for."""
         self._ask_release(resource, token, done, now_us, until_us)
 
     def _lease_end_us(self, handle: Handle) -> int:
-        """Return until when a release is worth asking: by then the lease has run out by itself."""
+        """Return when to stop retrying a release: by then the lease has expired anyway."""
         return self._asking.now_us + max(handle.ttl_us or self._session_ttl_us, 1_000_000)
 
     def _ask_release(
@@ -246,7 +252,7 @@ class Leases:
     def change_ttl(
         self, handle: Handle, ttl_ms: int, now_us: int, until_us: int, done: Result
     ) -> None:
-        """Set the ttl of a lock with a lease of its own."""
+        """Change the TTL of a lock that has its own lease."""
         ttl_us = ttl_ms * 1_000
 
         def answered(ask: Ask, answer: Answer, sent_us: int) -> bool:
@@ -259,7 +265,7 @@ class Leases:
                     handle, "the cluster reports that it is no longer held", release_owed=False
                 )
             elif answer[1] in (Status.OK, Status.HELD):
-                # HELD: the lease has another rev, and the answer says which, and which ttl.
+                # HELD means that the revision did not match. Both carry the current one and TTL.
                 handle.learn(answer[3], answer[4] * 1_000)
             handle.count_ttl()
             if answer[1] == Status.OK:
@@ -271,13 +277,13 @@ class Leases:
         def given_up(error: RaftlockError) -> None:
             handle.changes.remove(ttl_us)
             if not isinstance(error, Unavailable):
-                # It may take effect at any time. What no node took cannot.
+                # The change may still take effect at any time, unless no node accepted it.
                 handle.doubted_ttl_us = min(handle.doubted_ttl_us or ttl_us, ttl_us)
             handle.count_ttl()
             ended(error)
 
         def ended(result: Answer | RaftlockError) -> None:
-            # The deadline may have been cut short.
+            # Renew now, because the deadline may have been shortened.
             handle.next_renew_us = self._asking.now_us
             self._look_again(handle)
             done(result)
@@ -289,8 +295,8 @@ class Leases:
             given_up,
             now_us,
         )
-        # From the sending on the shortest counts, until it is known that it has no effect (L8). One that could not be
-        # asked has raised above.
+        # Assume the shorter TTL from the moment of sending until the change is known to have had no
+        # effect (L8). This comes after `bounded`, which raises if there are too many calls.
         handle.changes.append(ttl_us)
         if ttl_us < handle.ttl_us:
             shorter = now_us + ttl_us - margin_us(ttl_us)
@@ -299,9 +305,10 @@ class Leases:
         self._look_again(handle)
 
     def close(self, now_us: int) -> None:
-        """Release what is renewed. What lives in the session ends with it; what is left to run out is left.
+        """Release the leases that are being renewed.
 
-        Who holds one is told first that it is lost: its body may still run, and another client may have the lock at once.
+        Locks tied to the session end with it, and unrenewed leases are left to expire. Holders are
+        notified first, because they may still be working when another client gets the lock.
         """
         for handle in self.held:
             if not (handle.in_session or handle.renews):
@@ -314,10 +321,11 @@ class Leases:
                 self._ask_release(handle.resource, handle.token, None, now_us, end_us)
 
     def expire(self, now_us: int) -> None:
-        """Lose what is past its deadline."""
+        """Mark the handles that are past their deadline as lost."""
         due = self._deadlines.take_due(now_us)
         if any(now_us >= self._session_alive_us(session) for session in self._living):
-            # A session ends for all that lives in it: then all are looked at, in the order in which they were got.
+            # A session's deadline ends all its locks at once. Scan every handle, so that losses are
+            # reported in the order of acquisition.
             due = self.held
         for handle in due:
             if now_us >= self.deadline_us(handle):
@@ -325,7 +333,7 @@ class Leases:
             self._look_again(handle)
 
     def due_us(self) -> list[int]:
-        """Return when `expire` and `renew_due` have work."""
+        """Return the times at which `expire` or `renew_due` has work."""
         times = [self._session_alive_us(session) for session in self._living]
         own = [self._deadlines.next_us()]
         if self._asking.connected:

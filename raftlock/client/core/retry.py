@@ -1,7 +1,8 @@
-"""Asking until there is a final answer: attempts, retries with backoff, and what each answer belongs to.
+"""Retries with backoff, and the matching of responses to requests.
 
-`ask(req, until)` of the contract: each attempt has its own request id and its own time of sending, which is read
-before the bytes go to the socket. It owns requests under way. It must not know what they are about.
+A call is one request, attempted until it gets a final response or times out: `ask(req, until)` in
+wire/PROTOCOL.md. Each attempt has its own request ID and send time. The time is read before the
+bytes reach the socket, so a deadline that is counted from it is never too late.
 """
 
 from collections.abc import Callable
@@ -21,67 +22,67 @@ from raftlock_wire.status import Status
 type Request = tuple[Any, ...]
 type Answer = tuple[Any, ...]
 type Result = Callable[[Any], None]
-"""Called once, with a value or a RaftlockError."""
+"""A callback that is called once, with a value or a RaftlockError."""
 
 BACKOFF_MIN_US = 10_000
 BACKOFF_MAX_US = 500_000
 ATTEMPT_TIMEOUT_US = 2_000_000
 REQUESTS_MAX = 16_384
 NOT_ALLOWED = frozenset({Status.FORBIDDEN, Status.UNAUTHENTICATED})
-"""Answers that say who may not ask something. Asked again it would be the same, also where they are not final."""
+"""Statuses that a retry would only get again, even when they are not marked final."""
 
 
 class Rng(Protocol):
-    """Where jitter comes from."""
+    """The source of jitter."""
 
     def random(self) -> float:
-        """Return a number from 0 up to 1."""
+        """Return a number in [0, 1)."""
 
 
 @dataclass(slots=True, eq=False)
 class Ask:
-    """One request that is repeated until it is answered for good, or its time is up."""
+    """One request, retried until it gets a final response or times out."""
 
     build: Callable[[int], Request]
-    """Makes the request with a request id."""
+    """Builds the request, given a request ID."""
     on_answer: Callable[[Ask, Answer, int], bool]
-    """Takes (ask, answer, when that attempt was sent); returns whether the ask is over."""
+    """Takes the call, a response and that attempt's send time. Returns whether the call is over."""
     on_expired: Callable[[Ask], None] | None = None
     until_us: int | None = None
-    """On the client's clock; None: for ever."""
+    """When to give up, on the client's clock, or None for never."""
     session: int = 0
-    """The session that must be attached on the connection; 0: none."""
+    """The session that must be attached to the connection first, or 0."""
     once: bool = False
-    """It has expired when its one attempt got no answer: whoever asked looks first at what is still worth asking."""
+    """Expire instead of retrying when an attempt gets no response."""
     on_rejected: Callable[[Ask, RaftlockError], None] | None = None
-    """Tells a waiting caller that the nodes reject this client's access key."""
+    """Tells a waiting caller that the nodes reject this client's API key."""
     first_us: int = 0
     """When the first attempt was sent."""
     attempts: int = 0
     not_taken: int = 0
-    """How many of them no node took, as it said itself: these have no effect (R4)."""
+    """The number of attempts that a node refused outright, and that thus had no effect (R4)."""
     why: str = ""
-    """What the last of these was answered."""
+    """The reason for the last such refusal."""
     due_us: int = 0
-    """When the next attempt is due; only while none is under way."""
+    """When the next attempt is due, if none is in flight."""
     backoff_us: int = BACKOFF_MIN_US
     parked: bool = False
-    """Waits for an event: no attempt is due."""
+    """The call is waiting for an event, so no attempt is due."""
     over: bool = False
     request_id: int = 0
-    """Of the attempt under way; 0: none."""
+    """The ID of the attempt in flight, or 0."""
     sent_us: int = 0
 
 
 def failure(ask: Ask, unknown: str) -> RaftlockError:
-    """Return how an ask ended that had no final answer. What no node took was not done; the text is empty if none was asked."""
+    """Return the error for a call that timed out. Its message is empty if nothing was sent."""
     if ask.attempts > ask.not_taken:
         return OutcomeUnknown(unknown)
     return Unavailable(ask.why)
 
 
 def rejection(ask: Ask, error: RaftlockError) -> RaftlockError:
-    """Return how an ask ends when the access key is rejected. An attempt sent before that may have taken effect."""
+    """Return the error for a rejected API key. An earlier attempt may have taken effect."""
     if ask.attempts > ask.not_taken:
         return OutcomeUnknown(
             f"the outcome is unknown, because the API key was rejected during the request: {error}"
@@ -90,35 +91,35 @@ def rejection(ask: Ask, error: RaftlockError) -> RaftlockError:
 
 
 class Asking:
-    """All asks of one client, and the one connection that they go over."""
+    """One client's unfinished calls, and the state of the connection that carries them."""
 
     def __init__(self, rng: Rng) -> None:
         self._rng = rng
         self._asks: dict[Ask, None] = {}
         self._due: Timers[Ask] = Timers()
-        """When each ask has work: what `_due_us` says of it, kept up by `_look_again`."""
+        """Each call's `_due_us`, kept current by `_reschedule`."""
         self._attempts: dict[int, Ask] = {}
         self._next_id = 1
         self.connected = False
         self._heard_us = self._arriving_us = 0
         self.silent = False
-        """Whether the connection brought nothing at all while an attempt waited for its answer in vain.
+        """Whether an attempt timed out with nothing at all received since it was sent.
 
-        A host that vanished closes nothing, and neither does a process that is stopped: asking again over the same
-        connection would go on until the kernel gives it up, a quarter of an hour later.
+        A vanished host or a stopped process does not close its connections. Without this, retries
+        would use the dead connection until the kernel gives up, about 15 minutes later.
         """
         self.quickest_us = ATTEMPT_TIMEOUT_US
-        """The least time that an answer took over this connection: the way there and back is no longer."""
+        """The fastest response on this connection: an upper bound on its round-trip time."""
         self._attached: set[int] = set()
         self.outbox: list[Request] = []
         self.now_us = 0
-        """The client's clock, as it was when the client was last called."""
+        """The time of the client's latest input."""
 
     def __len__(self) -> int:
         return len(self._asks)
 
     def start(self, ask: Ask, now_us: int) -> Ask:
-        """Begin to ask."""
+        """Start a call, and queue its first attempt if the connection is ready."""
         ask.due_us = now_us
         self._asks[ask] = None
         self._try(ask, now_us)
@@ -133,7 +134,10 @@ class Asking:
         done: Result,
         now_us: int,
     ) -> None:
-        """Ask until `until_us`; then `done` gets OutcomeUnknown, or Unavailable if no node took it."""
+        """Start a call that counts against REQUESTS_MAX and times out at `until_us`.
+
+        On timeout, `done` gets OutcomeUnknown, or Unavailable if no node accepted an attempt.
+        """
         if len(self) >= REQUESTS_MAX:
             raise TooManyRequests(
                 f"this client already has {REQUESTS_MAX} pending requests, the maximum"
@@ -149,7 +153,7 @@ class Asking:
         self.start(Ask(build, answered, given_up, until_us, on_rejected=rejected), now_us)
 
     def finish(self, ask: Ask) -> None:
-        """Stop asking."""
+        """End a call. Later responses to it are ignored."""
         ask.over = True
         self._asks.pop(ask, None)
         self._due.drop(ask)
@@ -157,7 +161,7 @@ class Asking:
         ask.request_id = 0
 
     def again(self, ask: Ask, now_us: int) -> None:
-        """Ask again at once."""
+        """Abandon the attempt in flight, if any, and send another now."""
         if not ask.over:
             self._attempts.pop(ask.request_id, None)
             ask.request_id = 0
@@ -167,7 +171,7 @@ class Asking:
             self._look_again(ask)
 
     def park(self, ask: Ask) -> None:
-        """Wait for an event instead of asking again."""
+        """Stop retrying a call while it waits for an event."""
         ask.parked = True
         self._attempts.pop(ask.request_id, None)
         ask.request_id = 0
@@ -186,12 +190,12 @@ class Asking:
         self.outbox.append(ask.build(request_id))
 
     def _may_go(self, ask: Ask) -> bool:
-        """Return whether the connection, as it is, would carry an attempt."""
+        """Return whether an attempt could be sent now."""
         carried = not ask.session or ask.session in self._attached
         return self.connected and not ask.parked and carried
 
     def _due_us(self, ask: Ask) -> int | None:
-        """Return when `tick` has work with an ask: its end, an attempt's, or the next attempt."""
+        """Return the earliest of the call's timeout, its attempt's timeout and its next retry."""
         end_us = ask.until_us
         if ask.request_id:
             next_us = max(ask.sent_us, self._arriving_us) + ATTEMPT_TIMEOUT_US
@@ -206,7 +210,7 @@ class Asking:
             self._due.keep(ask, self._due_us(ask))
 
     def answer(self, message: Answer, now_us: int) -> None:
-        """Take an answer. One to an attempt that was given up says nothing."""
+        """Pass a response to its call, unless that attempt was abandoned."""
         ask = self._attempts.pop(message[0], None)
         if ask is None or ask.over:
             return
@@ -230,52 +234,55 @@ class Asking:
         ask.due_us = now_us + self.jittered(pause_us)
 
     def jittered(self, pause_us: int) -> int:
-        """Return a pause of half to one and a half as long: clients that failed together do not come back together."""
+        """Scale a delay by 0.5 to 1.5, so that clients that failed together retry apart."""
         return int(pause_us * (0.5 + self._rng.random()))
 
-    # the connection
+    # The connection
 
     @property
     def awaits_answer(self) -> bool:
-        """Return whether an attempt is under way, which would be lost with the connection."""
+        """Whether an attempt is in flight, and would be lost with the connection."""
         return len(self._attempts) > 0
 
     def silence_us(self, now_us: int) -> int:
-        """Return for how long nothing has come while an attempt waits for its answer; 0 if none waits."""
-        # Attempts stand in the order in which they were sent.
+        """Return how long the node has been silent with an attempt in flight, or 0 if none is."""
+        # The dict is in order of sending, so the first attempt is the oldest.
         for ask in self._attempts.values():
             return max(0, now_us - max(ask.sent_us, self._heard_us))
         return 0
 
     def probe(self) -> None:
-        """Ask the node how it is: whoever runs answers that at once, and the answer itself is of no use."""
+        """Send a liveness probe. Any running node answers it at once; the content is ignored."""
         self.outbox.append((int(Op.NODE_STATUS), self._next_id))
         self._next_id += 1
 
     def heard(self, now_us: int) -> None:
-        """Learn that something came over the connection."""
+        """Record that something was received."""
         self._heard_us = now_us
         self.silent = False
 
     def arriving(self, now_us: int) -> None:
-        """Learn that a large answer has come in part: all others come behind it, and asked again it would come twice."""
+        """Record progress on a large frame, which postpones the attempts' timeouts.
+
+        Other responses are queued behind it, and a retry would only fetch it twice.
+        """
         self._arriving_us = now_us
         self.heard(now_us)
 
     def got_connection(self) -> None:
-        """Learn that there is a connection, which carries no session yet."""
+        """Handle a new connection, which has no session attached yet."""
         self.connected = True
         self.quickest_us = ATTEMPT_TIMEOUT_US
         for ask in self._asks:
             self._look_again(ask)
 
     def attach(self, session: int) -> None:
-        """Learn that the connection carries a session: what names it goes out from here on."""
+        """Record that a session is attached, so that its calls can be sent."""
         self._attached.add(session)
         self._look_again_at(session)
 
     def detach(self, session: int) -> None:
-        """Learn that the connection does not carry a session."""
+        """Hold back a session's calls until it is attached again."""
         self._attached.discard(session)
         self._look_again_at(session)
 
@@ -285,7 +292,7 @@ class Asking:
                 self._look_again(ask)
 
     def lost_connection(self, now_us: int) -> None:
-        """Learn that the connection is gone: what had no answer is asked again over the next one."""
+        """Handle a lost connection. Unanswered attempts are retried on the next one."""
         self.connected = False
         self.silent = False
         self._attached.clear()
@@ -296,15 +303,15 @@ class Asking:
             self._look_again(ask)
 
     def rejected(self, error: RaftlockError) -> None:
-        """Learn that the nodes reject the access key. Renewals and releases go on: the key may become valid again."""
+        """Handle a rejected API key. Renewals and releases go on, as it may become valid again."""
         for ask in list(self._asks):
             if ask.on_rejected is not None and not ask.over:
                 ask.on_rejected(ask, error)
 
-    # time
+    # Time
 
     def tick(self, now_us: int) -> None:
-        """Send what is due, give up what is over, and repeat what was not answered in time."""
+        """Time out attempts and calls, and send the attempts that are due."""
         for ask in self._due.take_due(now_us):
             if ask.over:
                 continue
@@ -323,12 +330,12 @@ class Asking:
 
     @staticmethod
     def _unanswered(ask: Ask, now_us: int) -> None:
-        """Let the next attempt be due at once, or the ask be over."""
+        """Make the next attempt due now, or expire the call if it allows only one."""
         ask.request_id = 0
         ask.due_us = now_us
         if ask.once:
             ask.until_us = now_us
 
     def next_deadline_us(self) -> int | None:
-        """Return when `tick` has work, or None."""
+        """Return when `tick` is next due, or None."""
         return self._due.next_us()

@@ -1,7 +1,8 @@
-"""The client's session with the cluster: opened, attached, kept alive, listed again after a gap, closed (L9, L11, R6).
+"""The client's session: opening, attaching, keep-alives, resynchronising and closing.
 
-It owns the session and those that count as over here and are not known to be over there. It must not know how an
-acquire goes its way, nor how leases are renewed.
+The server numbers a session's events. If a keep-alive shows that one was missed, the client lists
+the session's locks before it extends their deadline (L9). A session that passes its local deadline
+may still be alive on the server, so it is tracked until the server confirms its end (L11).
 """
 
 from collections.abc import Callable
@@ -21,7 +22,7 @@ _EVENTS = frozenset(Event)
 
 
 class SessionState(Enum):
-    """Where the session is."""
+    """The progress of opening a session."""
 
     NONE = auto()
     OPENING = auto()
@@ -30,15 +31,15 @@ class SessionState(Enum):
 
 @dataclass(slots=True, eq=False)
 class SessionView:
-    """The session as the client knows it."""
+    """The client's view of one session."""
 
     nonce: bytes
     state: SessionState = SessionState.OPENING
     session_id: int = 0
     alive_us: int = 0
-    """Its deadline: that of every handle that lives in it."""
+    """The session's deadline, which the locks tied to it share."""
     hi: int = 0
-    """The largest count met anywhere (L9)."""
+    """The highest event count in any response or event (L9)."""
     seen: int = 0
     next_keep_alive_us: int = 0
     keeping: Ask | None = None
@@ -50,7 +51,7 @@ class SessionView:
 
 
 class Sessions:
-    """The current session, if there is one, and the dying ones."""
+    """The current session, if any, and those whose end the server has yet to confirm."""
 
     def __init__(
         self,
@@ -61,7 +62,7 @@ class Sessions:
         opened: Callable[[SessionView], None],
         refused: Callable[[RaftlockError], None],
     ) -> None:
-        """Ask through `asking`; `opened` and `refused` say how the opening of a session ended."""
+        """`opened` or `refused` is called with the outcome of opening a session."""
         self._asking = asking
         self._nonces = nonces
         self._ttl_ms = ttl_ms
@@ -77,26 +78,26 @@ class Sessions:
 
     @property
     def open(self) -> SessionView | None:
-        """Return the current session if it is open."""
+        """The current session, if it is open."""
         session = self.current
         return session if session is not None and session.state is SessionState.OPEN else None
 
     @property
     def why_none(self) -> str:
-        """Return what the last attempt to open a session was answered; empty text: nobody has refused one."""
+        """Why the last attempt to open a session was refused, or an empty string."""
         session = self.current
         opening = session.opening if session is not None and self.open is None else None
         return opening.why if opening is not None else ""
 
     def connected(self, now_us: int) -> None:
-        """Attach what there is to a new connection."""
+        """Attach the open and the dying sessions to a new connection."""
         if (session := self.open) is not None:
             self._attach(session, now_us)
         for dying in self._dying:
             self._attach(dying, now_us)
 
     def cluster_gone(self) -> None:
-        """Count every session as over: the nodes are of another cluster now, which has none of them (T2)."""
+        """End every session: the nodes now belong to another cluster, which has none of them."""
         for session in filter(None, (self.open, *self._dying)):
             self.over(session, expired=True, gone=True)
 
@@ -108,7 +109,8 @@ class Sessions:
             if session is not self.current:
                 return True
             if answer[1] != Status.OK:
-                # One that may not open any has none to miss: what an earlier attempt opened runs out.
+                # Give up on these even if they are not final. A session that an earlier attempt
+                # opened holds nothing, and will expire.
                 over = answer[2] or answer[1] in NOT_ALLOWED or answer[1] == Status.QUOTA_EXCEEDED
                 if over:
                     self.current = None
@@ -116,7 +118,8 @@ class Sessions:
                 return bool(over)
             ttl_us = answer[4] * 1_000
             session.session_id = answer[3]
-            # Counted from the first attempt: the recorded outcome that a retry gets re-arms nothing (guarantee 10).
+            # Count from the first attempt: a retry gets the recorded outcome and does not extend
+            # the session.
             session.alive_us = ask.first_us + ttl_us - margin_us(ttl_us)
             session.state = SessionState.OPEN
             session.next_keep_alive_us = sent_us + ttl_us // 3
@@ -132,7 +135,7 @@ class Sessions:
         return session
 
     def _attach(self, session: SessionView, now_us: int) -> None:
-        """Let the connection carry a session."""
+        """Attach a session to the connection."""
         if session.attaching is not None:
             self._asking.finish(session.attaching)
 
@@ -144,7 +147,7 @@ class Sessions:
             if answer[1] == Status.OK:
                 self._met(session, answer[5])
                 self._asking.attach(session.session_id)
-                # After a lost connection a keep-alive's count shows what was missed (R6).
+                # Send a keep-alive now: its count reveals events missed while disconnected (R6).
                 session.next_keep_alive_us = self._asking.now_us
             else:
                 self.over(session, expired=True)
@@ -155,7 +158,7 @@ class Sessions:
         self._asking.start(session.attaching, now_us)
 
     def attach_again(self, session: SessionView) -> None:
-        """Learn that the connection does not carry a session."""
+        """Reattach a session that the node says is not attached to this connection."""
         self._asking.detach(session.session_id)
         if session.attaching is None and self._asking.connected:
             self._attach(session, self._asking.now_us)
@@ -176,7 +179,7 @@ class Sessions:
             self._met(session, answer[3])
             alive_us = sent_us + ttl_us - margin_us(ttl_us)
             if answer[3] != session.seen:
-                # A gap: look at the list before anything is extended (L9).
+                # An event was missed. List the session's locks before extending them (L9).
                 self._resync(session, answer[3], alive_us)
             else:
                 session.alive_us = max(session.alive_us, alive_us)
@@ -184,17 +187,19 @@ class Sessions:
             return True
 
         session_id = session.session_id
-        # Without an end of its own: the session's deadline, which ends it (`tick`), may move while it is under way.
+        # No timeout of its own: `tick` ends it at the session's deadline, which can move while it
+        # is in flight.
         session.keeping = Ask(
             lambda i: (int(Op.KEEP_ALIVE), i, session_id), kept, session=session_id
         )
         self._asking.start(session.keeping, now_us)
 
     def over(self, session: SessionView, *, expired: bool, gone: bool = False) -> None:
-        """Count a session as over: nothing of it makes or keeps a handle in it any more.
+        """End a session locally. Its locks are lost, and it creates no more handles.
 
-        `expired`: the server says so. Otherwise only the client's own deadline passed, and the server may yet carry
-        out what was asked: that is withdrawn, and the session closed, until both are answered (L11). `gone`: with its cluster.
+        `expired` means that the server has ended it. Otherwise only the local deadline has passed
+        and the server may still grant its acquires, so these are cancelled and the session is
+        closed (L11). `gone` means that its whole cluster was replaced.
         """
         now_us = self._asking.now_us
         if session is self.current:
@@ -242,7 +247,7 @@ class Sessions:
             session.hi = max(session.hi, count)
 
     def _resync(self, session: SessionView, count: int, alive_us: int) -> None:
-        """List the session; of the handles held when the list was sent, those that are not there are lost (L9)."""
+        """List the session's locks. A handle that was held beforehand and is not listed is lost."""
         if session.resyncing:
             return
         session.resyncing = True
@@ -259,7 +264,8 @@ class Sessions:
                     self.leases.lose(handle, "the cluster no longer lists it in this session")
                 elif state == GrantState.ENDING:
                     self.leases.freeze(handle)
-            # The event that was missed may have been about a lease of its own, which the list does not judge: ask.
+            # The missed event may concern a lock with its own lease, which this list does not
+            # settle. A renewal does.
             self.leases.renew_soon(session.session_id)
             for acquire in session.slots.acquires:
                 acquire.ask_again(self._asking.now_us)
@@ -308,7 +314,7 @@ class Sessions:
 
     def event(self, event: Answer, now_us: int) -> None:
         if event[1] not in _EVENTS:
-            # A later server's. If it counts, the next keep-alive finds a gap.
+            # An event of a newer server. If it is counted, the next keep-alive finds the gap.
             return
         session = self.current
         if event[1] == Event.ROUTES_LOST:
@@ -325,7 +331,7 @@ class Sessions:
         if count == session.seen + 1:
             session.seen = count
         else:
-            # One was missed, or this one is a repetition: a keep-alive tells (L9).
+            # A gap or a duplicate. A keep-alive's count tells which (L9).
             session.next_keep_alive_us = now_us
         if event[1] in (Event.OFFERED, Event.TIMEOUT):
             acquire = session.slots.get(event[4])
@@ -340,7 +346,7 @@ class Sessions:
                 self.leases.lose(handle, "it was taken away", release_owed=False)
 
     def close(self) -> None:
-        """Close the session: it counts as over from here on."""
+        """End the current session locally, and close it on the server."""
         session, was_open, self.current = self.current, self.open, None
         if session is not None and was_open is not None:
             if session.keeping is not None:
@@ -349,7 +355,7 @@ class Sessions:
             self._close(session)
 
     def tick(self, now_us: int) -> None:
-        """Count the session as over at its deadline, and keep it alive before."""
+        """End the session at its deadline, or send a keep-alive if one is due."""
         if (session := self.open) is None:
             return
         if now_us >= session.alive_us:
@@ -358,7 +364,7 @@ class Sessions:
             self._keep_alive(session, now_us)
 
     def due_us(self) -> list[int]:
-        """Return when `tick` has work."""
+        """Return the times at which `tick` has work."""
         if (session := self.open) is None:
             return []
         return [session.alive_us] + [session.next_keep_alive_us] * (session.keeping is None)

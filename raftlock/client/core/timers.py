@@ -1,23 +1,21 @@
-"""When each of many things is due, so that a client with very many locks looks only at those that are.
-
-It owns times and an order. It must not know what is due, nor what is done then.
-"""
+"""A timer heap, so that the cost of a tick does not grow with the number of locks held."""
 
 from heapq import heapify, heappop, heappush
 
 DEAD_MIN = 64
-"""Entries that are true no longer are swept out when they outnumber what is kept by so many."""
+"""The heap is rebuilt when its stale entries outnumber the items by this many."""
 
 
 class Timers[T]:
-    """The times of things, each of which has one or none. What is due at once comes in the order of first keeping.
+    """Items with an optional due time each, in a heap with lazy deletion.
 
-    A heap whose entries are left in place when a time moves, and known by what is kept to be true no longer.
+    Rescheduling leaves the old heap entry in place. An entry is stale if it disagrees with
+    `_items`.
     """
 
     def __init__(self) -> None:
         self._kept: dict[T, tuple[int, int | None]] = {}
-        """Number in the order of first keeping, and time."""
+        """Each item's insertion number and due time."""
         self._heap: list[tuple[int, int, T]] = []
         self._number = 0
 
@@ -25,7 +23,7 @@ class Timers[T]:
         return len(self._kept)
 
     def keep(self, thing: T, due_us: int | None) -> None:
-        """Keep a thing, due at this time or at none."""
+        """Add an item or change its due time. With None, it keeps its place but is never due."""
         known = self._kept.get(thing)
         if known is None:
             self._number += 1
@@ -42,7 +40,7 @@ class Timers[T]:
                 heappush(self._heap, (due_us, number, thing))
 
     def _sweep(self) -> None:
-        """Build the heap anew from what is kept."""
+        """Rebuild the heap without its stale entries."""
         self._heap = [
             (due_us, number, thing)
             for thing, (number, due_us) in self._kept.items()
@@ -51,11 +49,11 @@ class Timers[T]:
         heapify(self._heap)
 
     def drop(self, thing: T) -> None:
-        """Keep a thing no longer, if it is kept."""
+        """Remove an item, if it is present."""
         self._kept.pop(thing, None)
 
     def next_us(self) -> int | None:
-        """Return the earliest time, or None."""
+        """Return the earliest due time, or None."""
         while self._heap:
             due_us, number, thing = self._heap[0]
             if self._kept.get(thing) == (number, due_us):
@@ -64,7 +62,7 @@ class Timers[T]:
         return None
 
     def take_due(self, now_us: int) -> list[T]:
-        """Return what is due, in the order of first keeping. It stays kept, with no time until it is given one."""
+        """Return the due items in insertion order. They stay, unscheduled until `schedule`."""
         due: list[tuple[int, T]] = []
         while (due_us := self.next_us()) is not None and due_us <= now_us:
             _, number, thing = heappop(self._heap)
@@ -75,5 +73,5 @@ class Timers[T]:
 
     @property
     def heap_size(self) -> int:
-        """Return how many entries there are, true or not."""
+        """The number of heap entries, including stale ones."""
         return len(self._heap)

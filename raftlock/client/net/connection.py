@@ -1,4 +1,4 @@
-"""One connection to a node: frames in and out, on asyncio. It owns bytes. It must not know what they are about."""
+"""One asyncio connection to a node: framing, the hello, and a one-off status request."""
 
 import asyncio
 import contextlib
@@ -22,20 +22,20 @@ from raftlock_wire.status import Status
 CONNECT_TIMEOUT_S = 2.0
 ANSWER_SIZE_MAX = 64 << 20
 HELLO_COUNT_MIN = 8
-"""The elements of the answer to a hello that is taken."""
+"""The least number of fields in the response to an accepted hello."""
 NO_CLIENT_PORT = "this is not a raftlock client port"
-"""An HTTP port says "HTTP", which would be the size of a frame."""
+"""The error for a reply that is no frame. An HTTP server's "HTTP" reads as a huge frame size."""
 CLOSED = "it closed the connection (check that this is the client port, 7401 by default, and whether it requires TLS or a client certificate)"
 
 
 def why_unreached(error: OSError) -> str:
-    """Return why a node has not said hello, in words."""
-    # A connection that is closed while there is more to read is reset.
+    """Describe a failure to connect or to complete the hello."""
+    # A peer that closes a connection with unread data causes a reset.
     return CLOSED if isinstance(error, ConnectionResetError | BrokenPipeError) else why_of(error)
 
 
 def check_hello(answer: tuple[Any, ...]) -> None:
-    """Raise Unauthenticated if a node rejects the access key, and Unavailable if it refuses the hello otherwise."""
+    """Raise Unauthenticated for a rejected API key, and Unavailable for any other refusal."""
     if answer[1] == Status.UNAUTHENTICATED:
         raise refusal(Status.UNAUTHENTICATED, tuple(answer[3:]))
     if answer[1] != Status.OK:
@@ -43,7 +43,7 @@ def check_hello(answer: tuple[Any, ...]) -> None:
 
 
 class Connection(asyncio.Protocol):
-    """A connection. The first answer is the hello's; every later frame goes to `received`."""
+    """The first frame resolves `hello`, and every later frame is passed to `received`."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class Connection(asyncio.Protocol):
         self.lost: asyncio.Future[None] = loop.create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Say hello."""
+        """Send the hello."""
         self._transport = cast("asyncio.Transport", transport)
         sock = transport.get_extra_info("socket")
         if sock is not None:
@@ -69,7 +69,7 @@ class Connection(asyncio.Protocol):
         self.send([self._greeting])
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Tell who waits."""
+        """Resolve `lost`, and fail `hello` if it is still pending."""
         self._transport = None
         if not self.lost.done():
             self.lost.set_result(None)
@@ -77,7 +77,7 @@ class Connection(asyncio.Protocol):
             self.hello.set_exception(exc or ConnectionResetError("the node closed the connection"))
 
     def data_received(self, data: bytes) -> None:
-        """Take whole frames out of what came."""
+        """Handle the complete frames, and buffer the rest."""
         buffer = self._buffer
         buffer += data
         start = 0
@@ -97,7 +97,7 @@ class Connection(asyncio.Protocol):
 
     @property
     def begun_size(self) -> int:
-        """Return how many bytes have come of a frame that is not whole yet."""
+        """The number of bytes received of an incomplete frame."""
         return len(self._buffer)
 
     def _frame(self, payload: bytes) -> None:
@@ -113,18 +113,18 @@ class Connection(asyncio.Protocol):
             self.hello.set_exception(error)
 
     def send(self, messages: list[tuple[Any, ...]]) -> None:
-        """Send messages. On a connection that is lost they are too: the core asks again."""
-        # uvloop raises for a write between the loss of a connection and the news of it.
+        """Send messages. If the connection is lost they are dropped, and the core retries."""
+        # uvloop raises on a write after the connection is lost but before `connection_lost`.
         if self._transport is not None and not self._transport.is_closing():
             self._transport.writelines(frames(messages))
 
     def abort(self) -> None:
-        """Give the connection up."""
+        """Close the connection without flushing or a TLS shutdown."""
         if self._transport is not None:
             self._transport.abort()
 
     def close(self) -> None:
-        """Close the connection."""
+        """Close the connection gracefully."""
         if self._transport is not None:
             self._transport.close()
         if self.hello.done() and not self.hello.cancelled():
@@ -132,20 +132,20 @@ class Connection(asyncio.Protocol):
 
 
 def _messages(payload: bytes) -> tuple[tuple[Any, ...], ...]:
-    """Return the messages of one of the first frames. Raise Unavailable for what no node says to a client."""
+    """Decode a frame from an unverified peer. Raise Unavailable if it is not from a client port."""
     try:
         frame = unpack(payload)
     except WireError as error:
         raise Unavailable(NO_CLIENT_PORT) from error
     messages = frame[1:] if type(frame) is tuple else ()
-    # The shortest are those that refuse: [id, status, final].
+    # The shortest message is a refusal: [id, status, final].
     if not messages or any(type(m) is not tuple or len(m) < 3 for m in messages):
         raise Unavailable(NO_CLIENT_PORT)
     return messages
 
 
 def _hello_answer(payload: bytes) -> tuple[Any, ...]:
-    """Return the answer to the hello. Raise Unavailable if it is none, or a goodbye."""
+    """Return the response to the hello. Raise Unavailable for a GOODBYE or anything malformed."""
     answer = _messages(payload)[0]
     if answer[0] == 0 and len(answer) > 3:
         raise Unavailable(f"the node closed the connection: {answer[3]}")
@@ -160,9 +160,10 @@ async def fetch_status(
     timeout: float = CONNECT_TIMEOUT_S,  # noqa: ASYNC109 - its own connection
     tls: ssl.SSLContext | None = None,
 ) -> NodeStatus:
-    """Ask one node, on a connection of its own, how it is. Raise OSError, TimeoutError or Unavailable if it is not.
+    """Fetch one node's status on a new connection. Raise OSError, TimeoutError or Unavailable.
 
-    The addresses of a name share the time: one that accepts the connection and stays silent does not hide the others.
+    The timeout is divided among the name's addresses, so that one that accepts the connection and
+    stays silent does not hide the others.
     """
     host_and_port(address)
     dialer = Dialer()
@@ -200,12 +201,13 @@ async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> N
     except Unavailable as error:
         raise Unavailable(f"{address}: {error}") from error
     finally:
-        # No goodbyes: the caller's loop may end with this answer.
+        # Abort, because the caller's loop may stop before a graceful close could finish.
         cast("asyncio.Transport", transport).abort()
 
 
 def frames(messages: list[tuple[Any, ...]]) -> Iterator[bytes]:
-    """Yield the messages in as few frames as halving gives: a node takes FRAME_MESSAGES_MAX and FRAME_SIZE_MAX at most."""
+    """Yield the messages as frames, halving any batch that exceeds a frame's count or size limit.
+    """
     if len(messages) <= limits.FRAME_MESSAGES_MAX:
         frame = framed(messages)
         if len(frame) <= limits.FRAME_HEADER_SIZE + limits.FRAME_SIZE_MAX or len(messages) == 1:
@@ -217,6 +219,6 @@ def frames(messages: list[tuple[Any, ...]]) -> Iterator[bytes]:
 
 
 def framed(messages: list[tuple[Any, ...]]) -> bytes:
-    """Return the bytes of one frame."""
+    """Encode messages as one frame."""
     payload = pack(messages)
     return len(payload).to_bytes(limits.FRAME_HEADER_SIZE, "big") + payload

@@ -1,6 +1,7 @@
-"""Pages of the audit from one node, whoever leads, over a blocking connection of its own.
+"""Reads one particular node's audit log over a blocking connection.
 
-Where several nodes fill in what one lacks, each must be asked by itself; `AsyncClient` goes where the leader is.
+Filling one node's gaps from the others means querying each of them, whereas `AsyncClient` follows
+the leader.
 """
 
 import contextlib
@@ -26,7 +27,7 @@ _AGAIN = frozenset({int(Status.NO_QUORUM), int(Status.OVERLOADED), int(Status.UN
 
 
 class NodePages:
-    """One node. It connects when it is asked, and stays connected."""
+    """A reader of one node's audit log. It connects on first use and stays connected."""
 
     def __init__(
         self,
@@ -37,9 +38,9 @@ class NodePages:
         tls: ssl.SSLContext | None = None,
         access_key: str | None = None,
     ) -> None:
-        """Raise ValueError for an address that is none. An answer is waited for `timeout_s` seconds.
+        """Raise ValueError for an invalid address. `timeout_s` applies to each page.
 
-        With `cluster_id` a node of another cluster refuses.
+        With `cluster_id`, a node of another cluster refuses the connection.
         """
         self.address = address
         self._cluster_id = cluster_id
@@ -51,7 +52,7 @@ class NodePages:
         self._next_id = 2
 
     def close(self) -> None:
-        """Let the connection go."""
+        """Close the connection, if there is one."""
         sock, self._socket = self._socket, None
         if sock is not None:
             sock.close()
@@ -64,7 +65,7 @@ class NodePages:
         from_position: int = 0,
         limit: int = limits.AUDIT_PAGE_MAX,
     ) -> AuditPage:
-        """Return a page. Raise Unavailable when the node does not answer in time, Refused for what it refuses."""
+        """Return a page. Raise Unavailable if the node does not respond in time, or Refused."""
         build = audit_request(
             question, from_index=from_index, from_position=from_position, limit=limit
         )
@@ -77,7 +78,7 @@ class NodePages:
                     return audit_page(answer)
                 if answer[1] not in _AGAIN or time.monotonic() + backoff_s >= until:
                     raise refusal(Status(answer[1]), tuple(answer[3:]))
-                # Jitter, so that those who were refused together do not come back together.
+                # Jitter keeps clients that were refused together from retrying together.
                 time.sleep(backoff_s * (0.5 + random.random()))
                 backoff_s = min(2 * backoff_s, BACKOFF_MAX_US / 1e6)
         except (OSError, BadFrame, Unavailable) as error:
@@ -95,7 +96,7 @@ class NodePages:
         return self._answer(request[1], until)
 
     def _connected(self, until: float) -> socket.socket:
-        """Connect to the first of the name's addresses that answers a hello. They share the time."""
+        """Connect to the first of the name's addresses that answers a hello, dividing the time."""
         *others, last = addresses = addresses_of(host_and_port(self.address)[0])
         share_s = min(CONNECT_TIMEOUT_S, self._left_s(until) / len(addresses))
         for address in others:
@@ -142,5 +143,5 @@ class NodePages:
         return bytes(parts)
 
     def _left_s(self, until: float) -> float:
-        # A timeout of 0 would mean: do not block at all.
+        # A timeout of 0 would make the socket non-blocking.
         return max(0.001, until - time.monotonic())

@@ -1,6 +1,6 @@
-"""The link of one client to the cluster: it carries out what the core wants, over one connection at a time.
+"""The I/O around the client's core: one connection at a time, the clock and one timer.
 
-It owns the connection, the reading of the clock and the one timer. It must not know what is asked, or why.
+It chooses a node, follows the leader, detects dead connections and reconnects.
 """
 
 import asyncio
@@ -21,31 +21,37 @@ from raftlock_wire.status import Status
 
 RECONNECT_MIN_S, RECONNECT_MAX_S = 0.02, 0.5
 PATIENCES_S = (0.5, 1.0, CONNECT_TIMEOUT_S)
-"""A node is given so long to take a call and answer its hello, if there are others: a stopped one takes calls too. In the next
-rounds they are given longer, as all may be far away."""
+"""The time to connect and complete the hello on each pass over the addresses, if there are several.
+
+It starts short because a stopped process still accepts connections, and grows because all nodes may
+be far away.
+"""
 FOLLOW_LEADER_S = 1.0
-"""A connection moves to the leader at most so often."""
+"""The least interval between moves to the leader."""
 OUT_OF_REACH_S = 60.0
-"""A leader that cannot be reached from here is not followed again for so long."""
+"""How long to stop following the leader after failing to reach it."""
 LEADERLESS_S = 0.6
-"""A node that knows no leader for so long, twice an election timeout, may be cut off from the others: another is tried."""
+"""A node without a leader for this long, about two election timeouts, may be partitioned."""
 LOOK_S = 0.1
-"""A connection is looked at so often, and besides when its node's silence, or the time for a probe, is over."""
+"""The longest interval between checks of a connection's health."""
 TIMER_STEP_S = 0.001
-"""uvloop rounds its timers to that: a look that came early would have to be repeated."""
+"""uvloop's timer resolution. It is added to a delay, so that the check does not run too early."""
 SILENT_US = 150_000
-"""A node that has said nothing for so long, while something is asked, is asked how it is."""
+"""A node that is silent for this long with a request in flight gets a probe."""
 PROBE_S = 0.2
-"""Who does not answer that within so long is stopped or gone, and says so to nobody: another node is tried. The two together
-are about as long as the other nodes take to replace a silent leader, and longer than TCP takes to send a lost packet again."""
+"""A node that does not answer a probe in this time is presumed dead, and another is tried.
+
+Together with SILENT_US, this is about as long as the cluster takes to replace a silent leader, and
+longer than a TCP retransmission.
+"""
 GOODBYE_S = 0.5
-"""A node is given so long to take note of the end of a connection."""
+"""How long to wait for a connection to close gracefully."""
 WAKE_UP_S = 0.5
-"""The client's clock is looked at so often while anything has a deadline (guarantee 10)."""
+"""The longest interval between readings of the client's clock while any deadline is pending."""
 
 
 class Link:
-    """A connection, to the leader when it can be; kept up from `start` on."""
+    """Maintains a connection to the cluster, preferably to the leader, from `start` to `stop`."""
 
     def __init__(
         self,
@@ -67,69 +73,70 @@ class Link:
         self._follow_from = 0.0
         self.wire: Connection | None = None
         self.trouble = ""
-        """Why the last attempt to connect failed."""
+        """Why the last connection, or attempt to connect, failed."""
         self._rejection: tuple[Any, ...] = ()
-        """Why a node rejected the access key, if one did since the last hello that was accepted."""
+        """The details of an API key rejection, if there was one since the last accepted hello."""
         self._failed_count = 0
-        """The attempts that failed since the first such rejection, that one included."""
+        """The number of failed attempts since the first such rejection, including it."""
 
     @property
     def started(self) -> bool:
-        """Return whether it was started, and not stopped since."""
+        """Whether the link is running."""
         return self._runner is not None
 
     def start(self) -> None:
-        """Begin to connect, if that has not begun."""
+        """Start connecting, unless already started."""
         if self._runner is None:
             self._runner = asyncio.get_running_loop().create_task(self._run())
 
     async def settle(self, timeout_s: float) -> None:
-        """Wait until all that is asked is answered, for so long at most. Where no node was ever reached nothing was sent."""
+        """Wait up to `timeout_s` for unfinished calls, unless no node was ever reached."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while self._core.busy and self._core.node_id:  # noqa: ASYNC110 - the core tells no one when it is idle
                     await asyncio.sleep(0.005)
 
     async def stop(self) -> None:
-        """Close the connection and let the timer go."""
+        """Close the connection and cancel the timer."""
         runner, self._runner = self._runner, None
         wire = self.wire
         if runner is not None:
             runner.cancel()
             await asyncio.wait({runner})
         if wire is not None:
-            # TLS says goodbye, too, and the caller's loop may end with what follows.
+            # Wait for the TLS shutdown, because the caller's loop may stop right after this.
             await asyncio.wait({wire.lost}, timeout=GOODBYE_S)
             wire.abort()
         if self._timer is not None:
             self._timer.cancel()
 
     async def _run(self) -> None:
-        """Keep a connection: to the node that leads when it is known, else to the next in turn."""
+        """Stay connected: to the leader if it is known, otherwise to the next node in rotation."""
         loop = asyncio.get_running_loop()
         pause_s = RECONNECT_MIN_S
         position = tried = 0
         wanted: str | None = None
         left = ""
         while True:
-            # The members may be others by now than when this client was configured: where none of its own endpoints
-            # is of use, those that a node named last are tried too.
+            # The membership may have changed since this client was configured. Once its endpoints
+            # have all failed, also try the addresses that a node last reported.
             known = (
                 self._endpoints
                 if tried < self._address_count(self._endpoints)
                 else self._all_known()
             )
             if wanted is None and known[position % len(known)] == left:
-                # Not the one again that was just left: a stopped node takes calls and answers none.
+                # Skip the node just left: a stopped process accepts connections but never answers.
                 position += 1
             endpoint = wanted or known[position % len(known)]
             position += wanted is None
             earlier, tried = tried, tried + 1
             patience_s = self._patience_s(known, earlier)
-            # It is passed over once: where no other node can be reached it is the one to come back to.
+            # Skip it only once, since it may be the only reachable node.
             follows, came_from, wanted, left = wanted is not None, left, None, ""
-            # An address that a node named may belong to another cluster: a restored copy names those of its original.
-            # Only the configured endpoints may lead to a new cluster, as they do after a restore in place.
+            # A reported address may belong to another cluster: a restored copy reports those of its
+            # original. Only configured endpoints may lead to a new cluster, as they do after a
+            # restore in place.
             learnt = follows or endpoint not in self._endpoints
             cluster_id = self._core.cluster_id if learnt else None
             wire = Connection(self._received, self._access_key, cluster_id)
@@ -137,7 +144,7 @@ class Link:
             try:
                 async with asyncio.timeout(patience_s) as limit:
                     await self._dialer.connect(lambda wire=wire: wire, endpoint, self._tls)  # type: ignore[misc]
-                    # Only now is it known whether the name has other addresses to try.
+                    # Only now is the name resolved, and the number of its addresses known.
                     patience_s = self._patience_s(known, earlier)
                     limit.reschedule(began + patience_s)
                     asked = loop.time()
@@ -168,12 +175,13 @@ class Link:
                     self.wire = None
                     self._core.disconnected(client_now_us())
                 else:
-                    # It was of no use: TLS would wait for half a minute for a goodbye of one that says nothing.
+                    # A graceful TLS shutdown would wait 30 s for a silent peer.
                     wire.abort()
             if not follows and not left:
                 self._attempt_failed(rejected=rejected)
             if follows and not left:
-                # The leader cannot be reached from here: the node that was left for it passes requests on.
+                # The leader is unreachable from here. Go back to the previous node, which forwards
+                # requests.
                 wanted = came_from
                 self._follow_from = loop.time() + OUT_OF_REACH_S
             if loop.time() - began < FOLLOW_LEADER_S:
@@ -188,7 +196,7 @@ class Link:
         return PATIENCES_S[min(tried // count, 2)] if count > 1 else CONNECT_TIMEOUT_S
 
     def _attempt_failed(self, *, rejected: bool) -> None:
-        """Report a rejected key once every configured address has been tried: one node's access file may lag behind."""
+        """Report a rejected key only after trying every address: one access file may be stale."""
         if not self._rejection:
             return
         self._failed_count += 1
@@ -202,9 +210,9 @@ class Link:
         return list(dict.fromkeys([*self._endpoints, *self._core.nodes.values()]))
 
     async def _use(self, wire: Connection, hello_s: float) -> str | None:
-        """Stay on a connection until it is lost, or another node leads, or this one knows of no leader or says nothing.
+        """Use a connection until it is lost, or its node is silent, leaderless or a follower.
 
-        Return the address of the node that leads, if it is known.
+        Return the leader's address in the last case, and otherwise None.
         """
         loop = asyncio.get_running_loop()
         led_at = loop.time()
@@ -222,7 +230,7 @@ class Link:
             if wire.begun_size > begun_size:
                 self._core.asking.arriving(client_now_us())
             begun_size = wire.begun_size
-            # The way there and back may be long. A hello is answered at once, as a probe is.
+            # Allow for a distant node. The hello, like a probe, takes just one round trip.
             way_s = min(hello_s, self._core.asking.quickest_us / 1e6)
             left_s = (SILENT_US - self._core.asking.silence_us(client_now_us())) / 1e6
             if left_s > 0:
@@ -246,18 +254,18 @@ class Link:
                     return leader
 
     def _received(self, payload: bytes) -> None:
-        """Take a frame of the connection in use."""
+        """Pass a frame to the core."""
         leader_id, *messages = unpack(payload, array_count_max=1 << 20)
         self._core.received(leader_id, messages, client_now_us())
         self.flush()
 
     def flush_soon(self) -> None:
-        """Flush after the tasks that are ready to run: what they ask goes in the same frame."""
+        """Flush after the tasks that are ready have run, so that their requests share a frame."""
         if self._soon is None:
             self._soon = asyncio.get_running_loop().call_soon(self.flush)
 
     def flush(self) -> None:
-        """Send what the core wants to say, and set the timer for its next deadline."""
+        """Send the core's outbox, and set the timer for its next deadline."""
         if self._soon is not None:
             self._soon.cancel()
             self._soon = None
@@ -270,7 +278,7 @@ class Link:
             self._timer = None
         next_us = self._core.next_deadline_us()
         if next_us is not None:
-            # The loop's timers stand still while the machine sleeps: look at the clock again soon after it woke up.
+            # The loop's timers stop during suspend, so cap the delay to notice a resume soon.
             delay_s = min(max(0.0, (next_us - client_now_us()) / 1e6), WAKE_UP_S)
             self._timer = asyncio.get_running_loop().call_later(delay_s, self._tick)
 
@@ -278,6 +286,6 @@ class Link:
         self._timer = None
         self._core.tick(client_now_us())
         if self._core.asking.silent and self.wire is not None:
-            # The next node in turn, then: this one says nothing, and may be gone without a word.
+            # The node may have vanished without closing the connection. Try the next one.
             self.wire.abort()
         self.flush()

@@ -1,4 +1,5 @@
-"""What runs behind a Client in one process: a thread with an AsyncClient on it, and its end by close, fork or exit."""
+"""A Client's background thread and AsyncClient, and what happens to them on close, fork and exit.
+"""
 
 import asyncio
 import atexit
@@ -17,15 +18,17 @@ from raftlock.transport.threads import gevent_patched
 
 THREAD_NAME = "raftlock-client"
 IDLE_CHECK_S = 1.0
-"""How often the engine of a dropped client looks whether its last lock has ended."""
+"""How often the engine of a garbage-collected Client checks whether its last lock has ended."""
 
 _running: set[Engine] = set()
 _inherited: list[Engine] = []
-"""Those of the processes that this one was forked from: kept, so that nothing of them is finalized here."""
+"""Engines inherited through a fork. They stay referenced, so that their finalizers never run here.
+"""
 
 
 class Engine:
-    """The thread and the AsyncClient on it. Only `run` and `join` wait, so the rest is safe in a finalizer."""
+    """A thread that runs an AsyncClient. Only `run` and `join` block; finalizers can use the rest.
+    """
 
     def __init__(self, client: AsyncClient) -> None:
         self.pid = os.getpid()
@@ -43,22 +46,23 @@ class Engine:
         work: Callable[[], Coroutine[Any, Any, Value]],
         unwanted: Callable[[Value], None] | None = None,
     ) -> Value:
-        """Run a coroutine on the thread's loop and wait for it."""
+        """Run a coroutine on the loop and wait for its result."""
         return self._thread.run(work, unwanted=unwanted)
 
     def post(self, function: Callable[[], None]) -> None:
-        """Call a function on the thread's loop soon."""
+        """Schedule a function on the loop."""
         self._thread.post(function)
 
     def close(self, timeout_s: float = CLOSE_TIMEOUT_S) -> None:
-        """Begin to release all locks and to end the thread."""
+        """Start releasing all locks and stopping the thread."""
         self.closing = True
         self._start_task(lambda: self._close(timeout_s))
 
     def close_when_idle(self) -> None:
-        """Close once no lock is renewed any more.
+        """Close once no lock is being renewed.
 
-        Garbage collection must not release a lock: after `Client(...).acquire(...)` the protected work may be running.
+        Garbage collection must not release a lock: after `Client(...).acquire(...)`, the protected
+        work may still be running.
         """
 
         async def close() -> None:
@@ -69,11 +73,11 @@ class Engine:
         self._start_task(close)
 
     def join(self) -> None:
-        """Wait for the end of the thread, where waiting is possible."""
+        """Wait for the thread to end, unless the caller may not block."""
         self._thread.join()
 
     def let_go(self) -> None:
-        """In a forked child: leave the thread's connection and session to the parent, for good."""
+        """In a forked child, leave the connection and session to the parent."""
         self._thread.let_go()
 
     async def _close(self, timeout_s: float) -> None:
@@ -97,14 +101,14 @@ def _after_fork_in_child() -> None:
 
 
 def _close_at_exit() -> None:
-    """Release what the program has left locked, unless a daemon thread or a greenlet may still be working under it."""
+    """Release the remaining locks, unless a daemon thread or greenlet may still be using them."""
     ours = (THREAD_NAME, RESOLVER_THREAD_NAME)
     others = set(threading.enumerate()) - {threading.current_thread()}
     in_use = gevent_patched() or any(thread.name not in ours for thread in others)
     engines = list(_running)
     if not in_use:
         for engine in engines:
-            # The end of the program is not the loss of a lock: a callback might report it, or change the exit code.
+            # A normal exit is not a loss. A callback might report one, or change the exit code.
             engine.callbacks.muted = True
             engine.close()
     for engine in engines:
@@ -116,9 +120,11 @@ def _close_at_exit() -> None:
 
 
 class _LastAtExit:
-    """An exit handler that acts after all others, which may still need their locks: multiprocessing's joins its children.
+    """An exit handler that acts last, since others, such as multiprocessing's, may need their
+    locks.
 
-    `atexit` has no priorities, but it drops its handlers only when it has called them all, and threads still run then.
+    `atexit` has no priorities. However, it drops its handlers only after calling them all, while
+    threads still run, so the work is done in `__del__`.
     """
 
     _exiting = False

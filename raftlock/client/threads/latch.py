@@ -1,4 +1,4 @@
-"""An event that a thread may set which must never wait for another one."""
+"""A one-shot event whose `set` never blocks."""
 
 import threading
 from collections import deque
@@ -13,7 +13,7 @@ class _Waiter(Protocol):
 
 
 def _waiter() -> _Waiter:
-    """Return a mutex that is locked, for the caller to wait on."""
+    """Return a locked mutex for the caller to wait on."""
     if gevent_patched():
         from raftlock.client.threads import greenlets
 
@@ -24,43 +24,44 @@ def _waiter() -> _Waiter:
 
 
 class Latch(threading.Event):
-    """An event that is set once, and stays so.
+    """An event that stays set once it is set.
 
-    `threading.Event` has a mutex, which its `wait` leaves locked when a signal handler raises at the wrong moment (Ctrl-C).
-    `set` then waits for it for ever: on the client's loop that would be the end of all renewals. Here is no mutex: what
-    two threads do to a deque, and to a lock of their own, is one step each.
+    `threading.Event.wait` can leave its internal mutex locked if a signal handler raises at the
+    wrong moment (Ctrl-C). `set` would then block forever, and on the client's loop that would stop
+    all renewals. This class shares no mutex: it uses only atomic operations on a deque and one lock
+    per waiter.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self._over = False
         self._waiting: deque[_Waiter] = deque()
-        """For each thread that waits a lock that it cannot get before the event is set."""
+        """One lock per waiting thread, which `set` releases."""
 
     def __repr__(self) -> str:
         return f"<Latch, {'set' if self._over else 'not set'}>"
 
     def is_set(self) -> bool:
-        """Return whether it was set."""
+        """Return whether the event is set."""
         return self._over
 
     def set(self) -> None:
-        """Let all go on that wait, and that will."""
+        """Wake all waiters. Later waits return immediately."""
         if not self._over:
             self._over = True
             for mine in list(self._waiting):
                 mine.release()
 
     def clear(self) -> None:
-        """Refuse: what it tells of is over for good."""
+        """Raise RuntimeError: a latch cannot be cleared."""
         raise RuntimeError("this event cannot be cleared")
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Wait until it is set, for `timeout` seconds at most. Return whether it is."""
+        """Wait up to `timeout` seconds for the event, and return whether it is set."""
         mine = _waiter()
         self._waiting.append(mine)
         try:
-            # Whoever sets it after this look finds the lock above.
+            # Check after appending: any later `set` will find this waiter.
             if not self._over:
                 mine.acquire(timeout=-1 if timeout is None else max(0.0, timeout))
             return self._over

@@ -1,7 +1,4 @@
-"""An event loop in a thread of its own, and how other threads ask things of it.
-
-It owns the thread and what is called on it. It must not know what the coroutines are about.
-"""
+"""An event loop on a background thread, blocking calls into it, and a thread for callbacks."""
 
 import asyncio
 import os
@@ -17,17 +14,18 @@ from raftlock.client.threads.latch import Latch
 from raftlock.transport.threads import gevent_patched, start_thread, unpatched
 
 WAIT_SLICE_S = 0.5
-"""On Windows a thread that waits hears Ctrl-C only between two waits; on all systems it sees that the loop is gone."""
+"""Waits are sliced to notice a stopped loop, and because Windows delivers Ctrl-C only between them.
+"""
 
 _loop_thread_ids: set[int] = set()
-"""The native ids of the threads in which a LoopThread runs."""
+"""The native IDs of the threads that run a LoopThread."""
 
 
 def can_wait() -> bool:
-    """Return whether the caller may wait for a client's loop. A finalizer can run in places where it may not.
+    """Return whether the caller may block on a client's loop. Finalizers can run where it may not.
 
-    At the end of the interpreter daemon threads no longer run. On a client's own thread a wait would be for itself, or
-    would hold up the renewals of that client.
+    Daemon threads no longer run at interpreter exit. On a client's own thread, blocking would
+    deadlock or delay that client's renewals.
     """
     if sys.is_finalizing() or threading.get_native_id() in _loop_thread_ids:
         return False
@@ -39,7 +37,7 @@ def can_wait() -> bool:
 
 
 class _Call[Value]:
-    """One coroutine on the loop, and the thread that waits for its end. All but `done` is touched on the loop only."""
+    """A coroutine that another thread waits for. Until `done` is set, only the loop touches it."""
 
     def __init__(
         self,
@@ -60,7 +58,7 @@ class _Call[Value]:
         self._task.add_done_callback(self._ended)
 
     def leave(self) -> None:
-        """Learn that nobody waits any more (Ctrl-C, a signal handler that raised): what it yields is given back."""
+        """Handle an interrupted wait: cancel the coroutine, or pass its result to `unwanted`."""
         self._left = True
         if self.done.is_set():
             self._give_back()
@@ -85,10 +83,11 @@ class _Call[Value]:
 
 
 class LoopThread:
-    """A loop that runs in a daemon thread until it is stopped. Its calls come from any other thread."""
+    """An event loop that runs in a daemon thread until stopped, and is called from other threads.
+    """
 
     def __init__(self, name: str, *, ended: Callable[[], None]) -> None:
-        """Start the thread. It calls `ended` when its loop has stopped."""
+        """Start the thread, which calls `ended` when its loop has stopped."""
         self._on_end = ended
         self._ended = Latch()
         self._pid = os.getpid()
@@ -98,11 +97,11 @@ class LoopThread:
 
     @property
     def _alive(self) -> bool:
-        # Unlike threads, greenlets survive a fork: one may be waiting for its parent's loop.
+        # Unlike threads, greenlets survive a fork, so one may be waiting for the parent's loop.
         return not self._ended.is_set() and os.getpid() == self._pid
 
     def _new_loop(self) -> asyncio.AbstractEventLoop:
-        """Return asyncio's own loop. On systems that fork its selector is ours to let go of in a child."""
+        """Return a standard asyncio loop, keeping its selector for `disown` after a fork."""
         if sys.platform == "win32":
             return asyncio.new_event_loop()
         self._selector = unpatched("selectors", "DefaultSelector")()
@@ -118,7 +117,7 @@ class LoopThread:
             if tasks:
                 self._loop.run_until_complete(asyncio.wait(tasks))
         finally:
-            # First: after a fork, `let_go` must not be called for a loop that is closed.
+            # Unregister first, so that a forked child never calls `disown` on a closed loop.
             self._on_end()
             self._loop.close()
             if gevent_patched():
@@ -134,9 +133,10 @@ class LoopThread:
         *,
         unwanted: Callable[[Value], None] | None = None,
     ) -> Value:
-        """Run a coroutine on the loop and wait for what it returns. Raise ClientClosed if the loop is stopped.
+        """Run a coroutine on the loop and return its result. Raise ClientClosed if the loop stops.
 
-        If the wait is interrupted the coroutine is cancelled; what it may have returned by then goes to `unwanted`.
+        If the wait is interrupted, the coroutine is cancelled. A result that it has already
+        produced is passed to `unwanted`.
         """
         if sys.is_finalizing():
             raise ClientClosed("the interpreter is shutting down")
@@ -147,7 +147,7 @@ class LoopThread:
         call = _Call(work, unwanted)
         waited = False
         try:
-            # Within the try: the coroutine may have begun before a signal handler raises at the end of this line.
+            # Inside the try: a signal handler can raise after the coroutine has been scheduled.
             self.post(call.begin)
             while not call.done.wait(WAIT_SLICE_S):
                 if not self._alive and not call.done.is_set():
@@ -161,18 +161,18 @@ class LoopThread:
         return call.value  # type: ignore[return-value]
 
     def post(self, function: Callable[[], None]) -> None:
-        """Call a function on the loop soon, without waiting. Raise ClientClosed after its end."""
+        """Schedule a function on the loop. Raise ClientClosed if the loop is closed."""
         try:
             self._loop.call_soon_threadsafe(function)
         except RuntimeError as error:
             raise ClientClosed("the client is closed") from error
 
     def stop(self) -> None:
-        """End the loop soon: coroutines under way are cancelled."""
+        """Stop the loop soon, cancelling its coroutines."""
         self.post(self._loop.stop)
 
     def join(self) -> None:
-        """Wait for the end of the thread, unless the caller cannot wait."""
+        """Wait for the thread to end, unless the caller may not block."""
         if can_wait():
             while not self._ended.wait(WAIT_SLICE_S):
                 pass
@@ -180,17 +180,18 @@ class LoopThread:
                 self._thread.join()
 
     def let_go(self) -> None:
-        """In a forked child: leave the loop, and the connections on it, to the parent.
+        """In a forked child, leave the loop and its connections to the parent.
 
-        The thread does not exist here, but its files do. The selector is one object in the kernel for both processes:
-        a change of it here, even from the clean-up of a coroutine, would deafen the parent. So its number, and those
-        of the connections, are made to mean /dev/null: whoever closes or writes them later does no harm.
+        The child inherits the file descriptors but not the thread. Both processes share the
+        selector's kernel object, so a change here, even from a coroutine's cleanup, would stop the
+        parent's events. The descriptors are therefore redirected to /dev/null, where a later close
+        or write is harmless.
         """
         assert self._selector is not None
         _loop_thread_ids.clear()
-        # It knows the connections that are still being made, too.
+        # The selector's map also includes connections that are still being established.
         file_numbers = [key.fd for key in self._selector.get_map().values()]
-        # Epoll, kqueue and /dev/poll have a number of their own; select and poll have no object in the kernel.
+        # epoll, kqueue and /dev/poll have a descriptor. select and poll have no kernel object.
         fileno = getattr(self._selector, "fileno", None)
         if fileno is not None:
             file_numbers.append(fileno())
@@ -201,15 +202,16 @@ class LoopThread:
 
 
 class Callbacks:
-    """Calls functions one after another in a thread that lives as long as there is something to call.
+    """Runs callbacks in order, on a thread that exists only while there are some to run.
 
-    Not on the loop: a function that blocks there would hold up the renewals and deadlines of every other lock. Under
-    gevent the thread is a greenlet of the program, so that a function can act on the other greenlets.
+    A callback that blocked on the loop would delay the renewals and deadlines of every lock. Under
+    gevent, a greenlet of the main thread is used instead, so that callbacks can act on other
+    greenlets.
     """
 
     def __init__(self) -> None:
         self.muted = False
-        """Whether functions are dropped instead of called."""
+        """Whether to drop callbacks instead of running them."""
         self._spawn: Callable[[Callable[[], None]], object] | None = None
         if gevent_patched():
             from raftlock.client.threads import greenlets
@@ -220,7 +222,7 @@ class Callbacks:
         self._running = False
 
     def call(self, functions: Iterable[Callable[[], None]]) -> None:
-        """Call functions soon. Raise RuntimeError if the system has no thread: they are called with the next ones."""
+        """Queue callbacks. If no thread can start, raise RuntimeError and keep them queued."""
         if self.muted:
             return
         with self._mutex:
@@ -254,5 +256,5 @@ class Callbacks:
                 returned = True
             finally:
                 if not returned:
-                    # threading.excepthook reports it; the others are called all the same.
+                    # threading.excepthook reports the exception. A new thread runs the rest.
                     self._start()
