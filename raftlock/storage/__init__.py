@@ -1,6 +1,6 @@
-"""What a node keeps through a power cut: the log, the votes, snapshots and who it is. FORMAT.md has the bytes.
+"""A node's durable state: the log, its vote, snapshots and its identity. See FORMAT.md.
 
-Everything here is synchronous, is run by one thread, and reaches the system only through the `Disk` port.
+Everything here is synchronous, runs on one thread, and does its I/O through the `Disk` port.
 """
 
 from raftlock.storage.disk import Disk

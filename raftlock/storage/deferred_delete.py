@@ -1,7 +1,8 @@
-"""Gives the room of large files back a slice at a time, between the writes of the log.
+"""Deletes large files a slice at a time, between WAL writes.
 
-It owns files that nobody needs any more. A file system frees one in a single transaction, and may tell the device of every
-block (`discard`): four segments at once kept the log of each node from its disk for half a second, which cost the leader.
+A file system frees a file in one transaction, and may also discard each of its blocks on the
+device. Unlinking several segments at once can thus block WAL writes for longer than an election
+timeout, and all nodes compact at about the same time.
 """
 
 from collections.abc import Collection
@@ -13,39 +14,39 @@ SLICE_SIZE = 4 << 20
 
 
 def leave(disk: Disk, name: str) -> None:
-    """Take a file out of use. The caller makes that durable."""
+    """Rename a file to mark it for deletion. The caller syncs the directory."""
     disk.rename(name, name + SUFFIX)
 
 
 def remove_all(disk: Disk, temporary: Collection[str]) -> None:
-    """Remove at a start, when nobody waits for the disk, what was left before, and these temporary files."""
+    """Delete the retired and `temporary` files at once. For startup, when no write is waiting."""
     for name in disk.list():
         if name.endswith(SUFFIX) or name in temporary:
             disk.unlink(name)
 
 
 class DeferredDelete:
-    """What was left in a directory."""
+    """The retired files of a directory that have yet to be freed."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._names: list[str] = []
 
     def __bool__(self) -> bool:
-        """Return whether there is anything left."""
+        """Return whether any file remains."""
         return bool(self._names)
 
     def look(self) -> None:
-        """Learn what there is."""
+        """List the retired files."""
         self._names = [name for name in self._disk.list() if name.endswith(SUFFIX)]
 
     def free_slice(self) -> None:
-        """Free a part of one file. What a crash keeps of it is removed at the next start."""
+        """Free a slice of one file. Whatever remains after a crash is deleted at startup."""
         name = self._names[-1]
         size = self._disk.size(name) - SLICE_SIZE
         if size > 0:
             self._disk.shrink(name, size)
-            # Here, so that the next write of the log does not pay for it.
+            # Sync now, so that the next WAL write does not pay for the truncation.
             self._disk.fdatasync(name)
         else:
             self._disk.unlink(name)

@@ -1,7 +1,7 @@
-"""The disk port: the few calls that storage makes. Names are relative to the data directory, which has no folders.
+"""The disk port: the file operations that storage needs, on one flat directory.
 
-An implementation raises OSError for what fails; ENOSPC from calls that make a file or make one longer, and, on file
-systems that copy on write, from any write.
+Failures raise OSError. ENOSPC can come from creating or extending a file and, on a copy-on-write
+file system, from any write.
 """
 
 from typing import Protocol
@@ -14,16 +14,16 @@ class Disk(Protocol):
         """Return the names of all files, sorted."""
 
     def lock(self) -> None:
-        """Take the directory for this object, until `close`; again is fine. Raise BlockingIOError if another has it."""
+        """Lock the directory until `close`. Idempotent. Raise BlockingIOError if it is in use."""
 
     def create(self, name: str) -> None:
-        """Make an empty file, or empty the one that is there."""
+        """Create an empty file, or truncate an existing one."""
 
     def append_zeros(self, name: str, size: int) -> None:
-        """Make a file longer by `size` zero bytes whose blocks are allocated."""
+        """Extend a file by `size` zero bytes, allocating their blocks."""
 
     def shrink(self, name: str, size: int) -> None:
-        """Make a file shorter: `size` bytes are left."""
+        """Truncate a file to `size` bytes."""
 
     def pwrite(self, name: str, offset: int, data: bytes) -> None:
         """Write all of `data` at `offset`."""
@@ -41,13 +41,13 @@ class Disk(Protocol):
         """Make creations, renames and removals durable."""
 
     def rename(self, source: str, target: str) -> None:
-        """Give a file another name, over any file of that name."""
+        """Rename a file atomically, replacing any file of that name."""
 
     def unlink(self, name: str) -> None:
         """Remove a file."""
 
     def free_bytes(self) -> int:
-        """Return how much room is left."""
+        """Return the free space."""
 
     def close(self) -> None:
-        """Let go of everything."""
+        """Close all files and release the lock."""

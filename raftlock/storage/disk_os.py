@@ -1,4 +1,4 @@
-"""The disk port on the real system: the only module of storage that makes system calls."""
+"""The `Disk` port on a real file system. No other storage module makes system calls."""
 
 import fcntl
 import os
@@ -7,13 +7,14 @@ from pathlib import Path
 ZEROS = bytes(1 << 20)
 LOCK_NAME = "lock"
 NOT_OURS = frozenset((LOCK_NAME, "lost+found"))
-"""What may stand in a data directory and is no file of the node: a volume of its own has a `lost+found`."""
+"""The entries that `list` hides. A dedicated volume has a `lost+found`."""
 OPEN_MAX = 32
-"""Files that stay open: the audit alone may have thousands, and clients need the descriptors."""
+"""The most files to keep open. The audit log may have thousands, and clients need descriptors too.
+"""
 
 
 class OsDisk:
-    """A directory of the file system. The files that were written last stay open."""
+    """A directory on the file system. The most recently written files stay open."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -36,11 +37,10 @@ class OsDisk:
             os.close(fd)
 
     def list(self) -> list[str]:
-        """See Disk."""
         return sorted(name for name in os.listdir(self._path) if name not in NOT_OURS)
 
     def lock(self) -> None:
-        """See Disk. The kernel lets go of the lock when the process ends, however it ends."""
+        """Take an flock, which the kernel releases however the process ends."""
         if self._lock_fd is not None:
             return
         fd = os.open(LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600, dir_fd=self._dir_fd)
@@ -52,13 +52,12 @@ class OsDisk:
         self._lock_fd = fd
 
     def create(self, name: str) -> None:
-        """See Disk."""
         self._drop(name)
         flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
         self._fds[name] = os.open(name, flags, 0o600, dir_fd=self._dir_fd)
 
     def append_zeros(self, name: str, size: int) -> None:
-        """See Disk. Zeros are written, not promised: a later fdatasync then has no extents to convert."""
+        """Write real zeros: after fallocate, each fdatasync would have extents to convert."""
         offset = self.size(name)
         while size > 0:
             part = min(size, len(ZEROS))
@@ -67,11 +66,9 @@ class OsDisk:
             size -= part
 
     def shrink(self, name: str, size: int) -> None:
-        """See Disk."""
         os.ftruncate(self._fd(name), size)
 
     def pwrite(self, name: str, offset: int, data: bytes) -> None:
-        """See Disk."""
         fd = self._fd(name)
         view = memoryview(data)
         while view:
@@ -80,7 +77,7 @@ class OsDisk:
             offset += written
 
     def pread(self, name: str, offset: int, size: int) -> bytes:
-        """See Disk. It leaves no file open: the audit looks once at the head of each segment that it has finished."""
+        """Read without keeping the file open, since many audit segments are read only once."""
         fd = os.open(name, os.O_RDONLY | os.O_CLOEXEC, dir_fd=self._dir_fd)
         parts = []
         try:
@@ -93,36 +90,30 @@ class OsDisk:
         return b"".join(parts)
 
     def size(self, name: str) -> int:
-        """See Disk."""
         return os.stat(name, dir_fd=self._dir_fd).st_size
 
     def fdatasync(self, name: str) -> None:
-        """See Disk."""
         os.fdatasync(self._fd(name))
 
     def fsync_dir(self) -> None:
-        """See Disk."""
         os.fsync(self._dir_fd)
 
     def rename(self, source: str, target: str) -> None:
-        """See Disk."""
         os.rename(source, target, src_dir_fd=self._dir_fd, dst_dir_fd=self._dir_fd)
         self._drop(target)
-        # Most files get their name when they are finished, and are never used again.
+        # Most files are renamed when they are finished, and are not written again.
         self._drop(source)
 
     def unlink(self, name: str) -> None:
-        """See Disk."""
         os.unlink(name, dir_fd=self._dir_fd)
         self._drop(name)
 
     def free_bytes(self) -> int:
-        """See Disk."""
         stat = os.fstatvfs(self._dir_fd)
         return stat.f_bavail * stat.f_frsize
 
     def close(self) -> None:
-        """See Disk. Again is fine: the numbers of the descriptors may be somebody else's by then."""
+        """Close everything. Idempotent, since the descriptor numbers may have been reused."""
         for name in list(self._fds):
             self._drop(name)
         if self._dir_fd >= 0:

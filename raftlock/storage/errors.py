@@ -1,4 +1,4 @@
-"""What can go wrong with a data directory. Each error names the file and, where it matters, the offset."""
+"""The errors of a data directory."""
 
 import errno
 from collections.abc import Iterator
@@ -6,11 +6,11 @@ from contextlib import contextmanager
 
 
 class StorageError(Exception):
-    """Base of all errors about a data directory. The node does not start, or ends (decision 12)."""
+    """The base class. Unless a subclass is handled, the node exits or refuses to start."""
 
 
 class Damaged(StorageError):
-    """A file is not what was written. Nothing was changed."""
+    """A file is corrupt. It is left as it was found."""
 
     def __init__(self, *, file: str, offset: int, problem: str) -> None:
         super().__init__(f"{file} at offset {offset}: {problem}")
@@ -18,19 +18,22 @@ class Damaged(StorageError):
 
 
 class Halted(StorageError):
-    """A node found that this directory contradicts its cluster, and stopped for good."""
+    """A node found that this directory contradicts its cluster, and stopped permanently."""
 
 
 class DiskFailed(StorageError):
-    """A write, sync or rename failed: nothing that rests on it may be acknowledged, and it is not tried again."""
+    """A write, sync or rename failed. Nothing that depends on it may be acknowledged.
+
+    It is never retried: a second fsync can report success for data that the kernel has discarded.
+    """
 
 
 class NoRoom(StorageError):
-    """There is no room for another segment or snapshot. Nothing that anyone relies on was written (decision 12)."""
+    """There is no space for another segment or snapshot. Existing data is unaffected."""
 
 
 class NotOurs(StorageError):
-    """The directory belongs to another node, or holds something that is no data directory."""
+    """The directory belongs to another node, or is not a data directory."""
 
 
 class DirectoryInUse(StorageError):
@@ -42,7 +45,7 @@ class ClusterMismatch(StorageError):
 
 
 class BadSnapshot(StorageError):
-    """A received snapshot is not the one that its name says."""
+    """A received snapshot does not match its announced metadata."""
 
 
 class SnapshotGone(StorageError):
@@ -51,7 +54,7 @@ class SnapshotGone(StorageError):
 
 @contextmanager
 def disk_errors(doing: str, *, asks_room: bool = False) -> Iterator[None]:
-    """Turn an error of the disk into DiskFailed, or NoRoom where room is only asked for (decision 12)."""
+    """Convert OSError to DiskFailed. With `may_be_full`, ENOSPC becomes NoRoom instead."""
     try:
         yield
     except OSError as error:

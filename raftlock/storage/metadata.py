@@ -1,4 +1,4 @@
-"""The small files of a data directory: the identity, the two copies of the vote (decision 13), and the note of a halt."""
+"""A data directory's small files: the identity, two copies of the vote, and the halt marker."""
 
 import errno
 import struct
@@ -32,7 +32,7 @@ _HALTED_SIZE_MAX = 4 << 10
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
-    """Who the directory belongs to."""
+    """The node and cluster that the directory belongs to."""
 
     node_id: NodeId
     incarnation: str
@@ -55,7 +55,8 @@ def write_identity(disk: Disk, identity: Identity) -> None:
         identity.audit_full,
         identity.first_version,
     ]
-    # Defaults are left out, so that a new member of an older cluster can still go back to that cluster's build.
+    # Omit trailing defaults, so that a new member of an older cluster can still be downgraded to
+    # that cluster's build.
     if identity.first_version == 1:
         fields = fields[: -2 if identity.audit_full == AUDIT_FULL_UNSTATED else -1]
     data = _IDENTITY_MAGIC + pack(fields)
@@ -64,7 +65,7 @@ def write_identity(disk: Disk, identity: Identity) -> None:
 
 
 def _replace(disk: Disk, name: str, data: bytes) -> None:
-    """Put a file in another one's place: at any moment one of them is there as a whole."""
+    """Replace a file atomically and durably."""
     temporary = name + ".tmp"
     disk.create(temporary)
     disk.pwrite(temporary, 0, data)
@@ -74,7 +75,7 @@ def _replace(disk: Disk, name: str, data: bytes) -> None:
 
 
 def read_identity(disk: Disk) -> Identity:
-    """Read the identity file. Raise Damaged if it is not one."""
+    """Read the identity file. Raise Damaged if it is invalid."""
     data = disk.pread(IDENTITY, 0, 1 << 20)
     if (
         len(data) < 12
@@ -114,7 +115,7 @@ def read_identity(disk: Disk) -> Identity:
 
 
 def write_halted(disk: Disk, why: str) -> None:
-    """Keep any node from starting on this directory again."""
+    """Prevent any node from starting on this directory again."""
     _replace(disk, HALTED, f"{why}\n".encode())
 
 
@@ -126,18 +127,22 @@ def read_halted(disk: Disk) -> str | None:
 
 
 class LogMark(NamedTuple):
-    """How far the log is known to reach. A log that ends earlier is valid in itself: only this shows the loss."""
+    """How far the log is known to reach.
+
+    A log that has lost its last segments is still well-formed, so only this reveals the loss.
+    """
 
     segment: int = 0
-    """The newest segment that holds a record; 0: none does."""
+    """The newest segment that contains a record, or 0."""
     commit_index: int = 0
-    """Entries up to here are committed, and durable in the log or the snapshot."""
+    """Entries up to this index are committed, and durable in the log or the snapshot."""
 
 
 class VoteFile:
-    """Term and vote in two copies, written and synced one after the other: one is always whole.
+    """The term and vote, in two copies that are synced one after the other, so one is intact.
 
-    Each copy ends with the log mark, under a checksum of its own. It is kept here because no node starts without its votes.
+    Each copy ends with the log mark, under its own checksum. The mark lives here because it cannot
+    be lost unnoticed: a node does not start without its vote.
     """
 
     def __init__(self, disk: Disk, sequence: int, mark: LogMark) -> None:
@@ -146,20 +151,20 @@ class VoteFile:
         self.mark = mark
 
     def write_mark(self, mark: LogMark) -> None:
-        """Make a mark durable, both copies."""
+        """Write and sync the mark in both copies."""
         self.mark = mark
         for name in VOTES:
             self._disk.pwrite(name, MARK_OFFSET, _encode_mark(mark))
             self._disk.fdatasync(name)
 
     def note_commit(self, index: int) -> None:
-        """Raise the mark's commit index without a sync. A power cut may bring back an earlier one, which is still true."""
+        """Raise the mark's commit index without syncing. An older value is safe after a crash."""
         if index > self.mark.commit_index:
             self.mark = self.mark._replace(commit_index=index)
             self._disk.pwrite(VOTES[0], MARK_OFFSET, _encode_mark(self.mark))
 
     def write(self, hard_state: HardState) -> None:
-        """Make a term and vote durable, both copies."""
+        """Write and sync the term and vote in both copies."""
         data = self._next(hard_state)
         for name in VOTES:
             self._disk.pwrite(name, 0, data)
@@ -177,7 +182,7 @@ class VoteFile:
 
     @staticmethod
     def create(disk: Disk) -> None:
-        """Make both copies, with no term and no vote."""
+        """Create both copies, with term 0 and no vote."""
         for name in VOTES:
             disk.create(name)
         VoteFile(disk, 0, LogMark()).write(HardState(Term(0), NodeId(0)))
@@ -185,11 +190,12 @@ class VoteFile:
 
     @staticmethod
     def recover(disk: Disk) -> tuple[VoteFile, HardState]:
-        """Read the newer whole copy, and write it to both: what was read may be in the page cache only (decision 12)."""
+        """Read the newest intact copy and rewrite both, as it may be only in the page cache."""
         newest, sequence, hard_state = _newest_vote(disk)
-        # Neither copy may be written over: the newest may be the only whole one, when a crash tore the other, or be in
-        # the page cache only, when a process was killed or its sync failed, and then the other is the only durable one.
-        # So each is replaced as a whole, the newest last.
+        # Neither copy may be overwritten with different bytes. If a crash tore the older one, the
+        # newest is the only intact copy. If the process was killed or its sync failed, the newest
+        # is only in the page cache and the older is the only durable one. So replace each by
+        # rename, the newest last.
         votes = VoteFile(disk, sequence, _newest_mark(disk))
         try:
             votes._replace(hard_state, [*(name for name in VOTES if name != newest), newest])
@@ -200,13 +206,15 @@ class VoteFile:
         return votes, hard_state
 
     def _write_over(self) -> None:
-        """Write the newest copy over itself, and then over the other one: a volume without a free block takes no new file.
+        """Copy the newest vote over itself, then over the other. For a disk with no free block.
 
-        A crash leaves one whole. If the newest is durable, the same bytes do not change it. If only the page cache has it,
-        the other one is durable, and is not touched before the newest is synced.
+        A crash leaves one copy intact. If the newest is durable, writing the same bytes cannot
+        damage it. If it is only in the page cache, the other is durable, and is not touched until
+        the newest is synced.
         """
         disk = self._disk
-        # A copy that was just replaced must not go back to what it was while the other one is written.
+        # A rename that just succeeded must not be undone by a crash while the other copy is being
+        # written.
         disk.fsync_dir()
         newest, self._sequence, _ = _newest_vote(disk)
         data = disk.pread(newest, 0, _VOTE.size + _CRC.size)
@@ -222,7 +230,7 @@ def _encode_mark(mark: LogMark) -> bytes:
 
 
 def _newest_mark(disk: Disk) -> LogMark:
-    """Return the first intact mark: the first copy is always written first. A directory may have none yet."""
+    """Return the first intact mark, or an empty one. The first copy is always the newer."""
     present = disk.list()
     for name in VOTES:
         data = disk.pread(name, MARK_OFFSET, _MARK.size + _CRC.size) if name in present else b""
@@ -234,7 +242,7 @@ def _newest_mark(disk: Disk) -> LogMark:
 
 
 def _newest_vote(disk: Disk) -> tuple[str, int, HardState]:
-    """Return name, sequence and content of the newest whole copy. Raise Damaged if none is whole."""
+    """Return the name, sequence and content of the newest intact copy, or raise Damaged."""
     copies = {name: copy for name in VOTES if (copy := _read_vote(disk, name)) is not None}
     if not copies:
         raise Damaged(
@@ -253,7 +261,7 @@ def _read_vote(disk: Disk, name: str) -> tuple[int, HardState] | None:
     if len(data) != _VOTE.size + 4 or _CRC.unpack(data[-4:])[0] != crc32c(data[:-4]):
         return None
     magic, sequence, term, voted_for = _VOTE.unpack(data[:-4])
-    # No writer counts so far, and the number after the last one could not be written.
+    # No real sequence gets this high, and incrementing it could overflow the field.
     if magic != _VOTE_MAGIC or sequence >= _SEQUENCE_END:
         return None
     return sequence, HardState(Term(term), NodeId(voted_for))

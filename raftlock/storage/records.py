@@ -1,7 +1,4 @@
-"""The bytes of the log: segment headers, records and their chained checksums (decision 10). FORMAT.md is the reference.
-
-Pure functions. They must not know files.
-"""
+"""The WAL's encoding: segment headers, records and their chained checksums. See FORMAT.md."""
 
 import struct
 from collections.abc import Sequence
@@ -28,36 +25,38 @@ _KINDS = {int(kind): kind for kind in EntryKind}
 
 
 class SegmentHeader(NamedTuple):
-    """What a segment begins with."""
+    """The header of a segment file."""
 
     number: int
     size: int
     """The preallocated size of the file."""
     seed: int
-    """The checksum of the last record of the segment before; 0 for the first."""
+    """The checksum of the previous segment's last record, or 0 if there is none."""
 
 
 class RecordHeader(NamedTuple):
-    """What a record begins with."""
+    """The header of a record."""
 
     size: int
-    """Bytes of the payload."""
+    """The size of the payload in bytes."""
     number: int
-    """Grows by one a record, over all segments."""
+    """The record's sequence number, which continues across segments."""
     segment: int
     kind: int
     crc: int
-    """Of header and payload, seeded with the record before and the segment's number."""
+    """Covers header and payload. Seeded with the previous record's checksum and the segment number,
+    so that stale bytes never look valid.
+    """
 
 
 def encode_segment_header(header: SegmentHeader) -> bytes:
-    """Return a segment's first bytes."""
+    """Encode a segment header with its checksum."""
     data = _SEGMENT.pack(SEGMENT_MAGIC, header.number, header.size, header.seed)
     return data + _HEADER_CRC.pack(crc32c(data))
 
 
 def decode_segment_header(data: bytes) -> SegmentHeader | None:
-    """Decode a segment's first bytes; None if they are none."""
+    """Decode a segment header, or return None if it is invalid."""
     if len(data) < SEGMENT_HEADER_SIZE:
         return None
     body = data[: _SEGMENT.size]
@@ -73,7 +72,7 @@ def encode_record(
 ) -> tuple[bytes, int]:
     """Return a record and its checksum, which seeds the next one."""
     head = _RECORD.pack(RECORD_MAGIC, len(payload), number, segment, kind)
-    # The head has a checksum of its own, so that a later record can be recognised behind a damaged one.
+    # The header has its own checksum, so that recovery can find a record after a damaged one.
     head += _HEADER_CRC.pack(crc32c(head))
     crc = _chain(head, payload, seed=seed, segment=segment)
     return head + _HEADER_CRC.pack(crc) + payload, crc
@@ -84,7 +83,7 @@ def _chain(head: bytes, payload: bytes, *, seed: int, segment: int) -> int:
 
 
 def decode_record_header(data: bytes) -> RecordHeader | None:
-    """Decode the header that `data` begins with; None if it is none."""
+    """Decode the header at the start of `data`, or return None if it is invalid."""
     if len(data) < RECORD_HEADER_SIZE or not data.startswith(RECORD_MAGIC):
         return None
     head = data[: _RECORD.size]
@@ -96,7 +95,7 @@ def decode_record_header(data: bytes) -> RecordHeader | None:
 
 
 def record_is_whole(data: bytes, header: RecordHeader, *, seed: int) -> bool:
-    """Return whether `data` is the whole record of `header`, in its place in the chain."""
+    """Return whether `data` is the complete record, with a checksum that follows from `seed`."""
     payload = data[RECORD_HEADER_SIZE : RECORD_HEADER_SIZE + header.size]
     if len(payload) != header.size:
         return False
@@ -105,7 +104,7 @@ def record_is_whole(data: bytes, header: RecordHeader, *, seed: int) -> bool:
 
 
 def encode_entries(entries: Sequence[Entry]) -> bytes:
-    """Return the payload of a record of entries."""
+    """Encode entries as a record's payload."""
     parts: list[bytes] = []
     for entry in entries:
         data = entry.data
@@ -119,7 +118,7 @@ def encode_entries(entries: Sequence[Entry]) -> bytes:
 
 
 def decode_entries(payload: bytes) -> list[Entry]:
-    """Decode what `encode_entries` gave for at least one entry. Raise ValueError for anything else."""
+    """Decode a record's payload. Raise ValueError unless it holds consecutive entries."""
     entries: list[Entry] = []
     offset = 0
     while offset < len(payload):

@@ -1,9 +1,7 @@
-"""Snapshot files: written in parts, named by index and term, verified as a whole (decision 14).
+"""Snapshot files: writing, receiving and verifying them. Their chunks are opaque here.
 
-A file is made of layers: a whole snapshot, and the increments that were added to it. Its name says which layer is the
-last, so one rename commits an increment as it does a whole snapshot.
-
-It owns their files and those on their way. It must not know what a chunk holds.
+A file consists of layers: a full snapshot, followed by any increments. The file's name gives the
+index and term of the last valid layer, so one rename commits either kind.
 """
 
 import hashlib
@@ -32,22 +30,22 @@ _END = 0xFFFF_FFFF
 _READ_SIZE = 1 << 20
 _HEAD_SIZE_MAX = 1 << 20
 SYNC_SIZE = 4 << 20
-"""So much of a snapshot is synced at a time: its end would keep the log from the disk for as long as all of it takes."""
+"""Sync after this many bytes. A single sync at the end would block WAL writes for too long."""
 
 
 class _Head(NamedTuple):
-    """The beginning of a layer."""
+    """The header of a layer."""
 
     meta: SnapshotMeta
-    """Without size and hash."""
+    """Its `size` and `sha256` are not filled in."""
     base_sha256: bytes
-    """Of the layer before it; empty in the first."""
+    """The previous layer's hash. Empty in the first layer."""
     offset: int
     data: bytes
 
 
 class _ReadAhead:
-    """One pass over a file. Each session and each queue is a chunk of its own: too many to ask the disk for each."""
+    """A read buffer. Each session and queue is a chunk, so a read per chunk would be too slow."""
 
     def __init__(self, disk: Disk, name: str) -> None:
         self._disk = disk
@@ -57,7 +55,7 @@ class _ReadAhead:
         self._offset = 0
 
     def pread(self, offset: int, size: int) -> bytes:
-        """Return what `Disk.pread` does."""
+        """Like `Disk.pread`."""
         at = offset - self._offset
         if at < 0 or at + size > len(self._window):
             self._window = self._disk.pread(self.name, offset, max(size, _READ_SIZE))
@@ -66,9 +64,9 @@ class _ReadAhead:
 
 
 class SnapshotWriter:
-    """Writes one snapshot to a temporary file, or as an increment to the end of the file of `base`.
+    """Writes a full snapshot to a temporary file, or appends an increment to the file of `base`.
 
-    Raises NoRoom if there is none; DiskFailed ends the process.
+    Its methods raise NoRoom if the disk is full, and DiskFailed for other errors.
     """
 
     def __init__(self, disk: Disk, meta: SnapshotMeta, base: SnapshotMeta | None = None) -> None:
@@ -102,12 +100,12 @@ class SnapshotWriter:
 
     def append(self, *chunks: bytes) -> None:
         """Write the next chunks."""
-        # In one write: after each the thread waits for the interpreter, and the log waits for the thread.
+        # Use one write: after each, this thread must regain the GIL while WAL writes wait for it.
         sized = [(_SIZES.pack(len(chunk), crc32c(chunk)), chunk) for chunk in chunks]
         self._write(b"".join(chain.from_iterable(sized)))
 
     def finish(self) -> SnapshotMeta:
-        """Sync the file, give it its name, and return what names it."""
+        """Sync the file, commit it by renaming it, and return its complete metadata."""
         self._write(_SIZES.pack(_END, self._crc))
         meta = self._meta._replace(size=self._size, sha256=self._sha256.digest())
         with disk_errors("writing a snapshot", asks_room=True):
@@ -118,7 +116,7 @@ class SnapshotWriter:
         return meta
 
     def abort(self) -> None:
-        """Give the snapshot up."""
+        """Discard what was written."""
         with disk_errors("discarding a snapshot"):
             if self._base is None:
                 self._disk.unlink(SAVING)
@@ -127,7 +125,7 @@ class SnapshotWriter:
 
 
 class SnapshotFiles:
-    """The newest snapshot, and one that is being received."""
+    """The directory's newest snapshot, and any that is being received."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -136,14 +134,14 @@ class SnapshotFiles:
         self._installed: SnapshotMeta | None = None
 
     def begin(self, meta: SnapshotMeta, base: SnapshotMeta | None) -> SnapshotWriter:
-        """Begin a snapshot, or an increment to `base`. Raise SnapshotGone if a received one has replaced that."""
+        """Start a snapshot, or an increment to `base`. Raise SnapshotGone if that was replaced."""
         got = self._installed
         if base is not None and got is not None and got != base and got.index >= base.index:
             raise SnapshotGone(f"{file_name(base)} was replaced")
         return SnapshotWriter(self._disk, meta, base)
 
     def recover(self) -> SnapshotMeta | None:
-        """Verify the newest snapshot, remove older ones, and return its name."""
+        """Verify the newest snapshot, delete older ones, and return its metadata."""
         disk = self._disk
         names = [name for name in disk.list() if name.startswith(PREFIX) and name.endswith(SUFFIX)]
         if not names:
@@ -151,32 +149,32 @@ class SnapshotFiles:
         name = names[-1]
         meta = read_meta(disk, name)
         if disk.size(name) > meta.size:
-            # An increment that did not get its name: the log was not cut for it.
+            # An uncommitted increment. The log was not compacted for it, so it can go.
             disk.shrink(name, meta.size)
-        # What was read may be in the page cache only (decision 12).
+        # What was just read may be only in the page cache.
         disk.fdatasync(name)
-        # Only now, so that a damaged one leaves what it would have replaced.
+        # Only after verification, so that the older ones survive if the newest is damaged.
         for old in names[:-1]:
             disk.unlink(old)
         return meta
 
     def remove_older(self, meta: SnapshotMeta) -> None:
-        """Take snapshots out of use that are older than this one."""
+        """Retire the snapshots that are older than this one."""
         for name in self._disk.list():
             if name.startswith(PREFIX) and name.endswith(SUFFIX) and name < file_name(meta):
                 leave(self._disk, name)
         self._disk.fsync_dir()
 
     def read(self, meta: SnapshotMeta, offset: int, size: int) -> bytes:
-        """Return a part of a snapshot's file, for a peer. Raise SnapshotGone if a newer one replaced it."""
+        """Read part of a snapshot for a peer. Raise SnapshotGone if a newer one replaced it."""
         name = file_name(meta)
         if name not in self._disk.list():
             raise SnapshotGone(f"{name} was replaced")
-        # Not into an increment that is being added.
+        # Stop at the snapshot's size: an increment may be being appended.
         return self._disk.pread(name, offset, max(0, min(size, meta.size - offset)))
 
     def chunks(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """Return the chunks of all layers of a snapshot, each verified; the file as a whole is, once all are taken."""
+        """Yield the verified chunks of all layers. A layer's checksum is verified at its end."""
         file, end = _ReadAhead(self._disk, file_name(meta)), 0
         while end < meta.size:
             for offset, size in _spans(file, _read_head(file, end)):
@@ -185,11 +183,11 @@ class SnapshotFiles:
                     yield file.pread(offset, size)
 
     def store_chunk(self, meta: SnapshotMeta, offset: int, data: bytes) -> int:
-        """Store a part of a received snapshot, in order. Return the offset that comes next."""
+        """Store the next part of a snapshot being received. Return the offset expected next."""
         if self._receiving != meta or offset == 0:
             self._disk.create(RECEIVING)
             self._receiving, self._received = meta, 0
-        # What is longer than its name says is not stored; `install` refuses it.
+        # Ignore data beyond the announced size. `install` then refuses the incomplete file.
         if offset == self._received and offset + len(data) <= meta.size:
             self._disk.pwrite(RECEIVING, offset, data)
             self._received += len(data)
@@ -198,14 +196,14 @@ class SnapshotFiles:
         return self._received
 
     def give_up_received(self) -> None:
-        """Forget what was received so far, and free its room."""
+        """Discard the snapshot being received, and free its space."""
         self._receiving = None
-        # A full volume may have refused the file itself.
+        # On a full disk, the file may never have been created.
         if RECEIVING in self._disk.list():
             self._disk.unlink(RECEIVING)
 
     def install(self, meta: SnapshotMeta) -> None:
-        """Verify a received snapshot and give it its name. Raise BadSnapshot if it is not what the name says."""
+        """Verify and commit the received snapshot. Raise BadSnapshot if it does not match."""
         disk = self._disk
         if self._receiving != meta or self._received != meta.size:
             raise BadSnapshot(f"{self._received} of {meta.size} bytes were received")
@@ -221,7 +219,7 @@ class SnapshotFiles:
         self._installed = meta
 
     def _check_received(self, meta: SnapshotMeta) -> None:
-        """Verify now what `recover` will: a file in place that cannot be read would keep the node from starting."""
+        """Run the checks of `recover` now: a bad file would keep the node from restarting."""
         try:
             found = _verified(self._disk, RECEIVING, last=file_name(meta))
         except Damaged as error:
@@ -233,17 +231,17 @@ class SnapshotFiles:
 
 
 def file_name(meta: SnapshotMeta) -> str:
-    """Return the name of a snapshot's file: they sort by index."""
+    """Return a snapshot's file name. The names sort by index."""
     return f"{PREFIX}{meta.index:020d}-{meta.term:016d}{SUFFIX}"
 
 
 def read_meta(disk: Disk, name: str) -> SnapshotMeta:
-    """Verify a snapshot's file, and return what names it. Raise Damaged."""
+    """Verify a snapshot file and return its metadata. Raise Damaged."""
     return _verified(disk, name, last=name)
 
 
 def _verified(disk: Disk, name: str, *, last: str) -> SnapshotMeta:
-    """Verify a file's layers up to the one whose name is `last`, and return what names that."""
+    """Verify a file's layers up to the one whose file name is `last`, and return its metadata."""
     file, end, base_sha256 = _ReadAhead(disk, name), 0, b""
     while True:
         head = _read_head(file, end)
@@ -262,7 +260,7 @@ def _verified(disk: Disk, name: str, *, last: str) -> SnapshotMeta:
 
 
 def _read_head(file: _ReadAhead, offset: int) -> _Head:
-    """Return the head of the layer that begins at an offset."""
+    """Read the header of the layer at `offset`."""
     start = file.pread(offset, len(MAGIC) + _SIZES.size)
     if len(start) != len(MAGIC) + _SIZES.size or not start.startswith(MAGIC):
         raise Damaged(
@@ -289,9 +287,9 @@ def _read_head(file: _ReadAhead, offset: int) -> _Head:
 def _spans(
     file: _ReadAhead, head: _Head, seen: Callable[[bytes], None] = lambda _: None
 ) -> Iterator[tuple[int, int]]:
-    """Yield offset and size of each chunk of a layer, verified; at last the offset behind the layer, and _END.
+    """Verify a layer, yielding each chunk's (offset, size) and finally (end offset, _END).
 
-    `seen` gets all bytes of the layer. It takes them _READ_SIZE at a time, however large a chunk is.
+    `seen` gets all of the layer's bytes, in pieces of at most _READ_SIZE.
     """
     offset, layer_crc = head.offset + len(head.data), crc32c(head.data)
     seen(head.data)

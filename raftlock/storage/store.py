@@ -1,6 +1,7 @@
-"""A node's whole data directory behind one object: identity, votes, log and snapshots.
+"""A node's data directory: its identity, vote, log and snapshots behind one object.
 
-It owns the order in which they are written and recovered (decisions 10 to 14).
+This module decides the order in which they are written and recovered, on which crash safety
+depends.
 """
 
 from collections.abc import Iterator, Sequence
@@ -38,24 +39,24 @@ from raftlock_wire.limits import AUDIT_FULL_UNSTATED
 from raftlock_wire.membership import Membership
 
 TEMPORARY = (SPARE, REWRITE, SAVING, RECEIVING)
-"""Files that are of use only to the process that made them."""
+"""Files that are useless after a restart."""
 FREE_EVERY_SIZE = 256 << 10
-"""Bytes of log after which a slice of old files is freed at the latest: they go faster than log and snapshots make them."""
+"""Free a slice at least once per this many bytes of log, so that deletion outpaces writing."""
 
 
 class Prepared(Enum):
-    """How far the next segment is, and what was left behind."""
+    """The progress of preallocating the next segment and freeing retired files."""
 
     READY = auto()
     MORE = auto()
     BEHIND = auto()
-    """There is more, and it must not be put off."""
+    """More work remains, and it must not be postponed."""
     NO_ROOM = auto()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreConfig:
-    """Sizes in bytes."""
+    """The store's settings. Sizes are in bytes."""
 
     segment_size: int = 64 << 20
 
@@ -68,7 +69,7 @@ class StoreConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recovered:
-    """What a data directory held, all of it durable."""
+    """The contents of a data directory at startup, all of them durable."""
 
     node_id: NodeId
     incarnation: str
@@ -84,7 +85,7 @@ class Recovered:
 
 
 class Store:
-    """An open data directory. One thread at a time may call it."""
+    """An open data directory. It is not thread-safe."""
 
     def __init__(
         self, disk: Disk, identity: Identity, wal: Wal, votes: VoteFile, snapshots: SnapshotFiles
@@ -97,19 +98,20 @@ class Store:
         self._leavings = DeferredDelete(disk)
         self._freed_at_size = 0
         self._terms: list[tuple[Index, Term]] = []
-        """(first index, term) of each run of one term in the log."""
+        """The (first index, term) of each run of entries with the same term."""
         self._last_index = Index(0)
 
-    # life
+    # Lifecycle
 
     @staticmethod
     def is_formatted(disk: Disk) -> bool:
-        """Return whether the directory is a node's. Raise NotOurs if it holds other things."""
+        """Return whether the directory is formatted. Raise NotOurs if it has foreign files."""
         with disk_errors("listing the data directory"):
             names = disk.list()
         if IDENTITY in names:
             return True
-        # Formatting that was cut off left at most these; a log or a snapshot without an identity is not ours to erase.
+        # An interrupted format leaves at most these. Anything else, even a log or a snapshot, must
+        # not be erased.
         foreign = [name for name in names if name not in (*VOTES, IDENTITY + ".tmp")]
         if foreign:
             raise NotOurs(
@@ -119,8 +121,9 @@ class Store:
 
     @staticmethod
     def format(disk: Disk, *, node_id: NodeId, incarnation: str) -> None:
-        """Make an empty directory a node's. Raise NotOurs if it is one already."""
-        # Locked before it is looked at: of two processes that find it empty, the later one would erase the other's votes.
+        """Format an empty directory. Raise NotOurs if it is already formatted."""
+        # Lock before checking: if two processes both found it empty, the second would erase the
+        # first one's votes.
         Store._lock(disk)
         if Store.is_formatted(disk):
             raise NotOurs("the data directory is formatted already")
@@ -146,12 +149,12 @@ class Store:
     def open(
         disk: Disk, *, node_id: NodeId, config: StoreConfig, salvage: bool = False
     ) -> tuple[Store, Recovered]:
-        """Read everything, verify it, and make it durable again before it is used (decision 12).
+        """Read and verify the directory, and rewrite what may be only in the page cache.
 
-        With `salvage` it is read only to begin another cluster, for which any earlier state will do: it may be halted,
-        or have lost the end of its log.
+        `salvage` is for seeding a new cluster, where any earlier state will do: the directory may
+        be halted, or have lost the end of its log.
 
-        Raise DiskFailed if the volume is so full that not even that can be done; it says how much room is needed.
+        Raise DiskFailed, with the space needed, if the disk is too full even for this.
         """
         Store._lock(disk)
         if not Store.is_formatted(disk):
@@ -160,7 +163,8 @@ class Store:
             with disk_errors("reading the data directory", asks_room=True):
                 return Store._recover(disk, node_id, config, salvage=salvage)
         except NoRoom as error:
-            # Votes and log were written over themselves: this file system copies what is written over, or a file was cut.
+            # Even overwriting in place failed: the file system is copy-on-write, or a file had been
+            # truncated.
             needed = (
                 f"free more than {config.segment_size} bytes on that volume and restart the node"
             )
@@ -177,8 +181,8 @@ class Store:
             )
         if not salvage and (why := read_halted(disk)) is not None:
             raise Halted(why)
-        # Before anything is written: a full volume has no other room, not even for the votes. Nothing reads these files
-        # again, and what replaces one that was in use got its name durably before that one lost its own.
+        # Delete before writing anything: on a full disk, this may be the only space for the votes.
+        # It is safe, because a file is retired only after its replacement is durable.
         remove_all(disk, TEMPORARY)
         votes, hard_state = VoteFile.recover(disk)
         snapshots = SnapshotFiles(disk)
@@ -201,7 +205,7 @@ class Store:
                 and store._term_at(snapshot.index) != snapshot.term
                 and not entries
             ):
-                # An installation was interrupted, or nothing was written since.
+                # A snapshot's installation was interrupted, or nothing has been written since.
                 store._drop_log(snapshot)
             store._mark_segment()
         store._leavings.look()
@@ -219,7 +223,7 @@ class Store:
         )
 
     def _after(self, snapshot: SnapshotMeta | None, entries: list[Entry]) -> list[Entry]:
-        """Return the entries after the snapshot. There are none in a log that disagrees with it."""
+        """Return the entries after the snapshot, or none if the log conflicts with it."""
         start = snapshot.index if snapshot is not None else Index(0)
         if entries and entries[0].index > start + 1:
             name = self._wal.segments[0].name if self._wal.segments else PREFIX
@@ -230,7 +234,7 @@ class Store:
         return [entry for entry in entries if entry.index > start]
 
     def close(self) -> None:
-        """Let go of the directory."""
+        """Close and unlock the directory."""
         self._disk.close()
 
     def set_cluster(
@@ -242,7 +246,7 @@ class Store:
         audit_full: str = AUDIT_FULL_UNSTATED,
         first_version: int = 1,
     ) -> None:
-        """Make the first membership durable (decision 13). The same again is fine; another cluster is refused."""
+        """Record the cluster that this node joins. Idempotent; a different cluster is refused."""
         identity = self._identity
         if identity.cluster_id is not None:
             if identity.cluster_id != cluster_id:
@@ -263,12 +267,12 @@ class Store:
             write_identity(self._disk, told)
         self._identity = told
 
-    # the log
+    # The log
 
     def write(self, writes: Sequence[Write]) -> int:
-        """Make writes durable: the newest vote first, then all entries in one record. Return the last one's number.
+        """Sync the latest vote, then all entries as one record. Return the last write's number.
 
-        Raise DiskFailed, after which nothing may be acknowledged and the process ends.
+        After DiskFailed, nothing more may be acknowledged and the process must exit.
         """
         hard_state = next(
             (w.hard_state for w in reversed(writes) if w.hard_state is not None), None
@@ -285,14 +289,14 @@ class Store:
         return writes[-1].number
 
     def _mark_segment(self) -> None:
-        """Record a new segment: after its first record is durable, and before that record is acknowledged."""
+        """Mark a new segment, after its first record is durable and before it is acknowledged."""
         mark = self._votes.mark
         if self._wal.last_number > mark.segment:
             self._votes.write_mark(mark._replace(segment=self._wal.last_number))
 
     @property
     def commit_index(self) -> Index:
-        """Return the highest index that is recorded as committed."""
+        """The highest index that is recorded as committed."""
         return Index(self._votes.mark.commit_index)
 
     def note_commit(self, index: Index) -> None:
@@ -301,27 +305,27 @@ class Store:
             self._votes.note_commit(index)
 
     def seal(self) -> None:
-        """Seal the log, 20 ms after the last write."""
+        """Seal the log. The node calls this once writes have paused."""
         with disk_errors("sealing the log"):
             self._wal.seal()
 
     @property
     def is_prepared(self) -> bool:
-        """Return whether the next segment is preallocated, and nothing is left to free."""
+        """Whether the next segment is preallocated and nothing is left to free."""
         return self._wal.spare_is_ready and not self._leavings
 
     @property
     def is_behind(self) -> bool:
-        """Return whether the log has grown so much that `prepare` must not be put off."""
+        """Whether the log has grown so much that `prepare` must not be postponed."""
         if not self._wal.spare_is_ready:
             return self._wal.spare_is_behind
         grown = self._wal.written_size - self._freed_at_size
         return grown >= FREE_EVERY_SIZE and bool(self._leavings)
 
     def prepare(self) -> Prepared:
-        """Preallocate a slice of the next segment, or else free one of what was left behind.
+        """Preallocate a slice of the next segment, or else free a slice of a retired file.
 
-        No room is an answer, not an error (decision 12).
+        A full disk is a result, not an error, because the current segment still has space.
         """
         if not self._wal.spare_is_ready:
             try:
@@ -338,14 +342,14 @@ class Store:
         return Prepared.BEHIND if self.is_behind else Prepared.MORE
 
     def free_slice(self) -> bool:
-        """Free a part of what is out of use. Return whether there is more."""
+        """Free a slice of a retired file. Return whether more remains."""
         if self._leavings:
             with disk_errors("removing old snapshots and log segments"):
                 self._leavings.free_slice()
             self._freed_at_size = self._wal.written_size
         return bool(self._leavings)
 
-    # snapshots
+    # Snapshots
 
     def begin_snapshot(
         self,
@@ -357,43 +361,45 @@ class Store:
         membership: bytes,
         base: SnapshotMeta | None = None,
     ) -> SnapshotWriter:
-        """Begin to save the state after `index`: whole, or as an increment to `base`, the newest snapshot.
+        """Start saving the state at `index`: in full, or as an increment to the newest, `base`.
 
-        Raise SnapshotGone if a received one has replaced that. Before one is installed, the writer must be given up.
+        Raise SnapshotGone if a received snapshot has replaced `base`. The writer must be aborted
+        before a received snapshot is installed.
         """
         meta = SnapshotMeta(index, term, stamp_us, wall_us, membership, 0, b"")
         return self._snapshots.begin(meta, base)
 
     def compact(self, meta: SnapshotMeta) -> None:
-        """Take out of use what a durable snapshot replaces: older snapshots, then log segments. `prepare` frees them."""
+        """Retire the snapshots and segments that a durable snapshot covers, for `prepare` to free.
+        """
         with disk_errors("removing old snapshots and log segments"):
             self._snapshots.remove_older(meta)
             self._wal.compact(meta.index)
             self._leavings.look()
 
     def read_snapshot(self, meta: SnapshotMeta, offset: int, size: int) -> bytes:
-        """Return a part of a snapshot's file. Raise SnapshotGone if a newer one replaced it."""
+        """Read part of a snapshot's file. Raise SnapshotGone if a newer one replaced it."""
         with disk_errors("reading a snapshot"):
             return self._snapshots.read(meta, offset, size)
 
     def snapshot_chunks(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """Return the chunks of a snapshot as they were appended."""
+        """Yield a snapshot's chunks in the order in which they were appended."""
         with disk_errors("reading a snapshot"):
             yield from self._snapshots.chunks(meta)
 
     def store_chunk(self, meta: SnapshotMeta, offset: int, data: bytes) -> int:
-        """Store a part of a received snapshot. Return the offset that comes next. Raise NoRoom if there is none."""
+        """Store part of a snapshot being received, and return the next offset. Raise NoRoom."""
         try:
             with disk_errors("storing a received snapshot", asks_room=True):
                 return self._snapshots.store_chunk(meta, offset, data)
         except NoRoom:
-            # The room that it took so far is the log's.
+            # The log needs the space that the partial file takes.
             with disk_errors("discarding a received snapshot"):
                 self._snapshots.give_up_received()
             raise
 
     def install_snapshot(self, meta: SnapshotMeta) -> None:
-        """Put a received snapshot in place; drop the log unless it contains its index and term (decision 12)."""
+        """Commit the received snapshot. Drop the log unless it has the snapshot's last entry."""
         with disk_errors("installing a snapshot"):
             self._snapshots.install(meta)
             if self._term_at(meta.index) != meta.term:
@@ -402,26 +408,27 @@ class Store:
             self._leavings.look()
 
     def free_bytes(self) -> int:
-        """Return how much room is left."""
+        """Return the free space on the directory's file system."""
         with disk_errors("checking free disk space"):
             return self._disk.free_bytes()
 
     @property
     def log_bytes(self) -> int:
-        """Return the size of all segments."""
+        """The total size of the log's segments."""
         return self._wal.size
 
-    # what the log holds
+    # The terms of the log
 
     def _drop_log(self, snapshot: SnapshotMeta) -> None:
-        # First, so that a crash leaves no mark of a segment that is gone. From here on the snapshot is what must not be lost.
+        # Move the mark first, so that a crash cannot leave it naming a deleted segment. From now on
+        # it guards the snapshot instead.
         self._votes.write_mark(LogMark(segment=0, commit_index=snapshot.index))
         self._wal.drop()
         self._terms.clear()
         self._last_index = Index(0)
 
     def _note(self, entries: Sequence[Entry]) -> None:
-        """Keep the runs of terms, so that an (index, term) can be looked up without reading."""
+        """Update the runs of terms, so that `_term_at` need not read the log."""
         for entry in entries:
             while self._terms and self._terms[-1][0] >= entry.index:
                 self._terms.pop()
@@ -437,7 +444,7 @@ class Store:
 
 
 def _merged(writes: Sequence[Write]) -> list[Entry]:
-    """Return the entries of several writes as one, what a later one replaces left out."""
+    """Concatenate the writes' entries, omitting those that a later write overwrites."""
     merged: list[Entry] = []
     for write in writes:
         if not write.entries:

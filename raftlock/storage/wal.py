@@ -1,6 +1,7 @@
-"""The write-ahead log: numbered segments of chained records (decisions 10 to 12).
+"""The write-ahead log: numbered, preallocated segments of records with chained checksums.
 
-It owns the segment files. It must not know votes, snapshots or what entries mean.
+Each record is synced before the next is written, so only the last one can be torn. Recovery
+truncates a bad record with nothing valid after it, and treats any other as corruption.
 """
 
 import errno
@@ -34,23 +35,24 @@ REWRITE = "segment.tmp"
 PREFIX, SUFFIX = "wal-", ".log"
 SEGMENT_SIZE_MIN = 4 << 10
 SLICE_SIZE = 1 << 20
-"""Bytes that are preallocated or rewritten at a time, so that a log write never waits for a whole segment."""
+"""The bytes to preallocate or rewrite at a time, so that no write waits for a whole segment."""
 LEAD = 4
-"""The next segment is to grow so many times as fast as the log: a full disk is then found with three quarters of one left."""
+"""The spare segment grows this many times as fast as the log, so that a full disk is detected with
+three quarters of the current segment left.
+"""
 
 
 @dataclass(slots=True)
 class Segment:
-    """One segment file that is in use."""
+    """A segment file that is in use."""
 
     number: int
     size: int
     last_index: Index
-    """The highest index that any of its records placed; 0 if there is none."""
+    """The highest index in any of its records, or 0."""
 
     @property
     def name(self) -> str:
-        """Return the file's name."""
         return segment_name(self.number)
 
 
@@ -60,7 +62,7 @@ def segment_name(number: int) -> str:
 
 
 class Wal:
-    """Appends records and finds them again."""
+    """Appends, compacts and recovers the log."""
 
     def __init__(self, disk: Disk, *, segment_size: int) -> None:
         self._disk = disk
@@ -72,18 +74,18 @@ class Wal:
         self._sealed = True
         self._spare_size = 0
         self.written_size = 0
-        """Bytes of all records since the start."""
+        """The bytes of records written since startup."""
 
-    # writing
+    # Writing
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Write one record and sync it. Entries replace what the log holds from the first one's index on."""
+        """Write and sync one record. Its entries replace the log from their first index on."""
         self._record(encode_entries(entries), ENTRIES)
         self._sealed = False
         self.segments[-1].last_index = Index(max(self.segments[-1].last_index, entries[-1].index))
 
     def seal(self) -> None:
-        """Write and sync a seal: damage of what lies before it is then told from a torn tail (decision 10)."""
+        """Append an empty record, so that damage to the last one cannot pass for a torn write."""
         if not self._sealed:
             self._record(b"", SEAL)
             self._sealed = True
@@ -91,7 +93,7 @@ class Wal:
     def _record(self, payload: bytes, kind: int) -> None:
         size = RECORD_HEADER_SIZE + len(payload)
         if kind != SEAL:
-            # Behind each record there is room for its seal, which therefore never waits for a segment, nor lacks one.
+            # Reserve space for a seal after each record, so that sealing never needs a new segment.
             size += RECORD_HEADER_SIZE
         header = b""
         if not self.segments or self._offset + size > self.segments[-1].size:
@@ -101,7 +103,7 @@ class Wal:
         record, crc = encode_record(
             payload, number=number, segment=segment.number, kind=kind, seed=self._seed
         )
-        # The header of a new segment goes with its first record: one write, one sync.
+        # A new segment's header is written with its first record, to save a sync.
         self._disk.pwrite(segment.name, self._offset - len(header), header + record)
         self._disk.fdatasync(segment.name)
         self._offset += len(record)
@@ -109,7 +111,7 @@ class Wal:
         self._number, self._seed = number, crc
 
     def _next_segment(self, record_size: int) -> bytes:
-        """Put a preallocated segment into use. Return its header, not written yet."""
+        """Turn the spare into the next segment. Return its header, which is not yet written."""
         disk = self._disk
         size = max(self._segment_size, SEGMENT_HEADER_SIZE + record_size)
         if self._spare_size < size:
@@ -125,7 +127,7 @@ class Wal:
 
     def _fill_spare(self, size: int) -> None:
         disk, filled = self._disk, self._spare_size
-        # Begun anew after an error: what an append that failed half-way has left is not counted on.
+        # Reset first, so that after a failed, partial append the spare is started afresh.
         self._spare_size = 0
         try:
             if not filled:
@@ -140,22 +142,22 @@ class Wal:
 
     @property
     def spare_is_ready(self) -> bool:
-        """Return whether the next segment is preallocated."""
+        """Whether the next segment is fully preallocated."""
         return self._spare_size >= self._segment_size
 
     @property
     def spare_is_behind(self) -> bool:
-        """Return whether the next segment has lost its LEAD."""
+        """Whether preallocation has fallen behind the pace set by LEAD."""
         return self._spare_size < min(self._segment_size, LEAD * self._offset)
 
     def prepare_slice(self) -> None:
-        """Preallocate a part of the next segment. Raise NoRoom if there is none."""
+        """Preallocate a slice of the next segment. Raise NoRoom if the disk is full."""
         self._fill_spare(min(SLICE_SIZE, self._segment_size - self._spare_size))
 
-    # removing
+    # Removing
 
     def compact(self, index: Index) -> None:
-        """Take segments out of use that hold nothing after `index`, the oldest first, never the last one."""
+        """Retire the segments with nothing after `index`, oldest first, but never the last."""
         removed = False
         while len(self.segments) > 1 and self.segments[0].last_index <= index:
             leave(self._disk, self.segments.pop(0).name)
@@ -164,7 +166,7 @@ class Wal:
             self._disk.fsync_dir()
 
     def drop(self) -> None:
-        """Take the whole log out of use, the newest segment first: what is left by a crash is a log's beginning."""
+        """Retire every segment, newest first, so that a crash leaves a prefix of the log."""
         while self.segments:
             leave(self._disk, self.segments.pop().name)
         self._disk.fsync_dir()
@@ -173,21 +175,21 @@ class Wal:
 
     @property
     def last_number(self) -> int:
-        """Return the number of the newest segment; 0 if there is none."""
+        """The number of the newest segment, or 0."""
         return self.segments[-1].number if self.segments else 0
 
     @property
     def size(self) -> int:
-        """Return the bytes of all segments."""
+        """The total size of the segments in bytes."""
         return sum(segment.size for segment in self.segments)
 
-    # recovery
+    # Recovery
 
     def recover(self, *, segment_min: int = 0, index_min: int = 0) -> list[Entry]:
-        """Read the log and make what was read durable again (decision 12). Raise Damaged for what is not a torn tail.
+        """Read the log, make it durable again, and return the entries that were not overwritten.
 
-        Entries come in the order of the log, what was replaced left out. A log that ends before segment `segment_min`
-        or entry `index_min` has lost its end, and is refused too.
+        Raise Damaged for anything but a torn tail, and for a log that ends before segment
+        `segment_min` or entry `index_min`.
         """
         disk = self._disk
         names = [name for name in disk.list() if name.startswith(PREFIX) and name.endswith(SUFFIX)]
@@ -236,7 +238,8 @@ class Wal:
         data = disk.pread(name, 0, file_size)
         offset = self._read_records(segment, data, entries)
         if is_last and offset == SEGMENT_HEADER_SIZE:
-            # Its first record was torn. The segment with the last record is the one before, and that is rewritten.
+            # Its first record was torn. The previous segment has the last record, and is the one to
+            # rewrite.
             return
         if not is_last and data.count(0, offset) != file_size - offset:
             problem = "invalid record in a segment that is not the last"
@@ -245,9 +248,9 @@ class Wal:
         self._offset = offset
 
     def _check_never_used(self, name: str, file_size: int, *, is_last: bool) -> None:
-        """Accept a segment without a header only if that was being written, with its first record, for the first time."""
-        # The least that a segment may have, not what is configured now: that may have been raised since. A cut file that
-        # is longer than this still has its header.
+        """Raise Damaged unless a segment lacks its header because its first write was torn."""
+        # Compare with the minimum, since the configured size may have been raised. A file that was
+        # truncated to more than this would still have its header.
         if file_size < SEGMENT_SIZE_MIN:
             problem = f"the segment is truncated: no header, and only {file_size} of at least {SEGMENT_SIZE_MIN} bytes"
             raise Damaged(file=name, offset=file_size, problem=problem)
@@ -260,7 +263,7 @@ class Wal:
             raise Damaged(file=name, offset=0, problem="the segment's header is damaged")
 
     def _read_records(self, segment: Segment, data: bytes, entries: list[Entry]) -> int:
-        """Take the records of a segment. Return where the last one ends."""
+        """Add a segment's entries to `entries`. Return the offset after its last valid record."""
         offset = SEGMENT_HEADER_SIZE
         while True:
             header = decode_record_header(data[offset : offset + RECORD_HEADER_SIZE])
@@ -280,7 +283,7 @@ class Wal:
             offset = end
 
     def _check_place(self, segment: Segment, header: RecordHeader, offset: int, end: int) -> None:
-        """Refuse a record whose whole head does not belong here: no torn write leaves one."""
+        """Reject a record whose valid header is out of place. No torn write can produce one."""
         problem = None
         if header.segment != segment.number:
             problem = f"a record of segment {header.segment} was found in segment {segment.number}"
@@ -310,11 +313,12 @@ class Wal:
         segment.last_index = Index(max(segment.last_index, read[-1].index))
 
     def _check_tail(self, segment: Segment, data: bytes, offset: int, behind: int) -> None:
-        """Tell a torn tail from damage: behind damage a later record can be recognised (decision 10).
+        """Raise Damaged if a later record follows the bad one, which is then not a torn tail.
 
-        What a record holds, if its head is whole, is passed over: a payload may look like a record.
+        If the bad record's header is valid, the search skips its payload, which may contain bytes
+        that look like a record.
         """
-        # The number of a log's very first record is not known (compaction).
+        # After compaction, the number of the log's first record is unknown.
         number_min = self._number + 2 if self._number else 0
         later = _recognise(data, behind, segment=segment.number, number_min=number_min)
         if later is not None:
@@ -324,14 +328,16 @@ class Wal:
             raise Damaged(file=segment.name, offset=offset, problem=problem)
 
     def _rewrite_last(self) -> None:
-        """Write the segment that holds the last record anew: what was read may be in the page cache only, and a torn
-        tail must not stay where later records will not cover it (decision 12).
+        """Rewrite the last segment with only its valid records.
+
+        They may be only in the page cache, and a torn tail must not survive beyond the end of
+        shorter records that are written over it later.
         """
         disk, segment = self._disk, self.segments[-1]
         data = disk.pread(segment.name, 0, self._offset)
         try:
             disk.create(REWRITE)
-            # Others may share the disk, and their syncs wait for this one.
+            # Sync in slices, because other processes' syncs on this disk wait for each one.
             for offset in range(0, segment.size, SLICE_SIZE):
                 size = min(SLICE_SIZE, segment.size - offset)
                 disk.pwrite(REWRITE, offset, data[offset : offset + size].ljust(size, b"\x00"))
@@ -345,10 +351,11 @@ class Wal:
             disk.fsync_dir()
 
     def _write_over(self, segment: Segment, data: bytes) -> None:
-        """Write a segment's records over themselves, and zeros behind them: a full volume has no room for another file.
+        """Rewrite a segment in place, zeroing its tail. For a disk with no space for a copy.
 
-        What was acknowledged is durable there, and gets the same bytes: no crash loses it. Whatever else is there is of
-        one write, the last one, which went over zeros. Torn between it and zeros, it is what that write may leave itself.
+        Acknowledged records are durable and get the same bytes, so a crash cannot damage them.
+        Anything else is from the last write, which went over zeros. A mix of it and zeros is just
+        what that write could have left by being torn.
         """
         disk = self._disk
         if REWRITE in disk.list():
@@ -358,7 +365,7 @@ class Wal:
 
 
 def _recognise(data: bytes, start: int, *, segment: int, number_min: int) -> int | None:
-    """Return the offset of the head of a record at or after `start` that belongs in this place of the log, or None."""
+    """Return the offset of the first valid header from `start` on that fits here, or None."""
     at = data.find(RECORD_MAGIC, start)
     while at >= 0:
         header = decode_record_header(data[at : at + RECORD_HEADER_SIZE])

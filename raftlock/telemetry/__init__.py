@@ -1,1 +1,1 @@
-"""What a node says of itself: the table of metrics, their text, plain counters for the core, and the log."""
+"""A node's metrics and logs: their definitions, the replica's counters, and their formats."""

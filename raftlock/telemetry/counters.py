@@ -1,7 +1,7 @@
-"""What the core counts while it works: plain integers that the wiring reads when somebody asks.
+"""The replica's counters: plain integers that the server reads when metrics are scraped.
 
-It owns numbers only. Pure: the driver runs with it in the simulator as it does in production, and reads no clock for
-it. The hot path counts once an entry; everything else is one addition.
+They read no clock, so the simulator runs them as production does. The hot path updates them once
+per log entry.
 """
 
 from collections.abc import Sequence
@@ -24,20 +24,20 @@ REFUSALS = (
     "sessions",
     "bad_frame",
 )
-"""Why this node did not take an attempt: it was not appended (rule R4)."""
+"""The reasons for which a node refuses a request without appending it to the log."""
 SAMPLES_MAX = 1_024
-"""Batches whose end the wiring has not timed yet; what is beyond that is not timed."""
+"""The most batches to time in one turn. Any more are not sampled."""
 
 _WIDTH = len(STATUSES)
 _ACQUIRE, _RELEASE = int(Op.ACQUIRE), int(Op.RELEASE)
 
 
 class Counters:
-    """Everything that happened in one node's core since it started."""
+    """The counts of one replica since it started."""
 
     def __init__(self) -> None:
         self.now_us = 0
-        """When the turn began, on the machine's monotonic clock: the driver sets it."""
+        """The monotonic time at which the current turn began. The replica sets it."""
         self.operations = [0] * (_WIDTH * (max(OPERATIONS) + 1))
         self.refusals = dict.fromkeys(REFUSALS, 0)
         self.events = [0] * (max(EVENTS) + 1)
@@ -50,30 +50,30 @@ class Counters:
         self.rounds = Histogram(DURATION_US)
         self.entries_applied = 0
         self.answered_since: list[int] = []
-        """When the first request came of each batch that was answered in this turn: the wiring times them."""
+        """For each batch answered in this turn, when its first request arrived."""
         self._batch_since_us: int | None = None
         self._proposed: dict[int, int] = {}
         self._round: tuple[int, int] | None = None
 
-    # operations
+    # Operations
 
     def operation(self, code: int, status: int, count: int = 1) -> None:
-        """Count answers; of a renew each lease's is one."""
+        """Count responses. A renewal counts once per lease."""
         self.operations[code * _WIDTH + status] += count
 
     def answered_ok(self, *, acquires: int, releases: int) -> None:
-        """Count so many of each that were answered OK."""
+        """Count successful acquires and releases."""
         self.operations[_ACQUIRE * _WIDTH] += acquires
         self.operations[_RELEASE * _WIDTH] += releases
 
     def group(self, group: Sequence[Any], answers: Sequence[tuple[Any, ...]]) -> None:
-        """Count the answers of a group (principal, address, *requests)."""
+        """Count the responses to a group, which is (principal, address, *requests)."""
         operations = self.operations
         for position, answer in enumerate(answers, 2):
             operations[group[position][0] * _WIDTH + answer[1]] += 1
 
     def refused(self, answers: Sequence[tuple[Any, ...]]) -> None:
-        """Count attempts that the door did not take, by reason."""
+        """Count the requests that admission refused, by reason."""
         for answer in answers:
             status = answer[1]
             if status == Status.OVERLOADED:
@@ -87,7 +87,7 @@ class Counters:
             self.refusals[reason] = self.refusals.get(reason, 0) + 1
 
     def by_operation(self) -> dict[tuple[str, ...], float]:
-        """Return what was answered, by operation and status; what never was is left out."""
+        """Return the nonzero response counts, by operation and status."""
         return {
             (name, STATUSES[status]): self.operations[code * _WIDTH + status]
             for code, name in OPERATIONS.items()
@@ -95,15 +95,15 @@ class Counters:
             if self.operations[code * _WIDTH + status]
         }
 
-    # time: the driver says which batch, the wiring when
+    # Latency. The replica reports the batches, and the server reports when the turn ends.
 
     def request_came(self) -> None:
-        """Note that the batch being gathered has begun, unless it had."""
+        """Start timing the current batch, if this is its first request."""
         if self._batch_since_us is None:
             self._batch_since_us = self.now_us
 
     def proposed(self, index: int, requests: int, size: int) -> None:
-        """Note a batch that became an entry."""
+        """Record that the current batch became a log entry."""
         self.batch_requests.observe(requests)
         self.batch_bytes.observe(size)
         if self._batch_since_us is not None:
@@ -111,30 +111,30 @@ class Counters:
             self._batch_since_us = None
 
     def applied(self, index: int) -> None:
-        """Note an entry that was applied, and answered if it was this node's."""
+        """Record an applied entry. If this node proposed it, its batch is now answered."""
         self.entries_applied += 1
         since_us = self._proposed.pop(index, None)
         if since_us is not None and len(self.answered_since) < SAMPLES_MAX:
             self.answered_since.append(since_us)
 
     def gave_up(self) -> None:
-        """Forget batches and rounds under way: leadership is lost."""
+        """Forget the batches and rounds in progress, after a loss of leadership."""
         self._proposed.clear()
         self._batch_since_us = None
         self._round = None
 
     def turn_ended(self, now_us: int) -> None:
-        """Time the batches that were answered in the turn that ends now, its writes included."""
+        """Record the latency of the batches answered in this turn, including its socket writes."""
         for since_us in self.answered_since:
             self.log_requests.observe(now_us - since_us)
         self.answered_since.clear()
 
     def round_began(self, number: int) -> None:
-        """Note a quorum round for reads and renewals (rule L4)."""
+        """Start timing a ReadIndex round."""
         self._round = (number, self.now_us)
 
     def round_confirmed(self, number: int) -> None:
-        """Note that rounds up to `number` are confirmed."""
+        """Record that the rounds up to `number` are confirmed."""
         if self._round is not None and self._round[0] <= number:
             self.rounds.observe(self.now_us - self._round[1])
             self._round = None

@@ -1,6 +1,6 @@
-"""The metrics as text: what the wiring hands over when somebody asks, in Prometheus' format or OpenMetrics.
+"""Renders the metrics in the Prometheus or OpenMetrics text format.
 
-It owns prometheus_client, whose objects exist only while an answer is made: nothing else in the node pays for them.
+prometheus_client's metric objects exist only during a scrape, so requests never pay for them.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -21,13 +21,13 @@ from raftlock.telemetry.histogram import Histogram
 from raftlock.telemetry.metrics import BY_NAME, Kind, Metric
 
 type Value = float | tuple[Histogram, float]
-"""A number; of a histogram: itself, and its unit in base units (1e-6 for microseconds)."""
+"""A number, or a histogram with its factor to base units (1e-6 for microseconds)."""
 type Samples = Mapping[str, Mapping[tuple[str, ...], Value]]
-"""Metric name to label values to value; () where there are no labels."""
+"""Values by metric name and label values, which are () for a metric without labels."""
 
 
 class Exposition(Collector):
-    """Makes the text of all metrics. The process' own (CPU, memory, files, garbage collection) are among them."""
+    """Renders the node's metrics, and those of the process: CPU, memory, files and GC."""
 
     def __init__(self, samples: Callable[[], Samples]) -> None:
         self._samples = samples
@@ -37,16 +37,16 @@ class Exposition(Collector):
         GCCollector(registry=self._registry)
 
     def describe(self) -> Iterator[Family]:
-        """Return nothing: the names are this project's table, and no second collector claims them."""
+        """Yield nothing, so that registering this collector does not call `collect`."""
         yield from ()
 
     def collect(self) -> Iterator[Family]:
-        """Make the families of one answer (prometheus_client.registry.Collector)."""
+        """Yield the metric families of one scrape."""
         for name, samples in self._samples().items():
             yield _family(BY_NAME[name], samples)
 
     def render(self, accept: str) -> tuple[bytes, str]:
-        """Return the text that the Accept header asks for, and its content type."""
+        """Return the text in the format that the Accept header selects, and its content type."""
         encode, content_type = choose_encoder(accept)
         return encode(self._registry), content_type
 

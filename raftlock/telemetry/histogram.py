@@ -1,7 +1,4 @@
-"""A histogram of plain integers: one bisect and three additions an observation, no lock, no clock.
-
-It owns counts. What it counts (microseconds, requests, bytes) is its owner's business.
-"""
+"""A histogram of integers, cheap enough for the hot path: it takes no lock and reads no clock."""
 
 from bisect import bisect_left
 from collections.abc import Sequence
@@ -10,21 +7,21 @@ DURATION_US = (
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
     10_000_000,
 )  # fmt: skip
-"""Upper bounds for durations: from a fast disk's sync to the longest wait for a leader."""
+"""Bucket bounds for durations, from a fast fsync to the longest wait for a leader."""
 COUNT = (1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 16_384)
 SIZE = tuple(64 << (2 * step) for step in range(9))
-"""Upper bounds for bytes: 64 B to 4 MiB."""
+"""Bucket bounds for sizes, from 64 B to 4 MiB."""
 
 
 class Histogram:
-    """Counts of observations by upper bound, their number and their sum."""
+    """Counts of observations per bucket, with their number and sum."""
 
     __slots__ = ("bounds", "count", "counts", "total")
 
     def __init__(self, bounds: Sequence[int]) -> None:
         self.bounds = tuple(bounds)
         self.counts = [0] * (len(bounds) + 1)
-        """Observations up to each bound and above the one before; the last is what lies above all bounds."""
+        """The count of each bucket, not cumulative. The last is for values above all bounds."""
         self.count = 0
         self.total = 0
 
@@ -35,7 +32,7 @@ class Histogram:
         self.total += value
 
     def cumulative(self, unit: float) -> list[tuple[str, float]]:
-        """Return (upper bound in `unit`s, observations up to it) as Prometheus wants them, +Inf last."""
+        """Return Prometheus buckets: (bound times `unit`, cumulative count), ending with +Inf."""
         found: list[tuple[str, float]] = []
         seen = 0
         for bound, count in zip(self.bounds, self.counts, strict=False):

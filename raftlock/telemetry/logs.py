@@ -1,6 +1,6 @@
-"""The log: one event, one line; text for people, one JSON object a line for programs.
+"""Structured logging: the table of events, and their format as text or JSON, one per line.
 
-It owns the names of the events and how a line reads. A line never holds a session's nonce or a client's credentials.
+A line never contains a session's nonce or a client's credentials.
 """
 
 import json
@@ -70,7 +70,7 @@ EVENTS = {
     "stopping": "The node received a signal to stop.",
     "stopped": "The node has stopped.",
 }
-"""Event to meaning. Everything else that is logged (by libraries) is event `log`."""
+"""The meaning of each event. Anything that a library logs appears as the event `log`."""
 
 LEVELS: Mapping[str | tuple[str, object], int] = {
     "request": logging.DEBUG,
@@ -83,7 +83,7 @@ LEVELS: Mapping[str | tuple[str, object], int] = {
     ("audit_gap", "deleted before it was shipped"): logging.WARNING,
     ("audit_gap", "the disk was full"): logging.WARNING,
 }
-"""Of the core's notices, by event or by event and `why`. All others are at info."""
+"""The levels of the replica's notices, by event or by (event, why). The default is INFO."""
 
 
 def event(
@@ -94,7 +94,7 @@ def event(
     exc_info: bool = False,
     **fields: object,
 ) -> None:
-    """Log one event with its fields. Nothing is formatted when the level is off."""
+    """Log one event with its fields. Nothing is formatted if the level is disabled."""
     if logger.isEnabledFor(level):
         logger.log(level, "", exc_info=exc_info, extra={"event": name, "fields": fields})
 
@@ -102,7 +102,7 @@ def event(
 def notice(
     logger: logging.Logger, name: str, fields: Mapping[str, object], *, level: int | None = None
 ) -> None:
-    """Log an event whose fields are data already; without a `level` at that of LEVELS."""
+    """Log an event whose fields are in a mapping. `level` defaults to its entry in LEVELS."""
     if level is None:
         level = LEVELS.get((name, fields.get("why")), LEVELS.get(name, logging.INFO))
     if logger.isEnabledFor(level):
@@ -110,7 +110,7 @@ def notice(
 
 
 def configure(*, level: str, log_format: str, node_id: int, stream: TextIO | None = None) -> None:
-    """Send the log to `stream` (stderr), in the format that the configuration names: auto, text or json."""
+    """Log to `stream`, by default stderr. `log_format` is auto, text or json."""
     stream = sys.stderr if stream is None else stream
     as_text = log_format == "text" or (log_format == "auto" and stream.isatty())
     handler = logging.StreamHandler(stream)
@@ -118,13 +118,13 @@ def configure(*, level: str, log_format: str, node_id: int, stream: TextIO | Non
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(level.upper())
-    # asyncio's own debug line (its selector) and one line a request of HTTP are no events.
+    # Suppress asyncio's debug line about its selector, and aiohttp's access log.
     logging.getLogger("asyncio").setLevel(logging.WARNING)
     logging.getLogger("aiohttp.access").setLevel(logging.WARNING)
 
 
 def writes_json() -> bool:
-    """Return whether the log is for programs."""
+    """Return whether logging is configured as JSON."""
     return any(isinstance(one.formatter, JsonFormatter) for one in logging.getLogger().handlers)
 
 
@@ -136,10 +136,10 @@ def _parts(record: logging.LogRecord) -> tuple[str, dict[str, object]]:
 
 
 class TextFormatter(logging.Formatter):
-    """A line for a person: time, level, logger, event=name, then field=value."""
+    """Formats a line for people: time, level, logger, event=name, then field=value."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line; an exception's lines follow it."""
+        """Return the line, followed by any traceback."""
         name, fields = _parts(record)
         when = datetime.fromtimestamp(record.created).isoformat(" ", "milliseconds")
         words = " ".join(f"{key}={_word(value)}" for key, value in fields.items())
@@ -154,14 +154,14 @@ def _word(value: object) -> str:
 
 
 class JsonFormatter(logging.Formatter):
-    """One JSON object a line: time (UTC), level, node, logger, event, and the event's fields."""
+    """Formats one JSON object per line: time (UTC), level, node, logger, event and its fields."""
 
     def __init__(self, node_id: int) -> None:
         super().__init__()
         self._node_id = node_id
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line. It is one line whatever the fields hold."""
+        """Return a single line, whatever the fields contain."""
         name, fields = _parts(record)
         when = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
         line: dict[str, object] = {

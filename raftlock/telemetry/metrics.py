@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 
 class Kind(Enum):
-    """What a metric's values do."""
+    """A Prometheus metric type."""
 
     COUNTER = "counter"
     GAUGE = "gauge"
@@ -17,7 +17,7 @@ class Kind(Enum):
 
 
 class Metric(NamedTuple):
-    """One metric."""
+    """The definition of one metric."""
 
     name: str
     kind: Kind
@@ -28,7 +28,7 @@ class Metric(NamedTuple):
 _C, _G, _H = Kind.COUNTER, Kind.GAUGE, Kind.HISTOGRAM
 
 METRICS = (
-    # the node
+    # The node
     Metric("raftlock_build_info", _G, "Always 1; the label is the version.", ("version",)),
     Metric("raftlock_has_cluster", _G, "1 if the node belongs to a cluster."),
     Metric("raftlock_role", _G, "1 for the node's current Raft role, 0 for the others.", ("role",)),
@@ -46,7 +46,7 @@ METRICS = (
     Metric("raftlock_peer_connected", _G, "1 while connected to the peer.", ("peer",)),
     Metric("raftlock_replication_lag_entries", _G, "Leader only: log entries that the peer is behind.", ("peer",)),
     Metric("raftlock_member_rolled_back", _G, "Leader only: 1 if the peer has lost log entries that it had acknowledged.", ("peer",)),
-    # the table
+    # The lock table
     Metric("raftlock_locks", _G, "Locks held, or offered to a waiter."),
     Metric("raftlock_waiters", _G, "Queued acquires."),
     Metric("raftlock_sessions", _G, "Open sessions."),
@@ -54,7 +54,7 @@ METRICS = (
     Metric("raftlock_table_size_bytes", _G, "Accounted size of the lock table, to which the limit applies."),
     Metric("raftlock_table_size_max_bytes", _G, "Size limit of the lock table; 0 if unlimited."),
     Metric("raftlock_recovery_wait_seconds", _G, "Time until acquires are accepted again after `raftlock recover`."),
-    # requests
+    # Requests
     Metric("raftlock_operations_total", _C, "Requests answered. A renewal counts once per lease.", ("operation", "status")),
     Metric("raftlock_refusals_total", _C, "Requests that this node rejected without executing them.", ("reason",)),
     Metric("raftlock_forwarded_requests_total", _C, "Requests forwarded to the leader."),
@@ -67,12 +67,12 @@ METRICS = (
     Metric("raftlock_batch_bytes", _H, "Bytes per log entry."),
     Metric("raftlock_entries_applied_total", _C, "Log entries applied."),
     Metric("raftlock_queue_length", _G, "Length of each internal queue.", ("queue",)),
-    # leases
+    # Leases
     Metric("raftlock_deadlines_armed", _G, "Leader only: running timers. After an election, distant deadlines are armed later.", ("kind",)),
     Metric("raftlock_timer_entries_dead", _G, "Leader only: cancelled timers that still take memory.", ("kind",)),
     Metric("raftlock_lease_commands_in_flight", _G, "Leader only: leases with an unapplied command, expiries included."),
     Metric("raftlock_deadline_overdue_seconds", _G, "Leader only: how far the oldest pending expiry is past its deadline."),
-    # disk
+    # Disk
     Metric("raftlock_wal_sync_duration_seconds", _H, "Duration of one WAL write with fsync."),
     Metric("raftlock_wal_written_bytes_total", _C, "Bytes of entries written to the WAL."),
     Metric("raftlock_wal_size_bytes", _G, "Size of the WAL."),
@@ -83,7 +83,7 @@ METRICS = (
     Metric("raftlock_snapshot_duration_seconds", _H, "Time to save a snapshot."),
     Metric("raftlock_snapshot_size_bytes", _G, "Size of the last saved snapshot, increments included."),
     Metric("raftlock_wall_clock_behind_seconds", _G, "How far the wall clock is behind the log's latest timestamp."),
-    # the audit
+    # The audit log
     Metric("raftlock_audit_on", _G, "1 if this node records the audit log."),
     Metric("raftlock_audit_recorded_index", _G, "Last log index recorded; it may not be on disk yet."),
     Metric("raftlock_audit_lag_entries", _G, "Entries applied but not yet recorded."),
@@ -100,7 +100,7 @@ METRICS = (
     Metric("raftlock_audit_filled_total", _C, "Missing segments fetched from peers."),
     Metric("raftlock_audit_fetch_refused_total", _C, "Fetched segments that failed hash chain verification."),
     Metric("raftlock_audit_fetched_bytes_total", _C, "Bytes of segments fetched from peers."),
-    # the shipper: only where audit_tier is set
+    # The shipper, only if audit_tier is set
     Metric("raftlock_audit_ship_running", _G, "1 while the shipper process runs."),
     Metric("raftlock_audit_ship_active", _G, "1 on the node that ships, which is the leader."),
     Metric("raftlock_audit_ship_restarts_total", _C, "Restarts of the shipper process."),
@@ -111,12 +111,12 @@ METRICS = (
     Metric("raftlock_audit_ship_lag_bytes", _G, "Leader only: size of the unshipped finished segments."),
     Metric("raftlock_audit_ship_segments", _G, "Leader only: finished segments that are local only, or also shipped.", ("tier",)),
     Metric("raftlock_audit_ship_missing_entries", _G, "Leader only: entries on neither this node nor the store, which block a day's manifest."),
-    # the loop
+    # The event loop
     Metric("raftlock_turns_total", _C, "Turns: iterations in which the node processes its input and sends the results."),
     Metric("raftlock_turn_duration_seconds", _H, "Duration of one turn."),
     Metric("raftlock_loop_stall_seconds", _H, "Event loop lag, sampled every 50 ms."),
     Metric("raftlock_loop_longest_stall_seconds", _G, "Longest turn or event loop lag since the process started."),
-    # connections
+    # Connections
     Metric("raftlock_tls_expiry_timestamp_seconds", _G, "Earliest expiry of a certificate in the file that the setting names.", ("field",)),
     Metric("raftlock_reload_failed", _G, "1 while changed `access` or `tls` files cannot be loaded; the previous ones stay in force.", ("files",)),
     Metric("raftlock_client_connections_open", _G, "Open client connections, plus HTTP requests in progress."),

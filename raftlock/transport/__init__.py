@@ -1,1 +1,1 @@
-"""Bytes in and out: frames over TCP, under uvloop. It knows connections and frames, and not what they mean."""
+"""Length-prefixed frames over TCP and TLS, and name resolution. Payloads are opaque here."""

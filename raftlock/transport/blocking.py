@@ -1,4 +1,4 @@
-"""Blocking connections, for threads and commands that ask one thing at a time."""
+"""Blocking connections, for threads and commands that make one request at a time."""
 
 import contextlib
 import socket
@@ -19,16 +19,16 @@ def _resolving(host: str) -> Iterator[None]:
     try:
         yield
     except UnicodeError as error:
-        # No name can be written so: an empty part between two dots, or one of more than 63 bytes.
+        # IDNA encoding failed: the name has an empty label, or one of more than 63 bytes.
         raise OSError(f"{host} cannot be resolved: {error}") from error
 
 
 def connect(
     endpoint: str, *, timeout_s: float, tls: ssl.SSLContext | None = None, at: str | None = None
 ) -> socket.socket:
-    """Connect to host:port; `timeout_s` holds for each later read and write, too. Raise OSError.
+    """Connect to host:port, or raise OSError. `timeout_s` also applies to later reads and writes.
 
-    `at` chooses one of the host's addresses. The certificate is still checked against the host.
+    `at` selects one of the host's addresses. The certificate is still verified against the host.
     """
     host, _, port = endpoint.rpartition(":")
     host = host.strip("[]")
@@ -44,13 +44,14 @@ def connect(
 
 
 def interrupt(sock: socket.socket) -> None:
-    """End a connection that another thread uses: its reads and writes fail. Raise OSError where there is none."""
-    # Not `sock.shutdown`: with TLS that takes the keys away, and the other thread would read what is enciphered.
+    """Make another thread's reads and writes on a socket fail. Raise OSError if not connected."""
+    # Not `sock.shutdown`: on an SSLSocket it drops the TLS state, and the other thread would then
+    # read ciphertext.
     socket.socket.shutdown(sock, socket.SHUT_RDWR)
 
 
 def receive(sock: socket.socket, count: int) -> bytes:
-    """Read exactly so many bytes. Raise OSError, also when the other side closes before."""
+    """Read exactly `count` bytes. Raise OSError, also if the connection closes first."""
     data = bytearray()
     while len(data) < count:
         part = sock.recv(count - len(data))

@@ -1,7 +1,4 @@
-"""A client's connection: a frame that has begun may take its time, but not for ever.
-
-It owns a client's bounds and the time of its frames. It must not know what a payload says.
-"""
+"""An incoming client connection: the client limits, and a timeout for incomplete frames."""
 
 import asyncio
 from typing import Protocol
@@ -10,21 +7,21 @@ from raftlock.transport.connections import Closer, Connection, ConnectionHandler
 from raftlock_wire import limits
 
 CHECKS = 6
-"""So often a frame is looked at in its time; it may take one interval more."""
+"""The number of checks per frame timeout. A frame may get one interval extra."""
 
 
 class ClientHandler(ConnectionHandler, Protocol):
-    """Who is told of a client's connection."""
+    """Receives a client connection's events."""
 
     def unfinished(self, connection: Connection) -> None:
-        """Learn that a frame was not whole in time; close the connection with a word."""
+        """Handle a frame that timed out, by sending the reason and closing the connection."""
 
 
 class ClientConnection(Connection):
-    """A connection that a client made.
+    """A connection from a client.
 
-    What has come of a frame is kept until it is whole, and no budget counts it. A client that sends nearly a megabyte
-    of one, and then nothing, would have that much of the node's memory for as long as it likes.
+    An incomplete frame is buffered outside every budget. Without a timeout, a client that sent most
+    of a frame and then stopped could hold a megabyte of the node's memory indefinitely.
     """
 
     def __init__(self, handler: ClientHandler, *, closer: Closer) -> None:
@@ -40,13 +37,14 @@ class ClientConnection(Connection):
         )
         self._client_handler = handler
         self._frame_checks = 0
-        """How often the frame under way was found unfinished while the node was reading."""
+        """The number of checks that found the current frame incomplete while the node was reading.
+        """
         self._frame_timer: asyncio.TimerHandle | None = None
 
     def frame_begun(self) -> None:
-        """Give the frame its time (FramedProtocol)."""
+        """Restart the frame timeout."""
         self._frame_checks = 0
-        # One timer serves many frames: nearly every read from a busy client ends within one.
+        # One timer serves many frames, since nearly every read from a busy client ends mid-frame.
         if self._frame_timer is None:
             self._watch_frame()
 
@@ -56,11 +54,11 @@ class ClientConnection(Connection):
         )
 
     def _check_frame(self) -> None:
-        """Count how long the frame takes, and not by the clock: after a stall of the node much may lie unread."""
+        """Count checks, not elapsed time: after a stall of the node, input may just be unread."""
         self._frame_timer = None
         if self.discarding or not self._partial:
             return
-        # While the node does not read, a client cannot finish its frame.
+        # A client cannot finish its frame while reading is paused.
         self._frame_checks += self._writable and self.wanted
         if self._frame_checks > CHECKS:
             self._client_handler.unfinished(self)
@@ -68,7 +66,7 @@ class ClientConnection(Connection):
             self._watch_frame()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Let go of the frame under way, which timers would keep for a while yet (asyncio.BaseProtocol)."""
+        """Free the partial frame now, since timers may keep this object alive for a while."""
         if self._frame_timer is not None:
             self._frame_timer.cancel()
         self._partial = bytearray()

@@ -1,6 +1,6 @@
-"""TCP connections as the node uses them: a client's, a peer's that came in, and a link that this node keeps up.
+"""A node's TCP connections: socket options, fair reading, backpressure and reconnecting.
 
-It owns sockets, their options, back-pressure and reconnecting. It must not know what a payload says.
+A turn is one iteration of the event loop.
 """
 
 import asyncio
@@ -25,25 +25,25 @@ RECONNECT_MAX_S = 0.2
 CONNECT_TIMEOUT_S = 1.0
 ANSWER_TIMEOUT_S = 2.0
 READS_OF_A_FRAME = 4
-"""Reads that a large frame has before the others have their turn."""
+"""The most consecutive reads that one large frame gets before yielding to other connections."""
 CLOSED_A_TURN = 16
-"""About a millisecond: most of what it takes to close one is the kernel's."""
+"""About a millisecond of work, most of it in the kernel."""
 ACKNOWLEDGED = slice(120, 128)
-"""Where tcpi_bytes_acked stands in Linux's struct tcp_info."""
+"""The position of tcpi_bytes_acked in Linux's struct tcp_info."""
 LINGER_S = 1.0
-"""A connection that is finished with a last word is kept so long for the other side to read it."""
+"""How long a closing connection stays open, so that the other side can read the last frame."""
 
 
 def tune(transport: asyncio.BaseTransport, *, silence_ms: int) -> None:
-    """Send small frames at once, and lose the connection with a host that was silent for `silence_ms`.
+    """Disable Nagle's algorithm, and drop the connection once its host is silent for `silence_ms`.
 
-    A host that vanished, or came back with another address, closes nothing. Without this the kernel goes on sending to
-    it for a quarter of an hour, and no new link is made meanwhile.
+    A host that vanishes or changes its address closes nothing. By default the kernel would
+    retransmit for about 15 minutes, during which no new connection would be made.
     """
     sock = transport.get_extra_info("socket")
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    # Probes for a connection on which nothing is under way; the timeout for one on which data is not acknowledged.
+    # Keep-alives cover an idle connection, and TCP_USER_TIMEOUT one with unacknowledged data.
     probe_s = max(1, silence_ms // 3_000)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, probe_s)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, probe_s)
@@ -52,7 +52,7 @@ def tune(transport: asyncio.BaseTransport, *, silence_ms: int) -> None:
 
 
 def is_silence(error: Exception | None) -> bool:
-    """Return whether a connection ended because the other host answered nothing, or none is there any more."""
+    """Return whether a connection ended because the other host timed out or is unreachable."""
     return isinstance(error, OSError) and error.errno in (
         errno.ETIMEDOUT,
         errno.EHOSTUNREACH,
@@ -61,13 +61,13 @@ def is_silence(error: Exception | None) -> bool:
 
 
 def address_text(transport: asyncio.BaseTransport) -> str:
-    """Return the other side as host:port."""
+    """Return the remote address as host:port."""
     peer = transport.get_extra_info("peername")
     return f"{peer[0]}:{peer[1]}" if peer else "unknown"
 
 
 def acknowledged(transport: asyncio.BaseTransport) -> int:
-    """Return how many bytes the other side's host has acknowledged."""
+    """Return how many bytes the remote host has acknowledged."""
     sock = transport.get_extra_info("socket")
     if sock is None:
         return 0
@@ -76,35 +76,35 @@ def acknowledged(transport: asyncio.BaseTransport) -> int:
 
 
 class ConnectionHandler(Protocol):
-    """Who is told of a connection's life."""
+    """Receives a connection's events."""
 
     def connected(self, connection: Connection) -> None:
-        """Learn of a new connection."""
+        """Handle a new connection."""
 
     def received(self, connection: Connection, payload: bytes) -> None:
-        """Take a frame."""
+        """Handle a frame."""
 
     def refused(self, connection: Connection, error: FrameTooLarge) -> None:
-        """Learn that the other side announced a frame over the limit; close it with a word."""
+        """Handle an oversized frame, by sending the reason and closing the connection."""
 
     def unread(self, connection: Connection) -> None:
-        """Learn that the other side is disconnected because it does not read."""
+        """Note that the connection is being dropped because the other side does not read."""
 
     def disconnected(self, connection: Connection) -> None:
-        """Learn that the connection is gone."""
+        """Handle the end of the connection."""
 
 
 class Closer:
-    """Closes connections whose other side is gone: a few in each turn of the loop, and the others' requests in between.
+    """Closes connections whose other side has closed, a few per turn.
 
-    A host that goes down with ten thousand of them would hold up a node for as long as it takes to close them all.
+    Closing ten thousand at once, when a client host shuts down, would stall the node.
     """
 
     def __init__(self) -> None:
         self._waiting: deque[asyncio.Transport] = deque()
 
     def close(self, transport: asyncio.Transport) -> None:
-        """Close a connection soon."""
+        """Queue a connection to be closed."""
         self._waiting.append(transport)
         if len(self._waiting) == 1:
             asyncio.get_running_loop().call_soon(self._close_some)
@@ -117,7 +117,7 @@ class Closer:
 
 
 class Connection(FramedProtocol):
-    """A connection that came in, or that a Link made."""
+    """A framed connection, either accepted or made by a Link."""
 
     def __init__(
         self,
@@ -131,10 +131,10 @@ class Connection(FramedProtocol):
         send_buffer_size: int = 0,
         closer: Closer | None = None,
     ) -> None:
-        """`read_size_max`: what is read before all others had their turn; 0: what there is.
+        """Create a connection that is not yet connected.
 
-        `frames_at_once`: so many frames of that are handed on before the others had theirs.
-        `send_buffer_size`: what the system may keep for one that does not read; 0: what it thinks best.
+        `read_size_max` is the bytes to read per turn, or 0 for no limit. `frames_at_once` is the
+        frames to deliver per turn. `send_buffer_size` is SO_SNDBUF, or 0 for the system's default.
         """
         super().__init__()
         self._closer = closer
@@ -152,28 +152,29 @@ class Connection(FramedProtocol):
         self._transport: asyncio.Transport | None = None
         self._writable = True
         self.wanted = True
-        """Whether more input is welcome, as `want_input` said last."""
+        """The last value passed to `want_input`."""
         self._sent = 0
         self._ended = False
         self.address = "unknown"
         self.principal = ""
-        """The name in the certificate that the other side had to show, if it had to."""
+        """The name in the other side's certificate, if one was required."""
         self.timed_out = False
-        """Whether the connection was lost because the other side's host was silent."""
+        """Whether the connection was lost because the remote host was silent."""
         self.tag: int = 0
-        """The handler's own: the id of the client connection, or of the peer."""
+        """For the handler's use: the ID of the client connection or of the peer."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Tune the socket and tell the handler (asyncio.BaseProtocol)."""
+        """Configure the socket and notify the handler."""
         tune(transport, silence_ms=self._silence_ms)
         if self._send_buffer_size:
             sock = transport.get_extra_info("socket")
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, self._send_buffer_size)
-        # uvloop's transport is one by its methods, not by its class.
+        # uvloop's transports have the methods of asyncio.Transport, but do not inherit from it.
         transport = cast("asyncio.Transport", transport)
         transport.set_write_buffer_limits(high=limits.WRITE_BUFFER_PAUSE_SIZE)
         if self._read_size_max and not transport.can_write_eof():
-            # TLS goes on reading where reading is paused: half a megabyte for each client that is not wanted to say more.
+            # The TLS layer keeps reading while paused, by default about half a megabyte per
+            # connection.
             transport.set_read_buffer_limits(high=self._read_size_max)  # type: ignore[attr-defined]
         self._transport = transport
         self.address = address_text(transport)
@@ -181,22 +182,22 @@ class Connection(FramedProtocol):
         self._handler.connected(self)
 
     def given_up(self) -> None:
-        """Learn that the attempt to connect that made this connection was given up.
+        """Report the connection as lost, after the attempt to connect was abandoned.
 
-        It may have come about in that very moment. uvloop then closes it and tells nobody: the handler would go on
-        sending, and each time get an error.
+        The attempt may have succeeded at that very moment. uvloop then closes the connection
+        without a callback, and the handler would keep sending on it and getting errors.
         """
         if self._transport is not None:
             self.connection_lost(None)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Tell the handler (asyncio.BaseProtocol)."""
+        """Notify the handler."""
         self.timed_out = is_silence(exc)
         self._transport = None
         self._handler.disconnected(self)
 
     def eof_received(self) -> bool:
-        """Leave the connection to its closer, if it has one (asyncio.BaseProtocol). With TLS the loop closes it."""
+        """Leave closing to the Closer, if there is one. A TLS connection is closed by the loop."""
         self._at_end = True
         if self._closer is None or self._transport is None or not self._transport.can_write_eof():
             return False
@@ -204,10 +205,10 @@ class Connection(FramedProtocol):
         return True
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Parse what one read brought; one that has more to say waits for the others (asyncio.BufferedProtocol).
+        """Parse one read, and yield to other connections if this one has more to deliver.
 
-        The loop would go on reading from it, up to 32 buffers, and a turn of the node would have all of it: a few
-        connections with millions of small requests were enough to keep a leader from its peers.
+        Otherwise uvloop reads up to 32 buffers from one connection in a turn, and a few connections
+        with many small requests could keep a leader from serving its peers.
         """
         view, kept = self.read_view, len(self._partial)
         if (
@@ -215,7 +216,7 @@ class Connection(FramedProtocol):
             and not (kept or self.discarding or nbytes == self._read_size_max)
             and self._transport is not None
         ):
-            # Most reads are one whole frame, and need no parser (bench: closed_1000).
+            # Fast path: most reads are exactly one frame.
             self._handler.received(self, view[FRAME_HEADER_SIZE:nbytes].tobytes())
             return
         super().buffer_updated(nbytes)
@@ -223,14 +224,15 @@ class Connection(FramedProtocol):
             self._rest()
 
     def _reads_on(self, came: int) -> bool:
-        """Return whether all that `came` is the beginning of one frame, of which more is read at once.
+        """Return whether all that was received is the start of one frame, so reading continues.
 
-        That costs only a copy, and a request with a thousand renewals would take three turns to come in.
+        Buffering it costs only a copy, whereas yielding would spread a request with a thousand
+        renewals over three turns.
         """
         return len(self._partial) == came < READS_OF_A_FRAME * self._read_size_max
 
     def _rest(self) -> None:
-        """Let the others have their turn before anything more comes from here."""
+        """Pause reading until the next turn."""
         if not self._rests:
             self._rests = True
             self._reading()
@@ -243,18 +245,18 @@ class Connection(FramedProtocol):
         self._reading()
 
     def frame_received(self, payload: bytes) -> None:
-        """Hand a frame on."""
+        """Pass a frame to the handler."""
         if self._transport is not None:
             self._handler.received(self, payload)
 
     def frame_refused(self, error: FrameTooLarge) -> None:
-        """Let the handler say why, and parse nothing more."""
+        """Stop parsing, and let the handler send the reason."""
         self.discard_input()
         if self._transport is not None:
             self._handler.refused(self, error)
 
     def pause_writing(self) -> None:
-        """Stop reading from one who does not read (decision 16; asyncio.BaseProtocol)."""
+        """Apply backpressure: stop reading from a side that does not read its responses."""
         self._writable = False
         self._reading()
         self._watch_backlog()
@@ -266,17 +268,18 @@ class Connection(FramedProtocol):
         )
 
     def _drained(self) -> int:
-        """Return a number that grows as long as the other side takes what was sent."""
+        """Return a number that grows as long as the other side reads what was sent."""
         if self._transport is None:
             return self._sent
         drained = self._sent - self._transport.get_write_buffer_size()
         if not self._transport.can_write_eof():
-            # TLS hands megabytes on at once, to a buffer that is not counted here: that one may be shrinking.
+            # TLS passes megabytes at once to a lower buffer that is not counted above, and that may
+            # be draining.
             drained += acknowledged(self._transport)
         return drained
 
     def _check_backlog(self, drained: int) -> None:
-        """Disconnect one that read nothing at all; who is only slow is waited for."""
+        """Disconnect the other side if it has read nothing. A slow reader is tolerated."""
         if self._transport is None or self._writable:
             return
         if self._drained() > drained:
@@ -286,12 +289,12 @@ class Connection(FramedProtocol):
             self._transport.abort()
 
     def resume_writing(self) -> None:
-        """Read again (asyncio.BaseProtocol)."""
+        """End the backpressure of `pause_writing`."""
         self._writable = True
         self._reading()
 
     def want_input(self, wanted: bool) -> None:
-        """Say whether more requests are welcome: false while too many are without an answer."""
+        """Pause or resume reading, according to how many requests are still unanswered."""
         if wanted != self.wanted:
             self.wanted = wanted
             self._reading()
@@ -309,9 +312,9 @@ class Connection(FramedProtocol):
             self._transport.resume_reading()
 
     def send(self, payload: bytes) -> None:
-        """Send one frame. One whose backlog is too large is disconnected: it does not read (decision 16)."""
+        """Send one frame, and disconnect the other side if its backlog exceeds the limit."""
         transport = self._transport
-        # After `close` there may still be answers under way: an end of file was sent, and writing raises.
+        # Responses can still arrive after `close`, and writing after the EOF would raise.
         if transport is None or self._ended or transport.is_closing():
             return
         data = frame(payload)
@@ -322,9 +325,10 @@ class Connection(FramedProtocol):
             transport.abort()
 
     def close(self) -> None:
-        """Close after what was sent, once the other side has had the time to read it.
+        """Close gracefully, giving the other side time to read what was sent.
 
-        Closing with unread input resets the connection, and the reset overtakes the last words.
+        Closing with unread input sends a reset, which can destroy the last frames before they are
+        read. Input is therefore read and discarded in the meantime.
         """
         transport = self._transport
         if transport is None or self._ended or transport.is_closing():
@@ -335,26 +339,27 @@ class Connection(FramedProtocol):
         if transport.can_write_eof():
             transport.write_eof()
         else:
-            # TLS has no half of an end; its own is read by the other side after all that was sent.
+            # TLS has no half-close, but its close_notify arrives after all that was sent.
             transport.close()
         asyncio.get_running_loop().call_later(LINGER_S, self.abort)
 
     def hang_up(self) -> None:
-        """Close after what was sent, without waiting for the other side to read it."""
+        """Flush and close, without waiting for the other side to read."""
         if self._transport is not None:
             self._transport.close()
             if not self._transport.can_write_eof():
-                # TLS would keep it until the other side says goodbye. What was sent goes out at the end of this turn.
+                # TLS would wait for the other side's close_notify. Output is flushed at the end of
+                # this turn, so abort after that.
                 asyncio.get_running_loop().call_soon(self.abort)
 
     def abort(self) -> None:
-        """Close at once."""
+        """Close immediately, discarding unsent data."""
         if self._transport is not None:
             self._transport.abort()
 
 
 class Link:
-    """Keeps one connection to a peer, and makes it anew with backoff when it is lost."""
+    """Maintains one connection to a peer, reconnecting with backoff."""
 
     def __init__(
         self,
@@ -366,7 +371,7 @@ class Link:
         tls: Callable[[], ssl.SSLContext | None] = lambda: None,
         failed: Callable[[OSError], None] = lambda _: None,
     ) -> None:
-        """`failed` is told of each attempt that came to no connection, or to no TLS: the next one may well fail too."""
+        """`failed` is called with the error of each failed connect or TLS handshake."""
         self._address = address
         self._handler = handler
         self._tag = tag
@@ -376,23 +381,23 @@ class Link:
         self._dialer = Dialer()
         self._task: asyncio.Task[None] | None = None
         self.pause_min_s = 0.0
-        """The least pause before the next attempt: for a peer that has said that it wants no call."""
+        """The least delay before reconnecting. It is raised for a peer that refuses this node."""
 
     def start(self) -> None:
-        """Begin to connect."""
+        """Start connecting."""
         self._task = asyncio.get_running_loop().create_task(self._keep())
 
     def seen_at(self, address: str) -> None:
-        """Learn from which address the peer has called: it may have another one than its name gives, or gave last."""
+        """Record the address that the peer connected from, in case its name does not resolve."""
         self._dialer.seen(self._address(), address)
 
     def end(self) -> None:
-        """Stop connecting and close what is open, soon."""
+        """Stop connecting and close the connection, without waiting."""
         if self._task is not None:
             self._task.cancel()
 
     async def stop(self) -> None:
-        """Stop connecting; the handler closes what is open."""
+        """Stop connecting, and wait until the link has stopped."""
         if self._task is not None:
             self._task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
@@ -423,16 +428,17 @@ class Link:
                 await self._use(connection, lost)
             finally:
                 connection.abort()
-            # A connection that lived was no failure; one that was closed at once was refused.
+            # A connection that was closed at once counts as a refusal, and extends the backoff.
             pause_s = (
                 RECONNECT_MIN_S if loop.time() - began > 1 else min(pause_s * 2, RECONNECT_MAX_S)
             )
             await asyncio.sleep(max(pause_s, self.pause_min_s) * (0.5 + self._jitter()))
 
     async def _use(self, connection: _LinkConnection, lost: asyncio.Future[None]) -> None:
-        """Wait until the connection is lost, or its hello goes unanswered while the name has other addresses.
+        """Wait until the connection is lost, or its hello times out and another address exists.
 
-        The kernel accepts connections for a frozen process and answers their keep-alives, so nothing else would end it.
+        The kernel accepts connections for a frozen process and answers their keep-alives, so
+        nothing else would end this one.
         """
         await asyncio.wait({lost}, timeout=ANSWER_TIMEOUT_S)
         if connection.answered or self._dialer.address_count(self._address()) == 1:
@@ -440,7 +446,7 @@ class Link:
 
 
 class _LinkConnection(Connection):
-    """A Link's connection: its loss wakes the Link."""
+    """A Link's connection, which wakes the Link when it is lost."""
 
     def __init__(self, handler: ConnectionHandler, lost: asyncio.Future[None]) -> None:
         super().__init__(
@@ -458,7 +464,7 @@ class _LinkConnection(Connection):
         super().buffer_updated(nbytes)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Tell the handler, then the Link."""
+        """Notify the handler, then the Link."""
         super().connection_lost(exc)
         if not self._lost.done():
             self._lost.set_result(None)

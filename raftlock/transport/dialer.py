@@ -1,4 +1,4 @@
-"""Connections to nodes by name: each name resolved anew, each of its addresses tried."""
+"""Connecting by name: the name is resolved on every attempt, and each address is tried."""
 
 import asyncio
 import ssl
@@ -8,15 +8,15 @@ from raftlock.transport.resolver import Resolver
 
 
 class Dialer:
-    """Connects to host:port. It keeps a Resolver for each host that it was asked for; they are few and come from us."""
+    """Connects to host:port. It keeps a Resolver per host, which is safe as hosts are few."""
 
     def __init__(self) -> None:
         self._resolvers: dict[str, Resolver] = {}
         self._tried: dict[str, str] = {}
-        """For each endpoint the address at which the last attempt ended."""
+        """The address last tried for each endpoint."""
 
     def seen(self, endpoint: str, address: str) -> None:
-        """Learn from which address who listens at `endpoint` has called."""
+        """Record the address from which the node at `endpoint` connected to this one."""
         self._resolver(endpoint.rpartition(":")[0]).seen(address)
 
     async def addresses(self, endpoint: str) -> list[str]:
@@ -25,7 +25,7 @@ class Dialer:
         return await self._resolver(host).addresses(host)
 
     def address_count(self, endpoint: str) -> int:
-        """Return how many addresses the endpoint had when it was last resolved; 1 before that."""
+        """Return how many addresses the endpoint last resolved to, or 1 if it never has."""
         return max(1, len(self._resolver(endpoint.rpartition(":")[0]).known))
 
     def _resolver(self, host: str) -> Resolver:
@@ -37,12 +37,11 @@ class Dialer:
         endpoint: str,
         tls: ssl.SSLContext | None = None,
     ) -> asyncio.BaseTransport:
-        """Connect to the first address that takes it. Raise the last one's OSError if none does.
+        """Connect to the first address that accepts, or raise the last one's OSError.
 
-        With `tls` who is called shows a certificate for the host that `endpoint` names, whatever its address is.
-
-        Each call begins with the address after the last one used, even if that one accepted the connection: the kernel
-        accepts connections for a frozen process, and only the caller sees that nobody answers.
+        With `tls`, the certificate is verified against the endpoint's host, not the address. Each
+        call starts after the address last used, even if that one accepted: the kernel accepts
+        connections for a frozen process, and only the caller sees that nothing answers.
         """
         host, _, port = endpoint.rpartition(":")
         addresses = await self.addresses(endpoint)
@@ -58,7 +57,8 @@ class Dialer:
                     factory, address, int(port), ssl=tls, server_hostname=name
                 )
             except OSError:
-                # Not kept to be raised later: this frame would be in its traceback, and hold it in a cycle.
+                # Saving the error to raise later would form a cycle with this frame through its
+                # traceback.
                 if address == in_order[-1]:
                     raise
                 continue

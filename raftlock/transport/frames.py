@@ -1,7 +1,4 @@
-"""Length-prefixed frames on an asyncio transport: the one parser for clients and peers.
-
-It owns the cutting of a byte stream into payloads. It must not know what a payload says.
-"""
+"""Length-prefixed frames on an asyncio transport: the parser for client and peer connections."""
 
 import asyncio
 import struct
@@ -11,8 +8,8 @@ from typing import Final
 from raftlock_wire.errors import FrameTooLarge
 from raftlock_wire.limits import FRAME_HEADER_SIZE
 
-# One buffer for all connections of the loop: a read is parsed before the next one starts, and what is left of an
-# incomplete frame is copied out. 10,000 idle connections then cost no buffers.
+# All connections share one read buffer, so idle ones cost no memory. This is safe because each read
+# is parsed before the next starts, and any incomplete frame is copied out.
 _SCRATCH: Final = bytearray(256 << 10)
 _SCRATCH_VIEW: Final = memoryview(_SCRATCH)
 _TLS_HANDSHAKE: Final = 0x1603
@@ -25,12 +22,12 @@ def read_view(size: int) -> memoryview:
 
 
 def frame(payload: bytes) -> bytes:
-    """Return `payload` behind its length."""
+    """Prefix `payload` with its length."""
     return len(payload).to_bytes(4, "big") + payload
 
 
 def why_too_large(error: FrameTooLarge) -> str:
-    """Return why a frame is refused by its header, in words. A TLS handshake (0x16, version 3) reads like a huge one."""
+    """Explain an oversized frame. A TLS handshake (0x16, version 3) reads as a huge size."""
     return (
         "the other side uses TLS, but this node does not"
         if error.size >> 16 == _TLS_HANDSHAKE
@@ -39,44 +36,44 @@ def why_too_large(error: FrameTooLarge) -> str:
 
 
 class FramedProtocol(asyncio.BufferedProtocol):
-    """Cut what arrives into payloads, and hand each to `frame_received`."""
+    """Splits the byte stream into payloads, and passes each to `frame_received`."""
 
     frame_size_max: int = 0
     """Set by the subclass."""
     read_view: memoryview = _SCRATCH_VIEW
-    """What one read may fill."""
+    """The buffer for one read, whose size limits that read."""
     frames_at_once: int = sys.maxsize
-    """So many frames are handed on together; the others are held back until `parse_held`."""
+    """The most frames to deliver at once. The rest are held back until `parse_held`."""
 
     def __init__(self) -> None:
         self._partial = bytearray()
         self.discarding = False
-        """Whether what still arrives is thrown away."""
+        """Whether further input is discarded."""
         self.holds = False
-        """Whether whole frames may be held back."""
+        """Whether complete frames are being held back."""
 
     def discard_input(self) -> None:
-        """Throw away whatever arrives from now on."""
+        """Discard all further input."""
         self.discarding = True
 
     def frame_received(self, payload: bytes) -> None:
-        """Take one payload. It is the receiver's own copy."""
+        """Handle one payload, which is a copy that the receiver may keep."""
         raise NotImplementedError
 
     def frame_begun(self) -> None:
-        """Learn that a frame has begun to arrive, and is not whole yet."""
+        """Called when a frame has started to arrive but is incomplete."""
 
     def frame_refused(self, error: FrameTooLarge) -> None:
-        """Learn that the peer announced a frame over the limit. Nothing more will be parsed."""
+        """Handle a header that announces an oversized frame. Nothing more is parsed."""
         raise NotImplementedError
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        """Lend the shared buffer for one read (asyncio.BufferedProtocol)."""
+        """Return the shared buffer for one read."""
         del sizehint
         return self.read_view
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Parse what one read brought (asyncio.BufferedProtocol)."""
+        """Parse one read."""
         if self.discarding:
             return
         if self._partial:
@@ -89,7 +86,7 @@ class FramedProtocol(asyncio.BufferedProtocol):
             self.frame_begun()
 
     def parse_held(self) -> None:
-        """Parse what is kept: the begin of a frame, or frames that were held back."""
+        """Parse the buffered input: the start of a frame, or frames that were held back."""
         with memoryview(self._partial) as view:
             used = self._parse(view, len(view))
         del self._partial[:used]
@@ -97,7 +94,7 @@ class FramedProtocol(asyncio.BufferedProtocol):
             self.frame_begun()
 
     def _parse(self, view: memoryview, end: int) -> int:
-        """Hand on the whole frames in view[:end]. Return how many bytes they took; all of them after a refusal."""
+        """Deliver the complete frames in view[:end]. Return the bytes consumed or discarded."""
         start = 0
         left = self.frames_at_once
         self.holds = False

@@ -1,7 +1,4 @@
-"""Names of peers to addresses, without ever holding up the loop, other lookups, or the end of the process.
-
-It owns the lookups of one name. It must not know what is called at the addresses.
-"""
+"""Name resolution that never blocks the event loop, other lookups or the exit of the process."""
 
 import asyncio
 import contextlib
@@ -13,23 +10,25 @@ from raftlock.transport.threads import start_thread, unpatched
 
 THREAD_NAME = "raftlock-resolver"
 WAIT_S = 0.5
-"""After so long the last known addresses are tried, while the lookup goes on."""
+"""After this long the last known addresses are used, while the lookup continues."""
 FIRST_WAIT_S = 1.8
-"""While none are known there is nothing to try. Within the 2 s of who asks once, so that he is told what did not answer."""
+"""The wait when no address is known. It is below a one-off request's timeout of 2 s, so that the
+error names the lookup as the cause.
+"""
 
 
 def system_lookup(host: str) -> list[str]:
-    """Ask the system. It may take many seconds. Raise OSError if there is no such name."""
+    """Call getaddrinfo, which can block for many seconds. Raise OSError."""
     found = unpatched("socket", "getaddrinfo")(host, None, type=socket.SOCK_STREAM)
     return list(dict.fromkeys(str(address[0]) for *_, address in found))
 
 
 class Resolver:
-    """Resolves one name anew each time: a container may come back with another address.
+    """Resolves one name afresh each time, since a container can return with another address.
 
-    The loop's own lookups share four threads and cannot be taken back. When the name server does not answer, each
-    reconnect adds one, they queue for minutes, and links to members that are well wait behind them. Here a name has
-    one lookup under way, in a daemon thread.
+    The loop's own lookups share four threads and cannot be cancelled. With an unresponsive name
+    server, each reconnect would add one, and healthy peers would queue behind them for minutes.
+    Here each name has at most one lookup running, in its own daemon thread.
     """
 
     def __init__(self, lookup: Callable[[str], list[str]] = system_lookup) -> None:
@@ -41,15 +40,15 @@ class Resolver:
 
     @property
     def known(self) -> list[str]:
-        """Return the addresses of the last lookup that succeeded."""
+        """The addresses from the last successful lookup."""
         return self._known
 
     def seen(self, address: str) -> None:
-        """Learn from where whoever bears the name has called: it is tried while the name cannot be resolved."""
+        """Record the address that this host connected from, as a fallback for failed lookups."""
         self._seen = address
 
     async def addresses(self, host: str) -> list[str]:
-        """Return the addresses of `host`; the last known ones if it cannot be resolved now. Raise OSError if none are."""
+        """Return the host's addresses, or the last known if the lookup fails. Raise OSError."""
         with contextlib.suppress(ValueError):
             return [str(ipaddress.ip_address(host.strip("[]")))]
         if self._pending is None or self._pending.done():
@@ -67,7 +66,7 @@ class Resolver:
         return self._known
 
     def _fallback(self) -> list[str]:
-        """Return what may be the address. One at which nobody is takes up a whole attempt: they take turns to be first."""
+        """Return the candidates, alternating which is first: a dead one uses up an attempt."""
         self._seen_first = not self._seen_first
         seen = [self._seen] if self._seen else []
         both = [*seen, *self._known] if self._seen_first else [*self._known, *seen]
@@ -76,7 +75,7 @@ class Resolver:
     def _begin(self, host: str) -> asyncio.Future[list[str]]:
         loop = asyncio.get_running_loop()
         future: asyncio.Future[list[str]] = loop.create_future()
-        # One that nobody waits for any more is no news.
+        # Retrieve the exception, so that asyncio does not log it if nobody is waiting.
         future.add_done_callback(lambda done: done.cancelled() or done.exception())
 
         def work() -> None:
@@ -84,19 +83,19 @@ class Resolver:
             try:
                 result = self._lookup(host)
             except OSError as error:
-                # This frame is in the traceback, and would hold it in a cycle.
+                # The traceback would form a reference cycle with this frame.
                 result = error.with_traceback(None)
             except UnicodeError as error:
-                # No name can be written so: an empty part between two dots, or one of more than 63 bytes.
+                # IDNA encoding failed: the name has an empty label, or one of more than 63 bytes.
                 result = OSError(str(error))
-            # The loop may have ended meanwhile.
+            # The loop may have closed in the meantime.
             with contextlib.suppress(RuntimeError):
                 loop.call_soon_threadsafe(self._settle, future, result)
 
         try:
             start_thread(work, THREAD_NAME)
         except RuntimeError as error:
-            # The system has no thread to give: for now that is a name server that does not answer, and no end of a link.
+            # No thread could be started. Treat it as a failed lookup, so that the link retries.
             future.set_exception(OSError(str(error)))
         return future
 
@@ -106,6 +105,6 @@ class Resolver:
         if isinstance(result, OSError):
             future.set_exception(result)
         else:
-            # Also for those who have not waited for it: an answer that is always late would never be used.
+            # Keep it even if every waiter has timed out, or a slow name server would never be used.
             self._known = result
             future.set_result(result)

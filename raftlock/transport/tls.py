@@ -1,7 +1,4 @@
-"""TLS: PEM files to contexts, and the name that a certificate gives to who shows it.
-
-It owns what is asked of the other side's certificate. It must not know who may do what.
-"""
+"""TLS contexts from PEM files, the name and expiry of certificates, and readable errors."""
 
 import asyncio
 import codecs
@@ -16,7 +13,7 @@ from pathlib import Path
 from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
 
 PEM_SIZE_MAX = 16 << 20
-"""A system's bundle of all public CAs has a quarter of a megabyte."""
+"""For comparison, a system's bundle of all public CAs is about 250 kB."""
 NO_CERTIFICATE = (
     "it contains no PEM certificate (ASCII text that begins with -----BEGIN CERTIFICATE-----)"
 )
@@ -33,11 +30,11 @@ _TOO_WEAK = {
 
 HUNG_UP = "it closed the connection"
 NAMING = ("DNS", "URI", "email", "IP Address")
-"""Alternative names that name somebody. Of other kinds OpenSSL may say "<unsupported>", whoever it is."""
+"""The subjectAltName types that identify a principal. Others may all read "<unsupported>"."""
 
 
 class BadPem(ValueError):
-    """A file does not hold what TLS needs of it."""
+    """A PEM file is unreadable or unusable."""
 
     def __init__(self, path: str, problem: str) -> None:
         super().__init__(f"{path}: {problem}")
@@ -45,9 +42,10 @@ class BadPem(ValueError):
 
 
 def calling(ca: str, cert: str = "", key: str = "") -> ssl.SSLContext:
-    """Return the context of who calls: the other side shows a certificate for the name called, signed by one in `ca`.
+    """Return a client context that verifies the server's name, and its certificate against `ca`.
 
-    With `cert` and `key` the caller shows one, too. Each is the path of a PEM file. Raise BadPem.
+    With `cert` and `key`, the client presents a certificate too. All are paths of PEM files. Raise
+    BadPem.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     _believe(context, ca)
@@ -57,9 +55,9 @@ def calling(ca: str, cert: str = "", key: str = "") -> ssl.SSLContext:
 
 
 def called(cert: str, key: str, *, callers: Iterable[str] = ()) -> ssl.SSLContext:
-    """Return the context of who is called. Raise BadPem.
+    """Return a server context. Raise BadPem.
 
-    With `callers` each caller must show a certificate that one in these files has signed.
+    With `callers`, each client must present a certificate issued by a CA in one of these files.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _show(context, cert, key)
@@ -73,10 +71,10 @@ def _show(context: ssl.SSLContext, cert: str, key: str) -> None:
     _check_layout(cert)
     key_data = _read(key)
     try:
-        # The password is for nobody to type: a node that starts by itself would wait for it for ever.
+        # An empty password keeps OpenSSL from prompting, which would hang an unattended node.
         context.load_cert_chain(cert, key, password="")
     except ssl.SSLError as error:
-        # OpenSSL does not say which of the two files it could not parse.
+        # OpenSSL does not say which file it could not parse, so try the certificate alone.
         _believe(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), cert)
         if error.reason in _KEY_MISMATCH:
             problem = (
@@ -93,7 +91,8 @@ def _show(context: ssl.SSLContext, cert: str, key: str) -> None:
 
 def _believe(context: ssl.SSLContext, ca: str) -> None:
     _check_layout(ca)
-    # A signer below another one stands for itself. If it needed the one above, all that one's other signers came in, too.
+    # Let an intermediate CA be a trust anchor. Requiring its root would also admit every other CA
+    # under that root.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         context.load_verify_locations(ca)
@@ -103,7 +102,7 @@ def _believe(context: ssl.SSLContext, ca: str) -> None:
 
 
 def _check_layout(path: str) -> None:
-    """Raise BadPem unless OpenSSL will see every certificate in a file: it silently skips one that is indented."""
+    """Raise BadPem unless OpenSSL will see every certificate: it silently skips indented ones."""
     data = _read(path)
     if data is None:
         return
@@ -120,7 +119,7 @@ def _check_layout(path: str) -> None:
 
 
 def _read(path: str) -> bytes | None:
-    """Return a file's content; None for a pipe, which only OpenSSL may read. Raise BadPem."""
+    """Return a file's content, or None for a pipe, which can be read only once. Raise BadPem."""
     try:
         with Path(path).open("rb") as file:
             if not file.seekable():
@@ -134,9 +133,9 @@ def _read(path: str) -> bytes | None:
 
 
 def shown_name(transport: asyncio.BaseTransport) -> str:
-    """Return the name in the certificate that the other side has shown, or "" if it had to show none.
+    """Return the name in the other side's certificate, or "" if it presented none.
 
-    The common name, or the first of the alternative ones; where none fits, the certificate's own SHA-256.
+    This is the first common or alternative name of a valid size, or else the certificate's SHA-256.
     """
     certificate = transport.get_extra_info("peercert")
     if not certificate:
@@ -152,7 +151,7 @@ def shown_name(transport: asyncio.BaseTransport) -> str:
 
 
 def why_of(error: OSError) -> str:
-    """Return why a connection did not come about, in words. Numbers are for programs."""
+    """Describe why a connection failed, without error numbers."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate was rejected: {error.verify_message}"
     if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError):
@@ -162,9 +161,9 @@ def why_of(error: OSError) -> str:
             return "it does not speak TLS"
         return f"the TLS handshake failed: {(error.reason or str(error)).replace('_', ' ').lower()}"
     if isinstance(error, socket.gaierror) or getattr(error, "winerror", None):
-        # Their numbers are not those of the other errors: another text would belong to them.
+        # Their codes are not errno values, so os.strerror would give the wrong text.
         return error.strerror or str(error)
     if isinstance(error, TimeoutError) and not error.errno:
         return "it did not answer in time"
-    # One that the loop raises for an end in the middle of a handshake says nothing.
+    # The loop's error for an EOF during the handshake has neither an errno nor a message.
     return os.strerror(error.errno) if error.errno else str(error) or HUNG_UP

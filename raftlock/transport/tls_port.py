@@ -1,7 +1,4 @@
-"""A port whose callers speak TLS: one is accepted a turn of the loop, so that a crowd of them holds up nobody.
-
-It owns the listening sockets and the handshakes. It must not know what is said after them.
-"""
+"""A TLS listener that accepts one connection per loop iteration, so a burst causes no stall."""
 
 import asyncio
 import contextlib
@@ -15,14 +12,15 @@ from raftlock.transport.tls import why_of
 from raftlock_wire import limits
 
 ACCEPT_AGAIN_S = 0.1
-"""When there is no descriptor for a caller, the next attempt is made after so long."""
+"""The delay after a failed accept, such as when file descriptors run out."""
 
 
 class TlsPort:
-    """Listens, and hands each caller on whose handshake was good.
+    """Listens, and passes on each connection whose handshake succeeds.
 
-    A handshake takes a core a millisecond or more, which `asyncio.Server` would spend on all who wait before anything else:
-    a leader whose clients come back together would miss its heartbeats. It also tells nobody of one that failed.
+    A handshake takes a millisecond or more of CPU time. `asyncio.Server` would serve all pending
+    ones before anything else, so a leader whose clients reconnect together would miss its
+    heartbeats. It also does not report failed handshakes.
     """
 
     def __init__(
@@ -33,9 +31,9 @@ class TlsPort:
         *,
         handshakes_max: int,
     ) -> None:
-        """`refused` is told the address of who did not come through the handshake, and why.
+        """`refused` is called with the address and the reason of each failed handshake.
 
-        `handshakes_max` of them are under way at once; the others wait in the system's queue.
+        At most `handshakes_max` run at once. Other connections wait in the listen backlog.
         """
         self._context = context
         self._incoming = incoming
@@ -44,7 +42,7 @@ class TlsPort:
         self._places = asyncio.Semaphore(handshakes_max)
 
     async def listen(self, host: str, port: int, *, backlog: int) -> None:
-        """Begin. Raise OSError where the port cannot be had at one of the host's addresses."""
+        """Start listening. Raise OSError if one of the host's addresses cannot be bound."""
         loop = asyncio.get_running_loop()
         found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         listeners: list[socket.socket] = []
@@ -54,7 +52,8 @@ class TlsPort:
                 try:
                     listener = socket.create_server(address, family=family, backlog=backlog)
                 except OSError as error:
-                    # `localhost` has an address of IPv6 also where the system speaks none. `asyncio` passes it over, too.
+                    # `localhost` resolves to ::1 even on a system without IPv6. asyncio skips it
+                    # too.
                     if error.errno != errno.EAFNOSUPPORT:
                         raise
                     trouble = error
@@ -68,7 +67,7 @@ class TlsPort:
             self._begin(self._accept(listener))
 
     def close(self) -> None:
-        """Stop listening, and give up the handshakes under way: as soon as the loop goes on."""
+        """Stop listening and abandon the handshakes in progress, on the next loop iteration."""
         for task in self._tasks:
             task.cancel()
 
