@@ -154,8 +154,7 @@ def owner(value: str) -> str:
 
 
 def metadata(value: Mapping[str, str] | None) -> dict[str, str] | None:
-    """Return a copy, so that every attempt sends the same even if the caller changes the original.
-    """
+    """Return a copy, so that every attempt sends the same even if the caller changes the original."""
     if isinstance(value, Mapping):
         value = {plain(key): plain(item) for key, item in value.items()}
     checked(lambda: check_metadata(value))

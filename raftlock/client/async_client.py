@@ -156,7 +156,7 @@ class AsyncClient(Queries):
         self._check_loop()
         self._link.start()
 
-    async def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:  # noqa: ASYNC109 - a bound on courtesy, not on the outcome
+    async def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:  # noqa: ASYNC109 - it bounds only the cleanup
         """Release all locks and close the session, waiting at most `timeout` seconds.
 
         Locks that could not be released by then are left to expire. A block that still holds a lock

@@ -11,7 +11,7 @@ from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.errors import LockLost, RaftlockError
 
 
-class Keeper(Protocol):
+class LockClient(Protocol):
     """What a Lock needs from its client."""
 
     def deadline_us(self, handle: Handle) -> int:
@@ -34,7 +34,7 @@ class Lock:
     cancelled and raises LockLost.
     """
 
-    def __init__(self, client: Keeper, handle: Handle) -> None:
+    def __init__(self, client: LockClient, handle: Handle) -> None:
         self._client = client
         self._handle = handle
         self._pid = os.getpid()
@@ -47,7 +47,6 @@ class Lock:
         self._body: asyncio.Task[Any] | None = None
         self._cancelling = 0
         self._cancelled = False
-
 
     async def __aenter__(self) -> Lock:
         if self._body is not None:
@@ -200,7 +199,7 @@ class Lock:
         for callback in callbacks:
             try:
                 callback(self)
-            except Exception as error:  # noqa: BLE001 - it is the caller's, and may raise anything
+            except Exception as error:  # noqa: BLE001 - a user's callback may raise anything
                 # Propagating it would abort the deadline check, and leave the blocks of other lost
                 # locks running.
                 asyncio.get_running_loop().call_exception_handler(

@@ -13,7 +13,7 @@ from raftlock.client.records import (
     Record,
     audit_page,
     audit_request,
-    check_whole,
+    check_no_gap,
 )
 from raftlock.client.values import LockInfo, Members, lock_info, members_info
 from raftlock_wire import limits
@@ -26,8 +26,7 @@ class Queries(ABC):
 
     @abstractmethod
     async def _request(self, build: Callable[[int], tuple[Any, ...]]) -> tuple[Any, ...]:
-        """Validate and send a request, and return its response. Raise ValueError or RaftlockError.
-        """
+        """Validate and send a request, and return its response. Raise ValueError or RaftlockError."""
 
     async def renew_token(self, resource: str, token: int) -> bool:
         """Renew a lease once by its token, from any process. Return whether it was renewed.
@@ -169,7 +168,7 @@ class Queries(ABC):
         page, position = None, 0
         while page is None or not page.complete:
             page = await self.audit_page(question, from_index=from_index, from_position=position)
-            check_whole(page, from_index)
+            check_no_gap(page, from_index)
             for record in page.records:
                 yield record
             from_index, position = page.next_index, page.next_position

@@ -94,7 +94,7 @@ def audit_page(answer: tuple[Any, ...]) -> AuditPage:
     )
 
 
-def check_whole(page: AuditPage, from_index: int) -> None:
+def check_no_gap(page: AuditPage, from_index: int) -> None:
     """Raise RecordsMissing for a gap before or within a page.
 
     A read from index 1 may start anywhere, since that means "from the oldest record".

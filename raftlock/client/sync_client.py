@@ -18,7 +18,7 @@ from raftlock.client.async_client import CLOSE_TIMEOUT_S, REQUEST_TIMEOUT_S, Asy
 from raftlock.client.core.acquire import AcquireResult, check_taken
 from raftlock.client.errors import ClientClosed, NotAcquired
 from raftlock.client.lock import Lock
-from raftlock.client.records import AuditPage, AuditQuestion, Record, check_whole
+from raftlock.client.records import AuditPage, AuditQuestion, Record, check_no_gap
 from raftlock.client.sync_lock import SyncHolding, SyncLock
 from raftlock.client.threads.engine import Engine
 from raftlock.client.values import LockInfo, Members
@@ -390,7 +390,7 @@ class Client:
         page, position = None, 0
         while page is None or not page.complete:
             page = self.audit_page(question, from_index=from_index, from_position=position)
-            check_whole(page, from_index)
+            check_no_gap(page, from_index)
             yield from page.records
             from_index, position = page.next_index, page.next_position
 

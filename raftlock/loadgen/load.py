@@ -129,7 +129,7 @@ class LoadConnection(LeanConnection):
         for message in messages:
             slot = message[0] - 1
             if slot < 0 or message[1] != _OK:
-                if not self._odd(slot, message):
+                if not self._count_unusual(slot, message):
                     continue
             else:
                 tally.operations += 1
@@ -167,7 +167,7 @@ class LoadConnection(LeanConnection):
         key = (self.session, slot, self._ns[slot])
         return (_ACQUIRE, slot + 1, *key, self._names[slot], "bench", *self._terms)
 
-    def _odd(self, slot: int, message: tuple[Any, ...]) -> bool:
+    def _count_unusual(self, slot: int, message: tuple[Any, ...]) -> bool:
         """Count an event or a response other than OK. Return whether the operation is over."""
         if self._tokens[slot] and self.released_before(message):
             return True
@@ -185,7 +185,7 @@ class LoadConnection(LeanConnection):
 async def find_leader(
     endpoints: list[str],
     *,
-    timeout: float = OPENING_TIMEOUT_S,  # noqa: ASYNC109 - over many attempts
+    timeout: float = OPENING_TIMEOUT_S,  # noqa: ASYNC109 - spans many attempts
     tls: ssl.SSLContext | None = None,
 ) -> str:
     """Poll the endpoints, and return the one that reports being a healthy leader."""

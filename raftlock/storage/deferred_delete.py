@@ -13,7 +13,7 @@ SUFFIX = ".gone"
 SLICE_SIZE = 4 << 20
 
 
-def leave(disk: Disk, name: str) -> None:
+def retire(disk: Disk, name: str) -> None:
     """Rename a file to mark it for deletion. The caller syncs the directory."""
     disk.rename(name, name + SUFFIX)
 
@@ -36,7 +36,7 @@ class DeferredDelete:
         """Return whether any file remains."""
         return bool(self._names)
 
-    def look(self) -> None:
+    def scan(self) -> None:
         """List the retired files."""
         self._names = [name for name in self._disk.list() if name.endswith(SUFFIX)]
 

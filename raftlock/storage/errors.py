@@ -53,11 +53,11 @@ class SnapshotGone(StorageError):
 
 
 @contextmanager
-def disk_errors(doing: str, *, asks_room: bool = False) -> Iterator[None]:
+def disk_errors(doing: str, *, may_be_full: bool = False) -> Iterator[None]:
     """Convert OSError to DiskFailed. With `may_be_full`, ENOSPC becomes NoRoom instead."""
     try:
         yield
     except OSError as error:
-        if asks_room and error.errno == errno.ENOSPC:
+        if may_be_full and error.errno == errno.ENOSPC:
             raise NoRoom(f"{doing}: {error}") from error
         raise DiskFailed(f"{doing}: {error}") from error

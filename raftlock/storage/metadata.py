@@ -202,10 +202,10 @@ class VoteFile:
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-            votes._write_over()
+            votes._rewrite_in_place()
         return votes, hard_state
 
-    def _write_over(self) -> None:
+    def _rewrite_in_place(self) -> None:
         """Copy the newest vote over itself, then over the other. For a disk with no free block.
 
         A crash leaves one copy intact. If the newest is durable, writing the same bytes cannot

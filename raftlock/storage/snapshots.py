@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from crc32c import crc32c
 
-from raftlock.storage.deferred_delete import leave
+from raftlock.storage.deferred_delete import retire
 from raftlock.storage.disk import Disk
 from raftlock.storage.errors import BadSnapshot, Damaged, SnapshotGone, disk_errors
 from raftlock_wire.codec import pack, unpack
@@ -78,7 +78,7 @@ class SnapshotWriter:
         fields = [meta.index, meta.term, meta.stamp_us, meta.wall_us, meta.membership]
         if base is None:
             self._name, self._size = SAVING, 0
-            with disk_errors("writing a snapshot", asks_room=True):
+            with disk_errors("writing a snapshot", may_be_full=True):
                 disk.create(SAVING)
         else:
             check(meta.index > base.index, "an increment is of a later index than its base")
@@ -89,7 +89,7 @@ class SnapshotWriter:
         self._write(MAGIC + _SIZES.pack(len(head), crc32c(head)) + head)
 
     def _write(self, data: bytes) -> None:
-        with disk_errors("writing a snapshot", asks_room=True):
+        with disk_errors("writing a snapshot", may_be_full=True):
             self._disk.pwrite(self._name, self._size, data)
             self._size += len(data)
             if self._size - self._synced >= SYNC_SIZE:
@@ -108,7 +108,7 @@ class SnapshotWriter:
         """Sync the file, commit it by renaming it, and return its complete metadata."""
         self._write(_SIZES.pack(_END, self._crc))
         meta = self._meta._replace(size=self._size, sha256=self._sha256.digest())
-        with disk_errors("writing a snapshot", asks_room=True):
+        with disk_errors("writing a snapshot", may_be_full=True):
             self._disk.fdatasync(self._name)
         with disk_errors("renaming a snapshot"):
             self._disk.rename(self._name, file_name(meta))
@@ -162,7 +162,7 @@ class SnapshotFiles:
         """Retire the snapshots that are older than this one."""
         for name in self._disk.list():
             if name.startswith(PREFIX) and name.endswith(SUFFIX) and name < file_name(meta):
-                leave(self._disk, name)
+                retire(self._disk, name)
         self._disk.fsync_dir()
 
     def read(self, meta: SnapshotMeta, offset: int, size: int) -> bytes:
@@ -195,7 +195,7 @@ class SnapshotFiles:
                 self._disk.fdatasync(RECEIVING)
         return self._received
 
-    def give_up_received(self) -> None:
+    def discard_received(self) -> None:
         """Discard the snapshot being received, and free its space."""
         self._receiving = None
         # On a full disk, the file may never have been created.

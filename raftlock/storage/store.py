@@ -95,7 +95,7 @@ class Store:
         self._wal = wal
         self._votes = votes
         self._snapshots = snapshots
-        self._leavings = DeferredDelete(disk)
+        self._retired = DeferredDelete(disk)
         self._freed_at_size = 0
         self._terms: list[tuple[Index, Term]] = []
         """The (first index, term) of each run of entries with the same term."""
@@ -160,7 +160,7 @@ class Store:
         if not Store.is_formatted(disk):
             raise NotOurs("the data directory is not formatted")
         try:
-            with disk_errors("reading the data directory", asks_room=True):
+            with disk_errors("reading the data directory", may_be_full=True):
                 return Store._recover(disk, node_id, config, salvage=salvage)
         except NoRoom as error:
             # Even overwriting in place failed: the file system is copy-on-write, or a file had been
@@ -194,7 +194,7 @@ class Store:
             segment_min=mark.segment, index_min=0 if in_snapshot else mark.commit_index
         )
         store = Store(disk, identity, wal, votes, snapshots)
-        store._note(entries)
+        store._track_terms(entries)
         if entries and hard_state.term < entries[-1].term:
             problem = f"term {hard_state.term} is lower than the last log entry's term, {entries[-1].term}"
             raise Damaged(file=" and ".join(VOTES), offset=0, problem=problem)
@@ -208,7 +208,7 @@ class Store:
                 # A snapshot's installation was interrupted, or nothing has been written since.
                 store._drop_log(snapshot)
             store._mark_segment()
-        store._leavings.look()
+        store._retired.scan()
         return store, Recovered(
             node_id=identity.node_id,
             incarnation=identity.incarnation,
@@ -254,7 +254,7 @@ class Store:
                     f"this node belongs to cluster {identity.cluster_id}, not {cluster_id}"
                 )
             return
-        told = Identity(
+        joined = Identity(
             node_id=identity.node_id,
             incarnation=identity.incarnation,
             cluster_id=cluster_id,
@@ -264,8 +264,8 @@ class Store:
             first_version=first_version,
         )
         with disk_errors("writing the identity file"):
-            write_identity(self._disk, told)
-        self._identity = told
+            write_identity(self._disk, joined)
+        self._identity = joined
 
     # The log
 
@@ -285,7 +285,7 @@ class Store:
             with disk_errors("writing the log"):
                 self._wal.append(entries)
                 self._mark_segment()
-            self._note(entries)
+            self._track_terms(entries)
         return writes[-1].number
 
     def _mark_segment(self) -> None:
@@ -312,7 +312,7 @@ class Store:
     @property
     def is_prepared(self) -> bool:
         """Whether the next segment is preallocated and nothing is left to free."""
-        return self._wal.spare_is_ready and not self._leavings
+        return self._wal.spare_is_ready and not self._retired
 
     @property
     def is_behind(self) -> bool:
@@ -320,7 +320,7 @@ class Store:
         if not self._wal.spare_is_ready:
             return self._wal.spare_is_behind
         grown = self._wal.written_size - self._freed_at_size
-        return grown >= FREE_EVERY_SIZE and bool(self._leavings)
+        return grown >= FREE_EVERY_SIZE and bool(self._retired)
 
     def prepare(self) -> Prepared:
         """Preallocate a slice of the next segment, or else free a slice of a retired file.
@@ -332,7 +332,7 @@ class Store:
                 with disk_errors("preallocating a segment"):
                     self._wal.prepare_slice()
             except NoRoom:
-                if not self._leavings:
+                if not self._retired:
                     return Prepared.NO_ROOM
                 self.free_slice()
         else:
@@ -343,11 +343,11 @@ class Store:
 
     def free_slice(self) -> bool:
         """Free a slice of a retired file. Return whether more remains."""
-        if self._leavings:
+        if self._retired:
             with disk_errors("removing old snapshots and log segments"):
-                self._leavings.free_slice()
+                self._retired.free_slice()
             self._freed_at_size = self._wal.written_size
-        return bool(self._leavings)
+        return bool(self._retired)
 
     # Snapshots
 
@@ -370,12 +370,11 @@ class Store:
         return self._snapshots.begin(meta, base)
 
     def compact(self, meta: SnapshotMeta) -> None:
-        """Retire the snapshots and segments that a durable snapshot covers, for `prepare` to free.
-        """
+        """Retire the snapshots and segments that a durable snapshot covers, for `prepare` to free."""
         with disk_errors("removing old snapshots and log segments"):
             self._snapshots.remove_older(meta)
             self._wal.compact(meta.index)
-            self._leavings.look()
+            self._retired.scan()
 
     def read_snapshot(self, meta: SnapshotMeta, offset: int, size: int) -> bytes:
         """Read part of a snapshot's file. Raise SnapshotGone if a newer one replaced it."""
@@ -390,12 +389,12 @@ class Store:
     def store_chunk(self, meta: SnapshotMeta, offset: int, data: bytes) -> int:
         """Store part of a snapshot being received, and return the next offset. Raise NoRoom."""
         try:
-            with disk_errors("storing a received snapshot", asks_room=True):
+            with disk_errors("storing a received snapshot", may_be_full=True):
                 return self._snapshots.store_chunk(meta, offset, data)
         except NoRoom:
             # The log needs the space that the partial file takes.
             with disk_errors("discarding a received snapshot"):
-                self._snapshots.give_up_received()
+                self._snapshots.discard_received()
             raise
 
     def install_snapshot(self, meta: SnapshotMeta) -> None:
@@ -405,7 +404,7 @@ class Store:
             if self._term_at(meta.index) != meta.term:
                 self._drop_log(meta)
             self._snapshots.remove_older(meta)
-            self._leavings.look()
+            self._retired.scan()
 
     def free_bytes(self) -> int:
         """Return the free space on the directory's file system."""
@@ -427,7 +426,7 @@ class Store:
         self._terms.clear()
         self._last_index = Index(0)
 
-    def _note(self, entries: Sequence[Entry]) -> None:
+    def _track_terms(self, entries: Sequence[Entry]) -> None:
         """Update the runs of terms, so that `_term_at` need not read the log."""
         for entry in entries:
             while self._terms and self._terms[-1][0] >= entry.index:

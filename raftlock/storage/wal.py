@@ -8,7 +8,7 @@ import errno
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from raftlock.storage.deferred_delete import leave
+from raftlock.storage.deferred_delete import retire
 from raftlock.storage.disk import Disk
 from raftlock.storage.errors import Damaged, NoRoom
 from raftlock.storage.records import (
@@ -160,7 +160,7 @@ class Wal:
         """Retire the segments with nothing after `index`, oldest first, but never the last."""
         removed = False
         while len(self.segments) > 1 and self.segments[0].last_index <= index:
-            leave(self._disk, self.segments.pop(0).name)
+            retire(self._disk, self.segments.pop(0).name)
             removed = True
         if removed:
             self._disk.fsync_dir()
@@ -168,7 +168,7 @@ class Wal:
     def drop(self) -> None:
         """Retire every segment, newest first, so that a crash leaves a prefix of the log."""
         while self.segments:
-            leave(self._disk, self.segments.pop().name)
+            retire(self._disk, self.segments.pop().name)
         self._disk.fsync_dir()
         self._seed = 0
         self._sealed = True
@@ -257,7 +257,7 @@ class Wal:
         number = name.removeprefix(PREFIX).removesuffix(SUFFIX)
         data = self._disk.pread(name, 0, file_size)
         used = not number.isdecimal() or (
-            _recognise(data, 0, segment=int(number), number_min=self._number + 1) is not None
+            _find_record(data, 0, segment=int(number), number_min=self._number + 1) is not None
         )
         if used or not is_last:
             raise Damaged(file=name, offset=0, problem="the segment's header is damaged")
@@ -271,7 +271,7 @@ class Wal:
                 self._check_tail(segment, data, offset, offset + 1)
                 return offset
             end = offset + RECORD_HEADER_SIZE + header.size
-            self._check_place(segment, header, offset, end)
+            self._check_position(segment, header, offset, end)
             record = data[offset:end]
             if not record_is_whole(record, header, seed=self._seed):
                 self._check_tail(segment, data, offset, end)
@@ -279,10 +279,12 @@ class Wal:
             self._number, self._seed = header.number, header.crc
             self._sealed = header.kind == SEAL
             if header.kind == ENTRIES:
-                self._take(segment, offset, record[RECORD_HEADER_SIZE:], entries)
+                self._replay(segment, offset, record[RECORD_HEADER_SIZE:], entries)
             offset = end
 
-    def _check_place(self, segment: Segment, header: RecordHeader, offset: int, end: int) -> None:
+    def _check_position(
+        self, segment: Segment, header: RecordHeader, offset: int, end: int
+    ) -> None:
         """Reject a record whose valid header is out of place. No torn write can produce one."""
         problem = None
         if header.segment != segment.number:
@@ -296,7 +298,7 @@ class Wal:
         if problem is not None:
             raise Damaged(file=segment.name, offset=offset, problem=problem)
 
-    def _take(self, segment: Segment, offset: int, payload: bytes, entries: list[Entry]) -> None:
+    def _replay(self, segment: Segment, offset: int, payload: bytes, entries: list[Entry]) -> None:
         try:
             read = decode_entries(payload)
         except ValueError as error:
@@ -320,7 +322,7 @@ class Wal:
         """
         # After compaction, the number of the log's first record is unknown.
         number_min = self._number + 2 if self._number else 0
-        later = _recognise(data, behind, segment=segment.number, number_min=number_min)
+        later = _find_record(data, behind, segment=segment.number, number_min=number_min)
         if later is not None:
             problem = (
                 f"the record is damaged (not a torn write: a later record is at offset {later})"
@@ -345,12 +347,12 @@ class Wal:
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-            self._write_over(segment, data)
+            self._rewrite_in_place(segment, data)
         else:
             disk.rename(REWRITE, segment.name)
             disk.fsync_dir()
 
-    def _write_over(self, segment: Segment, data: bytes) -> None:
+    def _rewrite_in_place(self, segment: Segment, data: bytes) -> None:
         """Rewrite a segment in place, zeroing its tail. For a disk with no space for a copy.
 
         Acknowledged records are durable and get the same bytes, so a crash cannot damage them.
@@ -364,7 +366,7 @@ class Wal:
         disk.fdatasync(segment.name)
 
 
-def _recognise(data: bytes, start: int, *, segment: int, number_min: int) -> int | None:
+def _find_record(data: bytes, start: int, *, segment: int, number_min: int) -> int | None:
     """Return the offset of the first valid header from `start` on that fits here, or None."""
     at = data.find(RECORD_MAGIC, start)
     while at >= 0:

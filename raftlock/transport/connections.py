@@ -24,11 +24,11 @@ RECONNECT_MIN_S = 0.01
 RECONNECT_MAX_S = 0.2
 CONNECT_TIMEOUT_S = 1.0
 ANSWER_TIMEOUT_S = 2.0
-READS_OF_A_FRAME = 4
+FRAME_READS_MAX = 4
 """The most consecutive reads that one large frame gets before yielding to other connections."""
 CLOSED_A_TURN = 16
 """About a millisecond of work, most of it in the kernel."""
-ACKNOWLEDGED = slice(120, 128)
+TCPI_BYTES_ACKED = slice(120, 128)
 """The position of tcpi_bytes_acked in Linux's struct tcp_info."""
 LINGER_S = 1.0
 """How long a closing connection stays open, so that the other side can read the last frame."""
@@ -71,8 +71,8 @@ def acknowledged(transport: asyncio.BaseTransport) -> int:
     sock = transport.get_extra_info("socket")
     if sock is None:
         return 0
-    info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, ACKNOWLEDGED.stop)
-    return int.from_bytes(info[ACKNOWLEDGED], sys.byteorder)
+    info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCPI_BYTES_ACKED.stop)
+    return int.from_bytes(info[TCPI_BYTES_ACKED], sys.byteorder)
 
 
 class ConnectionHandler(Protocol):
@@ -145,7 +145,7 @@ class Connection(FramedProtocol):
         if read_size_max:
             self.read_view = read_view(read_size_max)
         self.frames_at_once = frames_at_once
-        self._rests = False
+        self._yielding = False
         self._close_backlog_size = close_backlog_size
         self._silence_ms = silence_ms
         self._handler = handler
@@ -220,29 +220,31 @@ class Connection(FramedProtocol):
             self._handler.received(self, view[FRAME_HEADER_SIZE:nbytes].tobytes())
             return
         super().buffer_updated(nbytes)
-        if self.holds or (nbytes == self._read_size_max and not self._reads_on(kept + nbytes)):
-            self._rest()
+        if self.holds or (
+            nbytes == self._read_size_max and not self._frame_continues(kept + nbytes)
+        ):
+            self._yield_turn()
 
-    def _reads_on(self, came: int) -> bool:
+    def _frame_continues(self, received_size: int) -> bool:
         """Return whether all that was received is the start of one frame, so reading continues.
 
         Buffering it costs only a copy, whereas yielding would spread a request with a thousand
         renewals over three turns.
         """
-        return len(self._partial) == came < READS_OF_A_FRAME * self._read_size_max
+        return len(self._partial) == received_size < FRAME_READS_MAX * self._read_size_max
 
-    def _rest(self) -> None:
+    def _yield_turn(self) -> None:
         """Pause reading until the next turn."""
-        if not self._rests:
-            self._rests = True
-            self._reading()
-            asyncio.get_running_loop().call_soon(self._go_on)
+        if not self._yielding:
+            self._yielding = True
+            self._update_reading()
+            asyncio.get_running_loop().call_soon(self._resume)
 
-    def _go_on(self) -> None:
-        self._rests = False
+    def _resume(self) -> None:
+        self._yielding = False
         if self.holds and self._writable and self.wanted and not self.discarding:
             self.parse_held()
-        self._reading()
+        self._update_reading()
 
     def frame_received(self, payload: bytes) -> None:
         """Pass a frame to the handler."""
@@ -258,7 +260,7 @@ class Connection(FramedProtocol):
     def pause_writing(self) -> None:
         """Apply backpressure: stop reading from a side that does not read its responses."""
         self._writable = False
-        self._reading()
+        self._update_reading()
         self._watch_backlog()
 
     def _watch_backlog(self) -> None:
@@ -291,23 +293,23 @@ class Connection(FramedProtocol):
     def resume_writing(self) -> None:
         """End the backpressure of `pause_writing`."""
         self._writable = True
-        self._reading()
+        self._update_reading()
 
     def want_input(self, wanted: bool) -> None:
         """Pause or resume reading, according to how many requests are still unanswered."""
         if wanted != self.wanted:
             self.wanted = wanted
-            self._reading()
+            self._update_reading()
 
-    def _reading(self) -> None:
+    def _update_reading(self) -> None:
         if self._transport is None or self._transport.is_closing():
             return
         if self.discarding or self._at_end:
             return
-        if not (self._writable and self.wanted) or self._rests:
+        if not (self._writable and self.wanted) or self._yielding:
             self._transport.pause_reading()
         elif self.holds:
-            self._rest()
+            self._yield_turn()
         else:
             self._transport.resume_reading()
 
@@ -385,7 +387,7 @@ class Link:
 
     def start(self) -> None:
         """Start connecting."""
-        self._task = asyncio.get_running_loop().create_task(self._keep())
+        self._task = asyncio.get_running_loop().create_task(self._run())
 
     def seen_at(self, address: str) -> None:
         """Record the address that the peer connected from, in case its name does not resolve."""
@@ -403,7 +405,7 @@ class Link:
             with contextlib.suppress(asyncio.CancelledError):
                 await self._task
 
-    async def _keep(self) -> None:
+    async def _run(self) -> None:
         loop = asyncio.get_running_loop()
         pause_s = RECONNECT_MIN_S
         while True:

@@ -1,4 +1,4 @@
-"""When certificates end. The standard library tells it only of those that somebody has shown, and that are still good."""
+"""The expiry of certificates. It needs `cryptography`, which clients do not import."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""TLS contexts from PEM files, the name and expiry of certificates, and readable errors."""
+"""TLS contexts from PEM files, the name in a certificate, and readable errors."""
 
 import asyncio
 import codecs
@@ -29,7 +29,7 @@ _TOO_WEAK = {
 }
 
 HUNG_UP = "it closed the connection"
-NAMING = ("DNS", "URI", "email", "IP Address")
+NAME_TYPES = ("DNS", "URI", "email", "IP Address")
 """The subjectAltName types that identify a principal. Others may all read "<unsupported>"."""
 
 
@@ -48,9 +48,9 @@ def calling(ca: str, cert: str = "", key: str = "") -> ssl.SSLContext:
     BadPem.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    _believe(context, ca)
+    _trust(context, ca)
     if cert:
-        _show(context, cert, key)
+        _load_certificate(context, cert, key)
     return context
 
 
@@ -60,14 +60,14 @@ def called(cert: str, key: str, *, callers: Iterable[str] = ()) -> ssl.SSLContex
     With `callers`, each client must present a certificate issued by a CA in one of these files.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    _show(context, cert, key)
+    _load_certificate(context, cert, key)
     for ca in callers:
-        _believe(context, ca)
+        _trust(context, ca)
         context.verify_mode = ssl.CERT_REQUIRED
     return context
 
 
-def _show(context: ssl.SSLContext, cert: str, key: str) -> None:
+def _load_certificate(context: ssl.SSLContext, cert: str, key: str) -> None:
     _check_layout(cert)
     key_data = _read(key)
     try:
@@ -75,7 +75,7 @@ def _show(context: ssl.SSLContext, cert: str, key: str) -> None:
         context.load_cert_chain(cert, key, password="")
     except ssl.SSLError as error:
         # OpenSSL does not say which file it could not parse, so try the certificate alone.
-        _believe(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), cert)
+        _trust(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), cert)
         if error.reason in _KEY_MISMATCH:
             problem = (
                 f"the key does not match the certificate in {cert} (the first one in that file)"
@@ -89,7 +89,7 @@ def _show(context: ssl.SSLContext, cert: str, key: str) -> None:
         raise BadPem(key, NO_KEY) from error
 
 
-def _believe(context: ssl.SSLContext, ca: str) -> None:
+def _trust(context: ssl.SSLContext, ca: str) -> None:
     _check_layout(ca)
     # Let an intermediate CA be a trust anchor. Requiring its root would also admit every other CA
     # under that root.
@@ -142,7 +142,7 @@ def shown_name(transport: asyncio.BaseTransport) -> str:
         return ""
     subject = (pair for part in certificate.get("subject", ()) for pair in part)
     names = [value for kind, value in subject if kind == "commonName"]
-    names += [value for kind, value in certificate.get("subjectAltName", ()) if kind in NAMING]
+    names += [value for kind, value in certificate.get("subjectAltName", ()) if kind in NAME_TYPES]
     for name in names:
         if isinstance(name, str) and 1 <= len(name.encode()) <= PRINCIPAL_SIZE_MAX:
             return name

@@ -11,7 +11,7 @@ from raftlock.transport.connections import LINGER_S
 from raftlock.transport.tls import why_of
 from raftlock_wire import limits
 
-ACCEPT_AGAIN_S = 0.1
+ACCEPT_RETRY_S = 0.1
 """The delay after a failed accept, such as when file descriptors run out."""
 
 
@@ -39,14 +39,14 @@ class TlsPort:
         self._incoming = incoming
         self._refused = refused
         self._tasks: set[asyncio.Task[None]] = set()
-        self._places = asyncio.Semaphore(handshakes_max)
+        self._handshake_slots = asyncio.Semaphore(handshakes_max)
 
     async def listen(self, host: str, port: int, *, backlog: int) -> None:
         """Start listening. Raise OSError if one of the host's addresses cannot be bound."""
         loop = asyncio.get_running_loop()
         found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         listeners: list[socket.socket] = []
-        trouble = OSError(f"{host} has no address")
+        last_error = OSError(f"{host} has no address")
         with contextlib.ExitStack() as stack:
             for family, address in dict.fromkeys((one[0], one[4]) for one in found):
                 try:
@@ -56,11 +56,11 @@ class TlsPort:
                     # too.
                     if error.errno != errno.EAFNOSUPPORT:
                         raise
-                    trouble = error
+                    last_error = error
                 else:
                     listeners.append(stack.enter_context(listener))
             if not listeners:
-                raise trouble
+                raise last_error
             stack.pop_all()
         for listener in listeners:
             listener.setblocking(False)
@@ -80,17 +80,17 @@ class TlsPort:
         loop = asyncio.get_running_loop()
         with listener:
             while True:
-                await self._places.acquire()
+                await self._handshake_slots.acquire()
                 try:
                     caller, _ = await loop.sock_accept(listener)
                 except OSError:
-                    self._places.release()
-                    await asyncio.sleep(ACCEPT_AGAIN_S)
+                    self._handshake_slots.release()
+                    await asyncio.sleep(ACCEPT_RETRY_S)
                     continue
-                self._begin(self._greet(caller))
+                self._begin(self._handshake(caller))
                 await asyncio.sleep(0)
 
-    async def _greet(self, caller: socket.socket) -> None:
+    async def _handshake(self, caller: socket.socket) -> None:
         address = "unknown"
         try:
             host, port, *_ = caller.getpeername()
@@ -107,4 +107,4 @@ class TlsPort:
             with contextlib.suppress(OSError):
                 caller.close()
         finally:
-            self._places.release()
+            self._handshake_slots.release()

@@ -7,17 +7,14 @@ reported as failed only once no attempt can still be granted (R4).
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from raftlock.client.core.handles import Handle, margin_us
-from raftlock.client.core.retry import NOT_ALLOWED, Answer, Ask, failure, rejection
+from raftlock.client.core.retry import NOT_ALLOWED, Answer, Ask, Asking, failure, rejection
+from raftlock.client.core.session import SessionView
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable, refusal
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
-
-if TYPE_CHECKING:
-    from raftlock.client.core.core import ClientSession
-    from raftlock.client.core.session import SessionView
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,19 +41,35 @@ class AcquireResult:
 
 def check_taken(result: AcquireResult) -> None:
     """Raise Unavailable unless the lock is known to be held, which is what returning None means."""
-    in_the_way = result.status in (Status.HELD, Status.TIMEOUT)
-    why = result.why or ("" if in_the_way else result.status.name)
+    contended = result.status in (Status.HELD, Status.TIMEOUT)
+    why = result.why or ("" if contended else result.status.name)
     if why and not result.holder_token:
         raise Unavailable(f"the cluster did not accept the acquire: {why}")
 
 
+class AcquireClient(Protocol):
+    """What an acquire needs from its client. `ClientSession` documents each member."""
+
+    asking: Asking
+    closing: bool
+
+    @property
+    def now_us(self) -> int: ...
+
+    def forget(self, acquire: Acquire) -> None: ...
+
+    def attach_again(self, session: SessionView) -> None: ...
+
+    def add_handle(self, handle: Handle) -> None: ...
+
+
 class _State(Enum):
     NEW = auto()
-    ASKING = auto()
+    REQUESTING = auto()
     QUEUED = auto()
-    TAKING_UP = auto()
+    ACCEPTING = auto()
     CANCELLING = auto()
-    LOOKING = auto()
+    FINDING_ORPHAN = auto()
     DONE = auto()
 
 
@@ -90,11 +103,11 @@ class Acquire:
         self._on_done = on_done
         self._renews = renews
         self._state = _State.NEW
-        self._client: ClientSession | None = None
+        self._client: AcquireClient | None = None
         self._session: SessionView | None = None
         self._ask: Ask | None = None
         self._report: AcquireResult | RaftlockError | None = None
-        self._not_taken = ""
+        self._refusal = ""
         self._overloaded = ("", 0.0)
         """The cause and retry delay in seconds of the last response, if that was OVERLOADED."""
 
@@ -105,14 +118,14 @@ class Acquire:
 
     # Inputs
 
-    def bind(self, client: ClientSession) -> None:
+    def bind(self, client: AcquireClient) -> None:
         """Set the client that sends this acquire's requests and receives its handle."""
         self._client = client
 
     def begin(self, session: SessionView, slot: int, n: int, now_us: int) -> None:
         """Send the acquire under the key (session, slot, n)."""
         self._session, self.slot, self.n = session, slot, n
-        self._state = _State.ASKING
+        self._state = _State.REQUESTING
         session_id = session.session_id
 
         def build(request_id: int) -> tuple[Any, ...]:
@@ -129,7 +142,7 @@ class Acquire:
         if self._state is _State.NEW and self._client is not None:
             self._client.forget(self)
             self._finish(AcquireResult(status=Status.CANCELLED))
-        elif self._state in (_State.ASKING, _State.QUEUED, _State.TAKING_UP):
+        elif self._state in (_State.REQUESTING, _State.QUEUED, _State.ACCEPTING):
             self._cancel(AcquireResult(status=Status.CANCELLED), now_us)
 
     def fail(self, error: RaftlockError) -> None:
@@ -138,34 +151,34 @@ class Acquire:
 
     def ask_again(self, now_us: int) -> None:
         """Resend under the same key, because an event for it may have been missed (L9)."""
-        if self._state in (_State.ASKING, _State.QUEUED) and self._ask is not None:
+        if self._state in (_State.REQUESTING, _State.QUEUED) and self._ask is not None:
             self.client.asking.again(self._ask, now_us)
 
     def event(self, event: Answer, now_us: int) -> None:
         """Handle an OFFERED or TIMEOUT event for this key."""
-        if self._state not in (_State.ASKING, _State.QUEUED):
+        if self._state not in (_State.REQUESTING, _State.QUEUED):
             return
         if event[1] == Event.TIMEOUT:
             self._finish(AcquireResult(status=Status.TIMEOUT))
         else:
-            self._take_up(event[7], now_us)
+            self._accept_offer(event[7], now_us)
 
-    def session_doubted(self, now_us: int) -> None:
+    def session_timed_out(self, now_us: int) -> None:
         """Cancel: the session has passed its local deadline, but may be alive on the server."""
-        if self._state in (_State.ASKING, _State.QUEUED, _State.TAKING_UP):
+        if self._state in (_State.REQUESTING, _State.QUEUED, _State.ACCEPTING):
             self._cancel(AcquireResult(status=Status.SESSION_EXPIRED), now_us)
 
     def session_expired(self, now_us: int) -> None:
         """Handle the server's end of the session. The key may have been granted before it (R9)."""
-        if self._state in (_State.ASKING, _State.QUEUED, _State.TAKING_UP, _State.CANCELLING):
-            self._look(now_us)
+        if self._state in (_State.REQUESTING, _State.QUEUED, _State.ACCEPTING, _State.CANCELLING):
+            self._find_orphan(now_us)
 
     def cluster_gone(self) -> None:
         """Finish without cleanup: in the new cluster, this key could be another client's."""
         self._finish(self._report or AcquireResult(status=Status.SESSION_EXPIRED))
 
     @property
-    def client(self) -> ClientSession:
+    def client(self) -> AcquireClient:
         assert self._client is not None
         return self._client
 
@@ -189,15 +202,15 @@ class Acquire:
         overloaded = status is Status.OVERLOADED
         self._overloaded = (answer[4], answer[3] / 1_000) if overloaded else ("", 0.0)
         if not (status.known or answer[2]):
-            self._not_taken = status.name
+            self._refusal = status.name
             return False
         if status in _RETRY:
-            of_what = f" ({answer[4]})" if overloaded else ""
-            self._not_taken = f"{status.name}{of_what}"
+            cause = f" ({answer[4]})" if overloaded else ""
+            self._refusal = f"{status.name}{cause}"
             return False
-        self._not_taken = ""
+        self._refusal = ""
         if status is Status.SESSION_EXPIRED:
-            self._look(self.client.now_us)
+            self._find_orphan(self.client.now_us)
             return True
         if not status.known or status in (
             Status.BAD_REQUEST,
@@ -214,7 +227,7 @@ class Acquire:
                 return False
             return self._granted(ask, answer)
         if status is Status.OFFERED:
-            self._take_up(answer[4], self.client.now_us)
+            self._accept_offer(answer[4], self.client.now_us)
         elif status is Status.QUEUED:
             self._state = _State.QUEUED
             self.client.asking.park(ask)
@@ -244,7 +257,7 @@ class Acquire:
         # lease.
         deadline_us = ask.first_us + ttl_us - margin_us(ttl_us)
         if now_us >= deadline_us:
-            self._take_up(token, now_us)
+            self._accept_offer(token, now_us)
         else:
             next_renew_us = now_us if ask.attempts > 1 else ask.first_us + ttl_us // 3
             self._make_handle(token, rev, deadline_us, next_renew_us)
@@ -264,7 +277,7 @@ class Acquire:
         return True
 
     def _at_limit(self, ask: Ask) -> None:
-        if self._state is _State.ASKING and self._not_taken in ("", Status.NO_QUORUM.name):
+        if self._state is _State.REQUESTING and self._refusal in ("", Status.NO_QUORUM.name):
             error = failure(ask, "")
             if isinstance(error, Unavailable):
                 # No node accepted an attempt, so there is nothing to cancel (R4). Without a leader,
@@ -275,7 +288,7 @@ class Acquire:
         overloaded, retry_after = self._overloaded
         report = AcquireResult(
             status=Status.TIMEOUT,
-            why=self._not_taken or unanswered,
+            why=self._refusal or unanswered,
             overloaded=overloaded,
             retry_after=retry_after,
         )
@@ -284,7 +297,7 @@ class Acquire:
     def _rejected(self, ask: Ask, error: RaftlockError) -> None:
         """Fail the caller now and cancel in the background: cancels need a valid API key too."""
         on_done, self._on_done = self._on_done, lambda _: None
-        if self._state is _State.ASKING:
+        if self._state is _State.REQUESTING:
             on_done(rejection(ask, error))
         else:
             on_done(OutcomeUnknown(f"the acquire of {self.resource!r} is being cancelled: {error}"))
@@ -292,9 +305,9 @@ class Acquire:
 
     # Accepting an offer
 
-    def _take_up(self, token: int, now_us: int) -> None:
+    def _accept_offer(self, token: int, now_us: int) -> None:
         """Renew the grant once. The lock is held only when that renewal succeeds (L10)."""
-        self._state = _State.TAKING_UP
+        self._state = _State.ACCEPTING
         items = [(self.resource, token)]
 
         def renewed(ask: Ask, answer: Answer, sent_us: int) -> bool:
@@ -360,7 +373,7 @@ class Acquire:
         def cancelled(ask: Ask, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
             if answer[1] == Status.SESSION_EXPIRED:
-                self._look(self.client.now_us)
+                self._find_orphan(self.client.now_us)
                 return True
             if not answer[2]:
                 if answer[1] == Status.BAD_REQUEST:
@@ -372,16 +385,16 @@ class Acquire:
         ask = Ask(lambda i: (int(Op.CANCEL), i, session_id, slot, n), cancelled, session=session_id)
         self._start(ask, now_us)
 
-    def _look(self, now_us: int) -> None:
+    def _find_orphan(self, now_us: int) -> None:
         """Find and release a grant of this key whose own lease outlives the session (R9)."""
-        self._state = _State.LOOKING
+        self._state = _State.FINDING_ORPHAN
         key = (self.session.session_id, self.slot, self.n)
         report = self._report or AcquireResult(status=Status.SESSION_EXPIRED)
 
         def seen(ask: Ask, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
             if answer[1] in NOT_ALLOWED:
-                self._finish(self._hidden())
+                self._finish(self._unverifiable())
                 return True
             if not answer[2]:
                 return False
@@ -399,15 +412,14 @@ class Acquire:
             del ask, sent_us
             if not answer[2] and answer[1] not in NOT_ALLOWED:
                 return False
-            self._finish(report if answer[2] else self._hidden())
+            self._finish(report if answer[2] else self._unverifiable())
             return True
 
         ask = Ask(lambda i: (int(Op.RELEASE), i, self.resource, token), released)
         self._start(ask, self.client.now_us)
 
-    def _hidden(self) -> OutcomeUnknown:
-        """Return the error for a client that has lost the permission to find or release its grant.
-        """
+    def _unverifiable(self) -> OutcomeUnknown:
+        """Return the error for a client that has lost the permission to find or release its grant."""
         why = f"this client may hold {self.resource!r} until the lease expires, and is no longer allowed to check"
         return OutcomeUnknown(why)
 

@@ -1,7 +1,7 @@
 """The client algorithm of wire/PROTOCOL.md ("The client, in any language"), without I/O.
 
 It combines one client's session, leases and acquires. Time is an argument, outgoing requests
-collect in `calls.outbox`, and results are delivered by callback. AsyncClient and the simulator
+collect in `asking.outbox`, and results are delivered by callback. AsyncClient and the simulator
 drive the same object.
 """
 
@@ -96,7 +96,7 @@ class ClientSession:
     @property
     def why_no_session(self) -> str:
         """Why the last attempt to open a session was refused, or an empty string."""
-        return self._sessions.why_none
+        return self._sessions.open_error
 
     @property
     def wants_node(self) -> str | None:

@@ -41,7 +41,7 @@ class Handle:
     """The TTL that the server last reported."""
     changes: list[int] = field(default_factory=list)
     """The TTLs of changes in flight. Any of them may already be in force (L8)."""
-    doubted_ttl_us: int = 0
+    unconfirmed_ttl_us: int = 0
     """The shortest TTL among changes that timed out and may still take effect, or 0."""
     frozen: bool = False
     """The grant is ENDING, so its deadline can no longer be extended."""
@@ -58,15 +58,15 @@ class Handle:
         if rev > self.rev:
             # A change is conditional on the revision it was sent with, so those that timed out can
             # no longer take effect.
-            self.doubted_ttl_us = 0
+            self.unconfirmed_ttl_us = 0
         if rev >= self.rev:
             self.rev, self.known_ttl_us = rev, ttl_us
-        self.count_ttl()
+        self.update_ttl()
 
-    def count_ttl(self) -> None:
+    def update_ttl(self) -> None:
         """Set `ttl_us` to the shortest TTL that the lease may have."""
-        doubted = [self.doubted_ttl_us] if self.doubted_ttl_us else []
-        self.ttl_us = min([self.known_ttl_us, *doubted, *self.changes])
+        unconfirmed = [self.unconfirmed_ttl_us] if self.unconfirmed_ttl_us else []
+        self.ttl_us = min([self.known_ttl_us, *unconfirmed, *self.changes])
 
     @property
     def in_session(self) -> bool:

@@ -69,31 +69,31 @@ class Leases:
         """Track a handle, and renew it if it has its own lease."""
         self._held[handle] = None
         self._of_token[handle.token] = handle
-        self._look_again(handle)
+        self._reschedule(handle)
 
     def _drop(self, handle: Handle) -> None:
         self._held.pop(handle, None)
         if self._of_token.get(handle.token) is handle:
             del self._of_token[handle.token]
-        self._live(handle, lives=False)
+        self._follow_session(handle, follows=False)
         self._deadlines.drop(handle)
         self._renewals.drop(handle)
 
-    def _look_again(self, handle: Handle) -> None:
+    def _reschedule(self, handle: Handle) -> None:
         """Update a handle's timers. Every change to a handle must end with this."""
         if handle not in self._held:
             return
-        lives = handle.in_session and not handle.frozen
-        self._live(handle, lives=lives)
-        self._deadlines.keep(handle, None if lives else self.deadline_us(handle))
+        follows = handle.in_session and not handle.frozen
+        self._follow_session(handle, follows=follows)
+        self._deadlines.schedule(handle, None if follows else self.deadline_us(handle))
         renews = handle.renews and not handle.in_session and not handle.frozen
-        self._renewals.keep(
+        self._renewals.schedule(
             handle, handle.next_renew_us if renews and not handle.renewing else None
         )
 
-    def _live(self, handle: Handle, *, lives: bool) -> None:
+    def _follow_session(self, handle: Handle, *, follows: bool) -> None:
         """Set whether a handle follows its session's deadline."""
-        if lives:
+        if follows:
             self._living.setdefault(handle.session, {})[handle] = None
         elif (living := self._living.get(handle.session)) is not None:
             living.pop(handle, None)
@@ -105,7 +105,7 @@ class Leases:
         if not handle.frozen:
             handle.own_deadline_us = self.deadline_us(handle)
             handle.frozen = True
-            self._look_again(handle)
+            self._reschedule(handle)
 
     def lose(self, handle: Handle, why: str, *, release_owed: bool = True) -> None:
         """Mark a handle as lost and notify its holder.
@@ -126,7 +126,7 @@ class Leases:
         for handle in self._held:
             if handle.renews and not handle.in_session and handle.session == session_id:
                 handle.next_renew_us = self._asking.now_us
-                self._look_again(handle)
+                self._reschedule(handle)
 
     def renew_due(self, now_us: int) -> None:
         """Renew the leases that are due, in as few requests as possible."""
@@ -144,7 +144,7 @@ class Leases:
             ended(answer[3] if answer[1] == Status.OK else no_outcomes, sent_us)
             return True
 
-        def given_up(ask: Ask) -> None:
+        def timed_out(ask: Ask) -> None:
             ended(no_outcomes, ask.sent_us)
 
         def ended(outcomes: Sequence[Answer], sent_us: int) -> None:
@@ -157,14 +157,14 @@ class Leases:
                     if is_known
                     else self._asking.now_us + min(pause_us, handle.ttl_us // 10)
                 )
-                self._look_again(handle)
+                self._reschedule(handle)
 
         no_outcomes = [(int(Status.UNKNOWN),)] * len(handles)
         for handle in handles:
             handle.renewing = True
         # One attempt only. A retry could renew leases that were lost in the meantime, and keep them
         # from their waiters.
-        ask = Ask(lambda i: (int(Op.RENEW), i, items), renewed, given_up, once=True)
+        ask = Ask(lambda i: (int(Op.RENEW), i, items), renewed, timed_out, once=True)
         self._asking.start(ask, now_us)
 
     def _pause_us(self, *, failed: bool) -> int:
@@ -235,7 +235,7 @@ class Leases:
                 done(answer)
             return True
 
-        def given_up(ask: Ask) -> None:
+        def timed_out(ask: Ask) -> None:
             if done is not None:
                 done(failure(ask, f"the release of {resource!r} timed out"))
 
@@ -243,7 +243,7 @@ class Leases:
             Ask(
                 lambda i: (int(Op.RELEASE), i, resource, token),
                 answered,
-                given_up,
+                timed_out,
                 until_us=until_us,
             ),
             now_us,
@@ -267,32 +267,32 @@ class Leases:
             elif answer[1] in (Status.OK, Status.HELD):
                 # HELD means that the revision did not match. Both carry the current one and TTL.
                 handle.learn(answer[3], answer[4] * 1_000)
-            handle.count_ttl()
+            handle.update_ttl()
             if answer[1] == Status.OK:
                 deadline = sent_us + handle.ttl_us - margin_us(handle.ttl_us)
                 handle.own_deadline_us = max(handle.own_deadline_us, deadline)
             ended(answer)
             return True
 
-        def given_up(error: RaftlockError) -> None:
+        def timed_out(error: RaftlockError) -> None:
             handle.changes.remove(ttl_us)
             if not isinstance(error, Unavailable):
                 # The change may still take effect at any time, unless no node accepted it.
-                handle.doubted_ttl_us = min(handle.doubted_ttl_us or ttl_us, ttl_us)
-            handle.count_ttl()
+                handle.unconfirmed_ttl_us = min(handle.unconfirmed_ttl_us or ttl_us, ttl_us)
+            handle.update_ttl()
             ended(error)
 
         def ended(result: Answer | RaftlockError) -> None:
             # Renew now, because the deadline may have been shortened.
             handle.next_renew_us = self._asking.now_us
-            self._look_again(handle)
+            self._reschedule(handle)
             done(result)
 
         self._asking.bounded(
             lambda i: (int(Op.CHANGE_TTL), i, handle.resource, handle.token, ttl_ms, handle.rev),
             answered,
             until_us,
-            given_up,
+            timed_out,
             now_us,
         )
         # Assume the shorter TTL from the moment of sending until the change is known to have had no
@@ -301,8 +301,8 @@ class Leases:
         if ttl_us < handle.ttl_us:
             shorter = now_us + ttl_us - margin_us(ttl_us)
             handle.own_deadline_us = min(handle.own_deadline_us, shorter)
-        handle.count_ttl()
-        self._look_again(handle)
+        handle.update_ttl()
+        self._reschedule(handle)
 
     def close(self, now_us: int) -> None:
         """Release the leases that are being renewed.
@@ -330,7 +330,7 @@ class Leases:
         for handle in due:
             if now_us >= self.deadline_us(handle):
                 self.lose(handle, "its deadline passed")
-            self._look_again(handle)
+            self._reschedule(handle)
 
     def due_us(self) -> list[int]:
         """Return the times at which `expire` or `renew_due` has work."""

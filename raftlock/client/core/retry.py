@@ -1,7 +1,9 @@
 """Retries with backoff, and the matching of responses to requests.
 
-A call is one request, attempted until it gets a final response or times out: `ask(req, until)` in
-wire/PROTOCOL.md. Each attempt has its own request ID and send time. The time is read before the
+A call (`Ask`, after `ask(req, until)` in wire/PROTOCOL.md) is one request, attempted until it gets
+a final response or times out.
+
+Each attempt has its own request ID and send time. The time is read before the
 bytes reach the socket, so a deadline that is counted from it is never too late.
 """
 
@@ -59,7 +61,7 @@ class Ask:
     first_us: int = 0
     """When the first attempt was sent."""
     attempts: int = 0
-    not_taken: int = 0
+    refused_attempts: int = 0
     """The number of attempts that a node refused outright, and that thus had no effect (R4)."""
     why: str = ""
     """The reason for the last such refusal."""
@@ -76,14 +78,14 @@ class Ask:
 
 def failure(ask: Ask, unknown: str) -> RaftlockError:
     """Return the error for a call that timed out. Its message is empty if nothing was sent."""
-    if ask.attempts > ask.not_taken:
+    if ask.attempts > ask.refused_attempts:
         return OutcomeUnknown(unknown)
     return Unavailable(ask.why)
 
 
 def rejection(ask: Ask, error: RaftlockError) -> RaftlockError:
     """Return the error for a rejected API key. An earlier attempt may have taken effect."""
-    if ask.attempts > ask.not_taken:
+    if ask.attempts > ask.refused_attempts:
         return OutcomeUnknown(
             f"the outcome is unknown, because the API key was rejected during the request: {error}"
         )
@@ -108,7 +110,7 @@ class Asking:
         A vanished host or a stopped process does not close its connections. Without this, retries
         would use the dead connection until the kernel gives up, about 15 minutes later.
         """
-        self.quickest_us = ATTEMPT_TIMEOUT_US
+        self.round_trip_us = ATTEMPT_TIMEOUT_US
         """The fastest response on this connection: an upper bound on its round-trip time."""
         self._attached: set[int] = set()
         self.outbox: list[Request] = []
@@ -122,8 +124,8 @@ class Asking:
         """Start a call, and queue its first attempt if the connection is ready."""
         ask.due_us = now_us
         self._asks[ask] = None
-        self._try(ask, now_us)
-        self._look_again(ask)
+        self._send_if_due(ask, now_us)
+        self._reschedule(ask)
         return ask
 
     def bounded(
@@ -143,14 +145,14 @@ class Asking:
                 f"this client already has {REQUESTS_MAX} pending requests, the maximum"
             )
 
-        def given_up(ask: Ask) -> None:
+        def timed_out(ask: Ask) -> None:
             done(failure(ask, "the request timed out, and may or may not have taken effect"))
 
         def rejected(ask: Ask, error: RaftlockError) -> None:
             self.finish(ask)
             done(rejection(ask, error))
 
-        self.start(Ask(build, answered, given_up, until_us, on_rejected=rejected), now_us)
+        self.start(Ask(build, answered, timed_out, until_us, on_rejected=rejected), now_us)
 
     def finish(self, ask: Ask) -> None:
         """End a call. Later responses to it are ignored."""
@@ -167,18 +169,18 @@ class Asking:
             ask.request_id = 0
             ask.parked = False
             ask.due_us = now_us
-            self._try(ask, now_us)
-            self._look_again(ask)
+            self._send_if_due(ask, now_us)
+            self._reschedule(ask)
 
     def park(self, ask: Ask) -> None:
         """Stop retrying a call while it waits for an event."""
         ask.parked = True
         self._attempts.pop(ask.request_id, None)
         ask.request_id = 0
-        self._look_again(ask)
+        self._reschedule(ask)
 
-    def _try(self, ask: Ask, now_us: int) -> None:
-        if ask.request_id or ask.due_us > now_us or not self._may_go(ask):
+    def _send_if_due(self, ask: Ask, now_us: int) -> None:
+        if ask.request_id or ask.due_us > now_us or not self._can_send(ask):
             return
         request_id = self._next_id
         self._next_id += 1
@@ -189,7 +191,7 @@ class Asking:
         self._attempts[request_id] = ask
         self.outbox.append(ask.build(request_id))
 
-    def _may_go(self, ask: Ask) -> bool:
+    def _can_send(self, ask: Ask) -> bool:
         """Return whether an attempt could be sent now."""
         carried = not ask.session or ask.session in self._attached
         return self.connected and not ask.parked and carried
@@ -199,15 +201,15 @@ class Asking:
         end_us = ask.until_us
         if ask.request_id:
             next_us = max(ask.sent_us, self._arriving_us) + ATTEMPT_TIMEOUT_US
-        elif self._may_go(ask):
+        elif self._can_send(ask):
             next_us = ask.due_us
         else:
             return end_us
         return next_us if end_us is None else min(next_us, end_us)
 
-    def _look_again(self, ask: Ask) -> None:
+    def _reschedule(self, ask: Ask) -> None:
         if not ask.over:
-            self._due.keep(ask, self._due_us(ask))
+            self._due.schedule(ask, self._due_us(ask))
 
     def answer(self, message: Answer, now_us: int) -> None:
         """Pass a response to its call, unless that attempt was abandoned."""
@@ -215,19 +217,19 @@ class Asking:
         if ask is None or ask.over:
             return
         ask.request_id = 0
-        self.quickest_us = min(self.quickest_us, now_us - ask.sent_us)
+        self.round_trip_us = min(self.round_trip_us, now_us - ask.sent_us)
         if ask.on_answer(ask, message, ask.sent_us):
             self.finish(ask)
         elif not ask.parked and not ask.request_id:
-            self._later(ask, message, now_us)
-            self._look_again(ask)
+            self._back_off(ask, message, now_us)
+            self._reschedule(ask)
 
-    def _later(self, ask: Ask, message: Answer, now_us: int) -> None:
+    def _back_off(self, ask: Ask, message: Answer, now_us: int) -> None:
         pause_us = ask.backoff_us
         if message[1] == Status.OVERLOADED:
             pause_us = max(pause_us, min(int(message[3]) * 1_000, BACKOFF_MAX_US))
         if message[1] in (Status.OVERLOADED, Status.NO_QUORUM):
-            ask.not_taken += 1
+            ask.refused_attempts += 1
             reason = message[4] if message[1] == Status.OVERLOADED else message[3]
             ask.why = f"no node accepted the request in time: {Status(message[1]).name} ({reason})"
         ask.backoff_us = min(ask.backoff_us * 2, BACKOFF_MAX_US)
@@ -272,24 +274,24 @@ class Asking:
     def got_connection(self) -> None:
         """Handle a new connection, which has no session attached yet."""
         self.connected = True
-        self.quickest_us = ATTEMPT_TIMEOUT_US
+        self.round_trip_us = ATTEMPT_TIMEOUT_US
         for ask in self._asks:
-            self._look_again(ask)
+            self._reschedule(ask)
 
     def attach(self, session: int) -> None:
         """Record that a session is attached, so that its calls can be sent."""
         self._attached.add(session)
-        self._look_again_at(session)
+        self._reschedule_session(session)
 
     def detach(self, session: int) -> None:
         """Hold back a session's calls until it is attached again."""
         self._attached.discard(session)
-        self._look_again_at(session)
+        self._reschedule_session(session)
 
-    def _look_again_at(self, session: int) -> None:
+    def _reschedule_session(self, session: int) -> None:
         for ask in self._asks:
             if ask.session == session:
-                self._look_again(ask)
+                self._reschedule(ask)
 
     def lost_connection(self, now_us: int) -> None:
         """Handle a lost connection. Unanswered attempts are retried on the next one."""
@@ -300,7 +302,7 @@ class Asking:
         self._attempts.clear()
         for ask in self._asks:
             self._unanswered(ask, now_us)
-            self._look_again(ask)
+            self._reschedule(ask)
 
     def rejected(self, error: RaftlockError) -> None:
         """Handle a rejected API key. Renewals and releases go on, as it may become valid again."""
@@ -325,8 +327,8 @@ class Asking:
                 if ask.on_expired is not None:
                     ask.on_expired(ask)
                 continue
-            self._try(ask, now_us)
-            self._look_again(ask)
+            self._send_if_due(ask, now_us)
+            self._reschedule(ask)
 
     @staticmethod
     def _unanswered(ask: Ask, now_us: int) -> None:

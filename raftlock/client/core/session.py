@@ -8,6 +8,7 @@ may still be alive on the server, so it is tracked until the server confirms its
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from typing import Protocol
 
 from raftlock.client.core.handles import margin_us
 from raftlock.client.core.leases import Leases
@@ -19,6 +20,22 @@ from raftlock_wire.messages import Event, GrantState, ListBy, Op
 from raftlock_wire.status import Status
 
 _EVENTS = frozenset(Event)
+
+
+class PendingAcquire(Protocol):
+    """What a session needs from an acquire in one of its slots. `Acquire` documents each method."""
+
+    n: int
+
+    def event(self, event: Answer, now_us: int) -> None: ...
+
+    def ask_again(self, now_us: int) -> None: ...
+
+    def session_timed_out(self, now_us: int) -> None: ...
+
+    def session_expired(self, now_us: int) -> None: ...
+
+    def cluster_gone(self) -> None: ...
 
 
 class SessionState(Enum):
@@ -47,7 +64,7 @@ class SessionView:
     opening: Ask | None = None
     attaching: Ask | None = None
     closing: Ask | None = None
-    slots: Slots = field(default_factory=Slots)
+    slots: Slots[PendingAcquire] = field(default_factory=Slots)
 
 
 class Sessions:
@@ -83,7 +100,7 @@ class Sessions:
         return session if session is not None and session.state is SessionState.OPEN else None
 
     @property
-    def why_none(self) -> str:
+    def open_error(self) -> str:
         """Why the last attempt to open a session was refused, or an empty string."""
         session = self.current
         opening = session.opening if session is not None and self.open is None else None
@@ -145,7 +162,7 @@ class Sessions:
                 return False
             session.attaching = None
             if answer[1] == Status.OK:
-                self._met(session, answer[5])
+                self._note_count(session, answer[5])
                 self._asking.attach(session.session_id)
                 # Send a keep-alive now: its count reveals events missed while disconnected (R6).
                 session.next_keep_alive_us = self._asking.now_us
@@ -176,7 +193,7 @@ class Sessions:
             if answer[1] != Status.OK:
                 self.over(session, expired=True)
                 return True
-            self._met(session, answer[3])
+            self._note_count(session, answer[3])
             alive_us = sent_us + ttl_us - margin_us(ttl_us)
             if answer[3] != session.seen:
                 # An event was missed. List the session's locks before extending them (L9).
@@ -219,7 +236,7 @@ class Sessions:
             elif expired:
                 acquire.session_expired(now_us)
             else:
-                acquire.session_doubted(now_us)
+                acquire.session_timed_out(now_us)
         if expired:
             self._dying.pop(session, None)
             if session.closing is not None:
@@ -242,7 +259,7 @@ class Sessions:
         self._asking.start(session.closing, self._asking.now_us)
 
     @staticmethod
-    def _met(session: SessionView, count: int | None) -> None:
+    def _note_count(session: SessionView, count: int | None) -> None:
         if count is not None:
             session.hi = max(session.hi, count)
 
@@ -286,7 +303,7 @@ class Sessions:
                     done()
                 return True
 
-            def given_up(ask: Ask) -> None:
+            def timed_out(ask: Ask) -> None:
                 del ask
                 session.resyncing = False
 
@@ -303,7 +320,7 @@ class Sessions:
                         False,
                     ),
                     listed,
-                    given_up,
+                    timed_out,
                     until_us=session.alive_us,
                     session=session_id,
                 ),
@@ -327,7 +344,7 @@ class Sessions:
             self.over(session, expired=True)
             return
         count = event[3]
-        self._met(session, count)
+        self._note_count(session, count)
         if count == session.seen + 1:
             session.seen = count
         else:

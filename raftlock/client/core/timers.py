@@ -2,7 +2,7 @@
 
 from heapq import heapify, heappop, heappush
 
-DEAD_MIN = 64
+STALE_MIN = 64
 """The heap is rebuilt when its stale entries outnumber the items by this many."""
 
 
@@ -14,17 +14,17 @@ class Timers[T]:
     """
 
     def __init__(self) -> None:
-        self._kept: dict[T, tuple[int, int | None]] = {}
+        self._items: dict[T, tuple[int, int | None]] = {}
         """Each item's insertion number and due time."""
         self._heap: list[tuple[int, int, T]] = []
         self._number = 0
 
     def __len__(self) -> int:
-        return len(self._kept)
+        return len(self._items)
 
-    def keep(self, thing: T, due_us: int | None) -> None:
+    def schedule(self, item: T, due_us: int | None) -> None:
         """Add an item or change its due time. With None, it keeps its place but is never due."""
-        known = self._kept.get(thing)
+        known = self._items.get(item)
         if known is None:
             self._number += 1
             number = self._number
@@ -32,31 +32,31 @@ class Timers[T]:
             return
         else:
             number = known[0]
-        self._kept[thing] = (number, due_us)
+        self._items[item] = (number, due_us)
         if due_us is not None:
-            if len(self._heap) >= 2 * len(self._kept) + DEAD_MIN:
-                self._sweep()
+            if len(self._heap) >= 2 * len(self._items) + STALE_MIN:
+                self._rebuild()
             else:
-                heappush(self._heap, (due_us, number, thing))
+                heappush(self._heap, (due_us, number, item))
 
-    def _sweep(self) -> None:
+    def _rebuild(self) -> None:
         """Rebuild the heap without its stale entries."""
         self._heap = [
-            (due_us, number, thing)
-            for thing, (number, due_us) in self._kept.items()
+            (due_us, number, item)
+            for item, (number, due_us) in self._items.items()
             if due_us is not None
         ]
         heapify(self._heap)
 
-    def drop(self, thing: T) -> None:
+    def drop(self, item: T) -> None:
         """Remove an item, if it is present."""
-        self._kept.pop(thing, None)
+        self._items.pop(item, None)
 
     def next_us(self) -> int | None:
         """Return the earliest due time, or None."""
         while self._heap:
-            due_us, number, thing = self._heap[0]
-            if self._kept.get(thing) == (number, due_us):
+            due_us, number, item = self._heap[0]
+            if self._items.get(item) == (number, due_us):
                 return due_us
             heappop(self._heap)
         return None
@@ -65,11 +65,11 @@ class Timers[T]:
         """Return the due items in insertion order. They stay, unscheduled until `schedule`."""
         due: list[tuple[int, T]] = []
         while (due_us := self.next_us()) is not None and due_us <= now_us:
-            _, number, thing = heappop(self._heap)
-            self._kept[thing] = (number, None)
-            due.append((number, thing))
+            _, number, item = heappop(self._heap)
+            self._items[item] = (number, None)
+            due.append((number, item))
         due.sort(key=lambda pair: pair[0])
-        return [thing for _, thing in due]
+        return [item for _, item in due]
 
     @property
     def heap_size(self) -> int:

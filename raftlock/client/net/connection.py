@@ -96,7 +96,7 @@ class Connection(asyncio.Protocol):
         del buffer[:start]
 
     @property
-    def begun_size(self) -> int:
+    def partial_size(self) -> int:
         """The number of bytes received of an incomplete frame."""
         return len(self._buffer)
 
@@ -157,7 +157,7 @@ def _hello_answer(payload: bytes) -> tuple[Any, ...]:
 async def fetch_status(
     address: str,
     *,
-    timeout: float = CONNECT_TIMEOUT_S,  # noqa: ASYNC109 - its own connection
+    timeout: float = CONNECT_TIMEOUT_S,  # noqa: ASYNC109 - divided among the addresses
     tls: ssl.SSLContext | None = None,
 ) -> NodeStatus:
     """Fetch one node's status on a new connection. Raise OSError, TimeoutError or Unavailable.
@@ -206,8 +206,7 @@ async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> N
 
 
 def frames(messages: list[tuple[Any, ...]]) -> Iterator[bytes]:
-    """Yield the messages as frames, halving any batch that exceeds a frame's count or size limit.
-    """
+    """Yield the messages as frames, halving any batch that exceeds a frame's count or size limit."""
     if len(messages) <= limits.FRAME_MESSAGES_MAX:
         frame = framed(messages)
         if len(frame) <= limits.FRAME_HEADER_SIZE + limits.FRAME_SIZE_MAX or len(messages) == 1:

@@ -23,7 +23,7 @@ from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.status import Status
 
-_AGAIN = frozenset({int(Status.NO_QUORUM), int(Status.OVERLOADED), int(Status.UNKNOWN)})
+_RETRY = frozenset({int(Status.NO_QUORUM), int(Status.OVERLOADED), int(Status.UNKNOWN)})
 
 
 class NodePages:
@@ -76,7 +76,7 @@ class NodePages:
                 answer = self._ask(build(self._next_id), until)
                 if answer[1] == Status.OK:
                     return audit_page(answer)
-                if answer[1] not in _AGAIN or time.monotonic() + backoff_s >= until:
+                if answer[1] not in _RETRY or time.monotonic() + backoff_s >= until:
                     raise refusal(Status(answer[1]), tuple(answer[3:]))
                 # Jitter keeps clients that were refused together from retrying together.
                 time.sleep(backoff_s * (0.5 + random.random()))
@@ -101,14 +101,14 @@ class NodePages:
         share_s = min(CONNECT_TIMEOUT_S, self._left_s(until) / len(addresses))
         for address in others:
             try:
-                return self._greeted(address, time.monotonic() + share_s)
+                return self._handshake(address, time.monotonic() + share_s)
             except OSError:
                 self.close()
-        return self._greeted(last, until)
+        return self._handshake(last, until)
 
-    def _greeted(self, address: str, until: float) -> socket.socket:
-        patience_s = min(CONNECT_TIMEOUT_S, self._left_s(until))
-        self._socket = connect(self.address, timeout_s=patience_s, tls=self._tls, at=address)
+    def _handshake(self, address: str, until: float) -> socket.socket:
+        timeout_s = min(CONNECT_TIMEOUT_S, self._left_s(until))
+        self._socket = connect(self.address, timeout_s=timeout_s, tls=self._tls, at=address)
         with contextlib.suppress(OSError):
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         hello = ClientSession.hello("raftlock-records", self._access_key, self._cluster_id)

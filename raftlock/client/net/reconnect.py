@@ -20,7 +20,7 @@ from raftlock_wire.errors import WireError
 from raftlock_wire.status import Status
 
 RECONNECT_MIN_S, RECONNECT_MAX_S = 0.02, 0.5
-PATIENCES_S = (0.5, 1.0, CONNECT_TIMEOUT_S)
+CONNECT_TIMEOUTS_S = (0.5, 1.0, CONNECT_TIMEOUT_S)
 """The time to connect and complete the hello on each pass over the addresses, if there are several.
 
 It starts short because a stopped process still accepts connections, and grows because all nodes may
@@ -28,11 +28,11 @@ be far away.
 """
 FOLLOW_LEADER_S = 1.0
 """The least interval between moves to the leader."""
-OUT_OF_REACH_S = 60.0
+LEADER_UNREACHABLE_S = 60.0
 """How long to stop following the leader after failing to reach it."""
 LEADERLESS_S = 0.6
 """A node without a leader for this long, about two election timeouts, may be partitioned."""
-LOOK_S = 0.1
+CHECK_INTERVAL_S = 0.1
 """The longest interval between checks of a connection's health."""
 TIMER_STEP_S = 0.001
 """uvloop's timer resolution. It is added to a delay, so that the check does not run too early."""
@@ -44,7 +44,7 @@ PROBE_S = 0.2
 Together with SILENT_US, this is about as long as the cluster takes to replace a silent leader, and
 longer than a TCP retransmission.
 """
-GOODBYE_S = 0.5
+SHUTDOWN_TIMEOUT_S = 0.5
 """How long to wait for a connection to close gracefully."""
 WAKE_UP_S = 0.5
 """The longest interval between readings of the client's clock while any deadline is pending."""
@@ -93,7 +93,7 @@ class Link:
         """Wait up to `timeout_s` for unfinished calls, unless no node was ever reached."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                while self._core.busy and self._core.node_id:  # noqa: ASYNC110 - the core tells no one when it is idle
+                while self._core.busy and self._core.node_id:  # noqa: ASYNC110 - the core has no idle callback
                     await asyncio.sleep(0.005)
 
     async def stop(self) -> None:
@@ -105,7 +105,7 @@ class Link:
             await asyncio.wait({runner})
         if wire is not None:
             # Wait for the TLS shutdown, because the caller's loop may stop right after this.
-            await asyncio.wait({wire.lost}, timeout=GOODBYE_S)
+            await asyncio.wait({wire.lost}, timeout=SHUTDOWN_TIMEOUT_S)
             wire.abort()
         if self._timer is not None:
             self._timer.cancel()
@@ -131,7 +131,7 @@ class Link:
             endpoint = wanted or known[position % len(known)]
             position += wanted is None
             earlier, tried = tried, tried + 1
-            patience_s = self._patience_s(known, earlier)
+            timeout_s = self._connect_timeout_s(known, earlier)
             # Skip it only once, since it may be the only reachable node.
             follows, came_from, wanted, left = wanted is not None, left, None, ""
             # A reported address may belong to another cluster: a restored copy reports those of its
@@ -142,11 +142,11 @@ class Link:
             wire = Connection(self._received, self._access_key, cluster_id)
             began, rejected = loop.time(), False
             try:
-                async with asyncio.timeout(patience_s) as limit:
+                async with asyncio.timeout(timeout_s) as limit:
                     await self._dialer.connect(lambda wire=wire: wire, endpoint, self._tls)  # type: ignore[misc]
                     # Only now is the name resolved, and the number of its addresses known.
-                    patience_s = self._patience_s(known, earlier)
-                    limit.reschedule(began + patience_s)
+                    timeout_s = self._connect_timeout_s(known, earlier)
+                    limit.reschedule(began + timeout_s)
                     asked = loop.time()
                     answer = await wire.hello
                     hello_s = loop.time() - asked
@@ -161,7 +161,7 @@ class Link:
                     tried = 0
                 pause_s = RECONNECT_MIN_S
             except TimeoutError:
-                self.trouble = f"{endpoint} did not answer within {patience_s:g} s"
+                self.trouble = f"{endpoint} did not answer within {timeout_s:g} s"
             except OSError as error:
                 self.trouble = f"{endpoint}: {why_unreached(error)}"
             except (WireError, Unavailable) as error:
@@ -183,7 +183,7 @@ class Link:
                 # The leader is unreachable from here. Go back to the previous node, which forwards
                 # requests.
                 wanted = came_from
-                self._follow_from = loop.time() + OUT_OF_REACH_S
+                self._follow_from = loop.time() + LEADER_UNREACHABLE_S
             if loop.time() - began < FOLLOW_LEADER_S:
                 await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
                 pause_s = min(pause_s * 2, RECONNECT_MAX_S)
@@ -191,9 +191,9 @@ class Link:
     def _address_count(self, endpoints: Sequence[str]) -> int:
         return sum(map(self._dialer.address_count, endpoints))
 
-    def _patience_s(self, known: Sequence[str], tried: int) -> float:
+    def _connect_timeout_s(self, known: Sequence[str], tried: int) -> float:
         count = self._address_count(known)
-        return PATIENCES_S[min(tried // count, 2)] if count > 1 else CONNECT_TIMEOUT_S
+        return CONNECT_TIMEOUTS_S[min(tried // count, 2)] if count > 1 else CONNECT_TIMEOUT_S
 
     def _attempt_failed(self, *, rejected: bool) -> None:
         """Report a rejected key only after trying every address: one access file may be stale."""
@@ -216,22 +216,22 @@ class Link:
         """
         loop = asyncio.get_running_loop()
         led_at = loop.time()
-        looked_at = max(led_at, self._follow_from)
+        leader_checked_at = max(led_at, self._follow_from)
         probed_at: float | None = None
-        begun_size = 0
-        left_s = LOOK_S
+        partial_size = 0
+        left_s = CHECK_INTERVAL_S
         while True:
             try:
-                async with asyncio.timeout(min(LOOK_S, left_s + TIMER_STEP_S)):
+                async with asyncio.timeout(min(CHECK_INTERVAL_S, left_s + TIMER_STEP_S)):
                     await asyncio.shield(wire.lost)
                 return None
             except TimeoutError:
                 now = loop.time()
-            if wire.begun_size > begun_size:
+            if wire.partial_size > partial_size:
                 self._core.asking.arriving(client_now_us())
-            begun_size = wire.begun_size
+            partial_size = wire.partial_size
             # Allow for a distant node. The hello, like a probe, takes just one round trip.
-            way_s = min(hello_s, self._core.asking.quickest_us / 1e6)
+            round_trip_s = min(hello_s, self._core.asking.round_trip_us / 1e6)
             left_s = (SILENT_US - self._core.asking.silence_us(client_now_us())) / 1e6
             if left_s > 0:
                 probed_at = None
@@ -239,16 +239,16 @@ class Link:
                 probed_at, left_s = now, PROBE_S
                 self._core.asking.probe()
                 self.flush()
-            elif (left_s := probed_at + max(PROBE_S, 2 * way_s) - now) <= 0:
+            elif (left_s := probed_at + max(PROBE_S, 2 * round_trip_s) - now) <= 0:
                 self.trouble = "the node stopped responding"
                 return None
             if self._core.leader_id or not self._core.busy:
                 led_at = now
-            elif now - led_at >= max(LEADERLESS_S, 2 * way_s):
+            elif now - led_at >= max(LEADERLESS_S, 2 * round_trip_s):
                 self.trouble = "the node has no leader"
                 return None
-            if now - looked_at >= FOLLOW_LEADER_S:
-                looked_at = now
+            if now - leader_checked_at >= FOLLOW_LEADER_S:
+                leader_checked_at = now
                 leader = self._core.wants_node
                 if leader is not None and not self._core.asking.awaits_answer:
                     return leader

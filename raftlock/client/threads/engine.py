@@ -1,5 +1,4 @@
-"""A Client's background thread and AsyncClient, and what happens to them on close, fork and exit.
-"""
+"""A Client's background thread and AsyncClient, and what happens to them on close, fork and exit."""
 
 import asyncio
 import atexit
@@ -27,8 +26,7 @@ _inherited: list[Engine] = []
 
 
 class Engine:
-    """A thread that runs an AsyncClient. Only `run` and `join` block; finalizers can use the rest.
-    """
+    """A thread that runs an AsyncClient. Only `run` and `join` block; finalizers can use the rest."""
 
     def __init__(self, client: AsyncClient) -> None:
         self.pid = os.getpid()
@@ -66,7 +64,7 @@ class Engine:
         """
 
         async def close() -> None:
-            while renews_locks(self.client):  # noqa: ASYNC110 - the core tells no one when its last lock ends
+            while renews_locks(self.client):  # noqa: ASYNC110 - the core has no callback for this
                 await asyncio.sleep(IDLE_CHECK_S)
             await self._close(CLOSE_TIMEOUT_S)
 
@@ -76,9 +74,9 @@ class Engine:
         """Wait for the thread to end, unless the caller may not block."""
         self._thread.join()
 
-    def let_go(self) -> None:
+    def disown(self) -> None:
         """In a forked child, leave the connection and session to the parent."""
-        self._thread.let_go()
+        self._thread.disown()
 
     async def _close(self, timeout_s: float) -> None:
         if self._stopping:
@@ -97,7 +95,7 @@ class Engine:
 def _after_fork_in_child() -> None:
     while _running:
         _inherited.append(engine := _running.pop())
-        engine.let_go()
+        engine.disown()
 
 
 def _close_at_exit() -> None:

@@ -61,7 +61,7 @@ class _Call[Value]:
         """Handle an interrupted wait: cancel the coroutine, or pass its result to `unwanted`."""
         self._left = True
         if self.done.is_set():
-            self._give_back()
+            self._discard_result()
         elif self._task is not None:
             self._task.cancel()
 
@@ -74,17 +74,16 @@ class _Call[Value]:
             self.value = task.result()
         self.done.set()
         if self._left:
-            self._give_back()
+            self._discard_result()
 
-    def _give_back(self) -> None:
+    def _discard_result(self) -> None:
         if self._unwanted is not None and self.error is None:
             assert self.value is not None
             self._unwanted(self.value)
 
 
 class LoopThread:
-    """An event loop that runs in a daemon thread until stopped, and is called from other threads.
-    """
+    """An event loop that runs in a daemon thread until stopped, and is called from other threads."""
 
     def __init__(self, name: str, *, ended: Callable[[], None]) -> None:
         """Start the thread, which calls `ended` when its loop has stopped."""
@@ -179,7 +178,7 @@ class LoopThread:
             if self._thread is not None:
                 self._thread.join()
 
-    def let_go(self) -> None:
+    def disown(self) -> None:
         """In a forked child, leave the loop and its connections to the parent.
 
         The child inherits the file descriptors but not the thread. Both processes share the

@@ -1,4 +1,4 @@
-"""Bugs of the client: deadlines, counts, offers, cancels, the looks after a session (guarantee 10; L8 to L11, R3, R4, R9)."""
+"""Planted bugs in the client: deadlines, event counts, offers, cancels and orphaned grants."""
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
@@ -61,9 +61,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="the client uses an offered lock before its acceptance is confirmed (L10)",
         edits=(
             Edit(
-                f"{_ACQUIRE}._take_up",
-                "    self._state = _State.TAKING_UP",
-                "    self._state = _State.TAKING_UP\n"
+                f"{_ACQUIRE}._accept_offer",
+                "    self._state = _State.ACCEPTING",
+                "    self._state = _State.ACCEPTING\n"
                 "    self._make_handle(token, 0, now_us + self.ttl_ms * 1_000, now_us)\n"
                 "    return",
             ),
@@ -78,7 +78,7 @@ BUGS: tuple[Mutant, ...] = (
                 "if in_session and answer[3] < session.hi:",
                 "if in_session and answer[3] < 0:",
             ),
-            Edit(f"{_ACQUIRE}._take_up", "(count or 0) < self.session.hi", "(count or 0) < 0"),
+            Edit(f"{_ACQUIRE}._accept_offer", "(count or 0) < self.session.hi", "(count or 0) < 0"),
         ),
         directed="unit/client/core/test_client_counts.py::test_a_grant_with_a_count_below_the_largest_met_makes_no_handle",
     ),
@@ -87,7 +87,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a missed event is never noticed (L9)",
         edits=(
             Edit(
-                f"{_SESSIONS}._met",
+                f"{_SESSIONS}._note_count",
                 "session.hi = max(session.hi, count)",
                 "session.hi = session.seen = max(session.hi, count)",
             ),
@@ -199,11 +199,11 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a grant with its own lease is orphaned when the session expires (R9)",
         edits=(
             Edit(
-                f"{_ACQUIRE}._look",
-                "    self._state = _State.LOOKING",
+                f"{_ACQUIRE}._find_orphan",
+                "    self._state = _State.FINDING_ORPHAN",
                 "    self._finish(self._report or AcquireResult(status=Status.SESSION_EXPIRED))\n"
                 "    return\n"
-                "    self._state = _State.LOOKING",
+                "    self._state = _State.FINDING_ORPHAN",
             ),
         ),
         directed="unit/client/core/test_client_counts.py::test_an_acquire_whose_session_expired_looks_for_its_grant",
@@ -211,7 +211,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="another key's grant released by the look",
         breaks="after its session expires, the client releases a grant from a different acquire (R9)",
-        edits=(Edit(f"{_ACQUIRE}._look", "tuple(info[5:8]) == key and ", ""),),
+        edits=(Edit(f"{_ACQUIRE}._find_orphan", "tuple(info[5:8]) == key and ", ""),),
         directed="sim/test_directed.py::test_a_look_releases_no_grant_of_another_key",
     ),
     Mutant(

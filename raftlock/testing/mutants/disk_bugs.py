@@ -1,4 +1,4 @@
-"""Bugs of storage, recovery and the audit (decisions 10 to 15)."""
+"""Planted bugs in storage, crash recovery and the audit log."""
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 

@@ -203,13 +203,13 @@ class FakeNode(Granting):
 
 
 class FarNode(Granting):
-    """A node in the simulated time of the test's loop, whose answers take `way_s` seconds to come."""
+    """A node in the simulated time of the test's loop, whose answers take `round_trip_s` seconds to come."""
 
-    def __init__(self, way_s: float, endpoint: str = "far:7401") -> None:
+    def __init__(self, round_trip_s: float, endpoint: str = "far:7401") -> None:
         super().__init__(endpoint)
         self.up = True
         self._lines: list[_Line] = []
-        self.way_s = way_s
+        self.round_trip_s = round_trip_s
         self.asked: list[int] = []
         """The code of each request."""
         self.frame_s = 0.0
@@ -273,7 +273,7 @@ class _Line(asyncio.Transport):
             for request in unpack(bytes(frame[4:])):
                 self._node.asked.append(request[0])
                 payload = pack((1, (request[1], *self._node.answer(request))))
-                asyncio.get_running_loop().call_later(self._node.way_s, self._come, payload)
+                asyncio.get_running_loop().call_later(self._node.round_trip_s, self._come, payload)
 
     def _come(self, payload: bytes) -> None:
         """Let a frame come, a slow one in ten parts behind those before it."""

@@ -25,7 +25,7 @@ def test_what_tasks_ask_at_the_same_time_is_sent_together() -> None:
         send(connection, messages)
 
     async def main() -> None:
-        async with client_of(FarNode(way_s=0.01)) as client:
+        async with client_of(FarNode(round_trip_s=0.01)) as client:
             await client.acquire("opens the session")
             with patch.object(Connection, "send", counted):
                 locks = await asyncio.gather(*(client.acquire(f"r{n}") for n in range(50)))
@@ -40,7 +40,7 @@ def test_a_lock_that_is_released_is_freed_without_the_collector() -> None:
     """Cycles would bring on full collections, in which a large program renews nothing."""
 
     async def main() -> tuple[int, int]:
-        async with client_of(FarNode(way_s=0.01)) as client:
+        async with client_of(FarNode(round_trip_s=0.01)) as client:
             async with client.lock("without a cycle", ttl=10) as lock:
                 freed = weakref.ref(lock)
             del lock

@@ -69,7 +69,7 @@ def test_a_gap_sets_no_times_for_leases_that_are_left_to_run_out() -> None:
     client.wait(THIRD)
     client.keep_alive(count=1)
 
-    with patch.object(Timers, "keep") as keep:
+    with patch.object(Timers, "schedule") as keep:
         listed(client)
 
     keep.assert_not_called()

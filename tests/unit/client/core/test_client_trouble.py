@@ -122,7 +122,7 @@ async def test_an_acquire_that_lost_its_place_asks_for_another(
 @pytest.mark.usefixtures("loop_time")
 def test_a_cluster_that_takes_no_acquire_is_no_holder(answer: tuple[Any, ...]) -> None:
     """A refusal raises. None would mean that someone holds the lock, so a job meant for one of many hosts would run on none."""
-    far = FarNode(way_s=0.001)
+    far = FarNode(round_trip_s=0.001)
     far.refuses = answer
 
     async def main() -> None:
@@ -136,7 +136,7 @@ def test_a_cluster_that_takes_no_acquire_is_no_holder(answer: tuple[Any, ...]) -
 @pytest.mark.usefixtures("loop_time")
 def test_a_new_client_is_told_why_it_gets_no_session() -> None:
     """Where the disk is full there is a leader, and a majority: nobody should look for them."""
-    far = FarNode(way_s=0.001)
+    far = FarNode(round_trip_s=0.001)
     far.refuses_sessions = (int(Status.OVERLOADED), False, 50, "disk")
 
     async def main() -> None:
@@ -311,14 +311,14 @@ async def test_a_ttl_is_changed_also_after_a_renewal_that_the_client_did_not_see
 @pytest.mark.usefixtures("loop_time")
 def test_a_release_that_nobody_answers_takes_the_time_of_a_request() -> None:
     """And not that of the lease, which may be a day."""
-    far = FarNode(way_s=0.001)
+    far = FarNode(round_trip_s=0.001)
 
     async def main() -> float:
         loop = asyncio.get_running_loop()
         async with client_of(far) as client:
             lock = await client.acquire("r", ttl=3_600)
             assert lock is not None
-            far.way_s = 86_400.0
+            far.round_trip_s = 86_400.0
             began_s = loop.time()
             with pytest.raises(OutcomeUnknown, match="the release of 'r' timed out"):
                 await lock.release()

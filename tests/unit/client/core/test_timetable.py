@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.client.core.slots import Slots
-from raftlock.client.core.timers import DEAD_MIN, Timers
+from raftlock.client.core.timers import STALE_MIN, Timers
 from raftlock_wire.limits import SLOTS_MAX
 from tests.unit.client.scripted import Wanted
 
@@ -41,7 +41,7 @@ def test_a_timetable_says_what_looking_at_everything_says(
     said, expected = [], []
     for what, thing, at in steps:
         if what == "keep":
-            table.keep(thing, at)
+            table.schedule(thing, at)
             plain.times[thing] = at
         elif what == "drop":
             table.drop(thing)
@@ -61,11 +61,11 @@ def test_what_was_kept_once_and_let_go_leaves_no_more_than_the_living() -> None:
     rng = random.Random(1)
     most = 0
     for thing in range(100_000):
-        table.keep(thing, rng.randrange(10**9))
+        table.schedule(thing, rng.randrange(10**9))
         table.drop(thing - 10)
         most = max(most, table.heap_size)
 
-    assert (len(table), most <= 2 * 11 + DEAD_MIN) == (10, True)
+    assert (len(table), most <= 2 * 11 + STALE_MIN) == (10, True)
 
 
 @given(moves=st.lists(st.just(-1) | st.integers(0, 5), min_size=10, max_size=80))

@@ -17,7 +17,7 @@ STOPPED_S = 3_600.0
 
 def test_a_node_that_answers_slowly_is_not_left() -> None:
     """How long its hello took says how long its other answers may take."""
-    node = FarNode(way_s=0.9)
+    node = FarNode(round_trip_s=0.9)
 
     async def main() -> bool:
         async with client_of(node) as client:
@@ -28,7 +28,7 @@ def test_a_node_that_answers_slowly_is_not_left() -> None:
 
 def test_a_node_that_is_in_the_middle_of_a_large_answer_is_not_left() -> None:
     """Each byte is a sign of life: a page of many locks may take longer than a silent node is waited for."""
-    node = FarNode(way_s=0.01)
+    node = FarNode(round_trip_s=0.01)
 
     async def main() -> bool:
         async with client_of(node) as client:
@@ -44,7 +44,7 @@ def test_a_short_lease_is_held_over_a_slow_line() -> None:
     """A second of ttl, and answers after a quarter of it: each renewal counts."""
 
     async def main() -> bool:
-        async with client_of(FarNode(way_s=0.25)) as client:
+        async with client_of(FarNode(round_trip_s=0.25)) as client:
             held = await client.acquire("r", ttl=1)
             assert held is not None
             await asyncio.sleep(60)
@@ -56,15 +56,15 @@ def test_a_short_lease_is_held_over_a_slow_line() -> None:
 @pytest.mark.parametrize("hello_s", [0.001, 0.9])
 def test_a_node_that_was_stopped_is_left_soon(hello_s: float) -> None:
     """It closes nothing: its silence is all that there is to be seen. One slow hello says little about a quick line."""
-    node = FarNode(way_s=hello_s)
+    node = FarNode(round_trip_s=hello_s)
 
     async def main() -> float:
         async with client_of(node) as client:
             while client._link.wire is None:
                 await asyncio.sleep(0.001)
-            node.way_s = 0.001
+            node.round_trip_s = 0.001
             await client.check("r", 1)
-            node.way_s = STOPPED_S
+            node.round_trip_s = STOPPED_S
             asked_at = asyncio.get_running_loop().time()
             asking = asyncio.create_task(client.check("r", 1))
             while len(node.called_at) < 2:
@@ -80,8 +80,8 @@ def test_a_node_that_takes_a_call_and_says_nothing_is_not_waited_for_long(
     hello_s: float, most_s: float
 ) -> None:
     """A stopped leader does, and there is another node; where all are far away each gets more time in the next round."""
-    first = FarNode(way_s=hello_s)
-    second = FarNode(way_s=0.001 if hello_s == STOPPED_S else hello_s)
+    first = FarNode(round_trip_s=hello_s)
+    second = FarNode(round_trip_s=0.001 if hello_s == STOPPED_S else hello_s)
     second.endpoint = "other:7401"
 
     async def main() -> float:
@@ -145,7 +145,7 @@ def test_a_wrong_key_is_an_authentication_error_at_once(last: str) -> None:
     for node in nodes:
         node.refuses_hello = REJECTED
     nodes[-1].up = last != "is down"
-    nodes[-1].way_s = STOPPED_S if last == "is stopped" else 0.001
+    nodes[-1].round_trip_s = STOPPED_S if last == "is stopped" else 0.001
 
     async def main() -> list[float]:
         loop, took_s = asyncio.get_running_loop(), []

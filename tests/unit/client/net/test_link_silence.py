@@ -14,7 +14,7 @@ from tests.unit.replica.simulated import run
 def test_a_silent_node_is_left_after_350_ms(stopped_s: float) -> None:
     """150 ms of silence and 200 for one probe, wherever between two looks the silence began."""
     core = Mock(leader_id=1)
-    core.asking.quickest_us = 0
+    core.asking.round_trip_us = 0
     core.next_deadline_us.return_value = None
 
     async def stay() -> float:
@@ -22,7 +22,7 @@ def test_a_silent_node_is_left_after_350_ms(stopped_s: float) -> None:
         since = loop.time() + stopped_s
         core.asking.silence_us = lambda _: max(0, round((loop.time() - since) * 1e6))
         link = Link(core, ["a:1", "b:1"], random.Random(0), None, None)
-        await link._use(Mock(lost=loop.create_future(), begun_size=0), 0.0)
+        await link._use(Mock(lost=loop.create_future(), partial_size=0), 0.0)
         return loop.time() - since
 
     assert 0.349 <= run(stay) <= 0.353
