@@ -6,18 +6,16 @@ the request.
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftlock.raft import MembershipBusy, NotLeader
 from raftlock.testing.checks.invariants import Violation
+from raftlock.testing.sim.world.cluster import SimCluster
 from raftlock.testing.sim.world.node import SimNode
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.membership import Member, Membership
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
-
-if TYPE_CHECKING:
-    from raftlock.testing.sim.world.cluster import SimCluster
 
 ATTEMPTS_MAX = 40
 PAUSE_US = 50_000
@@ -35,7 +33,7 @@ class MemberChanges:
 
     def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
-        cluster.members_changes = self
+        cluster.on_admin_frame = self.answered
         self.busy = False
         self.shrank = False
         """Whether a change to fewer than three voters was ever started.

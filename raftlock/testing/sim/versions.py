@@ -5,16 +5,15 @@ When upgrades and downgrades happen is drawn in `profiles`.
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from raftlock.locks import VERSIONS, LockTable
 from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.sim.next_version import NEXT, PASS_OVER, WITH_NEXT
 from raftlock.testing.sim.world.node import SimNode
-
-if TYPE_CHECKING:
-    from raftlock.testing.sim.world.cluster import SimCluster
+from raftlock.testing.sim.world.world import World
+from raftlock_wire.membership import Membership
 
 HELLO_EVERY_US = 50_000
 """The interval at which lost links are re-established."""
@@ -22,10 +21,26 @@ LOST_US_MAX = 5_000
 """Every running member notices a peer's exit within this time."""
 
 
+class Cluster(Protocol):
+    """The cluster, as a rolling upgrade sees it."""
+
+    world: World
+    nodes: dict[int, SimNode]
+
+    def linked(self, source: SimNode, target: SimNode) -> bool:
+        """Return whether a link from `source` to `target` is up."""
+
+    def leader(self) -> SimNode | None:
+        """Return the serving leader, if any."""
+
+    def members(self) -> Membership:
+        """Return the newest membership."""
+
+
 class MixedVersions:
     """The builds of the nodes in a mixed-version run."""
 
-    def __init__(self, cluster: SimCluster, new: Iterable[bool]) -> None:
+    def __init__(self, cluster: Cluster, new: Iterable[bool]) -> None:
         """`new` says, for each node, whether it starts with the next release's build."""
         self._cluster = cluster
         self._world = cluster.world

@@ -1,58 +1,82 @@
 """A simulated client: the production client session on a simulated connection and clock."""
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from raftlock.client.core.acquire import Acquire, AcquireResult
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle, HandleState
-from raftlock.client.errors import OutcomeUnknown, RaftlockError, TooManyRequests
+from raftlock.client.errors import OutcomeUnknown, RaftlockError
+from raftlock.testing.checks.history import History
 from raftlock.testing.checks.history import Op as Done
+from raftlock.testing.checks.table import TableChecks
 from raftlock.testing.sim.profiles import FAULTS_US
 from raftlock.testing.sim.world.client_link import SimLink
-from raftlock.testing.sim.world.queries import Questions
-from raftlock.testing.sim.world.workload import ASK_US, Workload
+from raftlock.testing.sim.world.node import SimNode
+from raftlock.testing.sim.world.world import World
 from raftlock_wire.codec import pack, unpack
+from raftlock_wire.membership import Membership
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
-
-if TYPE_CHECKING:
-    from raftlock.testing.sim.world.cluster import SimCluster
 
 HELLO_TIMEOUT_US = 500_000
 LEADERLESS_US = 600_000
 PRINCIPALS = ("", "alice", "alice", "bob")
 STALL_CHANCE = 0.004
 """The probability that the process is descheduled right after a write to its socket."""
-QUERY_CHANCE = 0.3
-"""The fraction of steps in which a client also sends queries."""
+ASK_US = 2_000_000
+
+
+class Servers(Protocol):
+    """The cluster, as a client sees it."""
+
+    world: World
+    nodes: dict[int, SimNode]
+
+    def members(self) -> Membership:
+        """Return the members that a client may connect to."""
+
+    def open_connection(self, client: SimClient, node_id: int) -> int:
+        """Connect to a node, and return the connection's id."""
+
+    def to_node(self, client: SimClient, node_id: int, conn_id: int, payload: bytes) -> None:
+        """Send a frame on a connection."""
+
+    def close_connection(self, node_id: int, conn_id: int) -> None:
+        """Close a connection."""
+
+
+class ClientChecks(Protocol):
+    """The part of the monitor that a client reports to."""
+
+    history: History
+    table: TableChecks
+    outcomes: Counter[str]
+    released_by_token: set[tuple[str, str, int]]
+
+    def counts_on(self, client: SimClient) -> None:
+        """Check a client's deadlines against the leader's."""
+
+    def holds(self, client: SimClient, handle: Handle) -> None:
+        """Check a newly acquired handle."""
 
 
 class SimClient:
     """One client process, which acquires, holds, renews, releases, gives up, sleeps and dies."""
 
-    def __init__(self, cluster: SimCluster, number: int, *, rate: float) -> None:
+    def __init__(
+        self, cluster: Servers, monitor: ClientChecks, number: int, *, rate: float
+    ) -> None:
         self._cluster = cluster
         self._world = cluster.world
-        self._monitor = cluster.monitor
+        self._monitor = monitor
         self.number = number
         self.principal = PRINCIPALS[number % len(PRINCIPALS)]
-        self._rng = self._world.stream(f"client {number}")
+        self.rng = self._world.stream(f"client {number}")
         self._rate = rate
-        self._base_us = self._rng.randint(0, 10**9)
-        setup = cluster.setup
-        self._workload = Workload(
-            self,
-            cluster.clients,
-            self._rng,
-            resources=setup.resources,
-            busy=setup.busy,
-            hoards=number <= setup.hoarders,
-        )
-        self._questions = Questions(
-            self, cluster.clients, self._monitor.models.model, self._rng, setup.resources
-        )
+        self._base_us = self.rng.randint(0, 10**9)
         self.core = self._new_core()
         self._link = SimLink(self)
         self._last_session = (1 << 40, bytes(16))
@@ -67,14 +91,13 @@ class SimClient:
         self.wanted: list[Acquire] = []
         self._called_us: dict[Acquire, int] = {}
         self._postponed: list[Callable[[], None]] = []
-        self._world.after(self._rng.randint(0, 200_000), self._connect)
-        self._world.after(self._rng.randint(0, 500_000), self._act)
+        self._world.after(self.rng.randint(0, 200_000), self._connect)
 
     def _new_core(self) -> ClientSession:
         return ClientSession(
-            rng=self._rng,
-            nonces=lambda: self._rng.randbytes(16),
-            session_ttl_ms=self._rng.choice([1_000, 2_000, 5_000]),
+            rng=self.rng,
+            nonces=lambda: self.rng.randbytes(16),
+            session_ttl_ms=self.rng.choice([1_000, 2_000, 5_000]),
         )
 
     def note(self, text: str) -> None:
@@ -116,8 +139,8 @@ class SimClient:
         if self.dead or self._conn_id:
             return
         members = [m.node_id for m in self._cluster.members().members]
-        node: int = self._rng.choice(members)
-        if self.core.leader_id in self._cluster.nodes and self._rng.random() < 0.5:
+        node: int = self.rng.choice(members)
+        if self.core.leader_id in self._cluster.nodes and self.rng.random() < 0.5:
             node = self.core.leader_id
         self._node = node
         self._conn_id = self._cluster.open_connection(self, node)
@@ -143,7 +166,7 @@ class SimClient:
         if self._greeted:
             self.core.disconnected(self.now_us())
         self._link.wire = None
-        self._world.after(self._rng.randint(5_000, 100_000), self._connect)
+        self._world.after(self.rng.randint(5_000, 100_000), self._connect)
         self.flush()
 
     def drop_soon(self, delay_us: int) -> None:
@@ -152,7 +175,7 @@ class SimClient:
 
     def reconnect_perhaps(self) -> None:
         """Randomly reconnect, as some clients do after a partition heals."""
-        if not self.paused and self._rng.random() < 0.3:
+        if not self.paused and self.rng.random() < 0.3:
             self.drop()
 
     def lost(self, conn_id: int) -> None:
@@ -235,9 +258,9 @@ class SimClient:
 
         Return the duration on its own clock.
         """
-        if self.paused or self._world.now_us > FAULTS_US or self._rng.random() >= STALL_CHANCE:
+        if self.paused or self._world.now_us > FAULTS_US or self.rng.random() >= STALL_CHANCE:
             return 0
-        stall_us = self._rng.randint(5_000, 80_000)
+        stall_us = self.rng.randint(5_000, 80_000)
         self.pause()
         self._world.after(stall_us, self.resume)
         return int(stall_us * self._rate)
@@ -274,7 +297,7 @@ class SimClient:
         self._clear_process_state()
         self.core = self._new_core()
         self._link = SimLink(self)
-        self._world.after(self._rng.randint(10_000, 500_000), self._connect)
+        self._world.after(self.rng.randint(10_000, 500_000), self._connect)
 
     def restart(self) -> None:
         """Close the session without cancelling its waiters, and restart as a new process."""
@@ -300,19 +323,6 @@ class SimClient:
         self.flush()
 
     # Operations
-
-    def _act(self) -> None:
-        if self.stopping:
-            return
-        if not self.paused and not self.core.closing:
-            try:
-                self._workload.step(self.now_us())
-                if self._rng.random() < QUERY_CHANCE:
-                    self._questions.ask()
-            except TooManyRequests as error:
-                self.note(f"refuses by itself: {error}")
-            self.flush()
-        self._world.after(self._rng.randint(*self._workload.gap_us), self._act)
 
     def acquire(self, wanted: Acquire, now_us: int) -> None:
         """Begin an acquire."""

@@ -6,21 +6,40 @@ needs a real event loop, so `SimClient` does that instead.
 
 from collections.abc import Callable
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
+from raftlock.client.core.core import ClientSession
 from raftlock.client.net import reconnect as link
-
-if TYPE_CHECKING:
-    from raftlock.testing.sim.world.client import SimClient
 
 _TIMER = SimpleNamespace(cancel=lambda: None)
 """Cancelling does nothing: the client keeps only its earliest timer, and an early tick is harmless."""
 
 
+class Process(Protocol):
+    """The simulated process that a link runs in: its core, clock, socket and timer."""
+
+    core: ClientSession
+
+    def now_us(self) -> int:
+        """Return the process's clock."""
+
+    def send(self, messages: list[tuple[object, ...]]) -> None:
+        """Write a frame to the connection."""
+
+    def drop(self) -> None:
+        """Close the connection."""
+
+    def tick_after(self, delay_us: int) -> None:
+        """Set the timer."""
+
+    def stall_perhaps(self) -> int:
+        """Randomly freeze the process, and return for how long."""
+
+
 class SimLink(link.Link):
     """The link of one client process."""
 
-    def __init__(self, client: SimClient) -> None:
+    def __init__(self, client: Process) -> None:
         self._client = client
         self._core = client.core
         self._timer = self._soon = self.wire = None

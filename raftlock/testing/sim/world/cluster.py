@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.replica.effects import Effects
@@ -16,12 +15,10 @@ from raftlock.testing.sim.versions import MixedVersions
 from raftlock.testing.sim.world.client import SimClient
 from raftlock.testing.sim.world.network import Network, NetworkFaults
 from raftlock.testing.sim.world.node import SimNode, Sizes
+from raftlock.testing.sim.world.workload import Workload
 from raftlock.testing.sim.world.world import World
 from raftlock_wire.ids import NodeId
 from raftlock_wire.membership import Member, Membership, cluster_id_of, membership
-
-if TYPE_CHECKING:
-    from raftlock.testing.sim.members import MemberChanges
 
 FORWARD_FIRST = 16
 """Peer messages with this code or higher are sent as a stream, and lost only with their link."""
@@ -41,7 +38,8 @@ class SimCluster:
         self._next_conn_id = 1
         self._connections: dict[int, tuple[SimClient, int, int]] = {}
         self.nodes: dict[int, SimNode] = {}
-        self.members_changes: MemberChanges | None = None
+        self.on_admin_frame: Callable[[SimNode, int, bytes], None] | None = None
+        """Receives the frames that nodes send on connections which belong to no simulated client."""
         self.links_are_checked = False
         """Whether to run the handshake for links.
 
@@ -72,7 +70,9 @@ class SimCluster:
             self.nodes[node_id].start()
         self.clients: list[SimClient] = []
         for number, rate in enumerate(setup.client_rates, 1):
-            self.clients.append(SimClient(self, number, rate=rate))
+            client = SimClient(self, self.monitor, number, rate=rate)
+            self.clients.append(client)
+            Workload(world, client, self.clients, self.monitor.models.model, setup).start()
         if self.mixed is not None:
             self.mixed.start()
 
@@ -118,8 +118,8 @@ class SimCluster:
         for conn_id, payload in effects.client_frames:
             connection = self._connections.get(conn_id)
             if connection is None:
-                if self.members_changes is not None:
-                    self.members_changes.answered(node, conn_id, payload)
+                if self.on_admin_frame is not None:
+                    self.on_admin_frame(node, conn_id, payload)
                 continue
             client = connection[0]
             if self.network.tears():

@@ -6,15 +6,13 @@
 import random
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.model import Model
+from raftlock.testing.sim.world.client import SimClient
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
-
-if TYPE_CHECKING:
-    from raftlock.testing.sim.world.client import SimClient
 
 PAGES_MAX = 1_000
 """Far more pages than a run's few locks need, even with the empty pages served while an index is built."""

@@ -1,18 +1,20 @@
 """The random mix of operations that a simulated client performs."""
 
-import random
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from raftlock.client.core.acquire import Acquire
 from raftlock.client.core.handles import Handle
-
-if TYPE_CHECKING:
-    from raftlock.testing.sim.world.client import SimClient
+from raftlock.client.errors import TooManyRequests
+from raftlock.testing.model import Model
+from raftlock.testing.sim.profiles import Setup
+from raftlock.testing.sim.world.client import ASK_US, SimClient
+from raftlock.testing.sim.world.queries import Questions
+from raftlock.testing.sim.world.world import World
 
 WANTED_MAX = 3
-ASK_US = 2_000_000
+QUERY_CHANCE = 0.3
+"""The fraction of steps in which a client also sends queries."""
 
 
 class Workload:
@@ -20,24 +22,42 @@ class Workload:
 
     def __init__(
         self,
+        world: World,
         client: SimClient,
         others: Sequence[SimClient],
-        rng: random.Random,
-        *,
-        resources: int,
-        busy: bool,
-        hoards: bool,
+        model: Model,
+        setup: Setup,
     ) -> None:
+        self._world = world
         self._client = client
         self._others = others
-        self._rng = rng
-        self._resources = resources
-        self._hoards = hoards
-        self.gap_us = (20_000, 300_000) if busy else (60_000, 900_000)
+        self._rng = client.rng
+        self._resources = setup.resources
+        self._hoards = client.number <= setup.hoarders
+        self._gap_us = (20_000, 300_000) if setup.busy else (60_000, 900_000)
         """The range of the pause between two operations."""
-        self._wanted_max = 8 if busy else WANTED_MAX
+        self._wanted_max = 8 if setup.busy else WANTED_MAX
+        self._questions = Questions(client, others, model, client.rng, setup.resources)
 
-    def step(self, now_us: int) -> None:
+    def start(self) -> None:
+        """Perform operations at random intervals until the client stops."""
+        self._world.after(self._rng.randint(0, 500_000), self._act)
+
+    def _act(self) -> None:
+        client = self._client
+        if client.stopping:
+            return
+        if not client.paused and not client.core.closing:
+            try:
+                self._step(client.now_us())
+                if self._rng.random() < QUERY_CHANCE:
+                    self._questions.ask()
+            except TooManyRequests as error:
+                client.note(f"refuses by itself: {error}")
+            client.flush()
+        self._world.after(self._rng.randint(*self._gap_us), self._act)
+
+    def _step(self, now_us: int) -> None:
         """Perform one random operation."""
         client, rng = self._client, self._rng
         held = client.core.handles
