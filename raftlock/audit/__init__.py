@@ -6,8 +6,9 @@ the `stores`, and `query` reads them back from any of these places. FORMAT.md ha
 
 from raftlock.audit.segments.chain import CutRule
 from raftlock.audit.segments.format import AuditDamaged, Recorded
+from raftlock.audit.segments.ports import AuditDisk
 from raftlock.audit.segments.results import encode_results
-from raftlock.audit.segments.retention import DROPPED, AuditDisk, Finished, Held, Keep, Oldest
+from raftlock.audit.segments.retention import DROPPED, Finished, Held, Keep, Oldest
 from raftlock.audit.segments.writer import AUDIT_DIRECTORY, AuditLog
 
 __all__ = [

@@ -2,24 +2,18 @@
 
 import asyncio
 import contextlib
+import os
 import sys
 from collections.abc import Callable, Coroutine
+from pathlib import Path
 from typing import Any
 
 import click
 
-from raftlock.cli.access_key import access_key
-from raftlock.cli.common import (
-    EXIT_INTERRUPTED,
-    EXIT_UNAVAILABLE,
-    EXIT_USAGE,
-    Duration,
-    die_of,
-    fail,
-    origin,
-)
-from raftlock.cli.connection_flags import Inherited, credential_options, help_of
+from raftlock.cli.connection_flags import Inherited, credential_options, file_of, help_of, source_of
 from raftlock.cli.errors import KEY_HINT, hint
+from raftlock.cli.output import EXIT_INTERRUPTED, EXIT_UNAVAILABLE, EXIT_USAGE, die_of, fail
+from raftlock.cli.params import Duration, origin
 from raftlock.cli.progress import Progress
 from raftlock.cli.signals import Stopped
 from raftlock.cli.tls import tls
@@ -34,6 +28,10 @@ from raftlock.client import (
     arguments,
 )
 from raftlock.client.arguments import DEFAULT_ENDPOINTS
+from raftlock_wire.limits import AUTH_SIZE_MAX
+
+VARIABLE = "RAFTLOCK_ACCESS_KEY"
+_READ_SIZE_MAX = 2 * AUTH_SIZE_MAX
 
 
 def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -102,3 +100,26 @@ def run[Value](main: Coroutine[Any, Any, Value], progress: Progress | None = Non
         sys.exit(EXIT_INTERRUPTED)
     except Stopped as stopped:
         die_of(stopped.number)
+
+
+def access_key() -> str | None:
+    """Return the key in the file that the flag names, or else in the variable. Raise UsageError."""
+    path = file_of("access_key_file")
+    if not path:
+        text = os.environ.get(VARIABLE, "")
+        return _checked(text, VARIABLE) if text.strip() else None
+    where = f"{source_of('access_key_file')}: {path}"
+    try:
+        with Path(path).open(encoding="utf-8") as file:
+            return _checked(file.read(_READ_SIZE_MAX), where)
+    except OSError as error:
+        raise click.UsageError(f"{where}: {error.strerror}") from error
+    except UnicodeDecodeError as error:
+        raise click.UsageError(f"{where}: not a valid API key: save the file as UTF-8") from error
+
+
+def _checked(text: str, where: str) -> str | None:
+    try:
+        return arguments.access_key(text)
+    except ValueError as error:
+        raise click.UsageError(f"{where}: not a valid API key") from error

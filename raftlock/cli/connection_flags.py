@@ -11,7 +11,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from raftlock.cli.common import UserPath
+from raftlock.cli.params import UserPath
 
 _TLS_FILES = {
     "tls_ca": "Connect with TLS, and verify the nodes against the CA certificates in this file",

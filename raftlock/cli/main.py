@@ -13,9 +13,9 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from raftlock.cli.common import EXIT_INTERRUPTED, EXIT_PIPE_CLOSED, die_of, fail, printable_lines
 from raftlock.cli.connection_flags import group_options
 from raftlock.cli.lazy import Commands, Group
+from raftlock.cli.output import EXIT_INTERRUPTED, EXIT_PIPE_CLOSED, die_of, fail, printable_lines
 
 SECTIONS = {
     "Locks": {

@@ -6,7 +6,7 @@ import threading
 import time
 from types import TracebackType
 
-from raftlock.cli.common import printable
+from raftlock.cli.output import printable
 
 SHOW_AFTER_S = 1.0
 DRAW_EVERY_S = 0.2

@@ -17,7 +17,7 @@ import pytest
 from raftlock.audit.query.beginning import beginning_of_directory
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.segments.verify import verify
-from raftlock.cli.audit.sources.times import shown
+from raftlock.cli.times import shown
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.e2e.conftest import Cluster

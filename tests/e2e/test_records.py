@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from raftlock.audit.shipping.manifest import encode_cluster
 from raftlock.audit.shipping.shipper import Shipper
-from raftlock.audit.stores.store import FileTier
+from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.manifest import encode_cluster
 from raftlock.cli.audit.output.formats import said
 from raftlock.client import AsyncClient, AuditQuestion, Client
 from raftlock.client.net.node_pages import NodePages

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftlock.audit.segments.format import HEADER_SIZE, decode_header
-from raftlock.audit.shipping.manifest import key_of
+from raftlock.audit.stores.manifest import key_of
 from raftlock.client import Client
 from tests.e2e.clock import WallClock
 from tests.e2e.conftest import Cluster

@@ -7,8 +7,8 @@ import pytest
 from botocore.stub import Stubber
 from click.testing import CliRunner, Result
 
-from raftlock.audit.shipping.manifest import Shipped
 from raftlock.audit.shipping.shipper import Shipper
+from raftlock.audit.stores.manifest import Shipped
 from raftlock.audit.stores.restore import Thawing, thaw
 from raftlock.audit.stores.s3 import S3Tier
 from raftlock.cli.main import main

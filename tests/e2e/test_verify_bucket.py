@@ -10,7 +10,7 @@ from botocore.client import BaseClient
 from botocore.exceptions import ClientError
 
 from raftlock.audit.segments.chain import HOUR_US
-from raftlock.audit.shipping.manifest import decode_manifest, encode_manifest
+from raftlock.audit.stores.manifest import decode_manifest, encode_manifest
 from tests.e2e.moto_store import moto
 from tests.e2e.s3 import Store, moto_only, s3, store
 from tests.e2e.test_ship import Place, data_of, ok

@@ -21,7 +21,7 @@ from raftlock.audit.segments.format import (
     encode_gap,
 )
 from raftlock.audit.segments.results import decode_results
-from raftlock.audit.shipping.manifest import decode_manifest
+from raftlock.audit.stores.manifest import decode_manifest
 from raftlock.replica import handshake, peer_messages
 from raftlock.server.config.load import config_from
 from raftlock.server.config.schema import ConfigError

@@ -23,8 +23,8 @@ from raftlock.audit.query.parquet_scan import ShippedRecords
 from raftlock.audit.query.rows import Row
 from raftlock.audit.segments.format import parse_name
 from raftlock.audit.segments.reader import Directory
-from raftlock.audit.shipping.manifest import RECORDS, Shipped, shipped
 from raftlock.audit.shipping.shipper import Shipper
+from raftlock.audit.stores.manifest import RECORDS, Shipped, shipped
 from raftlock.audit.stores.s3 import open_tier
 from raftlock.audit.stores.store import Tier, TierUnavailable
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from raftlock.audit.segments.format import AuditDamaged, decode_header
 from raftlock.audit.segments.reader import Directory, Follower
-from raftlock.audit.shipping.manifest import RECORDS, parse_key
+from raftlock.audit.stores.manifest import RECORDS, parse_key
 from raftlock.audit.stores.store import Tier
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -14,8 +14,8 @@ from pyarrow import fs
 
 from raftlock.audit.query.filter import Cost
 from raftlock.audit.query.parquet_scan import RangeFile, ShippedRecords
-from raftlock.audit.shipping.manifest import Shipped
-from raftlock.audit.shipping.parquet import SCHEMA
+from raftlock.audit.query.schema import SCHEMA
+from raftlock.audit.stores.manifest import Shipped
 from raftlock.audit.stores.store import Tier
 
 LEAVE_S = 60.0

@@ -11,7 +11,7 @@ from raftlock.audit.query.filter import Cost, Question
 from raftlock.audit.query.rows import Row, rows_of
 from raftlock.audit.segments.format import AuditDamaged, Header, Record, parse_name
 from raftlock.audit.segments.reader import Directory, Follower
-from raftlock.audit.shipping.manifest import Shipped
+from raftlock.audit.stores.manifest import Shipped
 
 LOOKS_MAX = 3
 """Polls per read. A segment that is finished mid-read is found under its new name by the next poll.

@@ -8,7 +8,7 @@ it is read.
 from bisect import bisect_right
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from raftlock.audit.query.filter import Question
 from raftlock.audit.query.rows import Row, rows_of
@@ -27,22 +27,10 @@ from raftlock.audit.segments.format import (
     open_name,
     parse_name,
 )
+from raftlock.audit.segments.ports import Files as Files  # part of this interface
 from raftlock.audit.segments.writer import PENDING
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
-
-
-class Files(Protocol):
-    """A node's audit directory. `size` and `pread` may raise FileNotFoundError: files are renamed and deleted."""
-
-    def list(self) -> list[str]:
-        """Return the names of all files, sorted."""
-
-    def size(self, name: str) -> int:
-        """Return a file's size in bytes."""
-
-    def pread(self, name: str, offset: int, size: int) -> bytes:
-        """Return up to `size` bytes from `offset`."""
 
 
 class Place(NamedTuple):

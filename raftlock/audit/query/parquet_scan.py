@@ -20,9 +20,9 @@ from raftlock.audit.query import merge
 from raftlock.audit.query.filter import Cost, Question
 from raftlock.audit.query.prefetch import Prefetch
 from raftlock.audit.query.rows import Row
+from raftlock.audit.query.schema import rows_from_table
 from raftlock.audit.segments.format import AuditDamaged
-from raftlock.audit.shipping.manifest import RECORDS, Shipped, shipped
-from raftlock.audit.shipping.parquet import rows_from_table
+from raftlock.audit.stores.manifest import RECORDS, Shipped, shipped
 from raftlock.audit.stores.store import Tier
 
 LOOKS = 8

@@ -8,7 +8,6 @@ digest of the one before. Peers need not be trusted. This module only reads.
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from raftlock.audit.query.pages import Files
 from raftlock.audit.segments.format import (
     BLOCK_HEADER_SIZE,
     HEADER_SIZE,
@@ -24,6 +23,7 @@ from raftlock.audit.segments.format import (
     parse_name,
     segment_name,
 )
+from raftlock.audit.segments.ports import Files
 from raftlock.audit.segments.retention import FETCHED, GAP_SIZE_MAX, Keep, age_us_of
 from raftlock_wire.limits import AUDIT_PART_SIZE_MAX
 

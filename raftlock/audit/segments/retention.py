@@ -9,7 +9,7 @@ from collections.abc import Container, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import pairwise
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from raftlock.audit.segments.format import (
     HEADER_SIZE,
@@ -22,6 +22,7 @@ from raftlock.audit.segments.format import (
     parse_name,
     segment_name,
 )
+from raftlock.audit.segments.ports import AuditDisk
 
 TEMPORARY = "audit.tmp"
 FETCHED = "audit.fetched"
@@ -37,43 +38,6 @@ STEP_US_MAX = 86_400_000_000
 """The most that one step between segments adds to their age. Otherwise a leader whose clock jumps
 years ahead would make every node delete its older records.
 """
-
-
-class AuditDisk(Protocol):
-    """The disk port of the audit log, which `storage.Disk` satisfies. Methods raise OSError."""
-
-    def list(self) -> list[str]:
-        """Return the names of all files, sorted."""
-
-    def create(self, name: str) -> None:
-        """Create an empty file, truncating any existing one."""
-
-    def shrink(self, name: str, size: int) -> None:
-        """Truncate a file to `size` bytes."""
-
-    def pwrite(self, name: str, offset: int, data: bytes) -> None:
-        """Write all of `data` at `offset`."""
-
-    def pread(self, name: str, offset: int, size: int) -> bytes:
-        """Return up to `size` bytes from `offset`; fewer at the end of the file."""
-
-    def size(self, name: str) -> int:
-        """Return a file's size in bytes."""
-
-    def fdatasync(self, name: str) -> None:
-        """Make a file's contents durable."""
-
-    def fsync_dir(self) -> None:
-        """Make creations, renames and removals durable."""
-
-    def rename(self, source: str, target: str) -> None:
-        """Rename a file, replacing any existing target."""
-
-    def unlink(self, name: str) -> None:
-        """Remove a file."""
-
-    def close(self) -> None:
-        """Close all open files."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

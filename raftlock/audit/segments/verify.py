@@ -5,7 +5,7 @@ It reads through a port, so that the simulator checks its nodes with the same co
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from raftlock.audit.segments.format import (
     BLOCK_MAGIC,
@@ -23,19 +23,10 @@ from raftlock.audit.segments.format import (
     open_name,
     parse_name,
 )
+from raftlock.audit.segments.ports import Source
 from raftlock.audit.segments.reader import missing_text
 from raftlock.audit.segments.retention import rest_of
 from raftlock.audit.segments.writer import PENDING
-
-
-class Source(Protocol):
-    """A directory to read."""
-
-    def list(self) -> list[str]:
-        """Return the names of all files, sorted."""
-
-    def read(self, name: str) -> bytes:
-        """Return a file's bytes. Raise FileNotFoundError if it is gone."""
 
 
 @dataclass(slots=True)

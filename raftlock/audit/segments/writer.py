@@ -27,12 +27,12 @@ from raftlock.audit.segments.format import (
     parse_name,
     segment_name,
 )
+from raftlock.audit.segments.ports import AuditDisk
 from raftlock.audit.segments.retention import (
     DISK_FULL,
     FETCHED,
     GAP_SIZE_MAX,
     TEMPORARY,
-    AuditDisk,
     Finished,
     FinishedSegments,
     Held,

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from raftlock.audit.segments.format import AuditDamaged
-from raftlock.audit.shipping.manifest import (
+from raftlock.audit.stores.manifest import (
     MANIFESTS,
     RECORDS,
     Missing,

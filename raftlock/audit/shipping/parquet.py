@@ -1,17 +1,17 @@
-"""The Parquet schema of shipped records, and the conversion of a segment to it.
+"""Converts a finished segment to Parquet, and reads the metadata of the result.
 
 The conversion is deterministic: the same writer version produces the same bytes on every node.
 """
 
-import json
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from raftlock.audit.query.rows import Row, rows_of
+from raftlock.audit.query.schema import BATCH_ROWS, SCHEMA, to_columns
 from raftlock.audit.segments.format import (
     HEADER_SIZE,
     AuditDamaged,
@@ -32,32 +32,8 @@ WRITER = f"raftlock-audit-{SCHEMA_VERSION} pyarrow-{pa.__version__}"
 META_PREFIX = "raftlock."
 ROW_GROUP_ROWS = 32_768
 """The unit of column statistics, and so the least that a query for one lock reads."""
-BATCH_ROWS = 8_192
-"""The most rows held as Python objects at once."""
 ZSTD_LEVEL = 6
 
-SCHEMA = pa.schema(
-    [
-        pa.field("index", pa.int64(), nullable=False),
-        pa.field("position", pa.int32(), nullable=False),
-        pa.field("time", pa.timestamp("us", tz="UTC"), nullable=False),
-        pa.field("operation", pa.string(), nullable=False),
-        pa.field("status", pa.string(), nullable=False),
-        *(pa.field(name, pa.string()) for name in ("resource", "owner", "principal", "address")),
-        *(
-            pa.field(name, pa.int64())
-            for name in ("token", "session", "slot", "n", "ttl_ms", "wait_ms")
-        ),
-        *(pa.field(name, pa.string()) for name in ("reason", "when", "held_by", "problem")),
-        pa.field("held_by_token", pa.int64()),
-        pa.field("place", pa.int64()),
-        pa.field("repeated", pa.bool_()),
-        pa.field("metadata", pa.map_(pa.string(), pa.string())),
-        pa.field("detail", pa.string()),
-    ]
-)
-"""`position` is the row's place in its entry. `detail` is JSON of the fields without a column."""
-_NAMES = frozenset(SCHEMA.names)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SORT = [("resource", "ascending"), ("index", "ascending"), ("position", "ascending")]
 
@@ -137,25 +113,6 @@ def hours_of(data: bytes, *, file: str) -> set[str]:
     return hours
 
 
-def rows_from_table(table: pa.Table) -> Iterator[Row]:
-    """Yield rows as `rows_of` makes them, but with `position` and without null fields."""
-    # A full segment has half a million rows, so convert them in batches.
-    batches = table.to_batches(max_chunksize=BATCH_ROWS)
-    for values in (values for batch in batches for values in batch.to_pylist()):
-        row = {name: value for name, value in values.items() if value is not None}
-        row["time"] = f"{row['time']:%Y-%m-%dT%H:%M:%S.%f}Z"
-        if "metadata" in row:
-            row["metadata"] = dict(row["metadata"])
-        row |= json.loads(row.pop("detail", "{}"))
-        yield row
-
-
-def columns_of(row: Row) -> Row:
-    """Return a row of a query in the columns of the schema."""
-    time = datetime.fromisoformat(row["time"])
-    return _columns(row, row["position"], time)
-
-
 def _origin(header: Header) -> Origin:
     return Origin(
         header.cluster_id,
@@ -174,7 +131,7 @@ def _batches(data: bytes, header: Header, file: str) -> Iterator[pa.RecordBatch]
     for record in _records(data, header, file):
         if not plain.add(record):
             time = _EPOCH + timedelta(microseconds=record.entry.wall_us)
-            rows += [_columns(row, at, time) for at, row in enumerate(rows_of(record))]
+            rows += [to_columns(row, at, time) for at, row in enumerate(rows_of(record))]
         if len(plain) >= BATCH_ROWS:
             yield from plain.take()
         if len(rows) >= BATCH_ROWS:
@@ -190,17 +147,3 @@ def _records(data: bytes, header: Header, file: str) -> Iterator[Record]:
         raw, after = decode_block(view, offset, file=file)
         yield from decode_records(raw, file=file, offset=offset)
         offset = after
-
-
-def _columns(row: Row, position: int, time: datetime) -> Row:
-    """Return a row in the columns of the schema."""
-    found: dict[str, Any] = {**row, "position": position, "time": time}
-    if "metadata" in found:
-        found["metadata"] = list(found["metadata"].items())
-    # Most rows have no extra fields.
-    if not _NAMES.issuperset(found):
-        others = [name for name in found if name not in _NAMES]
-        rest = {name: value for name in others if (value := found.pop(name)) is not None}
-        if rest:
-            found["detail"] = json.dumps(rest, ensure_ascii=False, sort_keys=True)
-    return found

@@ -16,7 +16,8 @@ from raftlock.audit.segments.reader import Directory
 from raftlock.audit.shipping.backoff import Backoff
 from raftlock.audit.shipping.compare import difference
 from raftlock.audit.shipping.lost_ranges import noted_gaps
-from raftlock.audit.shipping.manifest import (
+from raftlock.audit.shipping.parquet import encode_segment
+from raftlock.audit.stores.manifest import (
     CLUSTER_KEY,
     MANIFESTS,
     NO_MANIFEST,
@@ -38,7 +39,6 @@ from raftlock.audit.shipping.manifest import (
     shipped,
     whole_days,
 )
-from raftlock.audit.shipping.parquet import encode_segment
 from raftlock.audit.stores.store import Listed, Tier, TierUnavailable, sha256_of
 
 SPANS_MAX = 256

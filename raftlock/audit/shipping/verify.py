@@ -12,7 +12,8 @@ from raftlock.audit.segments.format import HEADER_SIZE, AuditDamaged, decode_hea
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.shipping.compare import difference
 from raftlock.audit.shipping.lost_ranges import GAPS, Gap, decode_gap, noted_gaps, parse_gap_key
-from raftlock.audit.shipping.manifest import (
+from raftlock.audit.shipping.parquet import Origin, encode_segment, hours_of, origin_of, read_schema
+from raftlock.audit.stores.manifest import (
     CLUSTER_KEY,
     MANIFESTS,
     NO_MANIFEST,
@@ -28,7 +29,6 @@ from raftlock.audit.shipping.manifest import (
     parse_key,
     shipped,
 )
-from raftlock.audit.shipping.parquet import Origin, encode_segment, hours_of, origin_of, read_schema
 from raftlock.audit.stores.store import HIDDEN, NO_CHANGES, Frozen, Listed, Tier, sha256_of
 
 

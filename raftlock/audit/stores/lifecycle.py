@@ -8,15 +8,17 @@ from typing import Any, NamedTuple
 
 from botocore.exceptions import BotoCoreError, ClientError
 
-from raftlock.audit.shipping.manifest import RECORDS
-from raftlock.audit.stores import object_lock
 from raftlock.audit.stores.ages import Ages, Retention
+from raftlock.audit.stores.manifest import RECORDS
 from raftlock.audit.stores.s3 import failure_of
+from raftlock.audit.stores.s3_writer import code_of
+from raftlock.audit.stores.store import TierRefused
 
 type Rule = Mapping[str, Any]
 RULE_PREFIX = "raftlock-audit "
 ABORT_DAYS = 7
 _MINIMUM_SIZE = "TransitionDefaultMinimumObjectSize"
+_NO_LOCK = "ObjectLockConfigurationNotFoundError"
 
 
 class Plan(NamedTuple):
@@ -78,7 +80,7 @@ def plan(client: Any, bucket: str, rule: Rule, lock: Retention | None = None) ->
     except BotoCoreError as error:
         raise failure_of(error, f"s3://{bucket}") from error
     if exists and lock is not None:
-        locked = object_lock.look(client, bucket)
+        locked = _get_object_lock(client, bucket)
     before = [_plain(one) for one in current.get("Rules", ())]
     return Plan(exists, before, merged(before, rule), locked, lock, current.get(_MINIMUM_SIZE, ""))
 
@@ -102,7 +104,7 @@ def apply(client: Any, bucket: str, found: Plan) -> None:
             locks = {"ObjectLockEnabledForBucket": True} if found.lock is not None else {}
             client.create_bucket(Bucket=bucket, **({} if default else where), **locks)
         if found.lock is not None and found.locks:
-            object_lock.put(client, bucket, found.lock)
+            _put_object_lock(client, bucket, found.lock)
         if list(found.before) != list(found.after):
             rules = {"Rules": list(found.after)}
             kept = {_MINIMUM_SIZE: found.minimum_size} if found.minimum_size else {}
@@ -122,3 +124,38 @@ def _plain(rule: Rule) -> dict[str, Any]:
     if "Transitions" in found:
         found["Transitions"] = sorted(found["Transitions"], key=lambda step: step.get("Days", 0))
     return found
+
+
+def _get_object_lock(client: Any, bucket: str) -> Retention | None:
+    """Return a bucket's default retention, or None if it has none.
+
+    Raise TierUnavailable, or TierRefused with advice if Object Lock is not enabled.
+    """
+    try:
+        found = client.get_object_lock_configuration(Bucket=bucket)["ObjectLockConfiguration"]
+    except ClientError as error:
+        if code_of(error) != _NO_LOCK:
+            raise failure_of(error, f"s3://{bucket}: object lock") from error
+        problem = (
+            "the bucket was created without Object Lock. Let this command create a new bucket, or enable versioning "
+            "and then Object Lock on this one (AWS allows that) and run the command again"
+        )
+        raise TierRefused(f"s3://{bucket}: {problem}") from error
+    except BotoCoreError as error:
+        raise failure_of(error, f"s3://{bucket}: object lock") from error
+    rule = found.get("Rule", {}).get("DefaultRetention")
+    if not rule:
+        return None
+    return Retention(rule["Mode"].lower(), rule.get("Days") or 0, rule.get("Years") or 0)
+
+
+def _put_object_lock(client: Any, bucket: str, retention: Retention) -> None:
+    """Set the default retention of new objects. Raise ClientError or BotoCoreError."""
+    rule = {"Mode": retention.mode.upper(), "Days": retention.days}
+    client.put_object_lock_configuration(
+        Bucket=bucket,
+        ObjectLockConfiguration={
+            "ObjectLockEnabled": "Enabled",
+            "Rule": {"DefaultRetention": rule},
+        },
+    )

@@ -6,7 +6,7 @@ from typing import Any
 
 from botocore.exceptions import BotoCoreError, ClientError
 
-from raftlock.audit.shipping.manifest import Shipped
+from raftlock.audit.stores.manifest import Shipped
 from raftlock.audit.stores.s3 import failure_of
 from raftlock.audit.stores.s3_writer import code_of
 

@@ -18,7 +18,8 @@ from botocore.exceptions import (
     ConnectionError as BotoConnectionError,
 )
 
-from raftlock.audit.shipping.manifest import RECORDS
+from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.manifest import RECORDS
 from raftlock.audit.stores.put_options import PutOptions
 from raftlock.audit.stores.rate_limit import begin_pacing
 from raftlock.audit.stores.s3_credentials import ReloadingCredentials
@@ -26,7 +27,6 @@ from raftlock.audit.stores.s3_writer import Writer, code_of, content_md5
 from raftlock.audit.stores.store import (
     NO_CHANGES,
     Changes,
-    FileTier,
     Frozen,
     Listed,
     Tier,

@@ -19,7 +19,8 @@ from raftlock.audit.shipping.estimate import (
     estimate,
     read_measured,
 )
-from raftlock.cli.common import EXIT_USAGE, UserPath, Whole, emit, fail, json_option
+from raftlock.cli.output import EXIT_USAGE, emit, fail
+from raftlock.cli.params import UserPath, Whole, json_option
 
 RATE_MAX = 10_000_000
 _FORM = "nodes=7d,warm=90d,cold=275d"

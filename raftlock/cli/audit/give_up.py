@@ -9,7 +9,8 @@ import click
 from raftlock.audit.stores.put_options import PutOptions
 from raftlock.audit.stores.store import TierRefused, TierUnavailable
 from raftlock.cli.audit.sources.store import cluster_of, open_archive, put_options, tier_options
-from raftlock.cli.common import EXIT_UNAVAILABLE, Text, emit, fail, json_option
+from raftlock.cli.output import EXIT_UNAVAILABLE, emit, fail
+from raftlock.cli.params import Text, json_option
 from raftlock.client.owners import default_owner
 
 

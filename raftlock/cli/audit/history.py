@@ -27,8 +27,9 @@ from raftlock.audit.query.lock_history import (
 )
 from raftlock.cli.audit.output.escaping import json_text
 from raftlock.cli.audit.sources.options import open_sources, reading, source_options
-from raftlock.cli.audit.sources.times import shown, span, span_in_words, times_options
-from raftlock.cli.common import EXIT_NOT_HELD, Text, counted, printable, warn
+from raftlock.cli.output import EXIT_NOT_HELD, counted, printable, warn
+from raftlock.cli.params import Text
+from raftlock.cli.times import shown, span, span_in_words, times_options
 
 _HELD = {
     RELEASED: "released",

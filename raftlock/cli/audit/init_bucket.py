@@ -10,16 +10,9 @@ import click
 from raftlock.audit.stores.ages import DAYS_MAX, DEFAULT_MOVES, BadAge, parse_ages
 from raftlock.audit.stores.store import BadTier, TierRefused, TierUnavailable
 from raftlock.cli.audit.sources.store import need_extra, parse_bucket, tier_options
-from raftlock.cli.commands.server_flags import read_config
-from raftlock.cli.common import (
-    EXIT_UNAVAILABLE,
-    EXIT_USAGE,
-    UserPath,
-    Whole,
-    emit,
-    fail,
-    json_option,
-)
+from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, emit, fail
+from raftlock.cli.params import UserPath, Whole, json_option
+from raftlock.cli.server_flags import read_config
 
 
 def _by_config(context: click.Context, _: click.Parameter, file: Path | None) -> None:

@@ -10,8 +10,8 @@ from raftlock.audit.query.rows import OPERATIONS
 from raftlock.cli.audit.output.formats import FORMATS, format_options, write_all, writing
 from raftlock.cli.audit.sources.nodes import operation_option
 from raftlock.cli.audit.sources.options import open_sources, reading, source_options
-from raftlock.cli.audit.sources.times import span, times_options
-from raftlock.cli.common import Text, UserPath, Whole
+from raftlock.cli.params import Text, UserPath, Whole
+from raftlock.cli.times import span, times_options
 
 
 @click.command()

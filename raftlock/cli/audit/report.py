@@ -12,8 +12,9 @@ from raftlock.audit.query.report import Tally
 from raftlock.audit.stores.whole_file import whole_file
 from raftlock.cli.audit.output.report_page import Cell, in_words, outcome, page
 from raftlock.cli.audit.sources.options import beginning_text, open_sources, reading, source_options
-from raftlock.cli.audit.sources.times import shown, span, span_in_words, times_options
-from raftlock.cli.common import Text, UserPath, Whole, emit, fail, json_option, printable
+from raftlock.cli.output import emit, fail, printable
+from raftlock.cli.params import Text, UserPath, Whole, json_option
+from raftlock.cli.times import shown, span, span_in_words, times_options
 
 
 @click.command()

@@ -24,9 +24,10 @@ from raftlock.audit.query.rows import iso
 from raftlock.audit.stores.whole_file import whole_file
 from raftlock.cli.audit.output.escaping import json_text
 from raftlock.cli.audit.sources.data_dir import data_option, find
-from raftlock.cli.audit.sources.times import FORMS, parse_moment
-from raftlock.cli.common import EXIT_USAGE, UserPath, counted, emit, fail, json_option, printable
+from raftlock.cli.output import EXIT_USAGE, counted, emit, fail, printable
+from raftlock.cli.params import UserPath, json_option
 from raftlock.cli.progress import Progress
+from raftlock.cli.times import FORMS, parse_moment
 from raftlock.storage.disk_os import OsDisk
 from raftlock.storage.errors import StorageError
 from raftlock_wire.errors import BadFrame

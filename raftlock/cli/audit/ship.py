@@ -13,17 +13,8 @@ from raftlock.audit.stores.put_options import PutOptions
 from raftlock.audit.stores.store import TierRefused, TierUnavailable
 from raftlock.cli.audit.sources.data_dir import data_option, find
 from raftlock.cli.audit.sources.store import open_place, put_options, tier_options
-from raftlock.cli.common import (
-    EXIT_UNAVAILABLE,
-    Duration,
-    UserPath,
-    Whole,
-    counted,
-    emit,
-    fail,
-    json_option,
-    warn,
-)
+from raftlock.cli.output import EXIT_UNAVAILABLE, counted, emit, fail, warn
+from raftlock.cli.params import Duration, UserPath, Whole, json_option
 
 if TYPE_CHECKING:
     from raftlock.audit.shipping.shipper import Found, Lag

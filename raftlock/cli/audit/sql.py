@@ -21,7 +21,7 @@ from raftlock.audit import AuditDamaged
 from raftlock.audit.query.filter import Cost, Question
 from raftlock.audit.query.prefetch import THREADS, result_of
 from raftlock.audit.query.rows import Row
-from raftlock.audit.shipping.manifest import Shipped
+from raftlock.audit.stores.manifest import Shipped
 from raftlock.audit.stores.store import TierRefused, TierUnavailable
 from raftlock.cli.audit.output.escaping import csv_cell, json_text
 from raftlock.cli.audit.output.formats import format_options, writing
@@ -33,8 +33,8 @@ from raftlock.cli.audit.sources.options import (
     source_options,
 )
 from raftlock.cli.audit.sources.store import need_extra
-from raftlock.cli.audit.sources.times import span, times_options
-from raftlock.cli.common import EXIT_USAGE, fail, printable
+from raftlock.cli.output import EXIT_USAGE, fail, printable
+from raftlock.cli.times import span, times_options
 
 BATCH_ROWS = 2_048
 VIEW = "records"

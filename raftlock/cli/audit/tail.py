@@ -16,13 +16,15 @@ from raftlock.audit.query.filter import Question
 from raftlock.audit.query.remote import last_rows as last_rows_of_node
 from raftlock.audit.query.rows import OPERATIONS, TIMERS, rows_of
 from raftlock.audit.segments.reader import Directory, Follower, missing_text
-from raftlock.cli.audit.sources.data_dir import find, show
+from raftlock.cli.audit.output.escaping import json_text
+from raftlock.cli.audit.sources.data_dir import find
 from raftlock.cli.audit.sources.nodes import AnyNode, check_question, open_nodes, operation_option
 from raftlock.cli.audit.sources.options import beginning_text, offline
-from raftlock.cli.audit.sources.times import FORMS, moment_or_none
-from raftlock.cli.common import EXIT_UNAVAILABLE, Text, UserPath, Whole, fail, warn
 from raftlock.cli.connect import asking, endpoints_option
+from raftlock.cli.output import EXIT_UNAVAILABLE, fail, warn
+from raftlock.cli.params import Text, UserPath, Whole
 from raftlock.cli.progress import Progress
+from raftlock.cli.times import FORMS, moment_or_none
 from raftlock.client import Forbidden, RaftlockError
 from raftlock_wire.errors import BadFrame
 
@@ -204,3 +206,9 @@ def rows_from(
         for row in rows_of(record, everything=everything):
             if question.fits(row):
                 yield row
+
+
+def show(row: dict[str, Any]) -> None:
+    """Print a row as JSON, without its empty fields."""
+    said = {name: value for name, value in row.items() if value is not None and value != ""}
+    click.echo(json_text(said))

@@ -8,9 +8,10 @@ import click
 from raftlock.audit.query.filter import Cost, Question
 from raftlock.audit.stores.store import TierRefused, TierUnavailable
 from raftlock.cli.audit.sources.store import open_archive, parse_bucket, tier_options
-from raftlock.cli.audit.sources.times import span, times_options
-from raftlock.cli.common import EXIT_UNAVAILABLE, Whole, counted, emit, fail, json_option
+from raftlock.cli.output import EXIT_UNAVAILABLE, counted, emit, fail
+from raftlock.cli.params import Whole, json_option
 from raftlock.cli.progress import Progress
+from raftlock.cli.times import span, times_options
 
 if TYPE_CHECKING:
     from raftlock.audit.stores.restore import Thawing

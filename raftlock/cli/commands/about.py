@@ -6,7 +6,8 @@ from importlib.metadata import version as version_of
 import click
 from click.shell_completion import get_completion_class
 
-from raftlock.cli.common import emit, json_option
+from raftlock.cli.output import emit
+from raftlock.cli.params import json_option
 from raftlock_wire.limits import PROTOCOL_VERSION
 
 SHELLS = ("bash", "zsh", "fish")

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import click
 
-from raftlock.cli.common import Text, UserPath, emit, json_option, printable, warn
 from raftlock.cli.lazy import Group
+from raftlock.cli.output import emit, printable, warn
+from raftlock.cli.params import Text, UserPath, json_option
 from raftlock.replica.admission.authorization import EVERYBODY, Access, Rights, digest_of
 from raftlock.server.config.access_file import new_key, problem_of_name, read_access
 from raftlock.server.config.schema import ConfigError

@@ -6,9 +6,9 @@ from typing import Any
 
 import click
 
-from raftlock.cli.access_key import access_key
-from raftlock.cli.common import Duration, Whole, emit, fail, json_option
-from raftlock.cli.connect import connect, endpoints_option, parse_endpoints, run
+from raftlock.cli.connect import access_key, connect, endpoints_option, parse_endpoints, run
+from raftlock.cli.output import emit, fail
+from raftlock.cli.params import Duration, Whole, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
 from raftlock.client import AcquireResult, RaftlockError

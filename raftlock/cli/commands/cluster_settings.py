@@ -5,10 +5,11 @@ from decimal import Decimal
 
 import click
 
-from raftlock.cli.common import emit, json_option
 from raftlock.cli.connect import asking, connect, endpoints_option, run
 from raftlock.cli.connection_flags import group_options
 from raftlock.cli.lazy import Group
+from raftlock.cli.output import emit
+from raftlock.cli.params import json_option
 from raftlock.client import BadRequest
 
 _BYTES = {"b": 1} | {

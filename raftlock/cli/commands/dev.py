@@ -2,19 +2,22 @@
 
 import asyncio
 import contextlib
+import errno
+import json
 import os
 import signal
+import socket
 import ssl
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import click
 
-from raftlock.cli.commands.dev_layout import claim, last_line
-from raftlock.cli.common import Whole, emit, fail, json_option
 from raftlock.cli.connection_flags import given, tls_options, variable_of
+from raftlock.cli.output import emit, fail
+from raftlock.cli.params import Whole, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.signals import on_signal
 from raftlock.cli.supervise.child import die_with_parent
@@ -42,6 +45,11 @@ BUSY = (
 TIMING = tuple(
     s for s in SETTINGS if s.name in ("heartbeat_ms", "election_min_ms", "election_max_ms")
 )
+NOTE = "dev.json"
+"""Records the node count and base port. Addresses are stored in the Raft log, so they cannot
+change.
+"""
+LINE_SIZE_MAX = 4_096
 
 
 def timing_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -374,3 +382,61 @@ class DevCluster:
 def _signal(process: asyncio.subprocess.Process, number: int) -> None:
     with contextlib.suppress(ProcessLookupError):
         process.send_signal(number)
+
+
+@contextlib.contextmanager
+def claim(data: Path, nodes: int, base_port: int, ports: Sequence[int]) -> Iterator[None]:
+    """Lock the data directory. Exit if it is in use, has another layout, or a port is taken."""
+    # Imported here because Windows, where the client commands work, has no fcntl.
+    import fcntl
+
+    with (data / NOTE).open("a+") as note:
+        try:
+            fcntl.flock(note, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            fail(
+                f"{data} is in use by another `raftlock dev`; choose another directory with --data"
+            )
+        note.seek(0)
+        wanted = {"nodes": nodes, "base_port": base_port}
+        try:
+            made_for = json.loads(note.read() or "null")
+        except ValueError:
+            # A power failure may have left the file incomplete.
+            fail(f"{data / NOTE} is damaged; delete it if the data was created with the same --nodes and --base-port")  # fmt: skip
+        if made_for not in (None, wanted):
+            flags = f"--nodes {made_for['nodes']} --base-port {made_for['base_port']}"
+            fail(f"{data} was created by `raftlock dev {flags}`; use the same options, or choose another directory with --data")  # fmt: skip
+        check_ports(ports)
+        if made_for is None:
+            json.dump(wanted, note)
+            note.flush()
+        yield
+
+
+def check_ports(ports: Sequence[int]) -> None:
+    """Exit unless every port is free."""
+    for port in ports:
+        try:
+            socket.create_server((HOST, port)).close()
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                fail(f"{HOST}:{port}: {error.strerror}")
+            fail(
+                f"{HOST}:{port} is in use (by another cluster?); choose other ports and a separate data directory: "
+                "raftlock dev --base-port 17401 --data .raftlock-17401"
+            )
+
+
+def last_line(log: Path) -> str:
+    """Return the last message in a node's log, which says why it exited."""
+    with log.open("rb") as file:
+        file.seek(0, 2)
+        file.seek(max(0, file.tell() - LINE_SIZE_MAX))
+        lines = file.read().decode(errors="replace").strip().splitlines()
+    if not lines:
+        return f"{log} is empty"
+    try:
+        return str(json.loads(lines[-1])["why"])
+    except ValueError, KeyError, TypeError:
+        return lines[-1]

@@ -10,18 +10,9 @@ import click
 
 from raftlock.cli.commands.inspect import as_values, matching_pages
 from raftlock.cli.commands.locks import report_held
-from raftlock.cli.common import (
-    EXIT_NOT_HELD,
-    Text,
-    Token,
-    counted,
-    emit,
-    fail,
-    json_option,
-    printable,
-    warn,
-)
 from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.output import EXIT_NOT_HELD, counted, emit, fail, printable, warn
+from raftlock.cli.params import Text, Token, json_option
 from raftlock.cli.progress import Progress
 from raftlock.client import AsyncClient, LockInfo, arguments
 from raftlock_wire.limits import LIST_PAGE_MAX

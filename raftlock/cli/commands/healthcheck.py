@@ -4,10 +4,11 @@ import asyncio
 
 import click
 
-from raftlock.cli.common import Duration, emit, fail, json_option, origin
 from raftlock.cli.connect import parse_endpoints
 from raftlock.cli.connection_flags import Inherited, tls_options
 from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, trouble_of
+from raftlock.cli.output import emit, fail
+from raftlock.cli.params import Duration, json_option, origin
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
 from raftlock.client import Unavailable

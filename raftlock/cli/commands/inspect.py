@@ -10,8 +10,9 @@ from typing import Any
 import click
 
 from raftlock.cli.commands.locks import token_option
-from raftlock.cli.common import EXIT_NOT_HELD, Whole, emit, fail, json_option, printable, warn
 from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.output import EXIT_NOT_HELD, emit, fail, printable, warn
+from raftlock.cli.params import Whole, json_option
 from raftlock.client import AsyncClient, LockInfo, OutcomeUnknown, Unavailable, arguments
 
 WATCH_EVERY_S = 1.0

@@ -10,22 +10,19 @@ from typing import Any, NoReturn
 
 import click
 
-from raftlock.cli.common import (
+from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.output import (
     EXIT_ERROR,
     EXIT_NOT_ACQUIRED,
     EXIT_NOT_HELD,
     EXIT_PIPE_CLOSED,
     EXIT_UNAVAILABLE,
-    TTL,
-    WAIT,
-    Token,
     emit,
     fail,
-    json_option,
     printable,
     warn,
 )
-from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.params import TTL, WAIT, Token, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.signals import unless_stopped
 from raftlock.client import AcquireResult, AsyncClient, Lock, RaftlockError, Unavailable

@@ -6,10 +6,11 @@ from typing import Any
 
 import click
 
-from raftlock.cli.common import Duration, Whole, emit, fail, json_option, printable
 from raftlock.cli.connect import asking, connect, endpoints_option, run
 from raftlock.cli.connection_flags import group_options
 from raftlock.cli.lazy import Group
+from raftlock.cli.output import emit, fail, printable
+from raftlock.cli.params import Duration, Whole, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
 from raftlock.client import AsyncClient, ChangeRefused, MemberInfo, Members, arguments

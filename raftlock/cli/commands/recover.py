@@ -6,9 +6,10 @@ from pathlib import Path
 
 import click
 
-from raftlock.cli.audit.sources.times import FORMS, moment
-from raftlock.cli.common import Duration, UserPath, Whole, emit, fail, json_option
+from raftlock.cli.output import emit, fail
+from raftlock.cli.params import Duration, UserPath, Whole, json_option
 from raftlock.cli.progress import Progress
+from raftlock.cli.times import FORMS, moment
 from raftlock.server.config.schema import ConfigError, check_address
 
 

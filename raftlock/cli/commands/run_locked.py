@@ -8,8 +8,9 @@ import click
 from click.shell_completion import CompletionItem
 
 from raftlock.cli.commands.locks import acquiring_options, new_name, refuse, wait_for
-from raftlock.cli.common import die_of, fail, json_option, warn
 from raftlock.cli.connect import connect, endpoints_option, run
+from raftlock.cli.output import die_of, fail, warn
+from raftlock.cli.params import json_option
 from raftlock.cli.signals import on_signal, unless_stopped
 from raftlock.cli.supervise.job import PASSED_ON, grace_s, run_job
 from raftlock.cli.supervise.supervisor import Outcome

@@ -9,11 +9,12 @@ from typing import Any
 
 import click
 
-from raftlock.cli.commands.server_flags import read_config, settings_options
-from raftlock.cli.common import EXIT_ERROR, Duration, emit, fail, json_option, warn
 from raftlock.cli.connection_flags import tls_options
 from raftlock.cli.lazy import Group
+from raftlock.cli.output import EXIT_ERROR, emit, fail, warn
+from raftlock.cli.params import Duration, json_option
 from raftlock.cli.progress import Progress
+from raftlock.cli.server_flags import read_config, settings_options
 from raftlock.cli.tls import tls
 from raftlock.server.config.access_file import read_access
 from raftlock.server.config.addresses import split_advertised

@@ -4,8 +4,9 @@ import math
 
 import click
 
-from raftlock.cli.common import Duration, emit, json_option
 from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.output import emit
+from raftlock.cli.params import Duration, json_option
 
 
 @click.command(name="shorten-wait")

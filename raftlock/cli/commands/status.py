@@ -6,11 +6,11 @@ from typing import Any
 
 import click
 
-from raftlock.cli.audit.sources.times import shown
-from raftlock.cli.commands.health import warnings, why_nothing_is_granted
-from raftlock.cli.common import EXIT_UNAVAILABLE, emit, fail, json_option
 from raftlock.cli.connect import asking, endpoints_option, parse_endpoints, run
 from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, UNREACHED_HINT, trouble_of
+from raftlock.cli.output import EXIT_UNAVAILABLE, emit, fail
+from raftlock.cli.params import json_option
+from raftlock.cli.times import shown
 from raftlock.cli.tls import tls
 from raftlock.client import NodeStatus, Unavailable
 from raftlock.client.async_client import fetch_status
@@ -21,6 +21,16 @@ TIMEOUT_S = 2.0
 ROLLED_BACK = "has lost data"
 COLUMNS = ("node", "address", "role", "term", "commit", "applied", "health")
 _NUMBERS = frozenset({"node", "term", "commit", "applied"})
+TABLE_WARN_SHARE = 0.8
+_FREE_TABLE = "Look for leaked locks with `raftlock list`, and release them with `raftlock force-release --owner`"
+_NO_ROOM = {
+    "disk": "the leader's disk is full",
+    "audit": "the leader's disk is full of audit segments that have not been shipped to the object store",
+}
+_STALE_FILES = {
+    "access": "its access file: the previous keys and rules are still in force",
+    "tls": "its TLS files: the previous certificates are still in use",
+}
 
 
 @click.command()
@@ -196,3 +206,52 @@ def _row(endpoint: str, answer: NodeStatus | str) -> dict[str, Any]:
     values = {name: getattr(answer, name) for name in names}
     # A removed node has no address in the membership.
     return {**values, "address": answer.address or endpoint, "problem": None}
+
+
+def why_nothing_is_granted(statuses: list[NodeStatus]) -> str:
+    """Return why a cluster that has a leader refuses every acquire, or empty text."""
+    best = _best_informed(statuses)
+    if best is None:
+        return ""
+    if best.refuses_ms:
+        return (
+            f"no locks can be granted for another {best.refuses_ms / 1_000:.0f} s: the cluster was recovered and is "
+            "waiting for the old leases to expire (see `raftlock shorten-wait`)"
+        )
+    if 0 < best.table_size_max <= best.table_size:
+        return f"no locks can be granted: the lock table is full. {_FREE_TABLE}"
+    if best.full and best.role == "leader":
+        return f"no locks can be granted: {_NO_ROOM.get(best.full, f'out of space ({best.full})')}"
+    return ""
+
+
+def warnings(statuses: list[NodeStatus]) -> list[str]:
+    """Return what an operator should act on before it stops the cluster."""
+    found = []
+    best = _best_informed(statuses)
+    if best is not None and best.voters_up == best.voters // 2 + 1:
+        found.append(
+            f"{best.voters_up} of {best.voters} voters are up: one more failure would stop the cluster"
+        )
+    if best is not None and best.table_size_max:
+        share = best.table_size / best.table_size_max
+        if TABLE_WARN_SHARE <= share < 1:
+            found.append(f"the lock table is at {share:.0%} of its limit. {_FREE_TABLE}")
+    for status in statuses:
+        found += [
+            f"node {node} has lost log entries that it had acknowledged (was it started from an old copy of its data directory?): "
+            f"run `raftlock members remove {node}`, then add it again with an empty directory"
+            for node in filter(None, status.rolled_back.split(","))
+        ]
+        found += [
+            f"node {status.id} could not reload {what} (its log says why)"
+            for files, what in _STALE_FILES.items()
+            if files in status.reload_failed.split(",")
+        ]
+    return found
+
+
+def _best_informed(statuses: list[NodeStatus]) -> NodeStatus | None:
+    """Return the leader's status or, if it was not asked, that of the follower that has applied most."""
+    healthy = (status for status in statuses if status.healthy)
+    return max(healthy, key=lambda s: (s.term, s.role == "leader", s.applied_index), default=None)

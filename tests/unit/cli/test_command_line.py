@@ -12,9 +12,10 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from raftlock.cli.access_key import access_key
-from raftlock.cli.common import Duration, printable
+from raftlock.cli.connect import access_key
 from raftlock.cli.main import SECTIONS, main
+from raftlock.cli.output import printable
+from raftlock.cli.params import Duration
 from raftlock.server.config.schema import SETTINGS
 
 

@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from raftlock.cli.common import printable
+from raftlock.cli.output import printable
 
 _NEEDS_APOSTROPHE = (*"=+-@'", *"\uff1d\uff0b\uff0d\uff20")
 """What starts a formula, also in its full-width form, and the apostrophe itself: readers can always strip the first one."""

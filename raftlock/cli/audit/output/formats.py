@@ -14,7 +14,7 @@ from raftlock.audit.query.rows import Row
 from raftlock.audit.stores.whole_file import whole_file
 from raftlock.cli.audit.output.escaping import csv_cell, json_text
 from raftlock.cli.audit.sources.store import need_extra
-from raftlock.cli.common import EXIT_USAGE, fail, printable
+from raftlock.cli.output import EXIT_USAGE, fail, printable
 
 FORMATS = ("table", "json", "jsonl", "csv", "parquet")
 COLUMNS = (
@@ -143,7 +143,7 @@ class Parquet:
         import pyarrow as pa
         import pyarrow.parquet as pq
 
-        from raftlock.audit.shipping.parquet import SCHEMA, columns_of
+        from raftlock.audit.query.schema import SCHEMA, columns_of
 
         self._make: Callable[[list[Row]], Any] = lambda rows: pa.Table.from_pylist(rows, SCHEMA)
         self._columns: Callable[[Row], Row] = columns_of

@@ -12,7 +12,7 @@ from html import escape
 
 from raftlock.audit.query.report import OPEN, SERIES, Tally
 from raftlock.audit.segments.reader import missing_text
-from raftlock.cli.common import printable
+from raftlock.cli.output import printable
 
 type Cell = str | int | float
 """A table cell: text, a count (int) or milliseconds (float)."""

@@ -1,15 +1,14 @@
 """The --data option, and finding the audit directory that it names."""
 
 from pathlib import Path
-from typing import Any
 
 import click
 
 from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.audit.segments.paths import is_directory
 from raftlock.audit.segments.reader import Directory
-from raftlock.cli.audit.output.escaping import json_text
-from raftlock.cli.common import UserPath, fail
+from raftlock.cli.output import fail
+from raftlock.cli.params import UserPath
 
 data_option = click.option(
     "--data",
@@ -27,9 +26,3 @@ def find(data: Path) -> Directory:
     if not found:
         fail(f"{data} has no {AUDIT_DIRECTORY} directory: set --data to a node's data directory")
     return Directory(found[0] / AUDIT_DIRECTORY)
-
-
-def show(row: dict[str, Any]) -> None:
-    """Print a row as JSON, without its empty fields."""
-    said = {name: value for name, value in row.items() if value is not None and value != ""}
-    click.echo(json_text(said))

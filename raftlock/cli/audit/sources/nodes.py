@@ -11,10 +11,9 @@ from raftlock.audit.query.beginning import Beginning, beginning_at
 from raftlock.audit.query.filter import Question
 from raftlock.audit.query.merge import Span
 from raftlock.audit.query.remote import Remote
-from raftlock.cli.access_key import access_key
-from raftlock.cli.common import EXIT_ERROR, EXIT_UNAVAILABLE, EXIT_USAGE, fail, warn
-from raftlock.cli.connect import parse_endpoints
+from raftlock.cli.connect import access_key, parse_endpoints
 from raftlock.cli.errors import trouble_of
+from raftlock.cli.output import EXIT_ERROR, EXIT_UNAVAILABLE, EXIT_USAGE, fail, warn
 from raftlock.cli.tls import tls
 from raftlock.client import AuditPage, AuditQuestion, Forbidden, RaftlockError, Unavailable
 from raftlock.client.async_client import fetch_status

@@ -27,10 +27,11 @@ from raftlock.cli.audit.sources.nodes import (
     say_trouble,
 )
 from raftlock.cli.audit.sources.store import cluster_of, open_archive
-from raftlock.cli.audit.sources.times import shown
-from raftlock.cli.common import EXIT_UNAVAILABLE, EXIT_USAGE, UserPath, fail, warn
 from raftlock.cli.connect import endpoints_option
+from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, fail, warn
+from raftlock.cli.params import UserPath
 from raftlock.cli.progress import Progress
+from raftlock.cli.times import shown
 from raftlock_wire.errors import BadFrame
 
 

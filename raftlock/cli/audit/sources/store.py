@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from raftlock.audit.shipping.manifest import CLUSTER_KEY
+from raftlock.audit.stores.manifest import CLUSTER_KEY
 from raftlock.audit.stores.put_options import (
     DEFAULT,
     ENCRYPTIONS,
@@ -29,7 +29,7 @@ from raftlock.audit.stores.store import (
     TierUnavailable,
     parse_place,
 )
-from raftlock.cli.common import EXIT_UNAVAILABLE, EXIT_USAGE, fail
+from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, fail
 
 _NO_OPTIONS = PutOptions()
 

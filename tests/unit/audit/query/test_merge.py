@@ -16,9 +16,9 @@ from raftlock.audit.query.merge import records as union_records
 from raftlock.audit.query.parquet_scan import Cost, Question, ShippedRecords
 from raftlock.audit.segments.format import AuditDamaged
 from raftlock.audit.segments.reader import Directory
-from raftlock.audit.shipping.manifest import RECORDS, Shipped
-from raftlock.audit.shipping.manifest import shipped as listed_records
 from raftlock.audit.shipping.shipper import Shipper
+from raftlock.audit.stores.manifest import RECORDS, Shipped
+from raftlock.audit.stores.manifest import shipped as listed_records
 from raftlock.storage.disk_os import OsDisk
 from tests.properties import examples
 from tests.unit.audit.kit import CLUSTER, records

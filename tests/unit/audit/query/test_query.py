@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 
 from raftlock.audit import AuditDamaged
 from raftlock.audit.query.parquet_scan import LOOKS, Cost, Question, answer
-from raftlock.audit.shipping.manifest import RECORDS, shipped
 from raftlock.audit.shipping.shipper import Shipper
-from raftlock.audit.stores.store import FileTier
+from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.manifest import RECORDS, shipped
 from tests.unit.audit.ship_kit import START_US, MemoryTier, node
 
 START = datetime.fromtimestamp(START_US / 1e6, UTC)

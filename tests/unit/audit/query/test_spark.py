@@ -12,7 +12,7 @@ import pytest
 
 from raftlock.audit.query.parquet_scan import Cost, Question, answer
 from raftlock.audit.shipping.shipper import Shipper
-from raftlock.audit.stores.store import FileTier
+from raftlock.audit.stores.directory import FileTier
 from tests.unit.audit.ship_kit import node
 
 TEXT = """date_format(time, "yyyy-MM-dd'T'HH:mm:ss.SSSSSS'Z'")"""

@@ -15,8 +15,9 @@ from click.testing import CliRunner, Result
 
 from raftlock.audit.query.dataset import Readers, dataset_of
 from raftlock.audit.query.parquet_scan import Cost, Question, ShippedRecords
-from raftlock.audit.shipping.manifest import RECORDS, shipped
-from raftlock.audit.stores.store import FileTier, TierRefused, TierUnavailable
+from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.manifest import RECORDS, shipped
+from raftlock.audit.stores.store import TierRefused, TierUnavailable
 from raftlock.cli.audit.sources.options import Sources
 from raftlock.cli.main import main
 from tests.unit.audit.ship_kit import files_of_days, node

@@ -9,10 +9,10 @@ import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 
-from raftlock.audit.shipping.manifest import key_of
 from raftlock.audit.shipping.parquet import encode_segment
 from raftlock.audit.shipping.shipper import AuditConflict, Shipper, put
-from raftlock.audit.stores.store import FileTier
+from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.manifest import key_of
 from raftlock.cli.main import main
 from tests.unit.audit.ship_kit import MemoryTier, files_of_days, node
 

@@ -22,9 +22,9 @@ from raftlock.audit.shipping.lost_ranges import (
     give_up,
     holes,
 )
-from raftlock.audit.shipping.manifest import MANIFESTS, RECORDS, day_of, shipped
 from raftlock.audit.shipping.shipper import Shipper
 from raftlock.audit.shipping.verify import verify_archive
+from raftlock.audit.stores.manifest import MANIFESTS, RECORDS, day_of, shipped
 from raftlock.cli.main import main
 from tests.unit.audit.kit import CLUSTER
 from tests.unit.audit.ship_kit import FEW, MemoryTier, files_of_days, node

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from raftlock.audit import AuditDamaged, Recorded, encode_results
 from raftlock.audit.query.rows import Row, rows_of
+from raftlock.audit.query.schema import rows_from_table
 from raftlock.audit.segments.format import (
     HEADER_SIZE,
     Record,
@@ -15,13 +16,7 @@ from raftlock.audit.segments.format import (
     decode_header,
     decode_records,
 )
-from raftlock.audit.shipping.parquet import (
-    Origin,
-    encode_segment,
-    origin_of,
-    read_schema,
-    rows_from_table,
-)
+from raftlock.audit.shipping.parquet import Origin, encode_segment, origin_of, read_schema
 from raftlock.audit.shipping.parquet_fast import PlainRows
 from raftlock.locks import Applied
 from raftlock_wire.codec import pack

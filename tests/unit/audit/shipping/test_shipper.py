@@ -11,7 +11,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftlock.audit.shipping.backoff import BACKOFF_MAX_S, Backoff
-from raftlock.audit.shipping.manifest import MANIFESTS, RECORDS, shipped
 from raftlock.audit.shipping.shipper import (
     AuditConflict,
     Found,
@@ -20,7 +19,9 @@ from raftlock.audit.shipping.shipper import (
     run_with_patience,
 )
 from raftlock.audit.shipping.verify import verify_archive
-from raftlock.audit.stores.store import FileTier, Listed, Tier, TierUnavailable
+from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.manifest import MANIFESTS, RECORDS, shipped
+from raftlock.audit.stores.store import Listed, Tier, TierUnavailable
 from tests.properties import examples
 from tests.unit.audit.ship_kit import FEW, MemoryTier, ShakyTier, contents, files_of_days, node
 

@@ -10,7 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.audit.shipping.manifest import (
+from raftlock.audit.query.schema import SCHEMA
+from raftlock.audit.shipping.shipper import Shipper
+from raftlock.audit.shipping.verify import ArchiveReport, compare_with_node, verify_archive
+from raftlock.audit.stores.manifest import (
     CLUSTER_KEY,
     MANIFESTS,
     RECORDS,
@@ -18,9 +21,6 @@ from raftlock.audit.shipping.manifest import (
     encode_manifest,
     shipped,
 )
-from raftlock.audit.shipping.parquet import SCHEMA
-from raftlock.audit.shipping.shipper import Shipper
-from raftlock.audit.shipping.verify import ArchiveReport, compare_with_node, verify_archive
 from raftlock.audit.stores.store import sha256_of
 from tests.unit.audit.ship_kit import MemoryTier, files_of_days, node
 

@@ -18,10 +18,10 @@ from hypothesis import strategies as st
 from raftlock.audit.shipping.metrics import ShipMetrics
 from raftlock.audit.shipping.shipper import Lag
 from raftlock.audit.stores.ages import CLASSES, Ages, BadAge, Step, parse_ages
+from raftlock.audit.stores.directory import FileTier
 from raftlock.audit.stores.lifecycle import merged, rule_for
 from raftlock.audit.stores.store import (
     BadTier,
-    FileTier,
     Listed,
     Place,
     TierUnavailable,

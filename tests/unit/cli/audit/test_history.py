@@ -14,8 +14,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from raftlock.audit.query.lock_history import Force, Holding, Waiting
+from raftlock.audit.query.schema import SCHEMA, rows_from_table
 from raftlock.audit.segments.reader import Directory
-from raftlock.audit.shipping.parquet import SCHEMA, rows_from_table
 from raftlock.cli.audit import tail as audit_tail
 from raftlock.cli.audit.history import as_values, duration, in_words
 from raftlock.cli.audit.output.formats import Table

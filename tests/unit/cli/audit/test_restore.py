@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from raftlock.cli.audit.sources.times import FORMS
 from raftlock.cli.main import main
+from raftlock.cli.times import FORMS
 from tests.unit.admin.test_replay import data, digests
 
 __all__ = ["data"]

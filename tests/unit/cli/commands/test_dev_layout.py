@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from raftlock.cli.commands.dev import timing_flags
-from raftlock.cli.commands.dev_layout import NOTE, claim, last_line
+from raftlock.cli.commands.dev import NOTE, claim, last_line, timing_flags
 from raftlock.cli.main import main
 
 

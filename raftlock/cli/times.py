@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from raftlock.cli.common import EXIT_USAGE, fail
+from raftlock.cli.output import EXIT_USAGE, fail
 
 FORMS = "2h, 7d, 2026-11-25 or 2026-11-25T13:00:00Z"
 

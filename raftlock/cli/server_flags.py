@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from raftlock.cli.common import UserPath, Whole, origin
 from raftlock.cli.connection_flags import Inherited
+from raftlock.cli.params import UserPath, Whole, origin
 from raftlock.server.config.load import ServerConfig, config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError, Setting
 from raftlock.server.config.toml_file import read_file
