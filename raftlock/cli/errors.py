@@ -18,7 +18,7 @@ UNREACHED_HINT = (
 )
 
 
-def trouble_of(error: Exception, address: str, timeout_s: float) -> str:
+def explain_failure(error: Exception, address: str, timeout_s: float) -> str:
     """Explain a failed status request, without repeating the node's address."""
     if isinstance(error, TimeoutError) and not error.errno:
         return f"it did not answer within {timeout_s:g} s"

@@ -59,8 +59,8 @@ class Group(click.Group):
         except click.NoSuchCommand as error:
             if error.possibilities:
                 raise
-            said = f"{error.message} Available commands: {', '.join(self.list_commands(ctx))}."
-            raise click.NoSuchCommand(error.command_name, said, ctx=ctx) from error
+            message = f"{error.message} Available commands: {', '.join(self.list_commands(ctx))}."
+            raise click.NoSuchCommand(error.command_name, message, ctx=ctx) from error
 
     def _summary(self, name: str) -> str:
         try:

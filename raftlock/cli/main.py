@@ -49,7 +49,7 @@ SECTIONS = {
     "Other": {"completion": "commands.about:completion", "version": "commands.about:version"},
 }
 """All commands by help section, each as MODULE:ATTRIBUTE relative to `raftlock.cli`."""
-OF_THE_SERVER = (
+SERVER_PACKAGES = (
     "uvloop",
     "crc32c",
     "msgspec",
@@ -81,14 +81,14 @@ class Sections(Group):
         try:
             return super().main(*args, **kwargs)
         except SystemExit as end:
-            leave_engine(end)
+            exit_if_duckdb_loaded(end)
             raise
         finally:
             leave_broken_stdout()
 
     def make_context(self, *args: Any, **kwargs: Any) -> click.Context:
         """Read the arguments. `--help` and `--version` write here."""
-        with failures_in_words():
+        with reporting_failures():
             return super().make_context(*args, **kwargs)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
@@ -100,12 +100,12 @@ class Sections(Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command."""
-        with failures_in_words():
+        with reporting_failures():
             return super().invoke(ctx)
 
 
 @contextlib.contextmanager
-def failures_in_words() -> Iterator[None]:
+def reporting_failures() -> Iterator[None]:
     """Turn common failures into one-line messages, and exit silently on a broken pipe."""
     try:
         yield
@@ -116,7 +116,7 @@ def failures_in_words() -> Iterator[None]:
         error.message = printable_lines(error.message)  # type: ignore[misc]
         raise
     except ModuleNotFoundError as error:
-        if error.name not in OF_THE_SERVER:
+        if error.name not in SERVER_PACKAGES:
             raise
         fail(f"this needs {error.name}: pip install 'raftlock[server]'")
     except OSError as error:
@@ -136,7 +136,7 @@ def failures_in_words() -> Iterator[None]:
         sys.exit(EXIT_INTERRUPTED)
 
 
-def leave_engine(end: SystemExit) -> None:
+def exit_if_duckdb_loaded(end: SystemExit) -> None:
     """Skip interpreter shutdown if DuckDB was used, unless running inside another program.
 
     DuckDB's and pyarrow's threads cannot be joined, and abort the process if they call into Python

@@ -61,7 +61,7 @@ class UserPath(click.Path):
         return super().convert(value, param, ctx)
 
 
-class Whole(click.IntRange):
+class Integer(click.IntRange):
     """An integer within bounds, whose error message always states them."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from raftlock.cli.connection_flags import Inherited
-from raftlock.cli.params import UserPath, Whole, origin
+from raftlock.cli.params import Integer, UserPath, origin
 from raftlock.server.config.load import ServerConfig, config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError, Setting
 from raftlock.server.config.toml_file import read_file
@@ -23,7 +23,7 @@ def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
             setting.name,
             # `raftlock --tls-ca … server` must not start a node without TLS.
             cls=Inherited,
-            type=Whole(setting.low, setting.high) if setting.kind is int else str,
+            type=Integer(setting.low, setting.high) if setting.kind is int else str,
             envvar=setting.variable,
             **bare,
             metavar=_metavar(setting),

@@ -31,23 +31,23 @@ async def unless_stopped(
     acquire: Coroutine[Any, Any, Lock | AcquireResult],
 ) -> Lock | AcquireResult:
     """Run an acquire. At a terminating signal, cancel it or release its lock, and raise Stopped."""
-    came: list[int] = []
+    received: list[int] = []
     acquiring = asyncio.create_task(acquire)
     for number in (signal.SIGINT, signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)):
 
         def stop(number: int = number) -> None:
-            came.append(number)
+            received.append(number)
             acquiring.cancel()
 
         on_signal(number, stop)
     try:
         result = await acquiring
     except asyncio.CancelledError:
-        if came:
-            raise Stopped(came[0]) from None
+        if received:
+            raise Stopped(received[0]) from None
         raise
-    if came:
+    if received:
         if isinstance(result, Lock):
             await result.release()
-        raise Stopped(came[0])
+        raise Stopped(received[0])
     return result

@@ -62,7 +62,7 @@ def span(since: str | None, until: str | None) -> tuple[datetime | None, datetim
     return began, ended
 
 
-def span_in_words(began: datetime | None, ended: datetime | None) -> str:
+def describe_span(began: datetime | None, ended: datetime | None) -> str:
     """Describe a time range, with a leading space. Return "" if it is unbounded."""
     since = "" if began is None else f" since {shown(began)}"
     until = "" if ended is None else f" until {shown(ended)}"

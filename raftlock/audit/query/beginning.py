@@ -20,7 +20,7 @@ class Beginning(NamedTuple):
     """Uncertainty of `time`: a shipped object's key gives only the hour."""
     time: datetime
 
-    def cuts_off(self, since: datetime | None) -> bool:
+    def truncates(self, since: datetime | None) -> bool:
         """Return whether a query from `since` (None: all time) may reach back before this record."""
         return self.entry_index > 1 and (since is None or since < self.time + self.within)
 

@@ -18,9 +18,9 @@ from raftlock.audit.query.schema import SCHEMA
 from raftlock.audit.stores.manifest import Shipped
 from raftlock.audit.stores.store import Tier
 
-LEAVE_S = 60.0
+DRAIN_TIMEOUT_S = 60.0
 """Longer than any single request to a store may take."""
-LOOK_S = 0.002
+POLL_S = 0.002
 
 
 class Readers:
@@ -43,7 +43,7 @@ class Readers:
         """Track an object that is passed to pyarrow."""
         self._used.append(weakref.ref(used))
 
-    def leave(self, error: BaseException | None = None, limit_s: float = LEAVE_S) -> bool:
+    def leave(self, error: BaseException | None = None, limit_s: float = DRAIN_TIMEOUT_S) -> bool:
         """Wait until pyarrow has released every tracked object. Return False on timeout.
 
         The engine must already be closed. The frames of `error`, the exception being propagated,
@@ -58,7 +58,7 @@ class Readers:
             gc.collect()
             if time.monotonic() > until_s:
                 return False
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
         return True
 
 
@@ -109,12 +109,12 @@ class TierFiles(fs.FileSystemHandler):  # type: ignore[misc]  # pyarrow has no t
     def open_input_stream(self, path: str) -> Any:
         return self.open_input_file(path)
 
-    def _never(self, *_: Any, **__: Any) -> NoReturn:
+    def _unsupported(self, *_: Any, **__: Any) -> NoReturn:
         raise NotImplementedError("objects are read by their names, and never written")
 
-    get_file_info_selector = create_dir = delete_dir = delete_dir_contents = _never
-    delete_root_dir_contents = delete_file = move = copy_file = _never
-    open_output_stream = open_append_stream = _never
+    get_file_info_selector = create_dir = delete_dir = delete_dir_contents = _unsupported
+    delete_root_dir_contents = delete_file = move = copy_file = _unsupported
+    open_output_stream = open_append_stream = _unsupported
 
 
 class Scan:
@@ -130,10 +130,10 @@ class Scan:
 
     def to_reader(self) -> Any:
         """Start the scan and return a reader of its record batches."""
-        batches = self._noting_failure(self._scanner.to_batches())
+        batches = self._recording_failure(self._scanner.to_batches())
         return pa.RecordBatchReader.from_batches(self._scanner.projected_schema, batches)
 
-    def _noting_failure(self, batches: Iterator[Any]) -> Iterator[Any]:
+    def _recording_failure(self, batches: Iterator[Any]) -> Iterator[Any]:
         try:
             yield from batches
         except Exception as error:
@@ -163,7 +163,7 @@ def dataset_of(tier: Tier, archive: ShippedRecords, cost: Cost, readers: Readers
 
     An object that is not valid Parquet fails only when it is read.
     """
-    objects = list(_each_once(archive))
+    objects = list(_distinct_objects(archive))
     cost.objects += len(objects)
     cost.size += sum(one.size for one in objects)
     files = fs.PyFileSystem(TierFiles(tier, objects, cost, readers))
@@ -175,11 +175,11 @@ def dataset_of_file(path: Path, readers: Readers) -> RecordsDataset:
     return RecordsDataset([str(path)], fs.LocalFileSystem(), readers)
 
 
-def _each_once(archive: ShippedRecords) -> Iterator[Shipped]:
-    behind = 0
+def _distinct_objects(archive: ShippedRecords) -> Iterator[Shipped]:
+    covered = 0
     for one in archive.objects():
         # Skip objects whose range is already covered, so that rows are not counted twice. `verify`
         # reports such duplicates.
-        if one.last > behind and archive.hour_fits(one):
+        if one.last > covered and archive.hour_fits(one):
             yield one
-        behind = max(behind, one.last)
+        covered = max(covered, one.last)

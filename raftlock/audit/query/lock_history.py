@@ -93,40 +93,40 @@ class Waiting:
     """The requested TTL."""
 
 
-type Chapter = Holding | Waiting
+type Episode = Holding | Waiting
 
-_OF_ITS_HOLDER = frozenset({"renew", "change_ttl", "force_release", "release", "expire", "end"})
+_HOLDER_OPERATIONS = frozenset({"renew", "change_ttl", "force_release", "release", "expire", "end"})
 
 
 class LockHistory:
     """Turns the rows of one resource into episodes."""
 
     def __init__(self) -> None:
-        self._now: Holding | None = None
+        self._current: Holding | None = None
         self._ended = 0
         """The token of the last grant that ended."""
         self._waiting: dict[tuple[int, int, int], Waiting] = {}
 
-    def tell(self, rows: Iterable[Row]) -> Iterator[Chapter]:
+    def tell(self, rows: Iterable[Row]) -> Iterator[Episode]:
         """Yield each episode when it ends, and finally those still in progress."""
         for row in rows:
-            known = self._now is not None and self._now.token == row.get("token")
-            of_holder = row["status"] == "OK" and row["operation"] in _OF_ITS_HOLDER
-            if self._now is not None and not known and of_holder:
+            known = self._current is not None and self._current.token == row.get("token")
+            of_holder = row["status"] == "OK" and row["operation"] in _HOLDER_OPERATIONS
+            if self._current is not None and not known and of_holder:
                 # The end of the previous grant and the start of this one are both missing.
-                self._now.end = UNKNOWN
-                yield self._now
-                self._now = None
+                self._current.end = UNKNOWN
+                yield self._current
+                self._current = None
             if row.get("renewals") and (known or row["status"] == "OK"):
-                self._of(row).renewals += row["renewals"]
-            take = _TAKES.get(row["operation"])
-            if take is not None:
-                yield from take(self, row)
-        if self._now is not None:
-            yield self._now
+                self._grant_of(row).renewals += row["renewals"]
+            handler = _HANDLERS.get(row["operation"])
+            if handler is not None:
+                yield from handler(self, row)
+        if self._current is not None:
+            yield self._current
         yield from self._waiting.values()
 
-    def _acquire(self, row: Row) -> Iterator[Chapter]:
+    def _acquire(self, row: Row) -> Iterator[Episode]:
         status = row["status"]
         if status == "OK" and not row.get("repeated"):
             yield from self._grant(row, Holding(token=row["token"], since=row["time"]))
@@ -139,15 +139,15 @@ class LockHistory:
         elif status == "HELD":
             yield from self._refuse(row.get("held_by_token") or 0, row.get("held_by"))
 
-    def _refuse(self, token: int, owner: str | None) -> Iterator[Chapter]:
-        if token > (self._ended if self._now is None else self._now.token):
+    def _refuse(self, token: int, owner: str | None) -> Iterator[Episode]:
+        if token > (self._ended if self._current is None else self._current.token):
             # The holder's grant precedes the first record, or its record is missing.
             yield from self._begin(Holding(token=token, owner=owner))
         # A retried acquire repeats its original answer, which may name an earlier holder.
-        if self._now is not None:
-            self._now.refused += self._now.token == token
+        if self._current is not None:
+            self._current.refused += self._current.token == token
 
-    def _offer(self, row: Row) -> Iterator[Chapter]:
+    def _offer(self, row: Row) -> Iterator[Episode]:
         waited = self._waiting.pop(_key(row), None)
         offered = Holding(token=row["token"], offered=row["time"], taken_up=False)
         if waited is not None:
@@ -156,42 +156,42 @@ class LockHistory:
                 offered.waited_ms = milliseconds(waited.since, row["time"])
         yield from self._grant(row, offered)
 
-    def _grant(self, row: Row, grant: Holding) -> Iterator[Chapter]:
+    def _grant(self, row: Row, grant: Holding) -> Iterator[Episode]:
         grant.owner, grant.session = row.get("owner"), row.get("session")
         grant.principal = row.get("principal")
         grant.ttl_ms = grant.ttl_ms or row.get("ttl_ms")
         grant.address = grant.address or row.get("address")
         yield from self._begin(grant)
 
-    def _begin(self, grant: Holding) -> Iterator[Chapter]:
-        if self._now is not None:
-            self._now.end = UNKNOWN
-            yield self._now
-        self._now = grant
+    def _begin(self, grant: Holding) -> Iterator[Episode]:
+        if self._current is not None:
+            self._current.end = UNKNOWN
+            yield self._current
+        self._current = grant
 
-    def _of(self, row: Row) -> Holding:
+    def _grant_of(self, row: Row) -> Holding:
         """Return the grant that a row refers to, creating it if its start was not seen."""
-        if self._now is None or self._now.token != row["token"]:
-            self._now = Holding(token=row["token"], owner=row.get("owner"))
-        return self._now
+        if self._current is None or self._current.token != row["token"]:
+            self._current = Holding(token=row["token"], owner=row.get("owner"))
+        return self._current
 
-    def _renew(self, row: Row) -> Iterator[Chapter]:
+    def _renew(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
-            now = self._of(row)
-            if not now.taken_up:
-                now.taken_up, now.since = True, row["time"]
+            grant = self._grant_of(row)
+            if not grant.taken_up:
+                grant.taken_up, grant.since = True, row["time"]
             else:
-                now.renewals += 1
+                grant.renewals += 1
         yield from ()
 
-    def _change_ttl(self, row: Row) -> Iterator[Chapter]:
+    def _change_ttl(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
-            self._of(row).ttl_ms = row.get("ttl_ms")
+            self._grant_of(row).ttl_ms = row.get("ttl_ms")
         yield from ()
 
-    def _force(self, row: Row) -> Iterator[Chapter]:
+    def _force(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
-            self._of(row).forced = Force(
+            self._grant_of(row).forced = Force(
                 time=row["time"],
                 by=row.get("principal") or "",
                 address=row.get("address") or "",
@@ -200,36 +200,36 @@ class LockHistory:
             )
         yield from ()
 
-    def _release(self, row: Row) -> Iterator[Chapter]:
+    def _release(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
-            self._of(row).ended_by = row.get("address")
-            yield from self._over(row, RELEASED)
+            self._grant_of(row).ended_by = row.get("address")
+            yield from self._finish(row, RELEASED)
 
-    def _expire(self, row: Row) -> Iterator[Chapter]:
-        yield from self._over(row, EXPIRED if self._of(row).taken_up else NOT_TAKEN_UP)
+    def _expire(self, row: Row) -> Iterator[Episode]:
+        yield from self._finish(row, EXPIRED if self._grant_of(row).taken_up else NOT_TAKEN_UP)
 
-    def _end(self, row: Row) -> Iterator[Chapter]:
+    def _end(self, row: Row) -> Iterator[Episode]:
         reason = row.get("reason", "")
-        forced = self._of(row).forced
+        forced = self._grant_of(row).forced
         if reason.startswith("forced: ") and forced is not None:
-            self._of(row).ended_by = forced.address
-        yield from self._over(row, _ENDS.get(reason, FORCED))
+            self._grant_of(row).ended_by = forced.address
+        yield from self._finish(row, _ENDS.get(reason, FORCED))
 
-    def _over(self, row: Row, end: str) -> Iterator[Chapter]:
-        now = self._of(row)
-        now.until, now.end, now.reason = row["time"], end, row.get("reason", "")
-        now.owner = now.owner or row.get("owner")
-        self._now, self._ended = None, now.token
-        yield now
+    def _finish(self, row: Row, end: str) -> Iterator[Episode]:
+        grant = self._grant_of(row)
+        grant.until, grant.end, grant.reason = row["time"], end, row.get("reason", "")
+        grant.owner = grant.owner or row.get("owner")
+        self._current, self._ended = None, grant.token
+        yield grant
 
-    def _wait_end(self, row: Row) -> Iterator[Chapter]:
+    def _wait_end(self, row: Row) -> Iterator[Episode]:
         waiting = self._waiting.pop(_key(row), None) or _waiting(row)
         waiting.until, waiting.reason = row["time"], row.get("reason", "")
         waiting.end = _ENDS.get(waiting.reason, UNKNOWN)
         yield waiting
 
 
-_TAKES: dict[str, Callable[[LockHistory, Row], Iterator[Chapter]]] = {
+_HANDLERS: dict[str, Callable[[LockHistory, Row], Iterator[Episode]]] = {
     "acquire": LockHistory._acquire,
     "offer": LockHistory._offer,
     "renew": LockHistory._renew,

@@ -13,7 +13,7 @@ from raftlock.audit.segments.format import AuditDamaged, Header, Record, parse_n
 from raftlock.audit.segments.reader import Directory, Follower
 from raftlock.audit.stores.manifest import Shipped
 
-LOOKS_MAX = 3
+POLLS_MAX = 3
 """Polls per read. A segment that is finished mid-read is found under its new name by the next poll.
 """
 INDEX_MAX = (1 << 63) - 1
@@ -43,7 +43,7 @@ class Archive(Protocol):
         """
 
 
-class Hot(Protocol):
+class NodeRecords(Protocol):
     """The records that one node has."""
 
     @property
@@ -66,29 +66,29 @@ class Disk:
 
     def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
         """Yield the spans between two indexes. Raise AuditDamaged for a damaged segment."""
-        passed: list[Header] = []
+        skipped: list[Header] = []
 
         def wanted(header: Header) -> bool:
             fits = header.first < before and question.may_fit_segment(header)
             if not fits:
-                passed.append(header)
+                skipped.append(header)
             return fits
 
         follower = Follower(self._directory, after=after)
         self.lacks = follower.missing
-        for _ in range(LOOKS_MAX):
+        for _ in range(POLLS_MAX):
             position = follower.position
             for record in follower.poll(wanted):
-                yield from _passed(passed, before)
+                yield from _skipped_spans(skipped, before)
                 if record.entry.index >= before:
                     return
                 yield Span(record.entry.index, record.entry.index, record)
-            yield from _passed(passed, before)
+            yield from _skipped_spans(skipped, before)
             if follower.position == position:
                 return
 
 
-def _passed(headers: list[Header], before: int) -> Iterator[Span]:
+def _skipped_spans(headers: list[Header], before: int) -> Iterator[Span]:
     while headers:
         header = headers.pop(0)
         if header.first < before:
@@ -96,35 +96,37 @@ def _passed(headers: list[Header], before: int) -> Iterator[Span]:
 
 
 def rows(
-    question: Question, cost: Cost, *, archive: Archive | None, nodes: Sequence[Hot]
+    question: Question, cost: Cost, *, archive: Archive | None, nodes: Sequence[NodeRecords]
 ) -> Iterator[Row]:
     """Yield the matching rows in log order, each once, updating `cost` along the way.
 
     Memory is bounded by the matches of one object plus one segment. Raise AuditDamaged, or whatever
     a source raises.
     """
-    behind = 0
+    boundary = 0
     for one in archive.objects() if archive is not None else ():
-        if one.last <= behind:
+        if one.last <= boundary:
             continue
-        if one.first > behind + 1:
-            yield from _hot_rows(nodes, question, cost, behind, one.first)
+        if one.first > boundary + 1:
+            yield from _node_rows(nodes, question, cost, boundary, one.first)
         cost.first = cost.first or one.first
         try:
             for row in archive.rows(one) if archive is not None else ():
                 # Objects may overlap (`verify` reports that): skip rows already yielded.
-                if row["index"] > behind:
+                if row["index"] > boundary:
                     yield row
         except FileNotFoundError:
             # The object expired or the store was unmounted. Fall back to the nodes, and report the
             # range as missing if they lack it too.
-            after = max(behind, one.first - 1)
-            yield from _hot_rows(nodes, question, cost, after, one.last + 1, were_there=True)
-        behind = cost.index = one.last
-    yield from _hot_rows(nodes, question, cost, behind, INDEX_MAX)
+            after = max(boundary, one.first - 1)
+            yield from _node_rows(nodes, question, cost, after, one.last + 1, expected=True)
+        boundary = cost.index = one.last
+    yield from _node_rows(nodes, question, cost, boundary, INDEX_MAX)
 
 
-def records(question: Question, nodes: Sequence[Hot], *, after: int, before: int) -> Iterator[Span]:
+def records(
+    question: Question, nodes: Sequence[NodeRecords], *, after: int, before: int
+) -> Iterator[Span]:
     """Yield the spans between two indexes, each once. Later nodes fill the gaps of earlier ones.
 
     Raise AuditDamaged for a damaged segment that no other node has intact.
@@ -140,15 +142,15 @@ def records(question: Question, nodes: Sequence[Hot], *, after: int, before: int
             named = parse_name(damage.file)
             if named is None:
                 raise
-            behind = min(named[1] + 1, before)
-            for other in records(question, nodes[1:], after=position, before=behind):
+            boundary = min(named[1] + 1, before)
+            for other in records(question, nodes[1:], after=position, before=boundary):
                 if other.first > position + 1:
                     break
                 position = other.last
                 yield other
-            if position + 1 < behind:
+            if position + 1 < boundary:
                 raise
-            if behind == before:
+            if boundary == before:
                 return
             spans = nodes[0].spans(question, after=position, before=before)
             continue
@@ -163,22 +165,22 @@ def records(question: Question, nodes: Sequence[Hot], *, after: int, before: int
         yield from records(question, nodes[1:], after=position, before=before)
 
 
-def _hot_rows(
-    nodes: Sequence[Hot],
+def _node_rows(
+    nodes: Sequence[NodeRecords],
     question: Question,
     cost: Cost,
     after: int,
     before: int,
     *,
-    were_there: bool = False,
+    expected: bool = False,
 ) -> Iterator[Row]:
     position = after
     for span in records(question, nodes, after=after, before=before):
         # Indexes before the oldest available record have aged out and are not missing, unless a
         # node knows that it lost them from its very first segment.
         lost = 0 if position else _lost_from(nodes, 0)
-        if position or were_there or lost:
-            _miss(cost, max(position + 1, lost), span.first - 1)
+        if position or expected or lost:
+            _add_missing(cost, max(position + 1, lost), span.first - 1)
         cost.first = cost.first or span.first
         position = cost.index = span.last
         if span.record is None:
@@ -188,22 +190,22 @@ def _hot_rows(
         if question.may_fit(span.record):
             for number, row in enumerate(rows_of(span.record)):
                 if question.fits(row):
-                    said = {name: value for name, value in row.items() if value is not None}
-                    yield {"index": row["index"], "position": number, **said}
+                    fields = {name: value for name, value in row.items() if value is not None}
+                    yield {"index": row["index"], "position": number, **fields}
     if before == INDEX_MAX:
         if _lost_from(nodes, position) == position + 1:
             cost.missing.append((position + 1, 0))
-    elif position or were_there:
-        _miss(cost, position + 1, before - 1)
+    elif position or expected:
+        _add_missing(cost, position + 1, before - 1)
 
 
-def _lost_from(nodes: Sequence[Hot], behind: int) -> int:
+def _lost_from(nodes: Sequence[NodeRecords], boundary: int) -> int:
     """Return the first later index that some node has lost, or 0."""
     lost = (first for node in nodes for first, _ in node.lacks)
-    return min((first for first in lost if first > behind), default=0)
+    return min((first for first in lost if first > boundary), default=0)
 
 
-def _miss(cost: Cost, first: int, last: int) -> None:
+def _add_missing(cost: Cost, first: int, last: int) -> None:
     """Record a missing range, if not empty, merging it with an adjacent one."""
     if first <= last:
         if cost.missing and cost.missing[-1][1] + 1 == first:

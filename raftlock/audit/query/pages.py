@@ -67,7 +67,7 @@ class Page:
     scanned: int = 0
     """Bytes of entries and results scanned."""
 
-    def has(self, first: int, last: int) -> None:
+    def mark_scanned(self, first: int, last: int) -> None:
         """Mark a range of indexes as scanned, and move the cursor past it."""
         if self.spans and self.spans[-1][1] + 1 >= first:
             first = self.spans.pop()[0]
@@ -90,10 +90,10 @@ class PageReader:
 
     def read(self, question: Question, start: Place, bounds: Bounds) -> Page:
         """Return a page. Raise AuditDamaged for a damaged segment, BadFrame for a bad entry."""
-        reading = _Reading(question, start, bounds)
-        page = reading.page
+        builder = _PageBuilder(question, start, bounds)
+        page = builder.page
         try:
-            page.complete = self._finished(reading) and self._under_way(reading)
+            page.complete = self._finished(builder) and self._open_segment(builder)
         except FileNotFoundError:
             # The file was renamed or deleted. The page is incomplete, so the caller asks again and
             # finds the records under the new name.
@@ -109,19 +109,19 @@ class PageReader:
         found = ((parse_name(name), name) for name in self._files.list())
         return [(p[0], p[1], name) for p, name in found if p and p[2] == "seg" and p[1] > after]
 
-    def _finished(self, reading: _Reading) -> bool:
-        page = reading.page
+    def _finished(self, builder: _PageBuilder) -> bool:
+        page = builder.page
         for first, last, name in self._segments(page.next.index - 1):
-            reading.file()
+            builder.file()
             header = decode_header(self._files.pread(name, 0, HEADER_SIZE), file=name)
-            if not reading.question.may_fit_segment(header):
-                page.has(max(first, page.next.index), last)
+            if not builder.question.may_fit_segment(header):
+                page.mark_scanned(max(first, page.next.index), last)
                 continue
-            self._blocks(reading, first, name)
+            self._blocks(builder, first, name)
         return True
 
-    def _under_way(self, reading: _Reading) -> bool:
-        files, page = self._files, reading.page
+    def _open_segment(self, builder: _PageBuilder) -> bool:
+        files, page = self._files, builder.page
         # Read the pending block before the full ones, so that a concurrent write cannot open a gap
         # between them.
         pending = None
@@ -135,23 +135,23 @@ class PageReader:
             first = int(name.removesuffix(".open").rpartition("-")[2])
             if name == open_name(first):
                 try:
-                    self._blocks(reading, first, name)
+                    self._blocks(builder, first, name)
                 except AuditDamaged:
                     # The node is still writing this block.
                     self._first = 0
         if pending is not None:
-            reading.block(pending[2], PENDING, 0)
+            builder.block(pending[2], PENDING, 0)
         return True
 
-    def _blocks(self, reading: _Reading, first: int, name: str) -> None:
+    def _blocks(self, builder: _PageBuilder, first: int, name: str) -> None:
         """Read a segment's blocks, starting with the one that contains the cursor."""
         self._locate(first, name)
         offsets = self._offsets
         begin = bisect_right(
-            offsets, reading.page.next.index, key=lambda offset: self._first_index(name, offset)
+            offsets, builder.page.next.index, key=lambda offset: self._first_index(name, offset)
         )
         for offset in offsets[max(0, begin - 1) :]:
-            reading.block(self._block(name, offset), name, offset)
+            builder.block(self._block(name, offset), name, offset)
 
     def _locate(self, first: int, name: str) -> None:
         """Extend the cached block offsets to cover all complete blocks of a segment."""
@@ -186,7 +186,7 @@ class PageReader:
         return int(record.entry.index)
 
 
-class _Reading:
+class _PageBuilder:
     """The state of one page while it is being filled."""
 
     def __init__(self, question: Question, start: Place, bounds: Bounds) -> None:
@@ -215,7 +215,7 @@ class _Reading:
         if self.question.may_fit(record):
             self._rows(record)
         page.scanned += RECORD_HEADER_SIZE + len(record.entry.data) + len(record.results)
-        page.has(index, index)
+        page.mark_scanned(index, index)
         if not self._bounds.goes_on():
             raise _Full
 
@@ -231,11 +231,11 @@ class _Reading:
             if full or (page.rows and not in_time):
                 page.next = Place(index, position)
                 raise _Full
-            encoded = pack(_said(index, position, row))
+            encoded = pack(_with_position(index, position, row))
             self._size += len(encoded)
             page.rows.append(encoded)
 
 
-def _said(index: int, position: int, row: Row) -> Row:
-    said = {name: value for name, value in row.items() if value is not None}
-    return {"index": index, "position": position, **said}
+def _with_position(index: int, position: int, row: Row) -> Row:
+    fields = {name: value for name, value in row.items() if value is not None}
+    return {"index": index, "position": position, **fields}

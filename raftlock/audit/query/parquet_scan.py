@@ -25,7 +25,7 @@ from raftlock.audit.segments.format import AuditDamaged
 from raftlock.audit.stores.manifest import RECORDS, Shipped, shipped
 from raftlock.audit.stores.store import Tier
 
-LOOKS = 8
+SCANS_MAX = 8
 """Objects scanned concurrently, to hide the store's latency."""
 TAIL_SIZE = 128 << 10
 """Read from an object's end in one request: enough for any footer, and for all of a small object.
@@ -37,7 +37,7 @@ class ShippedRecords:
 
     def __init__(self, tier: Tier, question: Question, cost: Cost) -> None:
         self._tier, self._question, self._cost = tier, question, cost
-        self._looks: Prefetch[Shipped, _Look]
+        self._scans: Prefetch[Shipped, _ObjectScan]
         self._found: list[Shipped] | None = None
 
     def objects(self) -> Iterator[Shipped]:
@@ -47,15 +47,15 @@ class ShippedRecords:
             # List only once. Records shipped during the query are read from the nodes.
             self._found = shipped(self._tier.list(RECORDS, after=after))
         found = self._found
-        self._looks = Prefetch(self._look, self._to_look_at(found), width=LOOKS)
+        self._scans = Prefetch(self._scan, self._to_scan(found), width=SCANS_MAX)
         try:
             for one in found:
                 self._cost.objects += 1
                 yield one
         finally:
-            self._looks.close()
+            self._scans.close()
 
-    def _to_look_at(self, found: Iterable[Shipped]) -> Iterator[Shipped]:
+    def _to_scan(self, found: Iterable[Shipped]) -> Iterator[Shipped]:
         """Yield the objects to scan, counting the size of each before it is read."""
         for one in filter(self.hour_fits, found):
             self._cost.size += one.size
@@ -70,18 +70,18 @@ class ShippedRecords:
         if not self.hour_fits(one):
             return
         self._cost.objects_opened += 1
-        look = self._looks.take(one)
-        self._cost.groups += look.file.num_row_groups
-        self._cost.groups_read += len(look.found)
-        if not look.found:
+        scan = self._scans.take(one)
+        self._cost.groups += scan.file.num_row_groups
+        self._cost.groups_read += len(scan.found)
+        if not scan.found:
             return
-        with _naming(one):
-            table = look.rows()
+        with _as_damage(one):
+            table = scan.rows()
         yield from rows_from_table(table)
 
-    def _look(self, one: Shipped) -> _Look:
-        with _naming(one):
-            return _Look(RangeFile(self._tier, one, self._cost), _conditions(self._question))
+    def _scan(self, one: Shipped) -> _ObjectScan:
+        with _as_damage(one):
+            return _ObjectScan(RangeFile(self._tier, one, self._cost), _conditions(self._question))
 
 
 def answer(tier: Tier, question: Question, cost: Cost) -> Iterator[Row]:
@@ -96,14 +96,14 @@ class RangeFile(io.RawIOBase):
         super().__init__()
         self._tier, self._one, self._cost = tier, one, cost
         self._at = 0
-        self._ahead = (0, b"")
+        self._buffer = (0, b"")
 
     def read_ahead(self, start: int, size: int) -> None:
         """Fetch a range in one request, and serve later reads within it from memory."""
-        at, ahead = self._ahead
+        at, ahead = self._buffer
         if not at <= start <= start + size <= at + len(ahead):
-            self._at, self._ahead = start, (0, b"")
-            self._ahead = (start, self.read(size))
+            self._at, self._buffer = start, (0, b"")
+            self._buffer = (start, self.read(size))
 
     def read_tail(self, size: int) -> None:
         """Prefetch the last `size` bytes."""
@@ -130,7 +130,7 @@ class RangeFile(io.RawIOBase):
         size = left if size is None or size < 0 else min(size, left)
         if not size:
             return b""
-        start, ahead = self._ahead
+        start, ahead = self._buffer
         if start <= self._at and self._at + size <= start + len(ahead):
             data = ahead[self._at - start : self._at - start + size]
             self._at += size
@@ -148,7 +148,7 @@ class RangeFile(io.RawIOBase):
 
 
 @contextmanager
-def _naming(one: Shipped) -> Iterator[None]:
+def _as_damage(one: Shipped) -> Iterator[None]:
     """Convert pyarrow's errors to AuditDamaged with the object's key."""
     try:
         yield
@@ -158,7 +158,7 @@ def _naming(one: Shipped) -> Iterator[None]:
         raise AuditDamaged(file=one.key, offset=0, problem=str(error)) from error
 
 
-class _Look:
+class _ObjectScan:
     """The row groups of one object that contain matches."""
 
     def __init__(self, source: RangeFile, wanted: Sequence[_Condition]) -> None:

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 THREADS = "raftlock-ahead"
 """Thread name prefix. `raftlock.cli.main` looks for it to exit at Ctrl-C without joining them."""
-LEAVE_S = 2.0
+CLOSE_TIMEOUT_S = 2.0
 WAIT_SLICE_S = 0.1
 
 
@@ -27,25 +27,25 @@ class Prefetch[Item, Result]:
     ) -> None:
         self._work, self._items, self._width = work, iter(items), width
         self._threads = ThreadPoolExecutor(width, thread_name_prefix=THREADS)
-        self._begun: deque[tuple[Item, Future[Result]]] = deque()
+        self._running: deque[tuple[Item, Future[Result]]] = deque()
 
     def take(self, wanted: Item) -> Result:
         """Return an item's result or raise its exception. Earlier items are discarded."""
         while True:
-            self._begin()
-            item, result = self._begun.popleft()
+            self._fill()
+            item, result = self._running.popleft()
             if item == wanted:
-                self._begin()
+                self._fill()
                 return result_of(result)
             result.cancel()
 
-    def _begin(self) -> None:
+    def _fill(self) -> None:
         with suppress(StopIteration):
-            while len(self._begun) < self._width:
+            while len(self._running) < self._width:
                 item = next(self._items)
-                self._begun.append((item, self._threads.submit(self._work, item)))
+                self._running.append((item, self._threads.submit(self._work, item)))
 
     def close(self) -> None:
         """Cancel queued work. Wait only briefly for running work, as a store may hang for minutes."""
         self._threads.shutdown(wait=False, cancel_futures=True)
-        wait([result for _, result in self._begun], LEAVE_S)
+        wait([result for _, result in self._running], CLOSE_TIMEOUT_S)

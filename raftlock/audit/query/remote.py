@@ -41,10 +41,10 @@ type Ask = Callable[[Question, int, int], RemotePage]
 """Fetches the page of matching rows that starts at an index and position."""
 
 
-LOOKS_MAX, LOOK_EVERY_S = 30, 0.1
+POLLS_MAX, POLL_EVERY_S = 30, 0.1
 
 
-class Patience:
+class CatchUpWait:
     """A bounded wait for a node's readable records to reach its applied index.
 
     Applied records become readable within a second, unless the node has lost them. Just after a
@@ -53,15 +53,15 @@ class Patience:
 
     def __init__(self, wait: Callable[[float], None]) -> None:
         self._wait = wait
-        self._looks = 0
+        self._polls = 0
 
-    def goes_on(self, page: RemotePage, applied_index: int) -> bool:
+    def should_retry(self, page: RemotePage, applied_index: int) -> bool:
         """After a final page, pause and return True if the node should be asked again."""
         # A restarted node reports an applied index of 0 until there is a leader.
-        if page.next_index > applied_index > 0 or self._looks == LOOKS_MAX:
+        if page.next_index > applied_index > 0 or self._polls == POLLS_MAX:
             return False
-        self._looks += 1
-        self._wait(LOOK_EVERY_S)
+        self._polls += 1
+        self._wait(POLL_EVERY_S)
         return True
 
 
@@ -76,18 +76,18 @@ class Remote:
     def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
         """Yield the spans between two indexes. Errors of `ask` propagate."""
         index, position, applied_index = after + 1, 0, 0
-        patience = Patience(self._wait)
-        begun: list[Row] = []
+        catch_up = CatchUpWait(self._wait)
+        partial: list[Row] = []
         """Rows of the entry in which the previous page ended."""
         while index < before:
             page = self._ask(question, index, position)
-            rows = [*begun, *page.records]
+            rows = [*partial, *page.records]
             done = [row for row in rows if row["index"] < page.next_index]
-            begun = [row for row in rows if row["index"] >= page.next_index]
+            partial = [row for row in rows if row["index"] >= page.next_index]
             yield from _spans(page.spans, done, before)
             index, position = page.next_index, page.next_position
             applied_index = applied_index or page.applied_index
-            if page.complete and not patience.goes_on(page, applied_index):
+            if page.complete and not catch_up.should_retry(page, applied_index):
                 self.lacks = () if index > applied_index > 0 else ((index, 0),)
                 return
 
@@ -107,7 +107,7 @@ def last_rows(
 
     Reads back in growing steps, only as far as needed.
     """
-    patience = Patience(wait)
+    catch_up = CatchUpWait(wait)
     end = ask(question, 1 << 52, 0).applied_index
     back = 4 * lines + 1
     while True:
@@ -120,7 +120,7 @@ def last_rows(
             rows = [*rows, *page.records][-lines:] if lines else []
             index, position = page.next_index, page.next_position
             end = end or page.applied_index
-            complete = page.complete and not patience.goes_on(page, end)
+            complete = page.complete and not catch_up.should_retry(page, end)
         # If the node lacks `start`, it has either nothing older or a gap there.
         if len(rows) >= lines or start == 1 or start < first == _first(ask(question, 1, 0)):
             return rows, (index, position), index > end > 0

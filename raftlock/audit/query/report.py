@@ -26,7 +26,7 @@ SERIES = ("granted", "refused", "queued", "expired", "forced")
 
 
 @dataclass(slots=True)
-class Use:
+class LockUsage:
     """How one lock was used."""
 
     granted: int = 0
@@ -47,7 +47,7 @@ class Use:
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Long:
+class Interval:
     """A long hold or wait."""
 
     ms: float
@@ -57,7 +57,7 @@ class Long:
     end: str
 
 
-class Names[Value]:
+class BoundedTable[Value]:
     """A bounded `defaultdict` that drops the entries of least weight."""
 
     def __init__(
@@ -124,16 +124,20 @@ class Tally:
         """Grants that began but did not end in these rows. Set by `finish`."""
         self.operations: Counter[tuple[str, str]] = Counter()
         """By (operation, status)."""
-        self.uses: Names[Use] = Names(Use, lambda use: use.weight, size_max=names_max)
-        self.expired_owners: Names[list[int]] = Names(
+        self.uses: BoundedTable[LockUsage] = BoundedTable(
+            LockUsage, lambda use: use.weight, size_max=names_max
+        )
+        self.expired_owners: BoundedTable[list[int]] = BoundedTable(
             lambda: [0], lambda n: n[0], size_max=names_max
         )
-        self.denied: Names[list[int]] = Names(lambda: [0], lambda n: n[0], size_max=names_max)
+        self.denied: BoundedTable[list[int]] = BoundedTable(
+            lambda: [0], lambda n: n[0], size_max=names_max
+        )
         """By (operation, status, owner or principal, address without its port)."""
         self.forced: list[Row] = []
         self.forced_count = 0
-        self.holds: list[Long] = []
-        self.waits: list[Long] = []
+        self.holds: list[Interval] = []
+        self.waits: list[Interval] = []
         self.hold_times: Counter[int] = Counter()
         """A histogram, keyed by the bit length of the duration in milliseconds."""
         self.wait_times: Counter[int] = Counter()
@@ -152,9 +156,9 @@ class Tally:
             self.last = row["time"]
             operation, status = row["operation"], row["status"]
             self.operations[operation, status] += 1
-            take = _TAKES.get(operation)
-            if take is not None:
-                take(self, row)
+            handler = _HANDLERS.get(operation)
+            if handler is not None:
+                handler(self, row)
             if operation == COUNTED:
                 who = row.get("principal") or ""
                 self.denied[operation, status, who, row["address"]][0] += row["count"]
@@ -172,7 +176,7 @@ class Tally:
             key = {"session": session, "slot": slot, "n": n}
             self._waited({**key, "time": self.last}, OPEN)
 
-    def _see(self, row: Row, what: str) -> None:
+    def _count_event(self, row: Row, what: str) -> None:
         self.timeline.add(datetime.fromisoformat(row["time"]).timestamp(), what)
 
     def _acquire(self, row: Row) -> None:
@@ -181,18 +185,18 @@ class Tally:
             self._begin(row)
         elif status == "HELD":
             self.uses[row["resource"]].refused += 1
-            self._see(row, "refused")
+            self._count_event(row, "refused")
         elif status == "QUEUED":
             key = row["session"], row["slot"], row["n"]
             if key not in self._waiting:
                 self._waiting[key] = row["resource"], row["owner"], row["time"]
                 self.uses[row["resource"]].queued += 1
-                self._see(row, "queued")
+                self._count_event(row, "queued")
 
     def _begin(self, row: Row) -> None:
         self._open[row["resource"]] = row["token"], row.get("owner", ""), row["time"]
         self.uses[row["resource"]].granted += 1
-        self._see(row, "granted")
+        self._count_event(row, "granted")
 
     def _offer(self, row: Row) -> None:
         self._waited(row, "offered")
@@ -210,7 +214,7 @@ class Tally:
         use.waited_max_ms = max(use.waited_max_ms, ms)
         if end != OPEN:
             self.wait_times[_power(ms)] += 1
-        _keep(self.waits, Long(ms, resource, owner, since, end))
+        _keep(self.waits, Interval(ms, resource, owner, since, end))
 
     def _ended(self, row: Row, end: str) -> None:
         resource = row["resource"]
@@ -223,7 +227,7 @@ class Tally:
         use.held_max_ms = max(use.held_max_ms, ms)
         if end != OPEN:
             self.hold_times[_power(ms)] += 1
-        _keep(self.holds, Long(ms, resource, owner, since, end))
+        _keep(self.holds, Interval(ms, resource, owner, since, end))
 
     def _release(self, row: Row) -> None:
         if row["status"] == "OK":
@@ -233,7 +237,7 @@ class Tally:
         self._ended(row, "expired")
         self.uses[row["resource"]].expired += 1
         self.expired_owners[row.get("owner", "")][0] += 1
-        self._see(row, "expired")
+        self._count_event(row, "expired")
 
     def _force(self, row: Row) -> None:
         if row["status"] == "OK":
@@ -242,10 +246,10 @@ class Tally:
             # From state machine version 2, the row has its own owner, which takes precedence.
             self.forced.append({"owner": owner if token == row["token"] else "", **row})
             del self.forced[:-FORCED_MAX]
-            self._see(row, "forced")
+            self._count_event(row, "forced")
 
 
-_TAKES: dict[str, Callable[[Tally, Row], None]] = {
+_HANDLERS: dict[str, Callable[[Tally, Row], None]] = {
     "acquire": Tally._acquire,
     "offer": Tally._offer,
     "release": Tally._release,
@@ -267,7 +271,7 @@ def _power(ms: float) -> int:
     return max(0, int(ms).bit_length())
 
 
-def _keep(longest: list[Long], one: Long) -> None:
+def _keep(longest: list[Interval], one: Interval) -> None:
     if len(longest) < LONGEST:
         heapq.heappush(longest, one)
     elif one > longest[0]:

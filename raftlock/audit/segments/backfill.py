@@ -88,17 +88,19 @@ def check_head(part: Part, wanted: Wanted, *, cluster_id: str) -> Header:
     header = decode_header(part.data, file=FETCHED)
     gap = wanted.gap
     if header.digest != gap.digest:
-        raise _wrong("its digest does not match the one in the gap marker")
+        raise _damaged("its digest does not match the one in the gap marker")
     if (header.cluster_id, header.last) != (cluster_id, gap.last):
-        raise _wrong(
+        raise _damaged(
             f"wrong cluster or range: it belongs to cluster {header.cluster_id} and ends at index {header.last}"
         )
     if not gap.first <= header.first <= header.last:
-        raise _wrong(f"it starts at index {header.first}, outside the gap")
+        raise _damaged(f"it starts at index {header.first}, outside the gap")
     if header.first == gap.first and wanted.previous not in (None, header.previous):
-        raise _wrong("it does not follow the segment before the gap")
+        raise _damaged("it does not follow the segment before the gap")
     if part.size > file_size_max(header):
-        raise _wrong(f"the file is too large: {part.size} bytes for {header.size} bytes of content")
+        raise _damaged(
+            f"the file is too large: {part.size} bytes for {header.size} bytes of content"
+        )
     return header
 
 
@@ -113,8 +115,8 @@ def fits(files: Files, header: Header, size: int, *, held: int, keep: Keep) -> b
     `held` is `Kept.held`.
     """
     # Older segments would be deleted first, so only newer ones compete with it.
-    behind = segment_name(header.last, header.last)
-    newer = [name for name in files.list() if name.endswith(".seg") and name > behind]
+    boundary = segment_name(header.last, header.last)
+    newer = [name for name in files.list() if name.endswith(".seg") and name > boundary]
     if max(held, sum(map(files.size, newer))) + size > keep.size:
         return False
     ends_us = [
@@ -133,21 +135,21 @@ def check_blocks(
     """
     content, content_size, offset = ZERO_DIGEST, 0, HEADER_SIZE
     for _ in range(header.blocks):
-        there = block_size(pread(offset, BLOCK_HEADER_SIZE))
-        if offset + there > size:
-            raise _wrong("truncated block", offset=offset)
+        stored_size = block_size(pread(offset, BLOCK_HEADER_SIZE))
+        if offset + stored_size > size:
+            raise _damaged("truncated block", offset=offset)
         try:
-            raw, _ = decode_block(pread(offset, there), 0, file=FETCHED)
+            raw, _ = decode_block(pread(offset, stored_size), 0, file=FETCHED)
         except AuditDamaged as error:
-            raise _wrong(error.problem, offset=offset) from error
+            raise _damaged(error.problem, offset=offset) from error
         content, content_size = next_content(content, raw), content_size + len(raw)
         if content_size > header.size:
             break
-        offset += there
-        rest(there)
+        offset += stored_size
+        rest(stored_size)
     if (content, content_size, offset) != (header.content, header.size, size):
-        raise _wrong("the content does not match the header", offset=HEADER_SIZE)
+        raise _damaged("the content does not match the header", offset=HEADER_SIZE)
 
 
-def _wrong(problem: str, *, offset: int = 0) -> AuditDamaged:
+def _damaged(problem: str, *, offset: int = 0) -> AuditDamaged:
     return AuditDamaged(file=FETCHED, offset=offset, problem=problem)

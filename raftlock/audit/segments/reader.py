@@ -89,13 +89,13 @@ class Follower:
         for _, last, name in self._directory.segments():
             if last > self.position:
                 yield from self._finished(name, wanted)
-        yield from self._under_way()
+        yield from self._open_segment()
 
     def _finished(self, name: str, wanted: Callable[[Header], bool]) -> Iterator[Record]:
         try:
             header = decode_header(self._directory.head(name), file=name)
             if not wanted(header):
-                self._pass_to(header.last)
+                self._advance_to(header.last)
                 return
             data = memoryview(self._directory.read(name))
         except FileNotFoundError:
@@ -113,13 +113,13 @@ class Follower:
             if index > self.position:
                 if 0 < self._next < index:
                     self.missing.append((self._next, index - 1))
-                self._pass_to(index)
+                self._advance_to(index)
                 yield record
 
-    def _pass_to(self, index: int) -> None:
+    def _advance_to(self, index: int) -> None:
         self.position, self._next = index, index + 1
 
-    def _under_way(self) -> Iterator[Record]:
+    def _open_segment(self) -> Iterator[Record]:
         try:
             found = self._pending()
             names = [name for name in self._directory.list() if name.endswith(".open")]
@@ -133,7 +133,7 @@ class Follower:
             # The segment was renamed. The next poll finds it under its new name.
             return
         if found is None:
-            self._miss_the_rest()
+            self._mark_tail_missing()
             return
         segment, blocks, raw = found
         # The pending block was read before the full ones, so a concurrent write cannot have opened
@@ -144,7 +144,7 @@ class Follower:
         lacks = blocks > (read if name == open_name(segment) else 0)
         # A stale pending file from a finished segment says nothing about the open one.
         if not raw and lacks and segment > finished:
-            self._miss_the_rest()
+            self._mark_tail_missing()
 
     def _pending(self) -> tuple[int, int, bytes] | None:
         """Return the decoded pending file. A node that has just started has none."""
@@ -153,10 +153,10 @@ class Follower:
         except FileNotFoundError:
             return 0, 0, b""
 
-    def _miss_the_rest(self) -> None:
-        behind = (self.position + 1, 0)
-        if behind not in self.missing:
-            self.missing.append(behind)
+    def _mark_tail_missing(self) -> None:
+        tail = (self.position + 1, 0)
+        if tail not in self.missing:
+            self.missing.append(tail)
 
     def _blocks(self, name: str) -> Iterator[Record]:
         known, offset, blocks = self._open_at

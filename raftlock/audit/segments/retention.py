@@ -30,10 +30,10 @@ FETCHED = "audit.fetched"
 GAP_SIZE_MAX = 1 << 16
 DROPPED = "deleted before it was shipped"
 DISK_FULL = "the disk was full"
-NOTES_MAX = 1_000
+GAP_MARKERS_MAX = 1_000
 """Markers of dropped segments kept before the oldest segment. Beyond this the oldest is deleted."""
-UNSEEN_PART = 8
-"""Until the shipper has listed the store, the size limit is raised by 1/UNSEEN_PART."""
+UNLISTED_DIVISOR = 8
+"""Until the shipper has listed the store, the size limit is raised by 1/UNLISTED_DIVISOR."""
 STEP_US_MAX = 86_400_000_000
 """The most that one step between segments adds to their age. Otherwise a leader whose clock jumps
 years ahead would make every node delete its older records.
@@ -119,12 +119,12 @@ class FinishedSegments:
         segments = {last: name for name, (_, last, suffix) in names.items() if suffix == "seg"}
         for name, (_, last, suffix) in names.items():
             if suffix == "gap" and last in segments:
-                self._end_filling(name, segments[last], names)
+                self._complete_fill(name, segments[last], names)
         self._files = sorted(name for name in self._disk.list() if parse_name(name) is not None)
         self._sizes = {name: self._disk.size(name) for name in self._files}
         self._count()
 
-    def _end_filling(self, name: str, segment: str, names: Container[str]) -> None:
+    def _complete_fill(self, name: str, segment: str, names: Container[str]) -> None:
         """Replace a marker that overlaps a fetched segment with one for the remaining gap."""
         rest = rest_of(name, segment)
         if rest is None:
@@ -189,10 +189,14 @@ class FinishedSegments:
         """
         disk = self._disk
         header = decode_header(disk.pread(FETCHED, 0, HEADER_SIZE), file=FETCHED)
-        note, size = gap_name(gap_first, header.last), disk.size(FETCHED)
+        marker, size = gap_name(gap_first, header.last), disk.size(FETCHED)
         gap: Gap | None = None
-        if note in self._sizes and not self.is_short and self._held(note) + size <= self.keep.size:
-            gap = decode_gap(disk.pread(note, 0, GAP_SIZE_MAX), file=note)
+        if (
+            marker in self._sizes
+            and not self.is_short
+            and self._held(marker) + size <= self.keep.size
+        ):
+            gap = decode_gap(disk.pread(marker, 0, GAP_SIZE_MAX), file=marker)
         if gap is None or gap.digest != header.digest or header.first < gap.first:
             disk.unlink(FETCHED)
             return None
@@ -211,24 +215,24 @@ class FinishedSegments:
         if data:
             disk.rename(TEMPORARY, gap_name(rest.first, rest.last))
         disk.fsync_dir()
-        disk.unlink(note)
+        disk.unlink(marker)
         disk.fsync_dir()
-        self._files.remove(note)
-        del self._sizes[note]
+        self._files.remove(marker)
+        del self._sizes[marker]
         if data:
             self.add(gap_name(rest.first, rest.last), len(data))
         self.add(name, size)
-        self._look_at_limits()
+        self._apply_limits()
         return Finished(header.first, header.last, header.digest)
 
-    def _held(self, note: str = "") -> int:
+    def _held(self, marker: str = "") -> int:
         """Return the bytes that cannot be deleted to make room for filling a gap.
 
         These are the files from the gap's marker or the first unshipped segment onwards.
         """
         held = self.kept.size
         for name in self._files:
-            if name == note or (self.keep.ships and not self._goes(name)):
+            if name == marker or (self.keep.ships and not self._is_deletable(name)):
                 break
             held -= self._sizes[name] if name.endswith(".seg") else 0
         return held
@@ -243,14 +247,14 @@ class FinishedSegments:
     def ship(self, spans: Sequence[tuple[int, int]] | None) -> None:
         """Set the ranges that the store has (None if unknown), and apply the limits."""
         self._shipped = spans
-        self._look_at_limits()
+        self._apply_limits()
 
     def at_limit(self, *, refuse: bool) -> None:
         """Set whether unshipped segments are protected from the size limit, and apply the limits."""
         self.keep = replace(self.keep, refuse=refuse)
-        self._look_at_limits()
+        self._apply_limits()
 
-    def _look_at_limits(self) -> None:
+    def _apply_limits(self) -> None:
         self.delete_old()
         self.kept = self.kept._replace(held=self._held())
 
@@ -262,7 +266,7 @@ class FinishedSegments:
     @property
     def has_unshipped(self) -> bool:
         """Return whether there is a segment that the store is not known to have."""
-        return not all(map(self._goes, self._files))
+        return not all(map(self._is_deletable, self._files))
 
     @property
     def _size_max(self) -> int:
@@ -273,9 +277,9 @@ class FinishedSegments:
         reachable.
         """
         size = self.keep.size
-        return size + size // UNSEEN_PART if self._shipped is None else size
+        return size + size // UNLISTED_DIVISOR if self._shipped is None else size
 
-    def _goes(self, name: str) -> bool:
+    def _is_deletable(self, name: str) -> bool:
         """Return whether deleting a file loses nothing: it is a shipped segment or a gap marker."""
         parsed = parse_name(name)
         assert parsed is not None
@@ -314,7 +318,7 @@ class FinishedSegments:
         """Delete shipped segments beyond either limit, and drop unshipped ones only for size."""
         while (name := self._oldest_segment()) is not None:
             large = self.kept.size > self._size_max
-            if (large or name in old) and self._goes(name):
+            if (large or name in old) and self._is_deletable(name):
                 self._delete_to(name)
             elif large and not self.keep.refuse:
                 self._drop(name)
@@ -334,11 +338,11 @@ class FinishedSegments:
     def _drop(self, name: str, reason: str = DROPPED) -> None:
         """Replace a segment with a gap marker that keeps its digest."""
         header = decode_header(self._disk.pread(name, 0, HEADER_SIZE), file=name)
-        note = Gap(header.first, header.last, header.digest, reason)
-        self._dropped.append(Finished(note.first, note.last, note.digest, reason))
+        marker = Gap(header.first, header.last, header.digest, reason)
+        self._dropped.append(Finished(marker.first, marker.last, marker.digest, reason))
         try:
             # Write the marker first. If a crash leaves both files, recovery keeps the segment.
-            size = self._write_gap(note)
+            size = self._write_gap(marker)
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
@@ -350,9 +354,9 @@ class FinishedSegments:
         self._files.remove(name)
         del self._sizes[name]
         self._walls_us.pop(name, None)
-        self.add(gap_name(note.first, note.last), size)
-        first = self._files[: NOTES_MAX + 1]
-        if len(first) > NOTES_MAX and all(file.endswith(".gap") for file in first):
+        self.add(gap_name(marker.first, marker.last), size)
+        first = self._files[: GAP_MARKERS_MAX + 1]
+        if len(first) > GAP_MARKERS_MAX and all(file.endswith(".gap") for file in first):
             self._delete_oldest()
 
     def shrink_to(self, size: int, *, urgent: bool) -> None:
@@ -365,7 +369,7 @@ class FinishedSegments:
             name = next((name for name in self._files if name.endswith(".seg")), None)
             if name is None or (name == self.newest and not urgent):
                 return
-            if self.keep.ships and not self._goes(name):
+            if self.keep.ships and not self._is_deletable(name):
                 if not may_drop:
                     return
                 self._drop(name)
@@ -380,7 +384,7 @@ class FinishedSegments:
         if len(self._files) < 2:
             return False
         oldest = self._files[0]
-        if not self.keep.ships or self._goes(oldest):
+        if not self.keep.ships or self._is_deletable(oldest):
             self._delete_oldest()
             return True
         if self.keep.refuse:
@@ -413,13 +417,13 @@ def age_us_of(walls_us: Sequence[int]) -> int:
     return sum(min(later - earlier, STEP_US_MAX) for earlier, later in pairwise(walls_us))
 
 
-def rest_of(note: str, segment: str) -> tuple[int, int] | None:
+def rest_of(marker: str, segment: str) -> tuple[int, int] | None:
     """Return the index range that remains of a gap whose end a segment has filled.
 
     The range is empty (first > last) if the gap is closed. Return None if the two file names are
     not such a pair.
     """
-    of_gap, of_segment = parse_name(note), parse_name(segment)
+    of_gap, of_segment = parse_name(marker), parse_name(segment)
     if of_gap is None or of_segment is None or (of_gap[2], of_segment[2]) != ("gap", "seg"):
         return None
     if of_gap[1] != of_segment[1] or of_segment[0] < of_gap[0]:

@@ -50,7 +50,7 @@ class Report:
 
 
 def verify(
-    source: Source, *, after: int = 0, look: Callable[[int, int], None] = lambda *_: None
+    source: Source, *, after: int = 0, progress: Callable[[int, int], None] = lambda *_: None
 ) -> Report:
     """Verify all files, oldest first, continuing after damage so that all of it is reported.
 
@@ -63,11 +63,11 @@ def verify(
     finished = [(name, p) for name, p in parsed_names if p is not None and p[1] > after]
     beginning = True
     for done, (name, (first, last, suffix)) in enumerate(finished):
-        look(done, len(finished))
+        progress(done, len(finished))
         try:
             if suffix == "seg":
                 _segment(source.read(name), name, (first, last), report, beginning=beginning)
-            elif (rest := _left_of(name, names)) is None:
+            elif (rest := _remainder_of(name, names)) is None:
                 _gap(source.read(name), name, (first, last), report, beginning=beginning)
             elif rest[0] <= rest[1] and gap_name(*rest) not in names:
                 gap = decode_gap(source.read(name), file=name)
@@ -84,14 +84,14 @@ def verify(
             report.damages.append(damage)
             report.digest, report.last = b"", last
         beginning = False
-    look(len(finished), len(finished))
-    _under_way(source, report)
+    progress(len(finished), len(finished))
+    _open_segment(source, report)
     return report
 
 
-def _left_of(note: str, names: Sequence[str]) -> tuple[int, int] | None:
+def _remainder_of(marker: str, names: Sequence[str]) -> tuple[int, int] | None:
     """Return what remains of a gap whose backfill is running or was interrupted, else None."""
-    return next((rest for name in names if (rest := rest_of(note, name)) is not None), None)
+    return next((rest for name in names if (rest := rest_of(marker, name)) is not None), None)
 
 
 def _follows(
@@ -167,7 +167,7 @@ def _gap(
     report.last, report.digest = gap.last, gap.digest
 
 
-class _Shown(NamedTuple):
+class _Pending(NamedTuple):
     """A summary of the pending file. All zeros if there is none."""
 
     segment: int = 0
@@ -176,7 +176,7 @@ class _Shown(NamedTuple):
     """The number of full blocks before it."""
     first: int = 0
     last: int = 0
-    is_cut: bool = False
+    is_torn: bool = False
     """Whether the file is torn or corrupt."""
 
     def missing_from(self, index: int, *, segment: int, blocks: int) -> tuple[int, int] | None:
@@ -187,27 +187,27 @@ class _Shown(NamedTuple):
         if self.first:
             return (index, self.first - 1) if self.first > index else None
         # A stale pending file counts the blocks of an earlier segment.
-        lacks = self.is_cut or (self.segment >= segment and self.blocks > blocks)
+        lacks = self.is_torn or (self.segment >= segment and self.blocks > blocks)
         return (index, 0) if lacks else None
 
 
-def _shown(source: Source) -> _Shown:
+def _read_pending(source: Source) -> _Pending:
     try:
         found = decode_pending(source.read(PENDING))
     except FileNotFoundError:
-        return _Shown()
+        return _Pending()
     if found is None:
-        return _Shown(is_cut=True)
+        return _Pending(is_torn=True)
     segment, blocks, raw = found
     indexes = [record.entry.index for record in decode_records(raw, file=PENDING, offset=0)]
-    return _Shown(segment, blocks, min(indexes, default=0), max(indexes, default=0))
+    return _Pending(segment, blocks, min(indexes, default=0), max(indexes, default=0))
 
 
-def _under_way(source: Source, report: Report) -> None:
+def _open_segment(source: Source, report: Report) -> None:
     """Verify the open segment: its full blocks must reach the pending block."""
     # Read the pending block first, so that a concurrent write cannot open a gap before it.
-    shown = _shown(source)
-    report.open_last = shown.last
+    pending = _read_pending(source)
+    report.open_last = pending.last
     names = source.list()
     if any(parsed[1] > report.last for parsed in map(parse_name, names) if parsed is not None):
         # A segment was finished meanwhile, so the open one no longer follows those verified.
@@ -216,17 +216,17 @@ def _under_way(source: Source, report: Report) -> None:
     files = [name for name in names if name.endswith(".open")]
     for name in files:
         if name == open_name(segment):
-            _open(source, name, shown, report)
+            _open(source, name, pending, report)
         else:
             problem = f"the open segment should start at index {segment}"
             report.damages.append(AuditDamaged(file=name, offset=0, problem=problem))
     if not files:
         # This is not damage. After installing a snapshot or running out of space, a node keeps no
         # blocks, and writes the gap marker only when the segment ends.
-        report.open_missing = shown.missing_from(segment, segment=segment, blocks=0)
+        report.open_missing = pending.missing_from(segment, segment=segment, blocks=0)
 
 
-def _open(source: Source, name: str, shown: _Shown, report: Report) -> None:
+def _open(source: Source, name: str, pending: _Pending, report: Report) -> None:
     """Check that the full blocks are intact and consecutive, and reach the pending block.
 
     A bad last block beyond that is not damage: it is still being written, or was torn by a crash
@@ -252,8 +252,8 @@ def _open(source: Source, name: str, shown: _Shown, report: Report) -> None:
     except AuditDamaged as found:
         damage = found
     report.open_last = max(report.open_last, index - 1)
-    report.open_missing = shown.missing_from(index, segment=segment, blocks=blocks)
-    if report.open_missing is not None and not shown.is_cut:
+    report.open_missing = pending.missing_from(index, segment=segment, blocks=blocks)
+    if report.open_missing is not None and not pending.is_torn:
         problem = "unexpected end of file" if damage is None else damage.problem
         problem = f"{problem}: {missing_text(*report.open_missing)}"
         report.damages.append(AuditDamaged(file=name, offset=offset, problem=problem))

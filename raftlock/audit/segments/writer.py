@@ -64,7 +64,7 @@ class AuditLog:
         self._disk = disk
         self._cluster_id = cluster_id
         self._rule = rule or CutRule()
-        self._shelf = FinishedSegments(disk, keep or Keep())
+        self._segments = FinishedSegments(disk, keep or Keep())
         self._chain = Chain(self._rule, cluster_id, first=1, previous=ZERO_DIGEST)
         self._missing: tuple[int, str] | None = None
         """Set while the open segment is hashed but not stored: the gap's first index and reason."""
@@ -72,7 +72,7 @@ class AuditLog:
         """The offset of the next block; 0 if the open segment has no file yet."""
         self._unsynced = 0
         self._name_synced = False
-        self._left_size: int | None = None
+        self._rewind_size: int | None = None
         """From recovery until the first write: the size of the blocks that the snapshot covers."""
         self._finished: list[Finished] = []
         self._crowds_log = False
@@ -83,12 +83,12 @@ class AuditLog:
     @property
     def keep(self) -> Keep:
         """Return the retention policy."""
-        return self._shelf.keep
+        return self._segments.keep
 
     @property
     def kept(self) -> Kept:
         """Return the totals of the finished files. Safe to call from another thread."""
-        return self._shelf.kept
+        return self._segments.kept
 
     @property
     def last_index(self) -> int:
@@ -97,7 +97,7 @@ class AuditLog:
 
     def oldest(self) -> Oldest | None:
         """Return the oldest record on this node; None if it has none."""
-        chain, oldest = self._chain, self._shelf.oldest()
+        chain, oldest = self._chain, self._segments.oldest()
         if oldest is None and self._missing is None and chain.last >= chain.first:
             return Oldest(chain.first, chain.first_wall_us)
         return oldest
@@ -111,28 +111,28 @@ class AuditLog:
         auditing off. Raise AuditDamaged if the newest finished segment is corrupt.
         """
         disk = self._disk
-        self._shelf.recover()
+        self._segments.recover()
         end, digest = self._newest()
         blocks = b""
         if state is None or end >= snapshot_index:
             self._begin_without_state(end, digest, snapshot_index)
         else:
             blocks = self._begin_with_state(end, digest, state)
-        self._left_size = len(blocks)
-        under_way = open_name(self._chain.first)
+        self._rewind_size = len(blocks)
+        open_file = open_name(self._chain.first)
         for name in disk.list():
-            if (name.endswith(".open") and name != under_way) or name in (TEMPORARY, FETCHED):
+            if (name.endswith(".open") and name != open_file) or name in (TEMPORARY, FETCHED):
                 disk.unlink(name)
         if self._missing is None:
-            self._leave_whole()
+            self._truncate_torn_tail()
         else:
-            self._go_back()
+            self._rewind()
         # What was just read may exist only in the page cache, so sync it before relying on it.
-        if self._shelf.newest is not None:
-            disk.fdatasync(self._shelf.newest)
+        if self._segments.newest is not None:
+            disk.fdatasync(self._segments.newest)
         disk.fsync_dir()
 
-    def _leave_whole(self) -> None:
+    def _truncate_torn_tail(self) -> None:
         """Truncate a torn tail of the open segment, and remove a pending file that follows it."""
         disk, name = self._disk, open_name(self._chain.first)
         names = disk.list()
@@ -143,35 +143,35 @@ class AuditLog:
                 _, offset = decode_block(data, offset, file=name)
                 blocks += 1
         if PENDING in names:
-            shown = decode_pending(disk.pread(PENDING, 0, disk.size(PENDING)))
-            if shown is None or shown[0] != self._chain.first or shown[1] > blocks:
+            pending = decode_pending(disk.pread(PENDING, 0, disk.size(PENDING)))
+            if pending is None or pending[0] != self._chain.first or pending[1] > blocks:
                 disk.unlink(PENDING)
         if offset < len(data):
             disk.shrink(name, offset)
 
-    def _go_back(self) -> None:
+    def _rewind(self) -> None:
         """Cut the open segment back to the snapshot, so that the rest is recorded again from the
         log.
 
         This is deferred until there is something to record. A node without a leader applies
         nothing, and its open segment may be the only copy of the last hour for `raftlock recover`.
         """
-        if self._left_size is None:
+        if self._rewind_size is None:
             return
-        size, self._left_size = self._left_size, None
+        size, self._rewind_size = self._rewind_size, None
         disk, name = self._disk, open_name(self._chain.first)
         if PENDING in disk.list():
             # Remove this before the blocks. Otherwise a crash in between would leave a pending file
             # that follows missing blocks.
             disk.unlink(PENDING)
         if size:
-            self._put_back(disk.pread(name, HEADER_SIZE, size))
+            self._rewrite_open(disk.pread(name, HEADER_SIZE, size))
         elif name in disk.list():
             disk.unlink(name)
 
     def _newest(self) -> tuple[int, bytes]:
         """Return the last index and the digest of the newest finished file."""
-        name = self._shelf.newest
+        name = self._segments.newest
         if name is None:
             return 0, ZERO_DIGEST
         parsed = parse_name(name)
@@ -196,7 +196,7 @@ class AuditLog:
     def _begin_without_state(self, end: int, digest: bytes, snapshot_index: int) -> None:
         """Start a segment after the finished ones, or a new chain if they end before the snapshot."""
         if end < snapshot_index:
-            self._note_if_room(Gap(end + 1, snapshot_index, ZERO_DIGEST, "the audit was off"))
+            self._mark_gap(Gap(end + 1, snapshot_index, ZERO_DIGEST, "the audit was off"))
             end, digest = snapshot_index, ZERO_DIGEST
         self._chain = Chain(self._rule, self._cluster_id, first=end + 1, previous=digest)
 
@@ -215,16 +215,16 @@ class AuditLog:
         # A crash after receiving a snapshot, but before removing this file, leaves a stale file
         # that is indistinguishable from one that lost blocks.
         reason = "snapshot" if end < before or self._open_file() is None else "damage"
-        self._go_on_without(end + 1, reason)
+        self._continue_with_gap(end + 1, reason)
         return b""
 
-    def _go_on_without(self, first_missing: int, reason: str) -> None:
+    def _continue_with_gap(self, first_missing: int, reason: str) -> None:
         """Continue a segment whose start is missing, hashing it so that later ones chain correctly."""
         chain = self._chain
         if not chain.blocks:
             # The snapshot's state holds the whole segment so far.
             if first_missing < chain.first:
-                self._note_if_room(Gap(first_missing, chain.first - 1, chain.previous, reason))
+                self._mark_gap(Gap(first_missing, chain.first - 1, chain.previous, reason))
             return
         self._missing = (first_missing, reason)
 
@@ -249,7 +249,7 @@ class AuditLog:
             return None
         return data[HEADER_SIZE:offset] if content == chain.content else None
 
-    def _put_back(self, blocks: bytes) -> None:
+    def _rewrite_open(self, blocks: bytes) -> None:
         """Rewrite the open segment as exactly these blocks, with no stale bytes after them."""
         self._offset = 0
         if not blocks:
@@ -285,13 +285,13 @@ class AuditLog:
         for recorded in records:
             if recorded.entry.index <= self._chain.last:
                 continue
-            self._go_back()
+            self._rewind()
             if self._chain.cuts_before(recorded):
                 self._finish()
             block = self._chain.add(recorded, encode_record(recorded))
             if block is not None:
                 self._write_block(block)
-        finished, self._finished = [*self._finished, *self._shelf.take_dropped()], []
+        finished, self._finished = [*self._finished, *self._segments.take_dropped()], []
         return finished
 
     def show(self) -> None:
@@ -313,7 +313,7 @@ class AuditLog:
 
     def checkpoint(self) -> bytes:
         """Make everything up to here durable, and return the state that a snapshot at this index must carry."""
-        self._go_back()
+        self._rewind()
         self._sync()
         return self._chain.encode()
 
@@ -321,14 +321,14 @@ class AuditLog:
         """Continue after a snapshot from the leader, marking the skipped entries as a gap."""
         if snapshot_index <= self._chain.last:
             return
-        self._go_back()
+        self._rewind()
         self._drop_open()
         self._missing = None
         end, digest = self._newest()
         if state is None:
             self._begin_without_state(end, digest, snapshot_index)
         else:
-            self._put_back(self._begin_with_state(end, digest, state))
+            self._rewrite_open(self._begin_with_state(end, digest, state))
 
     def _drop_open(self) -> None:
         name = self._open_file()
@@ -378,7 +378,7 @@ class AuditLog:
         if self._missing is not None:
             first, reason = self._missing
             self._missing = None
-            self._note_if_room(Gap(first, header.last, header.digest, reason))
+            self._mark_gap(Gap(first, header.last, header.digest, reason))
             return
         assert offset
         name = segment_name(header.first, header.last)
@@ -386,14 +386,14 @@ class AuditLog:
         self._disk.fdatasync(source)
         self._disk.rename(source, name)
         self._disk.fsync_dir()
-        self._shelf.add(name, offset)
+        self._segments.add(name, offset)
         self._finished.append(Finished(header.first, header.last, header.digest))
-        self._shelf.delete_old()
+        self._segments.delete_old()
 
-    def _note_if_room(self, gap: Gap) -> None:
+    def _mark_gap(self, gap: Gap) -> None:
         """Write a gap marker. If the disk is too full even for that, give up the next segment too."""
         try:
-            self._finished.append(self._shelf.note_gap(gap))
+            self._finished.append(self._segments.note_gap(gap))
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
@@ -402,12 +402,12 @@ class AuditLog:
 
     def ship(self, spans: Sequence[tuple[int, int]] | None) -> Held:
         """Set the ranges that the store has (None if unknown), and apply the limits."""
-        self._shelf.ship(spans)
+        self._segments.ship(spans)
         return self._held()
 
     def at_limit(self, *, refuse: bool) -> Held:
         """Set whether unshipped segments are protected from the size limit, and apply the limits."""
-        self._shelf.at_limit(refuse=refuse)
+        self._segments.at_limit(refuse=refuse)
         return self._held()
 
     def fit(self, spare_size: int) -> Held:
@@ -418,38 +418,38 @@ class AuditLog:
         The newest records are given up only when the margin is gone too, because a node without WAL
         space could not even renew a lease.
         """
-        shelf, segment_size = self._shelf, self._rule.segment_size
-        margin = max(segment_size, shelf.kept.size // MARGIN_PART)
+        segments, segment_size = self._segments, self._rule.segment_size
+        margin = max(segment_size, segments.kept.size // MARGIN_PART)
         room, floor = self._size + spare_size, segment_size // FLOOR_PART
         size_wanted, size_max = max(room - margin, floor), max(room, floor)
-        shelf.shrink_to(size_wanted - self._offset, urgent=False)
-        shelf.shrink_to(size_max - self._offset, urgent=True)
-        is_protected = shelf.keep.protects and self._may_hold_grants
+        segments.shrink_to(size_wanted - self._offset, urgent=False)
+        segments.shrink_to(size_max - self._offset, urgent=True)
+        is_protected = segments.keep.protects and self._may_hold_grants
         if self._size > size_max and self._offset and not is_protected:
             self._give_up_segment()
-        shelf.is_short, self._crowds_log = self._size > size_wanted, self._size > size_max
+        segments.is_short, self._crowds_log = self._size > size_wanted, self._size > size_max
         return self._held()
 
     @property
     def _size(self) -> int:
         """Return the size of all segments, including the open one."""
-        return self._shelf.kept.size + self._offset
+        return self._segments.kept.size + self._offset
 
     def _is_full(self) -> bool:
-        shelf = self._shelf
+        segments = self._segments
         gave_up = self._missing is not None and self._missing[1] == DISK_FULL
-        return shelf.keep.protects and (
-            gave_up or self._crowds_log or (shelf.is_short and shelf.has_unshipped)
+        return segments.keep.protects and (
+            gave_up or self._crowds_log or (segments.is_short and segments.has_unshipped)
         )
 
     def _held(self) -> Held:
         full = self._is_full()
         self._may_hold_grants |= not full
-        return Held(self._shelf.take_dropped(), full)
+        return Held(self._segments.take_dropped(), full)
 
     def fill(self, gap_first: int) -> Finished | None:
         """Install a segment fetched from a peer. See `FinishedSegments.fill`."""
-        return self._shelf.fill(gap_first)
+        return self._segments.fill(gap_first)
 
     def _with_room(self, action: Callable[[], None]) -> bool:
         """Run a write, deleting old segments on ENOSPC. Return whether it succeeded.
@@ -463,7 +463,7 @@ class AuditLog:
             except OSError as error:
                 if error.errno != errno.ENOSPC:
                     raise
-                if self._shelf.make_room():
+                if self._segments.make_room():
                     continue
                 self._give_up_segment()
                 return False

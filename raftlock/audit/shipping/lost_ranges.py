@@ -12,8 +12,8 @@ from raftlock.audit.segments.format import AuditDamaged
 from raftlock.audit.stores.manifest import (
     MANIFESTS,
     RECORDS,
+    ListedGap,
     Missing,
-    Noted,
     Shipped,
     decode_manifest,
     encode_json,
@@ -70,13 +70,15 @@ def decode_gap(data: bytes, *, file: str) -> Gap:
     return gap
 
 
-def parse_gap_key(listed: Listed) -> Noted | None:
+def parse_gap_key(listed: Listed) -> ListedGap | None:
     """Parse a listed key, or return None if it is not that of a declaration."""
     match = _KEY.fullmatch(listed.key)
-    return None if match is None else Noted(int(match[1]), int(match[2]), listed.key, listed.size)
+    return (
+        None if match is None else ListedGap(int(match[1]), int(match[2]), listed.key, listed.size)
+    )
 
 
-def noted_gaps(tier: Tier) -> list[Noted]:
+def list_gaps(tier: Tier) -> list[ListedGap]:
     """List a store's declarations without reading them."""
     return [one for one in map(parse_gap_key, tier.list(GAPS)) if one is not None]
 

@@ -22,7 +22,7 @@ from raftlock.audit.segments.format import (
     decode_records,
 )
 from raftlock.audit.segments.verify import check_content
-from raftlock.audit.shipping.parquet_fast import PlainRows
+from raftlock.audit.shipping.parquet_fast import FastRows
 
 SCHEMA_VERSION = 5
 """Part of the writer's label. The rows of an existing segment must never change: objects that earlier builds shipped
@@ -62,10 +62,10 @@ def encode_segment(data: bytes, *, file: str) -> tuple[Header, bytes]:
 
 def encode_table(table: pa.Table, origin: Origin) -> bytes:
     """Return the Parquet of a segment's rows, which may come in any order."""
-    said = {META_PREFIX + name: str(value) for name, value in origin._asdict().items()}
+    metadata_text = {META_PREFIX + name: str(value) for name, value in origin._asdict().items()}
     sink = pa.BufferOutputStream()
     pq.write_table(
-        table.sort_by(_SORT).replace_schema_metadata(said),
+        table.sort_by(_SORT).replace_schema_metadata(metadata_text),
         sink,
         compression="zstd",
         compression_level=ZSTD_LEVEL,
@@ -86,12 +86,12 @@ def read_schema(data: bytes, *, file: str) -> pa.Schema:
 
 def origin_of(schema: pa.Schema, *, file: str) -> Origin:
     """Return a file's audit metadata. Raise AuditDamaged if it is missing or invalid."""
-    said = {
+    metadata_text = {
         key.decode(errors="replace"): value.decode(errors="replace")
         for key, value in (schema.metadata or {}).items()
     }
     try:
-        texts = [said[META_PREFIX + name] for name in Origin._fields]
+        texts = [metadata_text[META_PREFIX + name] for name in Origin._fields]
         cluster, first, last, commands, segment, previous, writer = texts
         return Origin(cluster, int(first), int(last), int(commands), segment, previous, writer)
     except (KeyError, ValueError) as error:
@@ -126,18 +126,18 @@ def _origin(header: Header) -> Origin:
 
 
 def _batches(data: bytes, header: Header, file: str) -> Iterator[pa.RecordBatch]:
-    plain = PlainRows(SCHEMA)
+    fast = FastRows(SCHEMA)
     rows: list[Row] = []
     for record in _records(data, header, file):
-        if not plain.add(record):
+        if not fast.add(record):
             time = _EPOCH + timedelta(microseconds=record.entry.wall_us)
             rows += [to_columns(row, at, time) for at, row in enumerate(rows_of(record))]
-        if len(plain) >= BATCH_ROWS:
-            yield from plain.take()
+        if len(fast) >= BATCH_ROWS:
+            yield from fast.take()
         if len(rows) >= BATCH_ROWS:
             yield pa.RecordBatch.from_pylist(rows, SCHEMA)
             rows = []
-    yield from plain.take()
+    yield from fast.take()
     yield pa.RecordBatch.from_pylist(rows, SCHEMA)
 
 

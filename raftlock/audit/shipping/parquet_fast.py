@@ -24,7 +24,7 @@ _ACQUIRED = (
 _RELEASED = ("index", "position", "time", "principal", "address", "resource", "token", "owner")
 
 
-class PlainRows:
+class FastRows:
     """Buffers the rows of such entries as tuples until they are taken as columns."""
 
     def __init__(self, schema: pa.Schema) -> None:
@@ -41,10 +41,12 @@ class PlainRows:
         if entry.kind is not EntryKind.BATCH:
             return False
         try:
-            told = in_brief(record.results)
-            if told is None:
+            compact = in_brief(record.results)
+            if compact is None:
                 return False
-            acquired, released = _rows(entry.index, entry.wall_us, decode_groups(entry.data), *told)
+            acquired, released = _rows(
+                entry.index, entry.wall_us, decode_groups(entry.data), *compact
+            )
         except BadFrame, LookupError, StopIteration, TypeError, ValueError:
             # Leave malformed entries to `rows_of`, which reports them.
             return False
@@ -74,13 +76,13 @@ class PlainRows:
 
 
 def _rows(
-    index: int, wall_us: int, groups: Any, told: Any, owners: Sequence[str]
+    index: int, wall_us: int, groups: Any, compact: Any, owners: Sequence[str]
 ) -> tuple[list[tuple[Any, ...]], list[tuple[Any, ...]]]:
     acquired, released = [], []
     position = 0
     # Records of state machine version 1 have no owners.
-    whose = iter(owners) if owners else repeat(None)
-    for (principal, address, *requests), (token, _) in zip(groups, told, strict=True):
+    release_owners = iter(owners) if owners else repeat(None)
+    for (principal, address, *requests), (token, _) in zip(groups, compact, strict=True):
         for request in requests:
             place = (index, position, wall_us, principal, address)
             position += 1
@@ -104,5 +106,5 @@ def _rows(
                 )
             else:
                 _, _, resource, held = request
-                released.append((*place, resource, held, next(whose)))
+                released.append((*place, resource, held, next(release_owners)))
     return acquired, released

@@ -15,7 +15,7 @@ from raftlock.audit.segments.format import AuditDamaged, Header, decode_header
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.shipping.backoff import Backoff
 from raftlock.audit.shipping.compare import difference
-from raftlock.audit.shipping.lost_ranges import noted_gaps
+from raftlock.audit.shipping.lost_ranges import list_gaps
 from raftlock.audit.shipping.parquet import encode_segment
 from raftlock.audit.stores.manifest import (
     CLUSTER_KEY,
@@ -23,10 +23,11 @@ from raftlock.audit.stores.manifest import (
     NO_MANIFEST,
     RECORDS,
     Item,
+    ListedGap,
     Manifest,
     Missing,
-    Noted,
     Shipped,
+    complete_days,
     day_of,
     day_prefix,
     decode_manifest,
@@ -37,7 +38,6 @@ from raftlock.audit.stores.manifest import (
     manifest_key,
     parse_key,
     shipped,
-    whole_days,
 )
 from raftlock.audit.stores.store import Listed, Tier, TierUnavailable, sha256_of
 
@@ -62,7 +62,7 @@ class Lag(NamedTuple):
 
 
 @dataclass(slots=True)
-class Found:
+class PassResult:
     """The result of one shipping pass."""
 
     shipped: list[str] = field(default_factory=list)
@@ -90,19 +90,19 @@ class Shipper:
         self._headers: dict[str, Header] = {}
         self._keys: dict[str, str] = {}
         """The object key of each local segment, by file name."""
-        self._there: set[str] = set()
+        self._in_store: set[str] = set()
         """Local segments' keys seen in the store. Later deletions are left for `verify` to find."""
         self._days: set[str] = set()
         """Open days that are known to have objects in the store."""
         self._newest = 0
         """The last index that was seen in the store."""
-        self._has_seen = False
+        self._has_listed = False
         """Whether the store has been listed successfully."""
         self._manifests: dict[str, tuple[Manifest, str]] = {}
         """Manifests with their hashes, by key. Only the first and last are kept between passes."""
         self._closed: list[str] = []
         """Keys of all manifests, the oldest first."""
-        self._looked_behind: str | None = None
+        self._probed_after: str | None = None
         """The last closed day after which the store's first object has been looked up."""
         self._left_out: set[str] = set()
         """Local segments' keys that no manifest can ever list, and that are therefore not shipped.
@@ -113,17 +113,17 @@ class Shipper:
         self,
         *,
         holes_only: bool = False,
-        goes_on: Callable[[], bool] = lambda: True,
-        told: Callable[[str], None] = lambda _: None,
-    ) -> Found:
+        keep_going: Callable[[], bool] = lambda: True,
+        on_shipped: Callable[[str], None] = lambda _: None,
+    ) -> PassResult:
         """Ship missing segments and close completed days.
 
         With `holes_only`, as on a follower, ship only what the leader's shipper has skipped, and
-        close nothing. `goes_on` is checked before each segment, and `told` receives the key of each
+        close nothing. `keep_going` is checked before each segment, and `on_shipped` receives the key of each
         object written. Raise AuditConflict, TierUnavailable or TierRefused.
         """
-        found = Found()
-        names = self._look(found)
+        found = PassResult()
+        names = self._refresh(found)
         if not names:
             return found
         self._claim(self._headers[names[0]].cluster_id)
@@ -136,39 +136,39 @@ class Shipper:
             if name not in self._keys:
                 # The node deleted the segment, and the callback refreshed `_keys` since.
                 continue
-            if self._keys[name] in self._there:
+            if self._keys[name] in self._in_store:
                 found.there += 1
             elif self._is_left_out(name, found):
                 continue
             elif newest is not None and self._headers[name].first > newest:
                 # The leader's shipper has not got this far yet.
                 break
-            elif not goes_on():
+            elif not keep_going():
                 return found
             else:
-                self._ship(name, found, told)
+                self._ship(name, found, on_shipped)
         if not holes_only:
             self._close(found)
         return found
 
     def lag(self) -> Lag:
         """List the store and return the current lag. Raise TierUnavailable or TierRefused."""
-        names = self._look(Found())
+        names = self._refresh(PassResult())
         self._list_manifests()
         self._list_days(names)
         for name in names:
-            if self._keys[name] not in self._there and not self._is_older(name):
+            if self._keys[name] not in self._in_store and not self._is_older(name):
                 self._is_given_up(name)
         return self.waiting()[0]
 
     def waiting(self) -> tuple[Lag, int]:
         """Return the lag and the number of shipped segments, without contacting the store."""
-        names = self._look(Found())
-        there = sum(self._keys[name] in self._there for name in names)
+        names = self._refresh(PassResult())
+        there = sum(self._keys[name] in self._in_store for name in names)
         waiting = [
             name
             for name in names
-            if self._keys[name] not in self._there and self._keys[name] not in self._left_out
+            if self._keys[name] not in self._in_store and self._keys[name] not in self._left_out
         ]
         if not waiting:
             return Lag(), there
@@ -180,25 +180,25 @@ class Shipper:
 
         These are already shipped, or never will be. Return None until the store has been listed.
         """
-        if not self._has_seen:
+        if not self._has_listed:
             return None
         spans: list[tuple[int, int]] = []
-        for name in self._look(Found()):
+        for name in self._refresh(PassResult()):
             header = self._headers[name]
-            if self._keys[name] in self._there or self._keys[name] in self._left_out:
+            if self._keys[name] in self._in_store or self._keys[name] in self._left_out:
                 begin = header.first
                 if spans and spans[-1][1] + 1 == begin:
                     begin = spans.pop()[0]
                 spans.append((begin, header.last))
         return spans[:SPANS_MAX]
 
-    def _look(self, found: Found) -> list[str]:
+    def _refresh(self, found: PassResult) -> list[str]:
         """Refresh the cached headers, and return the finished segments' names, oldest first."""
         names = [name for _, _, name in self._directory.segments()]
         for name in set(self._headers) - set(names):
             del self._headers[name]
             key = self._keys.pop(name)
-            self._there.discard(key)
+            self._in_store.discard(key)
             self._left_out.discard(key)
         for name in names:
             if name not in self._headers:
@@ -251,20 +251,20 @@ class Shipper:
 
     def _list_days(self, names: list[str]) -> None:
         ours = set(self._keys.values())
-        unknown = [name for name in names if self._keys[name] not in self._there]
+        unknown = [name for name in names if self._keys[name] not in self._in_store]
         for day in sorted({day_of(self._headers[name].first_wall_us) for name in unknown}):
             there = shipped(self._tier.list(day_prefix(day)))
-            self._there |= ours & {one.key for one in there}
-            self._saw(there)
-        self._has_seen = True
+            self._in_store |= ours & {one.key for one in there}
+            self._observe(there)
+        self._has_listed = True
 
-    def _saw(self, objects: Iterable[Shipped]) -> None:
+    def _observe(self, objects: Iterable[Shipped]) -> None:
         # Keep no keys: a store has a hundred thousand after a few months.
         for one in objects:
             self._days.add(one.day)
             self._newest = max(self._newest, one.last)
 
-    def _is_left_out(self, name: str, found: Found) -> bool:
+    def _is_left_out(self, name: str, found: PassResult) -> bool:
         """Return whether no manifest can ever list this segment, and count it if so."""
         if self._is_older(name):
             found.older += 1
@@ -291,7 +291,7 @@ class Shipper:
             return True
         own = manifest_key(day_of(header.first_wall_us))
         since = self._closed[bisect_left(self._closed, own) :]
-        gaps: Sequence[Item | Noted] = ()
+        gaps: Sequence[Item | ListedGap] = ()
         for manifest, _ in map(self._manifest, since):
             # A gap is listed under the day of the object after it, which may be a later day.
             if header.first <= manifest.last:
@@ -300,16 +300,16 @@ class Shipper:
         else:
             if own in since:
                 # The gap follows a closed day but precedes an open one, so no manifest has it yet.
-                gaps = noted_gaps(self._tier)
+                gaps = list_gaps(self._tier)
         lost = any(gap.first <= header.first and header.last <= gap.last for gap in gaps)
         if lost:
             self._left_out.add(key)
         return lost
 
-    def _ship(self, name: str, found: Found, told: Callable[[str], None]) -> None:
+    def _ship(self, name: str, found: PassResult, on_shipped: Callable[[str], None]) -> None:
         header, key = self._headers[name], self._keys[name]
         self._check_closed_day(header, key)
-        self._check_alone(key)
+        self._check_no_overlap(key)
         try:
             _, data = encode_segment(self._directory.read(name), file=name)
         except FileNotFoundError:
@@ -325,15 +325,15 @@ class Shipper:
         created = put(self._tier, key, data)
         # Check that the store was not unmounted during the put.
         self._claim(self._cluster)
-        self._there.add(key)
-        self._saw(shipped([Listed(key, len(data))]))
+        self._in_store.add(key)
+        self._observe(shipped([Listed(key, len(data))]))
         if created:
             found.shipped.append(key)
-            told(key)
+            on_shipped(key)
         else:
             found.there += 1
         # Check again, since another node may have shipped an overlapping object meanwhile.
-        self._check_alone(key)
+        self._check_no_overlap(key)
 
     def _check_closed_day(self, header: Header, key: str) -> None:
         """Raise AuditConflict if the segment's day was closed without this object."""
@@ -343,7 +343,7 @@ class Shipper:
         if key not in {item.key for item in self._manifest(closed)[0].objects}:
             raise AuditConflict(f"{self._tier.url}{closed} already exists and does not list {key}")
 
-    def _check_alone(self, key: str) -> None:
+    def _check_no_overlap(self, key: str) -> None:
         """Raise AuditConflict if another object of the same hour overlaps this one's indexes."""
         ours = parse_key(Listed(key, 0))
         assert ours is not None
@@ -351,28 +351,28 @@ class Shipper:
             if one.key != key and one.first <= ours.last and ours.first <= one.last:
                 raise AuditConflict(f"{self._tier.url}{one.key} overlaps this node's segment {key}")
 
-    def _close(self, found: Found) -> None:
+    def _close(self, found: PassResult) -> None:
         previous, after, closed_until = NO_MANIFEST, None, ""
         if self._closed:
             manifest, previous = self._manifest(self._closed[-1])
             after, closed_until = manifest.last, manifest.day
-        behind = f"{RECORDS}day={closed_until}~" if closed_until else ""
-        if self._looked_behind != closed_until:
+        after_key = f"{RECORDS}day={closed_until}~" if closed_until else ""
+        if self._probed_after != closed_until:
             # The oldest open day may predate this node's segments, so a new shipper must look it
             # up.
-            self._saw(islice(self._objects(behind), 1))
-            self._looked_behind = closed_until
+            self._observe(islice(self._objects(after_key), 1))
+            self._probed_after = closed_until
         self._days = {day for day in self._days if day > closed_until}
         if len(self._days) < 2:
             # The newest day is never complete.
             return
         # List lazily and stop at the first gap, since every pass meets a gap that nobody can fill.
-        objects = self._each_once(self._objects(behind), after=after)
-        for day in whole_days(objects, after=after, noted=noted_gaps(self._tier)):
+        objects = self._without_overlap(self._objects(after_key), after=after)
+        for day in complete_days(objects, after=after, noted=list_gaps(self._tier)):
             if isinstance(day, Missing):
                 found.missing.append(day)
                 return
-            items, gaps = tuple(map(self._item, day.objects)), tuple(map(self._note, day.gaps))
+            items, gaps = tuple(map(self._item, day.objects)), tuple(map(self._gap_item, day.gaps))
             data = encode_manifest(Manifest(self._cluster, day.name, previous, items, gaps))
             key = manifest_key(day.name)
             if put(self._tier, key, data):
@@ -380,20 +380,22 @@ class Shipper:
             previous = sha256_of(data)
             self._closed.append(key)
 
-    def _objects(self, behind: str) -> Iterator[Shipped]:
-        return filter(None, map(parse_key, self._tier.list(RECORDS, after=behind)))
+    def _objects(self, after_key: str) -> Iterator[Shipped]:
+        return filter(None, map(parse_key, self._tier.list(RECORDS, after=after_key)))
 
-    def _each_once(self, objects: Iterable[Shipped], *, after: int | None) -> Iterator[Shipped]:
+    def _without_overlap(
+        self, objects: Iterable[Shipped], *, after: int | None
+    ) -> Iterator[Shipped]:
         """Yield the objects. Raise AuditConflict if one overlaps its predecessor or a manifest."""
         for one in objects:
             if after is not None and one.first <= after:
-                # `_check_alone` covers only one hour.
+                # `_check_no_overlap` covers only one hour.
                 problem = f"records {one.first} to {min(one.last, after)} are duplicated"
                 raise AuditConflict(f"{self._tier.url}{one.key}: {problem}")
             after = one.last
             yield one
 
-    def _note(self, one: Noted) -> Item:
+    def _gap_item(self, one: ListedGap) -> Item:
         # Hash the newest version, as `verify` does: two operators may have declared the same gap.
         data = self._tier.read(one.key)
         return Item(one.key, one.first, one.last, len(data), sha256_of(data))
@@ -433,14 +435,14 @@ def put(tier: Tier, key: str, data: bytes) -> bool:
     return created
 
 
-def run_with_patience(
+def run_with_retries(
     shipper: Shipper,
     *,
     backoff: Backoff,
     attempts_max: int | None,
-    complain: Callable[[TierUnavailable, float], None],
+    on_retry: Callable[[TierUnavailable, float], None],
     sleep: Callable[[float], None] = time.sleep,
-) -> Found:
+) -> PassResult:
     """Complete one pass, retrying outages. Raise TierUnavailable after `attempts_max` failures."""
     while True:
         try:
@@ -449,7 +451,7 @@ def run_with_patience(
             wait_s = backoff.next_s()
             if attempts_max is not None and backoff.failures >= attempts_max:
                 raise
-            complain(error, wait_s)
+            on_retry(error, wait_s)
             sleep(wait_s)
         else:
             backoff.reset()

@@ -11,7 +11,7 @@ from itertools import pairwise
 from raftlock.audit.segments.format import HEADER_SIZE, AuditDamaged, decode_header
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.shipping.compare import difference
-from raftlock.audit.shipping.lost_ranges import GAPS, Gap, decode_gap, noted_gaps, parse_gap_key
+from raftlock.audit.shipping.lost_ranges import GAPS, Gap, decode_gap, list_gaps, parse_gap_key
 from raftlock.audit.shipping.parquet import Origin, encode_segment, hours_of, origin_of, read_schema
 from raftlock.audit.stores.manifest import (
     CLUSTER_KEY,
@@ -73,7 +73,7 @@ def verify_archive(
     since: str = "",
     anchor: str = "",
     cold: bool = False,
-    look: Callable[[str], None] = lambda _: None,
+    progress: Callable[[str], None] = lambda _: None,
 ) -> ArchiveReport:
     """Verify a store, oldest first, continuing after damage so that all of it is reported.
 
@@ -88,7 +88,7 @@ def verify_archive(
     hidden, overwritten = _versions(tier, after, report)
     named = {item.key: item for m in manifests if m.day >= since for item in m.objects}
     late = _compare_names(objects, named, report, manifests, unread)
-    notes = _gaps(tier, manifests, report)
+    declarations = _gaps(tier, manifests, report)
     # A hidden object is also missing from the listing: name it once, with the cause.
     others = [problem for problem in report.problems if problem[0] not in hidden]
     report.problems = [*((key, HIDDEN) for key in sorted(hidden)), *others]
@@ -99,11 +99,11 @@ def verify_archive(
             report.cold += 1
             report.cold_size += one.size
             continue
-        look(one.key)
+        progress(one.key)
         origin = _object(tier, one, named.get(one.key), report)
         if origin is not None:
             origins[one.key] = origin
-    _chain([one for one in objects if one.key not in late], origins, notes, report)
+    _chain([one for one in objects if one.key not in late], origins, declarations, report)
     clusters = {o.cluster for o in origins.values()} | {m.cluster for m in manifests}
     clusters |= {gap.cluster for gap in report.gaps}
     _one_cluster(tier, clusters, report)
@@ -272,9 +272,9 @@ def _is_late(one: Shipped, manifests: Sequence[Manifest]) -> bool:
 
 def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> list[Gap]:
     """Return all gap declarations, checking those that manifests list."""
-    notes: list[Gap] = []
+    declarations: list[Gap] = []
     named = [item for manifest in manifests for item in manifest.gaps]
-    there = {one.key for one in noted_gaps(tier)}
+    there = {one.key for one in list_gaps(tier)}
     for key in sorted({item.key for item in named} - there):
         report.problems.append((key, "listed in a manifest but missing from the store"))
     for key in sorted(there):
@@ -286,12 +286,12 @@ def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> l
         if any(item.sha256 != sha256_of(data) for item in items):
             report.problems.append((key, "the content does not match the hash in its manifest"))
         try:
-            notes.append(decode_gap(data, file=key))
+            declarations.append(decode_gap(data, file=key))
         except AuditDamaged as damage:
             report.problems.append((key, damage.problem))
         else:
-            report.gaps += [notes[-1]._replace(first=i.first, last=i.last) for i in items]
-    return notes
+            report.gaps += [declarations[-1]._replace(first=i.first, last=i.last) for i in items]
+    return declarations
 
 
 def _object(tier: Tier, one: Shipped, item: Item | None, report: ArchiveReport) -> Origin | None:
@@ -304,8 +304,8 @@ def _object(tier: Tier, one: Shipped, item: Item | None, report: ArchiveReport) 
     except FileNotFoundError:
         report.problems.append((one.key, "deleted during verification"))
         return None
-    noted = {item.sha256} if item is not None else tier.hashes(one.key) - {""}
-    if noted and noted != {sha256_of(data)}:
+    recorded = {item.sha256} if item is not None else tier.hashes(one.key) - {""}
+    if recorded and recorded != {sha256_of(data)}:
         who = "its manifest" if item is not None else "its metadata"
         report.problems.append((one.key, f"the content does not match the hash in {who}"))
         # Do not parse it: pyarrow aborts on some damaged footers.
@@ -338,14 +338,17 @@ def _one_cluster(tier: Tier, clusters: set[str], report: ArchiveReport) -> None:
 
 
 def _chain(
-    objects: list[Shipped], origins: dict[str, Origin], notes: list[Gap], report: ArchiveReport
+    objects: list[Shipped],
+    origins: dict[str, Origin],
+    declarations: list[Gap],
+    report: ArchiveReport,
 ) -> None:
     """Check that each object continues the previous one, by its key and its metadata."""
     if objects:
         report.first, report.last = objects[0].first, objects[-1].last
     for before, one in pairwise(objects):
         origin = origins.get(one.key)
-        if one.first > before.last + 1 and _is_given_up(before, one, notes, report):
+        if one.first > before.last + 1 and _is_given_up(before, one, declarations, report):
             continue
         if one.first > before.last + 1:
             problem = f"records {before.last + 1} to {one.first - 1} are missing before this object"
@@ -358,12 +361,21 @@ def _chain(
         report.problems.append((one.key, problem))
 
 
-def _is_given_up(before: Shipped, one: Shipped, notes: list[Gap], report: ArchiveReport) -> bool:
+def _is_given_up(
+    before: Shipped, one: Shipped, declarations: list[Gap], report: ArchiveReport
+) -> bool:
     """Return whether the gap between two objects was declared, by the manifest if there is one."""
     first, last = before.last + 1, one.first - 1
     if one.day <= report.closed_until:
         return any((gap.first, gap.last) == (first, last) for gap in report.gaps)
-    note = next((note for note in notes if note.first <= first and last <= note.last), None)
-    if note is not None:
-        report.gaps.append(note._replace(first=first, last=last))
-    return note is not None
+    declaration = next(
+        (
+            declaration
+            for declaration in declarations
+            if declaration.first <= first and last <= declaration.last
+        ),
+        None,
+    )
+    if declaration is not None:
+        report.gaps.append(declaration._replace(first=first, last=last))
+    return declaration is not None

@@ -21,7 +21,7 @@ from raftlock.audit.stores.put_options import PutOptions
 from raftlock.audit.stores.store import BadTier, TierRefused, TierUnavailable
 
 if TYPE_CHECKING:
-    from raftlock.audit.shipping.shipper import Found, Lag
+    from raftlock.audit.shipping.shipper import Lag, PassResult
 
 NICE = 10
 LEAD, STAND_BY = "lead", "stand by"
@@ -30,7 +30,7 @@ STANDBY_EVERY_S = 60.0
 FAILURES = ("unavailable", "refused", "conflict", "damaged")
 """The kinds of failure that a pass can report."""
 
-type Say = Callable[[dict[str, Any]], None]
+type Report = Callable[[dict[str, Any]], None]
 
 
 class Order(NamedTuple):
@@ -50,20 +50,20 @@ class Order(NamedTuple):
 
 def decode_order(text: str) -> Order:
     """Decode the result of `Order.encode`."""
-    said = json.loads(text)
-    return Order(**{**said, "put": PutOptions(*said["put"])})
+    fields = json.loads(text)
+    return Order(**{**fields, "put": PutOptions(*fields["put"])})
 
 
-class Ships(Protocol):
+class ShipperPort(Protocol):
     """What a worker needs of a shipper."""
 
     def run_once(
         self,
         *,
         holes_only: bool = False,
-        goes_on: Callable[[], bool] = ...,
-        told: Callable[[str], None] = ...,
-    ) -> Found:
+        keep_going: Callable[[], bool] = ...,
+        on_shipped: Callable[[str], None] = ...,
+    ) -> PassResult:
         """Do one pass."""
 
     def waiting(self) -> tuple[Lag, int]:
@@ -73,7 +73,7 @@ class Ships(Protocol):
         """Return the ranges that the node need not keep for shipping, or None if unknown."""
 
 
-class Orders:
+class Leadership:
     """Whether the node is the leader, as it last reported. Thread-safe."""
 
     def __init__(self) -> None:
@@ -107,39 +107,39 @@ class Worker:
 
     def __init__(
         self,
-        make: Callable[[], Ships],
-        orders: Orders,
-        say: Say,
+        make: Callable[[], ShipperPort],
+        leadership: Leadership,
+        report: Report,
         *,
         every_s: float,
         backoff: Backoff,
     ) -> None:
         """`make` opens the store. If it raises TierRefused, the next pass calls it again."""
         self._make = make
-        self._orders = orders
-        self._say = say
+        self._leadership = leadership
+        self._report = report
         self._every_s = every_s
         self._backoff = backoff
-        self._shipper: Ships | None = None
+        self._shipper: ShipperPort | None = None
 
     def run(self) -> None:
         """Run passes forever."""
-        self._orders.wait_for_first()
-        if not self._orders.leads:
+        self._leadership.wait_for_first()
+        if not self._leadership.leads:
             # Delay a follower's first pass, which loads a hundred megabytes of libraries.
-            self._orders.wait(STANDBY_EVERY_S, unless=False)
+            self._leadership.wait(STANDBY_EVERY_S, unless=False)
         while True:
-            leads = self._orders.leads
-            self._orders.wait(self.step(leads=leads), unless=leads)
+            leads = self._leadership.leads
+            self._leadership.wait(self.step(leads=leads), unless=leads)
 
     def step(self, *, leads: bool) -> float:
         """Do one pass and return how long to wait before the next."""
         kind, why, missing = self._pass(leads=leads)
         if kind:
-            self._say({"event": "failed", "kind": kind, "why": why})
+            self._report({"event": "failed", "kind": kind, "why": why})
         else:
             self._backoff.reset()
-        self._say_where(passed=not kind, missing=missing)
+        self._report_progress(passed=not kind, missing=missing)
         if kind and kind != "damaged":
             return self._backoff.next_s()
         return self._every_s if leads else max(self._every_s, STANDBY_EVERY_S)
@@ -148,14 +148,16 @@ class Worker:
         """Return the failure's kind and message, and the count of missing entries if known."""
         from raftlock.audit.shipping.shipper import AuditConflict
 
-        def told(key: str) -> None:
-            self._say({"event": "shipped", "key": key})
-            self._say_where(passed=False, missing=None)
+        def on_shipped(key: str) -> None:
+            self._report({"event": "shipped", "key": key})
+            self._report_progress(passed=False, missing=None)
 
         try:
             self._shipper = self._shipper or self._make()
             found = self._shipper.run_once(
-                holes_only=not leads, goes_on=lambda: self._orders.leads == leads, told=told
+                holes_only=not leads,
+                keep_going=lambda: self._leadership.leads == leads,
+                on_shipped=on_shipped,
             )
         except TierUnavailable as error:
             return "unavailable", str(error), None
@@ -168,25 +170,25 @@ class Worker:
             return "damaged", str(found.damages[0]), missing
         return "", "", missing
 
-    def _say_where(self, *, passed: bool, missing: int | None) -> None:
+    def _report_progress(self, *, passed: bool, missing: int | None) -> None:
         if self._shipper is None:
             return
         lag, there = self._shipper.waiting()
         line = {"event": "stands", "passed": passed, "there": there, **lag._asdict()}
         line["shipped"] = self._shipper.spans()
-        self._say(line if missing is None else {**line, "missing": missing})
+        self._report(line if missing is None else {**line, "missing": missing})
 
 
-def say(line: dict[str, Any]) -> None:
+def report(line: dict[str, Any]) -> None:
     """Send a report to the node."""
     sys.stdout.write(json.dumps(line) + "\n")
     sys.stdout.flush()
 
 
-def listen(orders: Orders) -> None:
+def listen(leadership: Leadership) -> None:
     """Read the node's messages, and exit the process when stdin closes."""
     for line in sys.stdin:
-        orders.take(line)
+        leadership.take(line)
     os._exit(0)
 
 
@@ -194,10 +196,10 @@ def main() -> None:
     """Ship for the node that started this process."""
     order = decode_order(sys.argv[1])
     os.nice(NICE)
-    orders = Orders()
-    threading.Thread(target=listen, args=(orders,), daemon=True).start()
+    leadership = Leadership()
+    threading.Thread(target=listen, args=(leadership,), daemon=True).start()
 
-    def make() -> Ships:
+    def make() -> ShipperPort:
         from raftlock.audit.shipping.shipper import Shipper
         from raftlock.audit.stores.s3 import open_tier
 
@@ -212,7 +214,7 @@ def main() -> None:
         return Shipper(Directory(Path(order.directory)), tier)
 
     rng = random.Random(time.monotonic_ns() ^ os.getpid())
-    Worker(make, orders, say, every_s=order.every_s, backoff=Backoff(rng)).run()
+    Worker(make, leadership, report, every_s=order.every_s, backoff=Backoff(rng)).run()
 
 
 if __name__ == "__main__":

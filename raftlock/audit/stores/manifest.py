@@ -51,7 +51,7 @@ class Item(NamedTuple):
     sha256: str
 
 
-class Noted(NamedTuple):
+class ListedGap(NamedTuple):
     """A gap declaration (see `lost_ranges`), as described by its key and listing."""
 
     first: int
@@ -95,7 +95,7 @@ class Day(NamedTuple):
 
     name: str
     objects: list[Shipped]
-    gaps: list[Noted]
+    gaps: list[ListedGap]
     """The day's gap declarations, each with its actual gap's range."""
 
 
@@ -187,8 +187,8 @@ def _fits(manifest: Manifest) -> bool:
     return texts and all(tuple(map(type, one)) == _ITEM for one in items)
 
 
-def whole_days(
-    objects: Iterable[Shipped], *, after: int | None, noted: Sequence[Noted] = ()
+def complete_days(
+    objects: Iterable[Shipped], *, after: int | None, noted: Sequence[ListedGap] = ()
 ) -> Iterator[Day | Missing]:
     """Yield the days that can be closed, oldest first, and then any gap that blocks the next.
 
@@ -200,7 +200,7 @@ def whole_days(
     day, last = Day("", [], []), after
     missing: Missing | None = None
     for one in objects:
-        lost: list[Noted] = []
+        lost: list[ListedGap] = []
         if missing is None and last is not None and one.first != last + 1:
             hole = (last + 1, one.first - 1)
             lost = [
@@ -220,7 +220,7 @@ def whole_days(
         last = one.last
 
 
-def _covers(note: Noted, first: int, last: int) -> bool:
+def _covers(note: ListedGap, first: int, last: int) -> bool:
     return note.first <= first <= last <= note.last
 
 

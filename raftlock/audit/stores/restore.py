@@ -34,7 +34,7 @@ def thaw(
     days: int,
     speed: str,
     ask: bool,
-    look: Callable[[str], None] = lambda _: None,
+    progress: Callable[[str], None] = lambda _: None,
 ) -> Thawing:
     """Count objects by status and, if `ask`, request restores of the archived ones.
 
@@ -42,7 +42,7 @@ def thaw(
     """
     found = Thawing()
     for one in objects:
-        look(one.key)
+        progress(one.key)
         where = {"Bucket": bucket, "Key": prefix + one.key}
         try:
             head = client.head_object(**where)

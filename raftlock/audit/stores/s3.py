@@ -42,7 +42,7 @@ CONNECT_TIMEOUT_S = 5
 READ_TIMEOUT_S = 30
 ATTEMPTS_MAX = 5
 """One failed request must not end a command that reads thousands of objects."""
-_AGAIN = frozenset(
+_RETRYABLE = frozenset(
     {
         "SlowDown",
         "Throttling",
@@ -133,10 +133,10 @@ class S3Tier:
 
     def put_new(self, key: str, data: bytes) -> bool:
         """Upload an object with its hash as metadata, unless it exists."""
-        note = {_HASH: sha256_of(data)}
+        metadata = {_HASH: sha256_of(data)}
         try:
             return self._writer.write(
-                self._prefix + key, data, note, record=key.startswith(RECORDS)
+                self._prefix + key, data, metadata, record=key.startswith(RECORDS)
             )
         except TierRefused as refusal:
             # Strip the prefix that `_call` or the writer added, to name the object exactly once.
@@ -267,9 +267,9 @@ class S3Tier:
 
 def failure_of(error: Exception, what: str) -> TierRefused | TierUnavailable:
     """Classify a boto3 error as retryable (TierUnavailable) or permanent (TierRefused)."""
-    again = isinstance(error, BotoConnectionError | HTTPClientError)
+    retryable = isinstance(error, BotoConnectionError | HTTPClientError)
     if isinstance(error, ClientError):
         status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
-        again = code_of(error) in _AGAIN or (status >= 500 and status != 501)
+        retryable = code_of(error) in _RETRYABLE or (status >= 500 and status != 501)
     # Other errors include missing credentials and invalid bucket or region names.
-    return (TierUnavailable if again else TierRefused)(f"{what}: {error}")
+    return (TierUnavailable if retryable else TierRefused)(f"{what}: {error}")

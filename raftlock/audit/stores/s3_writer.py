@@ -12,7 +12,7 @@ from raftlock.audit.stores.put_options import DEFAULT, STANDARD, PutOptions
 from raftlock.audit.stores.rate_limit import PacedBody, Pacer
 from raftlock.audit.stores.store import TierRefused, TierUnavailable
 
-THERE = frozenset({"412", "PreconditionFailed"})
+ALREADY_EXISTS = frozenset({"412", "PreconditionFailed"})
 PROBE = b"raftlock looks whether a store puts a multipart upload over what is there\n"
 ENCRYPTION_PROBE = b"raftlock looks whether a store encrypts what is to be encrypted\n"
 
@@ -37,29 +37,35 @@ class Writer:
         Raise TierUnavailable, or TierRefused naming the options that the store may have rejected.
         """
         options = self._options if record else self._options._replace(storage_class=STANDARD)
-        arguments: dict[str, Any] = {"Key": key, "Metadata": dict(metadata), **_asks(options)}
+        arguments: dict[str, Any] = {
+            "Key": key,
+            "Metadata": dict(metadata),
+            **_put_arguments(options),
+        }
         try:
             self._probe_encryption()
             if self._options.part_size and len(data) > self._options.part_size:
-                self._probe()
+                self._probe_multipart()
                 self._write_parts(arguments, data)
             else:
                 self._write_whole(arguments, data)
         except ClientError as error:
-            if code_of(error) in THERE:
+            if code_of(error) in ALREADY_EXISTS:
                 return False
             refused = f"; the upload requested {options.asked}" if options.asked else ""
             raise TierRefused(f"{key}: {error}{refused}") from error
         return True
 
     def _write_whole(self, arguments: Mapping[str, Any], data: bytes) -> None:
-        self._see(self._call("put_object", IfNoneMatch="*", **arguments, **self._body(data)))
+        self._check_encrypted(
+            self._call("put_object", IfNoneMatch="*", **arguments, **self._body(data))
+        )
 
     def _write_parts(self, arguments: Mapping[str, Any], data: bytes) -> None:
         created = self._call("create_multipart_upload", **arguments)
         upload = {"Key": arguments["Key"], "UploadId": created["UploadId"]}
         try:
-            self._see(created)
+            self._check_encrypted(created)
             size = self._options.part_size
             parts = []
             for number, start in enumerate(range(0, len(data), size), 1):
@@ -84,23 +90,23 @@ class Writer:
             return
         options = self._options._replace(storage_class=STANDARD)
         # Overwrite any earlier probe, because the store's configuration may have changed.
-        arguments = {"Key": self._prefix + "encryption.probe", **_asks(options)}
-        self._see(self._call("put_object", **arguments, **self._body(ENCRYPTION_PROBE)))
+        arguments = {"Key": self._prefix + "encryption.probe", **_put_arguments(options)}
+        self._check_encrypted(self._call("put_object", **arguments, **self._body(ENCRYPTION_PROBE)))
         self._encrypts = True
 
-    def _probe(self) -> None:
+    def _probe_multipart(self) -> None:
         """Raise TierRefused if the store lets a multipart upload overwrite an object, as some do."""
         if self._probed:
             return
         key = self._prefix + "multipart.probe"
-        arguments = {"Key": key, "Metadata": {}, **_asks(self._options)}
+        arguments = {"Key": key, "Metadata": {}, **_put_arguments(self._options)}
         with suppress(ClientError):
             # The probe may already exist, and any other refusal recurs below.
             self._call("put_object", IfNoneMatch="*", **arguments, **self._body(PROBE))
         try:
             self._write_parts(arguments, PROBE)
         except ClientError as error:
-            if code_of(error) not in THERE:
+            if code_of(error) not in ALREADY_EXISTS:
                 raise
             self._probed = True
         else:
@@ -109,7 +115,7 @@ class Writer:
             )
             raise TierRefused(f"part_size: {problem}")
 
-    def _see(self, answer: Mapping[str, Any]) -> None:
+    def _check_encrypted(self, answer: Mapping[str, Any]) -> None:
         """Raise TierRefused unless the response confirms the requested encryption."""
         asked = self._options.encryption
         if asked != DEFAULT and answer.get("ServerSideEncryption") != asked:
@@ -127,15 +133,15 @@ def content_md5(data: bytes) -> str:
     return base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
 
 
-def _asks(options: PutOptions) -> dict[str, str]:
-    asks = {}
+def _put_arguments(options: PutOptions) -> dict[str, str]:
+    arguments = {}
     if options.encryption != DEFAULT:
-        asks["ServerSideEncryption"] = options.encryption
+        arguments["ServerSideEncryption"] = options.encryption
     if options.kms_key:
-        asks["SSEKMSKeyId"] = options.kms_key
+        arguments["SSEKMSKeyId"] = options.kms_key
     if options.storage_class != STANDARD:
-        asks["StorageClass"] = options.storage_class
-    return asks
+        arguments["StorageClass"] = options.storage_class
+    return arguments
 
 
 def code_of(error: ClientError) -> str:

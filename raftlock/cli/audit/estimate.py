@@ -20,7 +20,7 @@ from raftlock.audit.shipping.estimate import (
     read_measured,
 )
 from raftlock.cli.output import EXIT_USAGE, emit, fail
-from raftlock.cli.params import UserPath, Whole, json_option
+from raftlock.cli.params import Integer, UserPath, json_option
 
 RATE_MAX = 10_000_000
 _FORM = "nodes=7d,warm=90d,cold=275d"
@@ -82,7 +82,7 @@ class Kept(click.ParamType[Retention]):
     show_default=True,
     help="How long each tier keeps records.",
 )
-@click.option("--nodes", type=Whole(1, 7), default=3, show_default=True, help="Number of nodes.")
+@click.option("--nodes", type=Integer(1, 7), default=3, show_default=True, help="Number of nodes.")
 @click.option(
     "--prices",
     "prices_file",

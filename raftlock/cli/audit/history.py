@@ -18,7 +18,7 @@ from raftlock.audit.query.lock_history import (
     SESSION_ENDED,
     TIMED_OUT,
     UNKNOWN,
-    Chapter,
+    Episode,
     Force,
     Holding,
     LockHistory,
@@ -29,7 +29,7 @@ from raftlock.cli.audit.output.escaping import json_text
 from raftlock.cli.audit.sources.options import open_sources, reading, source_options
 from raftlock.cli.output import EXIT_NOT_HELD, counted, printable, warn
 from raftlock.cli.params import Text
-from raftlock.cli.times import shown, span, span_in_words, times_options
+from raftlock.cli.times import describe_span, shown, span, times_options
 
 _HELD = {
     RELEASED: "released",
@@ -93,49 +93,51 @@ def history(
     question = Question(resource=resource, since=began, until=ended)
     sources = open_sources(flags)
     cost, count = Cost(), 0
-    with reading(f"reading the history of {resource!r}", cost) as look:
-        for chapter in LockHistory().tell(sources.rows(question, cost)):
-            look()
+    with reading(f"reading the history of {resource!r}", cost) as update_progress:
+        for episode in LockHistory().tell(sources.rows(question, cost)):
+            update_progress()
             if form == "json":
                 head = "[\n" if not count else ",\n"
-                click.echo(head + json_text(as_values(chapter)), nl=False)
+                click.echo(head + json_text(to_json(episode)), nl=False)
             else:
-                click.echo(in_words(chapter))
+                click.echo(in_words(episode))
             count += 1
         beginning = sources.beginning(question, cost)
     if form == "json":
         click.echo("\n]" if count else "[]")
-    sources.say_missing(cost, beginning)
+    sources.warn_missing(cost, beginning)
     if not count:
         if beginning is None:
-            said = f"no records of {resource!r}{span_in_words(began, ended)}"
+            message = f"no records of {resource!r}{describe_span(began, ended)}"
         else:
-            said = f"no retained records of {resource!r}{span_in_words(began, ended)}"
+            message = f"no retained records of {resource!r}{describe_span(began, ended)}"
         if beginning is not None and sources.tier is None:
-            said += "; if older ones were shipped, add --from"
+            message += "; if older ones were shipped, add --from"
         elif began is not None:
             # A lock can be held for hours without producing a record.
-            said += "; it may have been acquired earlier and held throughout: try without --since"
+            message += (
+                "; it may have been acquired earlier and held throughout: try without --since"
+            )
         if not sources.nodes:
-            said += "; to include records that are not shipped yet, add --endpoints"
-        warn(said)
+            message += "; to include records that are not shipped yet, add --endpoints"
+        warn(message)
         click.get_current_context().exit(EXIT_NOT_HELD)
 
 
-def as_values(chapter: Chapter) -> dict[str, object]:
+def to_json(episode: Episode) -> dict[str, object]:
     """Return an episode's JSON form, without empty fields."""
-    kind = "held" if isinstance(chapter, Holding) else "waited"
-    values = asdict(chapter)
-    if isinstance(chapter, Holding):
+    kind = "held" if isinstance(episode, Holding) else "waited"
+    values = asdict(episode)
+    if isinstance(episode, Holding):
         del values["taken_up"]
-        kind = "held" if chapter.taken_up else "offered"
-    values["end"] = chapter.end or "open"
+        kind = "held" if episode.taken_up else "offered"
+    values["end"] = episode.end or "open"
     return {"what": kind, **{name: v for name, v in values.items() if v is not None and v != ""}}
 
 
-def in_words(chapter: Chapter) -> str:
+def in_words(episode: Episode) -> str:
     """Format an episode as one line."""
-    return printable(_holding(chapter) if isinstance(chapter, Holding) else _waiting(chapter))
+    return printable(_holding(episode) if isinstance(episode, Holding) else _waiting(episode))
 
 
 def _holding(holding: Holding) -> str:

@@ -11,11 +11,11 @@ from raftlock.audit.stores.ages import DAYS_MAX, DEFAULT_MOVES, BadAge, parse_ag
 from raftlock.audit.stores.store import BadTier, TierRefused, TierUnavailable
 from raftlock.cli.audit.sources.store import need_extra, parse_bucket, tier_options
 from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, emit, fail
-from raftlock.cli.params import UserPath, Whole, json_option
+from raftlock.cli.params import Integer, UserPath, json_option
 from raftlock.cli.server_flags import read_config
 
 
-def _by_config(context: click.Context, _: click.Parameter, file: Path | None) -> None:
+def _defaults_from_config(context: click.Context, _: click.Parameter, file: Path | None) -> None:
     """Use a node's configuration file as defaults for the other options."""
     if file is None:
         return
@@ -40,7 +40,7 @@ def _by_config(context: click.Context, _: click.Parameter, file: Path | None) ->
     "--config",
     type=UserPath(exists=True, dir_okay=False, path_type=Path),
     envvar="RAFTLOCK_CONFIG",
-    callback=_by_config,
+    callback=_defaults_from_config,
     is_eager=True,
     expose_value=False,
     help="Take defaults for the other options from this node configuration file.",
@@ -58,7 +58,7 @@ def _by_config(context: click.Context, _: click.Parameter, file: Path | None) ->
 )
 @click.option(
     "--expire",
-    type=Whole(0, DAYS_MAX),
+    type=Integer(0, DAYS_MAX),
     default=0,
     envvar="RAFTLOCK_AUDIT_EXPIRE",
     metavar="DAYS",
@@ -72,7 +72,10 @@ def _by_config(context: click.Context, _: click.Parameter, file: Path | None) ->
     help="Protect new objects from deletion for DAYS days. MODE is governance (s3:BypassGovernanceRetention overrides it) or compliance (nobody can override it, not even the account owner).",
 )
 @click.option(
-    "--apply/--dry-run", "do_it", default=False, help="Make the changes. The default is a dry run."
+    "--apply/--dry-run",
+    "should_apply",
+    default=False,
+    help="Make the changes. The default is a dry run.",
 )
 @json_option
 def init_bucket(
@@ -82,7 +85,7 @@ def init_bucket(
     moves: tuple[str, ...],
     expire: int,
     object_lock: str,
-    do_it: bool,
+    should_apply: bool,
     as_json: bool,
 ) -> None:
     """Set up a bucket's lifecycle rule and Object Lock.
@@ -117,7 +120,7 @@ def init_bucket(
     try:
         client = s3.connect(endpoint=endpoint, region=region)
         found = lifecycle.plan(client, place.bucket, rule, lock)
-        if do_it and found.changes:
+        if should_apply and found.changes:
             lifecycle.apply(client, place.bucket, found)
     except BadTier as error:
         fail(str(error), EXIT_USAGE)
@@ -128,7 +131,7 @@ def init_bucket(
     values = {
         "exists": found.exists,
         "changes": found.changes,
-        "applied": do_it and found.changes,
+        "applied": should_apply and found.changes,
         "before": _as_json(found.before),
         "after": _as_json(found.after),
     }

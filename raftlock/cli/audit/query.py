@@ -10,7 +10,7 @@ from raftlock.audit.query.rows import OPERATIONS
 from raftlock.cli.audit.output.formats import FORMATS, format_options, write_all, writing
 from raftlock.cli.audit.sources.nodes import operation_option
 from raftlock.cli.audit.sources.options import open_sources, reading, source_options
-from raftlock.cli.params import Text, UserPath, Whole
+from raftlock.cli.params import Integer, Text, UserPath
 from raftlock.cli.times import span, times_options
 
 
@@ -19,7 +19,7 @@ from raftlock.cli.times import span, times_options
 @click.option("--resource", type=Text(), help="Only records of this resource.")
 @click.option("--prefix", type=Text(), help="Only resources with this prefix.")
 @click.option("--owner", type=Text(), help="Only records with this owner.")
-@click.option("--token", type=Whole(1), help="Only records with this fencing token.")
+@click.option("--token", type=Integer(1), help="Only records with this fencing token.")
 @operation_option(OPERATIONS)
 @times_options
 @format_options(*FORMATS, default="table")
@@ -29,7 +29,7 @@ from raftlock.cli.times import span, times_options
     type=UserPath(dir_okay=False, path_type=Path),
     help="Write to this file (atomically) instead of stdout.",
 )
-@click.option("--limit", type=Whole(1), help="Print at most this many records.")
+@click.option("--limit", type=Integer(1), help="Print at most this many records.")
 @click.option("--cost", is_flag=True, help="Report on stderr how much data was read.")
 def query(
     since: str | None,
@@ -67,13 +67,13 @@ def query(
     sources = open_sources(flags)
     question = Question(**flags, since=began, until=ended)
     spent = Cost()
-    with reading("querying", spent) as look:
+    with reading("querying", spent) as update_progress:
         # Validate the query before the output's header is printed.
         found = sources.rows(question, spent)
         with writing(form, out) as output:
-            write_all(found, output, limit=limit, look=look)
+            write_all(found, output, limit=limit, update_progress=update_progress)
         beginning = sources.beginning(question, spent)
-    sources.say_missing(spent, beginning)
+    sources.warn_missing(spent, beginning)
     if cost:
         click.echo(cost_text(spent), err=True)
 

@@ -13,8 +13,8 @@ from raftlock.audit.stores.whole_file import whole_file
 from raftlock.cli.audit.output.report_page import Cell, in_words, outcome, page
 from raftlock.cli.audit.sources.options import beginning_text, open_sources, reading, source_options
 from raftlock.cli.output import emit, fail, printable
-from raftlock.cli.params import Text, UserPath, Whole, json_option
-from raftlock.cli.times import shown, span, span_in_words, times_options
+from raftlock.cli.params import Integer, Text, UserPath, json_option
+from raftlock.cli.times import describe_span, shown, span, times_options
 
 
 @click.command()
@@ -23,7 +23,7 @@ from raftlock.cli.times import shown, span, span_in_words, times_options
 @click.option("--prefix", type=Text(), help="Only resources with this prefix.")
 @click.option(
     "--top",
-    type=Whole(1, 1_000),
+    type=Integer(1, 1_000),
     default=10,
     show_default=True,
     help="Rows per table (at most 20 for the longest holds and waits).",
@@ -65,18 +65,18 @@ def report(
     began, ended = span(since, until)
     question = Question(prefix=prefix, since=began, until=ended)
     sources, cost, tally = open_sources(flags), Cost(), Tally()
-    with reading("summarizing", cost) as look:
+    with reading("summarizing", cost) as update_progress:
         for row in sources.rows(question, cost):
             tally.add((row,))
-            look()
+            update_progress()
         beginning = sources.beginning(question, cost)
     tally.finish()
-    told = bool(tally.rows) or not sources.silent
-    if html is not None and told:
+    has_result = bool(tally.rows) or not sources.silent
+    if html is not None and has_result:
         # If no node responded, an empty page must not replace the previous one.
         text = page(
             tally,
-            source=sources.words,
+            source=sources.description,
             top=top,
             prefix=prefix or "",
             missing=cost.missing,
@@ -89,13 +89,13 @@ def report(
             fail(f"--html: {html}: {error.strerror or error}")
     missing = [{"first": first, "last": last or None} for first, last in cost.missing]
     begins = beginning and {"index": beginning.entry_index, "time": shown(beginning.time)}
-    if as_json or told:
-        text = as_text(tally, top, asked=span_in_words(began, ended))
-        emit(as_json, {**as_values(tally, top), "missing": missing, "begins": begins}, text)
-    sources.say_missing(cost, beginning)
+    if as_json or has_result:
+        text = as_text(tally, top, asked=describe_span(began, ended))
+        emit(as_json, {**to_json(tally, top), "missing": missing, "begins": begins}, text)
+    sources.warn_missing(cost, beginning)
 
 
-def as_values(tally: Tally, top: int) -> dict[str, Any]:
+def to_json(tally: Tally, top: int) -> dict[str, Any]:
     """Return the report's JSON form."""
     return {
         "records": tally.rows,

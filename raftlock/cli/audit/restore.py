@@ -100,10 +100,10 @@ def restore(
     """
     if out is not None and out.exists() and any(out.iterdir()):
         fail(f"--out: {out} is not empty", EXIT_USAGE)
-    with going(data, f"restoring {at}") as past:
-        past.begin(at)
-        past.go_to(at)
-        table = past.table
+    with replaying(data, f"restoring {at}") as replay:
+        replay.begin(at)
+        replay.go_to(at)
+        table = replay.table
         digest = table.digest().hex()
         values: dict[str, Any] = {
             "index": table.applied_index,
@@ -114,11 +114,11 @@ def restore(
             "sessions": table.session_count,
         }
         listed = (
-            [as_values(g, waiters) for g, waiters in locks_of(table, prefix)] if show_locks else []
+            [to_json(g, waiters) for g, waiters in locks_of(table, prefix)] if show_locks else []
         )
         if out is not None:
             try:
-                _save(past, out, values)
+                _save(replay, out, values)
             except (StorageError, OSError) as error:
                 fail(f"--out: {out}: {error}")
     has = (
@@ -157,18 +157,18 @@ def diff(data: Path, a: Moment, b: Moment, prefix: str, as_json: bool) -> None:
       1   the required records are missing or damaged
       2   invalid usage
     """
-    with going(data, "comparing") as past:
-        past.begin(a)
-        past.go_to(a)
-        before = {g.resource: (g, waiters) for g, waiters in locks_of(past.table, prefix)}
-        first = past.table.applied_index
-        past.go_to(b)
-        if past.table.applied_index < first or (b.index is not None and b.index < first):
+    with replaying(data, "comparing") as replay:
+        replay.begin(a)
+        replay.go_to(a)
+        before = {g.resource: (g, waiters) for g, waiters in locks_of(replay.table, prefix)}
+        first = replay.table.applied_index
+        replay.go_to(b)
+        if replay.table.applied_index < first or (b.index is not None and b.index < first):
             fail("B is before A: give the earlier one first", EXIT_USAGE)
-        if b.wall_us is not None and b.wall_us < past.table.wall_us:
+        if b.wall_us is not None and b.wall_us < replay.table.wall_us:
             fail("B is before A: give the earlier one first", EXIT_USAGE)
-        after = {g.resource: (g, waiters) for g, waiters in locks_of(past.table, prefix)}
-        last = past.table.applied_index
+        after = {g.resource: (g, waiters) for g, waiters in locks_of(replay.table, prefix)}
+        last = replay.table.applied_index
     found = list(changes(before, after))
     values = {"from": first, "to": last, "changes": [_change_values(one) for one in found]}
     head = f"index {first} to {last}: {counted(len(found), 'lock')} changed"
@@ -176,7 +176,7 @@ def diff(data: Path, a: Moment, b: Moment, prefix: str, as_json: bool) -> None:
 
 
 @contextmanager
-def going(data: Path, what: str) -> Iterator[Replay]:
+def replaying(data: Path, what: str) -> Iterator[Replay]:
     """Yield a replay of a data directory, showing progress and exiting on errors."""
     folder = find(data).path.parent
     with Progress(what) as progress:
@@ -193,23 +193,23 @@ def going(data: Path, what: str) -> Iterator[Replay]:
             fail(f"{folder}: {error}")
 
 
-def _save(past: Replay, out: Path, values: dict[str, Any]) -> None:
+def _save(replay: Replay, out: Path, values: dict[str, Any]) -> None:
     out.mkdir(mode=0o700, parents=True, exist_ok=True)
     disk = OsDisk(out)
     try:
-        past.save(disk)
+        replay.save(disk)
     finally:
         disk.close()
     with whole_file(out / TABLE_NAME) as raw, io.TextIOWrapper(raw, encoding="utf-8") as file:
         file.write(json.dumps(values)[:-1] + ', "list": [')
         between = "\n"
-        for grant, waiters in locks_of(past.table):
-            file.write(between + json_text(as_values(grant, waiters)))
+        for grant, waiters in locks_of(replay.table):
+            file.write(between + json_text(to_json(grant, waiters)))
             between = ",\n"
         file.write("\n]}\n")
 
 
-def as_values(grant: Grant, waiters: int) -> dict[str, Any]:
+def to_json(grant: Grant, waiters: int) -> dict[str, Any]:
     """Return a lock's JSON form."""
     return {
         "resource": grant.resource,
@@ -252,7 +252,5 @@ def _change_line(change: Change) -> str:
 
 def _change_values(change: Change) -> dict[str, Any]:
     sides = ((change.before, change.waiters_before), (change.after, change.waiters_after))
-    before, after = (
-        None if grant is None else as_values(grant, waiters) for grant, waiters in sides
-    )
+    before, after = (None if grant is None else to_json(grant, waiters) for grant, waiters in sides)
     return {"resource": change.resource, "before": before, "after": after}

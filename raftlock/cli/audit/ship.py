@@ -12,12 +12,12 @@ import click
 from raftlock.audit.stores.put_options import PutOptions
 from raftlock.audit.stores.store import TierRefused, TierUnavailable
 from raftlock.cli.audit.sources.data_dir import data_option, find
-from raftlock.cli.audit.sources.store import open_place, put_options, tier_options
+from raftlock.cli.audit.sources.store import open_store, put_options, tier_options
 from raftlock.cli.output import EXIT_UNAVAILABLE, counted, emit, fail, warn
-from raftlock.cli.params import Duration, UserPath, Whole, json_option
+from raftlock.cli.params import Duration, Integer, UserPath, json_option
 
 if TYPE_CHECKING:
-    from raftlock.audit.shipping.shipper import Found, Lag
+    from raftlock.audit.shipping.shipper import Lag, PassResult
 
 EXIT_CONFLICT = 4
 """The store's content conflicts with this node's. Nothing was overwritten."""
@@ -44,7 +44,7 @@ ATTEMPTS_ONCE = 6
 )
 @click.option(
     "--nice",
-    type=Whole(0, 19),
+    type=Integer(0, 19),
     default=10,
     show_default=True,
     help="Lower the CPU priority by this much.",
@@ -83,16 +83,16 @@ def ship(
       69  the object store is unreachable (with --once or --status)
     """
     directory = find(data)
-    tier = open_place(url, endpoint, region, put, attempts_max=1)
+    tier = open_store(url, endpoint, region, put, attempts_max=1)
     from raftlock.audit.shipping.backoff import Backoff
     from raftlock.audit.shipping.metrics import ShipMetrics
-    from raftlock.audit.shipping.shipper import AuditConflict, Shipper, run_with_patience
+    from raftlock.audit.shipping.shipper import AuditConflict, Shipper, run_with_retries
 
     os.nice(nice)
     shipper, counts = Shipper(directory, tier), ShipMetrics()
     backoff = Backoff(random.Random())
 
-    def complain(error: TierUnavailable, wait_s: float) -> None:
+    def on_retry(error: TierUnavailable, wait_s: float) -> None:
         counts.failures += 1
         report_metrics()
         warn(f"{error}; retrying in {wait_s:.1f} s")
@@ -111,11 +111,11 @@ def ship(
             show_lag(as_json, shipper.lag(), time.time())
             return
         while True:
-            found = run_with_patience(
+            found = run_with_retries(
                 shipper,
                 backoff=backoff,
                 attempts_max=ATTEMPTS_ONCE if once else None,
-                complain=complain,
+                on_retry=on_retry,
             )
             counts.shipped += len(found.shipped)
             counts.passed_s = time.time()
@@ -149,7 +149,7 @@ def show_lag(as_json: bool, lag: Lag, now_s: float) -> None:
     emit(as_json, values, text)
 
 
-def show_found(as_json: bool, found: Found) -> None:
+def show_found(as_json: bool, found: PassResult) -> None:
     """Print what a pass did."""
     values: dict[str, Any] = {
         "shipped": found.shipped,

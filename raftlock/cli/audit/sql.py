@@ -83,14 +83,14 @@ def sql(
     question = Question(since=began, until=ended)
     sources, spent = open_sources(flags), Cost()
     with ExitStack() as stack:
-        look = stack.enter_context(reading("querying", spent))
-        engine = start(sources, question, spent, stack, look)
+        update_progress = stack.enter_context(reading("querying", spent))
+        engine = start(sources, question, spent, stack, update_progress)
         result = _run(engine, statement)
         if result.description is not None:
-            names = _each_once(column[0] for column in result.description)
+            names = _unique_names(column[0] for column in result.description)
             _print(form, names, _tuples(engine, result))
         beginning = sources.beginning(question, spent)
-    sources.say_missing(spent, beginning)
+    sources.warn_missing(spent, beginning)
     if cost:
         click.echo(cost_text(spent), err=True)
 
@@ -138,7 +138,11 @@ class Engine:
 
 
 def start(
-    sources: Sources, question: Question, cost: Cost, stack: ExitStack, look: Callable[[], None]
+    sources: Sources,
+    question: Question,
+    cost: Cost,
+    stack: ExitStack,
+    update_progress: Callable[[], None],
 ) -> Engine:
     """Return an engine with the view `records`."""
     from raftlock.audit.query.dataset import dataset_of, dataset_of_file
@@ -157,10 +161,10 @@ def start(
         folder = stack.enter_context(TemporaryDirectory(prefix="raftlock-audit-"))
         file = Path(folder) / "nodes.parquet"
         with writing("parquet", file) as output:
-            unread = None if archive is None else Unread(archive)
-            for row in sources.rows_beside(unread, question, cost):
+            unread = None if archive is None else RangesOnly(archive)
+            for row in sources.rows_with(unread, question, cost):
                 output.write(row)
-                look()
+                update_progress()
         connection.register("nodes", dataset_of_file(file, readers))
         parts.append("nodes")
     union = " UNION ALL ".join(f"SELECT * FROM {part}" for part in parts)
@@ -174,11 +178,13 @@ def start(
 def _times(question: Question) -> str:
     """Return the SQL condition for the query's time range."""
     sides = ((">=", question.since), ("<", question.until))
-    said = [f"time {sign} TIMESTAMPTZ '{at.isoformat()}'" for sign, at in sides if at is not None]
-    return " AND ".join(["true", *said])
+    conditions = [
+        f"time {sign} TIMESTAMPTZ '{at.isoformat()}'" for sign, at in sides if at is not None
+    ]
+    return " AND ".join(["true", *conditions])
 
 
-class Unread:
+class RangesOnly:
     """An archive without rows. It tells the merge which ranges the engine reads by itself."""
 
     def __init__(self, archive: Any) -> None:
@@ -199,7 +205,7 @@ def _run(engine: Engine, statement: str) -> Any:
     return result
 
 
-def _each_once(names: Iterable[str]) -> list[str]:
+def _unique_names(names: Iterable[str]) -> list[str]:
     """Number duplicate column names, as from a join, so that JSON objects keep them all."""
     found: dict[str, None] = {}
     for name in names:

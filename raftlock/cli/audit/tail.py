@@ -22,13 +22,13 @@ from raftlock.cli.audit.sources.nodes import AnyNode, check_question, open_nodes
 from raftlock.cli.audit.sources.options import beginning_text, offline
 from raftlock.cli.connect import asking, endpoints_option
 from raftlock.cli.output import EXIT_UNAVAILABLE, fail, warn
-from raftlock.cli.params import Text, UserPath, Whole
+from raftlock.cli.params import Integer, Text, UserPath
 from raftlock.cli.progress import Progress
 from raftlock.cli.times import FORMS, moment_or_none
 from raftlock.client import Forbidden, RaftlockError
 from raftlock_wire.errors import BadFrame
 
-LOOK_EVERY_S = 0.5
+POLL_EVERY_S = 0.5
 
 
 @click.command()
@@ -43,7 +43,7 @@ LOOK_EVERY_S = 0.5
 @click.option(
     "-n",
     "--lines",
-    type=Whole(0),
+    type=Integer(0),
     default=10,
     show_default=True,
     help="Number of records to print.",
@@ -76,7 +76,7 @@ def tail(
     since: str | None,
     everything: bool,
     as_json: bool,
-    **of: str | None,
+    **filters: str | None,
 ) -> None:
     """Print the latest matching records as JSON lines.
 
@@ -97,9 +97,9 @@ def tail(
     """
     # `fail` reads this flag from the context.
     del as_json
-    question = Question(**of, since=moment_or_none(since, "since"))  # type: ignore[arg-type]
-    if of["operation"] in TIMERS and not everything:
-        raise click.UsageError(f"--operation {of['operation']} requires --data and --all")
+    question = Question(**filters, since=moment_or_none(since, "since"))  # type: ignore[arg-type]
+    if filters["operation"] in TIMERS and not everything:
+        raise click.UsageError(f"--operation {filters['operation']} requires --data and --all")
     try:
         if data is not None and offline(has_data=True):
             _tail_of_disk(data, lines, question, follow=follow, everything=everything)
@@ -122,28 +122,28 @@ def _tail_of_disk(
         for row in rows:
             show(row)
         if len(rows) < lines:
-            _say_beginning(beginning_of_directory(directory), question)
+            _warn_truncated(beginning_of_directory(directory), question)
         # Gaps before the first printed row are irrelevant.
         begins = 0 if len(rows) < lines else rows[0]["index"] if rows else follower.position
-        say_missing(directory, [gap for gap in follower.missing if not gap[1] or gap[1] > begins])
+        warn_missing(directory, [gap for gap in follower.missing if not gap[1] or gap[1] > begins])
         while follow:
-            said = len(follower.missing)
+            reported = len(follower.missing)
             for row in rows_from(follower, question, everything=everything):
                 show(row)
-            say_missing(directory, follower.missing[said:])
+            warn_missing(directory, follower.missing[reported:])
             sys.stdout.flush()
-            time.sleep(LOOK_EVERY_S)
+            time.sleep(POLL_EVERY_S)
     except (AuditDamaged, BadFrame) as error:
         fail(f"{directory.path}: {error}")
 
 
-def _say_beginning(beginning: Beginning | None, question: Question) -> None:
+def _warn_truncated(beginning: Beginning | None, question: Question) -> None:
     """Say why fewer records were printed than asked for, if older ones are gone."""
-    if beginning is not None and beginning.cuts_off(question.since):
+    if beginning is not None and beginning.truncates(question.since):
         warn(beginning_text(beginning))
 
 
-def say_missing(directory: Directory, gaps: Sequence[tuple[int, int]]) -> None:
+def warn_missing(directory: Directory, gaps: Sequence[tuple[int, int]]) -> None:
     """Warn of missing records, so that the output does not look complete."""
     for first, last in gaps:
         text = f"{directory.path}: {missing_text(first, last)}"
@@ -160,7 +160,7 @@ def _tail_of_nodes(
         for row in rows:
             show(row)
         if len(rows) < lines:
-            _say_beginning(nodes.beginning(), question)
+            _warn_truncated(nodes.beginning(), question)
         if not is_all:
             # For example, the node has had no leader since it restarted. Without a warning, these
             # rows would look like the newest.
@@ -173,7 +173,7 @@ def _tail_of_nodes(
             place = (page.next_index, page.next_position)
             if page.complete:
                 sys.stdout.flush()
-                time.sleep(LOOK_EVERY_S)
+                time.sleep(POLL_EVERY_S)
     except Forbidden as error:
         fail(str(error))
     except RaftlockError as error:
@@ -210,5 +210,5 @@ def rows_from(
 
 def show(row: dict[str, Any]) -> None:
     """Print a row as JSON, without its empty fields."""
-    said = {name: value for name, value in row.items() if value is not None and value != ""}
-    click.echo(json_text(said))
+    reported = {name: value for name, value in row.items() if value is not None and value != ""}
+    click.echo(json_text(reported))

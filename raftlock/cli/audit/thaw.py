@@ -9,7 +9,7 @@ from raftlock.audit.query.filter import Cost, Question
 from raftlock.audit.stores.store import TierRefused, TierUnavailable
 from raftlock.cli.audit.sources.store import open_archive, parse_bucket, tier_options
 from raftlock.cli.output import EXIT_UNAVAILABLE, counted, emit, fail
-from raftlock.cli.params import Whole, json_option
+from raftlock.cli.params import Integer, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.times import span, times_options
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 @times_options
 @click.option(
     "--days",
-    type=Whole(1, 365),
+    type=Integer(1, 365),
     default=7,
     show_default=True,
     help="How many days restored objects stay readable. Ignored for INTELLIGENT_TIERING.",
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 )
 @click.option(
     "--apply/--dry-run",
-    "do_it",
+    "should_apply",
     default=False,
     help="Request the restores. The default is a dry run.",
 )
@@ -49,7 +49,7 @@ def thaw(
     until: str | None,
     days: int,
     speed: str,
-    do_it: bool,
+    should_apply: bool,
     as_json: bool,
 ) -> None:
     """Ask S3 to restore archived records so they can be read.
@@ -83,7 +83,7 @@ def thaw(
     try:
         with Progress("checking objects") as progress:
 
-            def look(key: str) -> None:
+            def update_progress(key: str) -> None:
                 progress.detail = key
 
             found = thawing.thaw(
@@ -93,14 +93,18 @@ def thaw(
                 filter(records.hour_fits, records.objects()),
                 days=days,
                 speed=speed,
-                ask=do_it,
-                look=look,
+                ask=should_apply,
+                progress=update_progress,
             )
     except TierUnavailable as error:
         fail(str(error), EXIT_UNAVAILABLE)
     except TierRefused as error:
         fail(str(error))
-    emit(as_json, {**asdict(found), "asked": do_it and found.frozen > 0}, _text(found, do_it))
+    emit(
+        as_json,
+        {**asdict(found), "asked": should_apply and found.frozen > 0},
+        _text(found, should_apply),
+    )
 
 
 def _text(found: Thawing, did: bool) -> str:

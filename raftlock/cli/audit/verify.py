@@ -108,13 +108,13 @@ def verify_command(
                 "--data with --from requires --compare: add it, or verify each separately",
                 EXIT_USAGE,
             )
-        note = None if anchor_file is None else AnchorFile(anchor_file)
+        anchor_store = None if anchor_file is None else AnchorFile(anchor_file)
         verify_shipped(
             open_archive(url, endpoint, region),
             find(data) if compare else None,
             since=None if moment is None else f"{moment.astimezone(UTC):%Y-%m-%d}",
-            anchor=digest if note is None else note.read(),
-            note=note,
+            anchor=digest if anchor_store is None else anchor_store.read(),
+            anchor_store=anchor_store,
             cold=cold,
             as_json=as_json,
         )
@@ -126,11 +126,11 @@ def verify_command(
     after = 0 if moment is None else last_before(directory, moment)
     with Progress("verifying") as progress:
 
-        def look(done: int, of: int) -> None:
+        def update_progress(done: int, of: int) -> None:
             progress.detail = f"{done} of {of} segments"
 
-        report = verify(directory, after=after, look=look)
-    emit(as_json, as_values(report), as_text(report, after=after))
+        report = verify(directory, after=after, progress=update_progress)
+    emit(as_json, to_json(report), as_text(report, after=after))
     if report.damages:
         fail(f"{directory.path}: {report.damages[0]}", answered=True)
 
@@ -149,7 +149,7 @@ def last_before(directory: Directory, moment: datetime) -> int:
     return 0
 
 
-def as_values(report: Report) -> dict[str, Any]:
+def to_json(report: Report) -> dict[str, Any]:
     """Return the report's JSON form."""
     missing = report.open_missing
     return {
@@ -237,7 +237,7 @@ def verify_shipped(
     *,
     since: str | None,
     anchor: str | None,
-    note: AnchorFile | None,
+    anchor_store: AnchorFile | None,
     cold: bool,
     as_json: bool,
 ) -> None:
@@ -247,11 +247,11 @@ def verify_shipped(
     try:
         with Progress("verifying") as progress:
 
-            def look(key: str) -> None:
+            def update_progress(key: str) -> None:
                 progress.detail = key
 
             report = verify_archive(
-                tier, since=since or "", anchor=anchor or "", cold=cold, look=look
+                tier, since=since or "", anchor=anchor or "", cold=cold, progress=update_progress
             )
             if directory is not None:
                 compare_with_node(tier, directory, report)
@@ -269,8 +269,8 @@ def verify_shipped(
     if report.problems:
         key, problem = report.problems[0]
         fail(f"{tier.url.rstrip('/')}/{key}: {problem}", answered=True)
-    if note is not None and report.manifests:
-        note.write(report.digest, report.closed_until)
+    if anchor_store is not None and report.manifests:
+        anchor_store.write(report.digest, report.closed_until)
 
 
 def _report_text(report: ArchiveReport, since: str) -> str:

@@ -75,10 +75,10 @@ def access_show(file: Path, as_json: bool) -> None:
     lines = []
     for name, found in rights.items():
         lines.append("everybody else" if name == EVERYBODY else printable(name))
-        lines += [f"  {printable(line)}" for line in _in_words(found)]
+        lines += [f"  {printable(line)}" for line in _describe(found)]
     emit(as_json, {name: found._asdict() for name, found in rights.items()}, "\n".join(lines))
-    for doubt in _likely_typos(access):
-        warn(doubt)
+    for warning in _likely_typos(access):
+        warn(warning)
 
 
 def _likely_typos(access: Access) -> list[str]:
@@ -95,7 +95,7 @@ def _likely_typos(access: Access) -> list[str]:
     ]
 
 
-def _in_words(rights: Rights) -> list[str]:
+def _describe(rights: Rights) -> list[str]:
     """Describe a client's permissions, one per line."""
     words = {"lock": rights.lock, "read": rights.read, "force": rights.force}
     lines = [

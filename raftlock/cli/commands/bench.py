@@ -8,7 +8,7 @@ import click
 
 from raftlock.cli.connect import access_key, connect, endpoints_option, parse_endpoints, run
 from raftlock.cli.output import emit, fail
-from raftlock.cli.params import Duration, Whole, json_option
+from raftlock.cli.params import Duration, Integer, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
 from raftlock.client import AcquireResult, RaftlockError
@@ -26,14 +26,14 @@ WHY_S = 2.0
 @click.command()
 @click.option(
     "--connections",
-    type=Whole(1, CONNECTIONS_MAX),
+    type=Integer(1, CONNECTIONS_MAX),
     default=8,
     show_default=True,
     help="Number of connections, each with its own session.",
 )
 @click.option(
     "--depth",
-    type=Whole(1, SLOTS_MAX),
+    type=Integer(1, SLOTS_MAX),
     default=64,
     show_default=True,
     help="Requests in flight per connection.",

@@ -17,7 +17,7 @@ import click
 
 from raftlock.cli.connection_flags import given, tls_options, variable_of
 from raftlock.cli.output import emit, fail
-from raftlock.cli.params import Whole, json_option
+from raftlock.cli.params import Integer, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.signals import on_signal
 from raftlock.cli.supervise.child import die_with_parent
@@ -45,7 +45,7 @@ BUSY = (
 TIMING = tuple(
     s for s in SETTINGS if s.name in ("heartbeat_ms", "election_min_ms", "election_max_ms")
 )
-NOTE = "dev.json"
+LAYOUT_FILE = "dev.json"
 """Records the node count and base port. Addresses are stored in the Raft log, so they cannot
 change.
 """
@@ -58,7 +58,7 @@ def timing_options(command: Callable[..., Any]) -> Callable[..., Any]:
         command = click.option(
             setting.option,
             setting.name,
-            type=Whole(setting.low, setting.high),
+            type=Integer(setting.low, setting.high),
             envvar=setting.variable,
             metavar="MS",
             help=f"{setting.doc} Default: {setting.default}.",
@@ -87,7 +87,12 @@ def data_option(context: click.Context, option: click.Parameter, text: str) -> P
 
 @click.command()
 @click.option(
-    "--nodes", type=Whole(1, 7), metavar="N", default=3, show_default=True, help="Number of nodes."
+    "--nodes",
+    type=Integer(1, 7),
+    metavar="N",
+    default=3,
+    show_default=True,
+    help="Number of nodes.",
 )
 @click.option(
     "--data",
@@ -99,7 +104,7 @@ def data_option(context: click.Context, option: click.Parameter, text: str) -> P
 )
 @click.option(
     "--base-port",
-    type=Whole(1024, 65_000),
+    type=Integer(1024, 65_000),
     metavar="PORT",
     default=7401,
     show_default=True,
@@ -270,7 +275,7 @@ class DevCluster:
             self._failed = f"node {node_id} failed to start (exit code {code}): {last_line(log)}"
             self._stopping.set()
             return
-        self._say(f"node {node_id} lost ({how}); its log: {log}")
+        self._report(f"node {node_id} lost ({how}); its log: {log}")
         if not self._restart:
             return
         with contextlib.suppress(TimeoutError):
@@ -278,7 +283,7 @@ class DevCluster:
                 await self._stopping.wait()
                 return
         await self._start(node_id)
-        self._say(f"node {node_id} back (pid {self._processes[node_id].pid})")
+        self._report(f"node {node_id} back (pid {self._processes[node_id].pid})")
 
     async def _bootstrap(self) -> None:
         from raftlock.admin.bootstrap import BootstrapError, bootstrap
@@ -334,19 +339,19 @@ class DevCluster:
     def _leads(self, leader: NodeStatus) -> None:
         if (leader.id, leader.term) != self._led:
             self._led = (leader.id, leader.term)
-            self._say(f"node {leader.id} leads term {leader.term} (pid {leader.pid})")
+            self._report(f"node {leader.id} leads term {leader.term} (pid {leader.pid})")
             now_s = asyncio.get_running_loop().time()
             times = self._elections.led(now_s, term=leader.term, leader=leader.id)
             if times:
-                self._say(f"the leader changed {times} times {BUSY}")
+                self._report(f"the leader changed {times} times {BUSY}")
         if not self._ready:
             self._ready = True
             endpoints = [self.client(node_id) for node_id in self._ids]
             scheme = "http" if self._tls is None else "https"
             pages = [f"{scheme}://{self.http(node_id)}" for node_id in self._ids]
             if not self._as_json:
-                self._say("http: " + " ".join(pages))
-            self._say("cluster ready: " + ",".join(endpoints), endpoints=endpoints, http=pages)
+                self._report("http: " + " ".join(pages))
+            self._report("cluster ready: " + ",".join(endpoints), endpoints=endpoints, http=pages)
 
     async def _ask(self, node_id: int) -> NodeStatus | None:
         try:
@@ -369,13 +374,15 @@ class DevCluster:
                 async with asyncio.timeout(STOP_TIMEOUT_S):
                     await process.wait()
             except TimeoutError:
-                self._say(f"node {node_id} did not stop within {STOP_TIMEOUT_S:.0f} s; killing it")
+                self._report(
+                    f"node {node_id} did not stop within {STOP_TIMEOUT_S:.0f} s; killing it"
+                )
                 _signal(process, signal.SIGKILL)
                 await process.wait()
         if self._ready:
-            self._say("stopped")
+            self._report("stopped")
 
-    def _say(self, text: str, **values: Any) -> None:
+    def _report(self, text: str, **values: Any) -> None:
         emit(self._as_json, {"event": text, **values}, text)
 
 
@@ -390,27 +397,27 @@ def claim(data: Path, nodes: int, base_port: int, ports: Sequence[int]) -> Itera
     # Imported here because Windows, where the client commands work, has no fcntl.
     import fcntl
 
-    with (data / NOTE).open("a+") as note:
+    with (data / LAYOUT_FILE).open("a+") as file:
         try:
-            fcntl.flock(note, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             fail(
                 f"{data} is in use by another `raftlock dev`; choose another directory with --data"
             )
-        note.seek(0)
+        file.seek(0)
         wanted = {"nodes": nodes, "base_port": base_port}
         try:
-            made_for = json.loads(note.read() or "null")
+            made_for = json.loads(file.read() or "null")
         except ValueError:
             # A power failure may have left the file incomplete.
-            fail(f"{data / NOTE} is damaged; delete it if the data was created with the same --nodes and --base-port")  # fmt: skip
+            fail(f"{data / LAYOUT_FILE} is damaged; delete it if the data was created with the same --nodes and --base-port")  # fmt: skip
         if made_for not in (None, wanted):
             flags = f"--nodes {made_for['nodes']} --base-port {made_for['base_port']}"
             fail(f"{data} was created by `raftlock dev {flags}`; use the same options, or choose another directory with --data")  # fmt: skip
         check_ports(ports)
         if made_for is None:
-            json.dump(wanted, note)
-            note.flush()
+            json.dump(wanted, file)
+            file.flush()
         yield
 
 

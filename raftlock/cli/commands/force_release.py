@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass
 
 import click
 
-from raftlock.cli.commands.inspect import as_values, matching_pages
+from raftlock.cli.commands.inspect import matching_pages, to_json
 from raftlock.cli.commands.locks import report_held
 from raftlock.cli.connect import asking, connect, endpoints_option, run
 from raftlock.cli.output import EXIT_NOT_HELD, counted, emit, fail, printable, warn
@@ -147,7 +147,7 @@ def force_release(
 
 def _line(info: LockInfo, as_json: bool) -> str:
     if as_json:
-        return json.dumps(as_values(info)) + "\n"
+        return json.dumps(to_json(info)) + "\n"
     return f"{printable(info.resource)}\t{printable(info.owner)}\t{info.token}\n"
 
 

@@ -6,7 +6,7 @@ import click
 
 from raftlock.cli.connect import parse_endpoints
 from raftlock.cli.connection_flags import Inherited, tls_options
-from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, trouble_of
+from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, explain_failure
 from raftlock.cli.output import emit, fail
 from raftlock.cli.params import Duration, json_option, origin
 from raftlock.cli.progress import Progress
@@ -58,7 +58,7 @@ def healthcheck(endpoints: str, timeout: float, as_json: bool) -> None:
         with Progress(f"waiting for the node at {address}", of_s=timeout):
             status = asyncio.run(fetch_status(address, timeout=timeout, tls=tls()))
     except (OSError, TimeoutError, Unavailable) as error:
-        why = trouble_of(error, address, timeout)
+        why = explain_failure(error, address, timeout)
         fail(f"{address}: {why}" + (f" ({BOOTSTRAP_HINT})" if why == NO_CLUSTER else ""))
     if not status.healthy:
         fail(f"{address}: node {status.id} has no leader ({status.role} in term {status.term})")

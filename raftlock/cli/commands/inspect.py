@@ -12,7 +12,7 @@ import click
 from raftlock.cli.commands.locks import token_option
 from raftlock.cli.connect import asking, connect, endpoints_option, run
 from raftlock.cli.output import EXIT_NOT_HELD, emit, fail, printable, warn
-from raftlock.cli.params import Whole, json_option
+from raftlock.cli.params import Integer, json_option
 from raftlock.client import AsyncClient, LockInfo, OutcomeUnknown, Unavailable, arguments
 
 WATCH_EVERY_S = 1.0
@@ -85,7 +85,7 @@ def get(name: str, stale: bool, as_json: bool, endpoints: str, timeout: float) -
     info = run(main(), asking(timeout))
     if info is None:
         fail(f"{name!r} is not held", EXIT_NOT_HELD, status="NOT_HELD", resource=name, token=None)
-    values = as_values(info)
+    values = to_json(info)
     width = max(map(len, values))
     emit(
         as_json,
@@ -99,7 +99,7 @@ def get(name: str, stale: bool, as_json: bool, endpoints: str, timeout: float) -
 @click.option("--owner", default=None, help="Only locks of this owner.")
 @click.option(
     "--session",
-    type=Whole(1),
+    type=Integer(1),
     metavar="ID",
     default=None,
     help="Only this session's locks, including those it is waiting for.",
@@ -151,7 +151,7 @@ def list_locks(
                 )
                 if as_json and not watch:
                     async for page in pages:
-                        click.echo("".join(f"{json.dumps(as_values(i))}\n" for i in page), nl=False)
+                        click.echo("".join(f"{json.dumps(to_json(i))}\n" for i in page), nl=False)
                     return
                 try:
                     with asking(timeout):
@@ -168,7 +168,7 @@ def list_locks(
 
     def show(found: list[LockInfo]) -> None:
         if as_json:
-            click.echo(json.dumps({"time": _utc(time.time()), "locks": [*map(as_values, found)]}))
+            click.echo(json.dumps({"time": _utc(time.time()), "locks": [*map(to_json, found)]}))
         else:
             if watch and sys.stdout.isatty():
                 click.clear()
@@ -214,7 +214,7 @@ def _utc(wall_s: float) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(wall_s))
 
 
-def as_values(info: LockInfo) -> dict[str, Any]:
+def to_json(info: LockInfo) -> dict[str, Any]:
     """Return a lock's JSON form."""
     return {
         "resource": info.resource,

@@ -30,7 +30,7 @@ from raftlock.client.core.acquire import check_taken
 from raftlock.client.owners import default_owner
 from raftlock_wire.status import Status
 
-LOOK_AFTER_S = 1.0
+SHOW_HOLDER_AFTER_S = 1.0
 _OVERLOADS = {
     "queue": "the cluster is overloaded",
     "disk": "the leader's disk is full (see `raftlock status`)",
@@ -117,17 +117,17 @@ async def wait_for(
 ) -> Lock | AcquireResult:
     """Acquire a lock, showing its current holder while waiting."""
     with Progress(f"waiting for {name!r}", of_s=wait or None) as progress:
-        look = asyncio.create_task(_who_is_in_the_way(client, name, progress))
+        show_holder = asyncio.create_task(_show_holder(client, name, progress))
         try:
             return await client.try_acquire(
                 name, ttl=ttl, wait=wait, metadata=metadata, renew=renew
             )
         finally:
-            look.cancel()
+            show_holder.cancel()
 
 
-async def _who_is_in_the_way(client: AsyncClient, name: str, progress: Progress) -> None:
-    await asyncio.sleep(LOOK_AFTER_S)
+async def _show_holder(client: AsyncClient, name: str, progress: Progress) -> None:
+    await asyncio.sleep(SHOW_HOLDER_AFTER_S)
     try:
         info = await client.get(name)
     except RaftlockError as error:

@@ -10,7 +10,7 @@ from raftlock.cli.connect import asking, connect, endpoints_option, run
 from raftlock.cli.connection_flags import group_options
 from raftlock.cli.lazy import Group
 from raftlock.cli.output import emit, fail, printable
-from raftlock.cli.params import Duration, Whole, json_option
+from raftlock.cli.params import Duration, Integer, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
 from raftlock.client import AsyncClient, ChangeRefused, MemberInfo, Members, arguments
@@ -18,7 +18,7 @@ from raftlock.client import AsyncClient, ChangeRefused, MemberInfo, Members, arg
 PROMOTE_EVERY_S = 0.2
 """The interval between attempts to promote a learner that is catching up."""
 
-node_argument = click.argument("node_id", type=Whole(1, 65_535), metavar="ID")
+node_argument = click.argument("node_id", type=Integer(1, 65_535), metavar="ID")
 wait_option = click.option(
     "--wait",
     "wait_s",
@@ -78,7 +78,7 @@ def members_list(as_json: bool, endpoints: str, timeout: float) -> None:
             return await client.members()
 
     found = run(main(), asking(timeout))
-    emit(as_json, _as_values(found), table(found))
+    emit(as_json, _to_json(found), table(found))
 
 
 def table(found: Members) -> str:
@@ -144,28 +144,28 @@ def members_add(
       1   the change was refused, or the node is unreachable or did not catch up
       69  the cluster is unreachable or has no leader
     """
-    told = _ask_node(peer, timeout)
+    node = _ask_node(peer, timeout)
 
     async def main() -> None:
         async with connect(endpoints, timeout) as client:
             before = await client.members()
-            if told.cluster_id not in ("", before.cluster_id):
+            if node.cluster_id not in ("", before.cluster_id):
                 fail(
-                    f"the node at {peer} belongs to cluster {told.cluster_id}, not {before.cluster_id}: "
+                    f"the node at {peer} belongs to cluster {node.cluster_id}, not {before.cluster_id}: "
                     "empty its data directory first"
                 )
             await client.add_member(
-                told.node_id,
-                incarnation=told.incarnation,
+                node.node_id,
+                incarnation=node.incarnation,
                 peer_address=peer,
-                client_address=client_address or told.client_address,
+                client_address=client_address or node.client_address,
                 reason=reason,
             )
             if promote:
-                await _promoted(client, told.node_id, told.incarnation, wait_s, reason)
+                await _promoted(client, node.node_id, node.incarnation, wait_s, reason)
 
     run(main())
-    _done(as_json, told.node_id, "voter" if promote else "member")
+    _done(as_json, node.node_id, "voter" if promote else "member")
 
 
 @members_group.command(name="promote")
@@ -282,7 +282,7 @@ def _role(member: MemberInfo) -> str:
     return "voter" if member.voter else "learner"
 
 
-def _as_values(found: Members) -> dict[str, Any]:
+def _to_json(found: Members) -> dict[str, Any]:
     return {
         "cluster_id": found.cluster_id,
         "settled": found.settled,

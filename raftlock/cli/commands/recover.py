@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from raftlock.cli.output import emit, fail
-from raftlock.cli.params import Duration, UserPath, Whole, json_option
+from raftlock.cli.params import Duration, Integer, UserPath, json_option
 from raftlock.cli.progress import Progress
 from raftlock.cli.times import FORMS, moment
 from raftlock.server.config.schema import ConfigError, check_address
@@ -48,7 +48,7 @@ from raftlock.server.config.schema import ConfigError, check_address
 )
 @click.option(
     "--token-floor",
-    type=Whole(0, (1 << 53) - 1),
+    type=Integer(0, (1 << 53) - 1),
     metavar="TOKEN",
     default=0,
     help="Also keep new fencing tokens above this value, such as the largest token that your databases have stored.",
@@ -101,7 +101,7 @@ def recover(
       1   the old directory cannot be recovered (the message says why)
     """
     # Imported here, so that the other commands work in a client-only installation.
-    from raftlock.admin import recover as new_life
+    from raftlock.admin import recover as recovery
     from raftlock.storage import OsDisk, StorageError
 
     for name, address in (("peer", peer), ("client", client)):
@@ -116,7 +116,7 @@ def recover(
     at = old_dir
     try:
         with Progress(f"reading {old_dir}"):
-            old = new_life.read_old(OsDisk(old_dir))
+            old = recovery.read_old(OsDisk(old_dir))
             member = old.member
             if member is None and not (peer and client):
                 raise click.UsageError(
@@ -126,13 +126,13 @@ def recover(
             refuse_us = (
                 None
                 if accept_overlap
-                else new_life.refuse_for_us(
+                else recovery.refuse_for_us(
                     old, longest_us=round(longest_s * 1e6), stopped_us=stopped_us, now_us=now_us
                 )
             )
             at = data_dir
             data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-            life = new_life.begin(
+            cluster = recovery.begin(
                 old,
                 OsDisk(data_dir),
                 peer_address=peer or (member.peer_address if member else ""),
@@ -141,16 +141,16 @@ def recover(
                 refuse_us=refuse_us,
                 wall_us=now_us,
             )
-    except new_life.CannotRecover as error:
+    except recovery.CannotRecover as error:
         fail(f"{old_dir}: {error}")
     except StorageError as error:
         fail(f"{at}: {error}")
     refuse_s = (refuse_us or 0) / 1e6
     values = {
-        "cluster_id": life.cluster_id,
+        "cluster_id": cluster.cluster_id,
         "node_id": old.recovered.node_id,
-        "index": life.index,
-        "token_floor": life.token_floor,
+        "index": cluster.index,
+        "token_floor": cluster.token_floor,
         "refuses_for_s": refuse_s,
     }
     if refuse_us is None:
@@ -162,7 +162,7 @@ def recover(
     emit(
         as_json,
         values,
-        f"recovered node {values['node_id']} as the new cluster {life.cluster_id}; {grants}",
+        f"recovered node {values['node_id']} as the new cluster {cluster.cluster_id}; {grants}",
     )
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from raftlock.cli.connect import asking, endpoints_option, parse_endpoints, run
-from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, UNREACHED_HINT, trouble_of
+from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, UNREACHED_HINT, explain_failure
 from raftlock.cli.output import EXIT_UNAVAILABLE, emit, fail
 from raftlock.cli.params import json_option
 from raftlock.cli.times import shown
@@ -67,7 +67,7 @@ def status(as_json: bool, endpoints: str, timeout: float) -> None:
     text = "\n".join(
         [text, *_audit_reach(statuses), *(click.style(f"warning: {w}", fg="yellow") for w in found)]
     )
-    why = _why_none_leads(rows) if leader is None else why_nothing_is_granted(statuses)
+    why = _why_no_leader(rows) if leader is None else why_nothing_is_granted(statuses)
     if not why:
         emit(as_json, {"status": "OK", "leader": leader, "nodes": rows, "warnings": found}, text)
         return
@@ -85,7 +85,7 @@ async def ask_all(endpoints: list[str], timeout_s: float) -> dict[str, NodeStatu
         try:
             return await fetch_status(endpoint, timeout=timeout_s, tls=context)
         except (OSError, TimeoutError, Unavailable) as error:
-            return trouble_of(error, endpoint, timeout_s)
+            return explain_failure(error, endpoint, timeout_s)
 
     return dict(zip(endpoints, await asyncio.gather(*map(ask, endpoints)), strict=True))
 
@@ -94,11 +94,11 @@ def table(rows: list[dict[str, Any]]) -> str:
     """Return the rows as aligned lines, however long an address is."""
     lines: list[tuple[str, ...]] = [COLUMNS]
     # If other nodes already have a cluster, bootstrapping would create a second one.
-    way_in = "members add" if any(row["id"] is not None for row in rows) else "bootstrap"
+    join_command = "members add" if any(row["id"] is not None for row in rows) else "bootstrap"
     for row in rows:
         names = ("id", "address", "role", "term", "commit_index", "applied_index")
         cells = ["-" if row[name] is None else str(row[name]) for name in names]
-        lines.append((*cells, _health(row, way_in)))
+        lines.append((*cells, _health(row, join_command)))
     widths = [max(len(line[i]) for line in lines) for i in range(len(COLUMNS) - 1)]
     aligned = [
         "  ".join(
@@ -107,10 +107,10 @@ def table(rows: list[dict[str, Any]]) -> str:
         )
         for line in lines
     ]
-    return "\n".join([*aligned, *_apart(rows)])
+    return "\n".join([*aligned, *_split_cluster_warning(rows)])
 
 
-def _apart(rows: list[dict[str, Any]]) -> list[str]:
+def _split_cluster_warning(rows: list[dict[str, Any]]) -> list[str]:
     """Return a warning line if the nodes belong to different clusters."""
     clusters: dict[str, list[str]] = {}
     for row in rows:
@@ -146,7 +146,7 @@ def _mark_rolled_back(rows: list[dict[str, Any]]) -> None:
             row.update(healthy=False, problem=ROLLED_BACK)
 
 
-def _why_none_leads(rows: list[dict[str, Any]]) -> str:
+def _why_no_leader(rows: list[dict[str, Any]]) -> str:
     if any(row["id"] is not None for row in rows):
         return "the cluster has no leader: a majority of the nodes must be up and able to reach each other"
     if any(row["problem"] == NO_CLUSTER for row in rows):
@@ -154,7 +154,7 @@ def _why_none_leads(rows: list[dict[str, Any]]) -> str:
     return f"no node can be reached ({UNREACHED_HINT})"
 
 
-def _health(row: dict[str, Any], way_in: str) -> str:
+def _health(row: dict[str, Any], join_command: str) -> str:
     if row["healthy"] and row["full"]:
         refuses = ", refusing new locks" if row["role"] == "leader" else ""
         return click.style(f"out of space ({row['full']}){refuses}", fg="yellow")
@@ -172,7 +172,7 @@ def _health(row: dict[str, Any], way_in: str) -> str:
     if row["role"] == "removed":
         return click.style("removed from the cluster", fg="yellow")
     if row["problem"] == NO_CLUSTER:
-        return click.style(f"no cluster yet: raftlock {way_in}", fg="yellow")
+        return click.style(f"no cluster yet: raftlock {join_command}", fg="yellow")
     known = row["id"] is not None
     return click.style("no leader" if known else f"unreachable: {row['problem']}", fg="red")
 

@@ -381,8 +381,8 @@ def test_colours_are_for_terminals(nobody: str) -> None:
 @pytest.mark.parametrize(
     ("module", "needs", "does_not_need"),
     [
-        ("lock_command", "raftlock.client", ["raftlock.server", "raftlock.audit", "pyarrow"]),
-        ("nodes", "raftlock.server", ["raftlock.client", "pyarrow"]),
+        ("commands.run_locked", "raftlock.client", ["raftlock.server", "raftlock.audit", "pyarrow"]),
+        ("commands.server", "raftlock.server", ["raftlock.client", "pyarrow"]),
     ],
 )
 def test_a_command_loads_what_it_needs(module: str, needs: str, does_not_need: list[str]) -> None:

@@ -227,12 +227,12 @@ def flat(row: Row) -> Row:
 
 
 def write_all(
-    rows: Iterable[Row], output: Output, *, limit: int | None, look: Callable[[], None]
+    rows: Iterable[Row], output: Output, *, limit: int | None, update_progress: Callable[[], None]
 ) -> None:
     """Write the rows, at most `limit` of them."""
     for count, row in enumerate(rows, 1):
         output.write(row)
-        look()
+        update_progress()
         if count <= AT_ONCE:
             sys.stdout.buffer.flush()
         if count == limit:

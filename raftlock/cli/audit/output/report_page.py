@@ -134,7 +134,7 @@ def page(
             "<p>There were too many distinct locks to track: per-lock counts may be too low.</p>"
         )
     parts += [_tiles(tally), *_timeline(tally), *_tables_of_locks(tally, top), *_times(tally)]
-    parts += [*_longest(tally, top), *_trouble(tally, top)]
+    parts += [*_longest(tally, top), *_incidents(tally, top)]
     return "\n".join(parts) + "</html>\n"
 
 
@@ -200,7 +200,7 @@ def _timeline(tally: Tally) -> Iterable[str]:
             yield _key((name,)) + _panel(_spikes(bins, name, most), (most,), height=2.2)
     yield _x_axis(clock_labels(start, start + width_s * len(bins)))
     spots = (
-        f"<rect x='{i}' width='1' height='1'><title>{_said(start + i * width_s, one)}</title></rect>"
+        f"<rect x='{i}' width='1' height='1'><title>{_tooltip(start + i * width_s, one)}</title></rect>"
         for i, one in enumerate(bins)
         if one
     )
@@ -212,7 +212,7 @@ def _stacked(one: Counter[str]) -> int:
     return sum(one[name] for name in STACKED)
 
 
-def _said(seconds: float, one: Counter[str]) -> str:
+def _tooltip(seconds: float, one: Counter[str]) -> str:
     counts = ", ".join(f"{one[name]:,} {name}" for name in SERIES if one[name])
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M:%S}: {counts}"
 
@@ -370,7 +370,7 @@ def _longest(tally: Tally, top: int) -> Iterable[str]:
         yield _table(title, ("lock", "duration", "owner", "since", "outcome"), rows)
 
 
-def _trouble(tally: Tally, top: int) -> Iterable[str]:
+def _incidents(tally: Tally, top: int) -> Iterable[str]:
     expired = [(owner, count[0]) for owner, count in tally.expired_owners.top(top)]
     yield _table("Expired leases and offers by owner", ("owner", "count"), expired)
     forced = [
@@ -402,8 +402,8 @@ def _table(
     lines = []
     for row, words in zip(rows, in_words(rows), strict=True):
         cells = (
-            f"<td data-as='{name}' class='{_kind(cell)}'>{escape(printable(said))}</td>"
-            for name, cell, said in zip(head, row, words, strict=True)
+            f"<td data-as='{name}' class='{_kind(cell)}'>{escape(printable(text))}</td>"
+            for name, cell, text in zip(head, row, words, strict=True)
         )
         lines.append(f"<tr>{''.join(cells)}</tr>")
     few = " class='few'" if len(head) == 2 else ""

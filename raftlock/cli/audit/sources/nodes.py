@@ -12,7 +12,7 @@ from raftlock.audit.query.filter import Question
 from raftlock.audit.query.merge import Span
 from raftlock.audit.query.remote import Remote
 from raftlock.cli.connect import access_key, parse_endpoints
-from raftlock.cli.errors import trouble_of
+from raftlock.cli.errors import explain_failure
 from raftlock.cli.output import EXIT_ERROR, EXIT_UNAVAILABLE, EXIT_USAGE, fail, warn
 from raftlock.cli.tls import tls
 from raftlock.client import AuditPage, AuditQuestion, Forbidden, RaftlockError, Unavailable
@@ -23,12 +23,12 @@ from raftlock.client.records import audit_request
 from raftlock_wire.errors import BadField
 
 
-class AskedNode:
+class NodeSource:
     """A node as a source of records. After one failure it is not asked again."""
 
     def __init__(self, pages: NodePages) -> None:
         self._pages = pages
-        self.trouble = ""
+        self.failure = ""
         """Why the node's records are missing or incomplete; empty if it has not failed."""
         self.forbids = False
         """Whether the failure was a denial of access."""
@@ -46,7 +46,7 @@ class AskedNode:
 
     def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
         """Yield the node's spans. On an error, record it and leave the rest to other nodes."""
-        if self.trouble:
+        if self.failure:
             return
         remote = Remote(self.ask)
         try:
@@ -55,7 +55,7 @@ class AskedNode:
         except RaftlockError as error:
             text = str(error)
             where = self.address
-            self.trouble = text if text.startswith(where) else f"{where}: {text}"
+            self.failure = text if text.startswith(where) else f"{where}: {text}"
             self.forbids = isinstance(error, Forbidden)
 
     def ask(self, question: Question, index: int, position: int) -> AuditPage:
@@ -66,7 +66,7 @@ class AskedNode:
 class AnyNode:
     """Asks one node at a time, and fails over to another."""
 
-    def __init__(self, nodes: Sequence[AskedNode], timeout_s: float) -> None:
+    def __init__(self, nodes: Sequence[NodeSource], timeout_s: float) -> None:
         self._nodes = {node.address: node for node in nodes}
         self._timeout_s = timeout_s
         self._last = ""
@@ -106,25 +106,25 @@ class AnyNode:
 
 async def first_up(addresses: Sequence[str], timeout_s: float) -> str:
     """Probe all nodes in parallel and return the first to respond. Raise Unavailable."""
-    troubles: list[str] = []
-    for answer in asyncio.as_completed([_look(address, timeout_s) for address in addresses]):
-        address, trouble, _ = await answer
-        if not trouble:
+    failures: list[str] = []
+    for answer in asyncio.as_completed([_probe(address, timeout_s) for address in addresses]):
+        address, failure, _ = await answer
+        if not failure:
             return address
-        troubles.append(trouble)
-    raise Unavailable("; ".join(troubles))
+        failures.append(failure)
+    raise Unavailable("; ".join(failures))
 
 
-async def _look(address: str, timeout_s: float) -> tuple[str, str, str]:
+async def _probe(address: str, timeout_s: float) -> tuple[str, str, str]:
     """Return a node's address, its error ("" if it responded) and its cluster ID."""
     try:
         status = await fetch_status(address, timeout=timeout_s, tls=tls())
     except (OSError, TimeoutError, Unavailable) as error:
-        return address, f"{address}: {trouble_of(error, address, timeout_s)}", ""
+        return address, f"{address}: {explain_failure(error, address, timeout_s)}", ""
     return address, "", status.cluster_id
 
 
-def beginnings_of(nodes: Iterable[AskedNode], timeout_s: float) -> list[Beginning]:
+def beginnings_of(nodes: Iterable[NodeSource], timeout_s: float) -> list[Beginning]:
     """Return the oldest record of each node that has not failed."""
 
     async def ask(address: str) -> Beginning | None:
@@ -136,12 +136,12 @@ def beginnings_of(nodes: Iterable[AskedNode], timeout_s: float) -> list[Beginnin
         return beginning_at(index, status.audit_first_us) if index else None
 
     async def ask_all() -> list[Beginning | None]:
-        return await asyncio.gather(*(ask(node.address) for node in nodes if not node.trouble))
+        return await asyncio.gather(*(ask(node.address) for node in nodes if not node.failure))
 
     return list(filter(None, asyncio.run(ask_all())))
 
 
-def pass_over_silent(nodes: Sequence[AskedNode], timeout_s: float) -> None:
+def probe_nodes(nodes: Sequence[NodeSource], timeout_s: float) -> None:
     """Probe all nodes in parallel and mark the unresponsive ones, at the cost of one timeout.
 
     Exit if the nodes belong to different clusters, whose records must not be merged.
@@ -149,12 +149,12 @@ def pass_over_silent(nodes: Sequence[AskedNode], timeout_s: float) -> None:
     # Keep this short, because it delays the first record.
     timeout_s = min(timeout_s, CONNECT_TIMEOUT_S)
 
-    async def looks() -> list[tuple[str, str, str]]:
-        return await asyncio.gather(*(_look(node.address, timeout_s) for node in nodes))
+    async def probe_all() -> list[tuple[str, str, str]]:
+        return await asyncio.gather(*(_probe(node.address, timeout_s) for node in nodes))
 
     of_clusters: dict[str, str] = {}
-    for node, (address, trouble, cluster) in zip(nodes, asyncio.run(looks()), strict=True):
-        node.trouble = trouble
+    for node, (address, failure, cluster) in zip(nodes, asyncio.run(probe_all()), strict=True):
+        node.failure = failure
         if cluster:
             of_clusters.setdefault(cluster, address)
     if len(of_clusters) > 1:
@@ -162,12 +162,12 @@ def pass_over_silent(nodes: Sequence[AskedNode], timeout_s: float) -> None:
         fail(f"--endpoints: {one} and {other} belong to different clusters", EXIT_USAGE)
 
 
-def open_nodes(endpoints: str, timeout: float, cluster_id: str | None = None) -> list[AskedNode]:
+def open_nodes(endpoints: str, timeout: float, cluster_id: str | None = None) -> list[NodeSource]:
     """Return the nodes of --endpoints. Given `cluster_id`, nodes of other clusters refuse."""
     context, key = tls(), access_key()
 
-    def node(address: str) -> AskedNode:
-        return AskedNode(
+    def node(address: str) -> NodeSource:
+        return NodeSource(
             NodePages(
                 address, timeout_s=timeout, cluster_id=cluster_id, tls=context, access_key=key
             )
@@ -201,16 +201,16 @@ def to_ask(question: Question) -> AuditQuestion:
     return AuditQuestion(**{f.name: getattr(question, f.name) for f in fields(AuditQuestion)})
 
 
-def say_trouble(nodes: Sequence[AskedNode]) -> None:
+def report_node_errors(nodes: Sequence[NodeSource]) -> None:
     """After the output, warn of nodes that failed, and exit with an error if all did."""
-    troubled = [node.trouble for node in nodes if node.trouble]
-    if nodes and len(troubled) == len(nodes):
+    failures = [node.failure for node in nodes if node.failure]
+    if nodes and len(failures) == len(nodes):
         hint = (
             "check --endpoints, or read a data directory with --data or an object store with --from"
         )
-        problem = f"could not read records from any node: {'; '.join(troubled)}"
+        problem = f"could not read records from any node: {'; '.join(failures)}"
         if all(node.forbids for node in nodes):
             fail(problem, EXIT_ERROR, answered=True)
         fail(f"{problem} ({hint})", EXIT_UNAVAILABLE, answered=True)
-    for trouble in troubled:
-        warn(f"{trouble}; using the other nodes")
+    for failure in failures:
+        warn(f"{failure}; using the other nodes")

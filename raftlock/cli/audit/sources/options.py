@@ -12,19 +12,19 @@ from click.core import ParameterSource
 from raftlock.audit import AuditDamaged
 from raftlock.audit.query.beginning import Beginning, beginning_of_directory, beginning_of_tier
 from raftlock.audit.query.filter import Cost, Question
-from raftlock.audit.query.merge import Archive, Disk, Hot, rows
+from raftlock.audit.query.merge import Archive, Disk, NodeRecords, rows
 from raftlock.audit.query.rows import Row
 from raftlock.audit.segments.format import decode_header
 from raftlock.audit.segments.reader import Directory, missing_text
 from raftlock.audit.stores.store import Tier, TierRefused, TierUnavailable
 from raftlock.cli.audit.sources.data_dir import find
 from raftlock.cli.audit.sources.nodes import (
-    AskedNode,
+    NodeSource,
     beginnings_of,
     check_question,
     open_nodes,
-    pass_over_silent,
-    say_trouble,
+    probe_nodes,
+    report_node_errors,
 )
 from raftlock.cli.audit.sources.store import cluster_of, open_archive
 from raftlock.cli.connect import endpoints_option
@@ -41,21 +41,21 @@ class Sources:
 
     tier: Tier | None
     directories: tuple[Directory, ...] = ()
-    asked: tuple[AskedNode, ...] = ()
+    asked: tuple[NodeSource, ...] = ()
     timeout_s: float = 0.0
     """The timeout for each node."""
-    words: str = ""
+    description: str = ""
     """A description of the sources, for display."""
 
     @property
-    def nodes(self) -> list[Hot]:
+    def nodes(self) -> list[NodeRecords]:
         """Return the nodes' records, whether on disk or over the network."""
         return [*map(Disk, self.directories), *self.asked]
 
     @property
     def silent(self) -> bool:
         """Whether nodes were asked and all of them failed."""
-        return bool(self.asked) and all(node.trouble for node in self.asked)
+        return bool(self.asked) and all(node.failure for node in self.asked)
 
     def rows(self, question: Question, cost: Cost) -> Iterator[Row]:
         """Yield the matching rows in log order, each once."""
@@ -64,15 +64,15 @@ class Sources:
             from raftlock.audit.query.parquet_scan import ShippedRecords
 
             archive = ShippedRecords(self.tier, question, cost)
-        return self.rows_beside(archive, question, cost)
+        return self.rows_with(archive, question, cost)
 
-    def rows_beside(self, archive: Archive | None, question: Question, cost: Cost) -> Iterator[Row]:
+    def rows_with(self, archive: Archive | None, question: Question, cost: Cost) -> Iterator[Row]:
         """Like `rows`, but with the given view of the shipped records."""
         if self.asked:
             check_question(question)
             if len(self.asked) > 1:
-                pass_over_silent(self.asked, self.timeout_s)
-        return _or_end(rows(question, cost, archive=archive, nodes=self.nodes))
+                probe_nodes(self.asked, self.timeout_s)
+        return _exit_on_read_error(rows(question, cost, archive=archive, nodes=self.nodes))
 
     def beginning(self, question: Question, cost: Cost) -> Beginning | None:
         """Return the oldest record if the query reaches back past it.
@@ -87,9 +87,9 @@ class Sources:
             None if self.tier is None else beginning_of_tier(self.tier),
         ]
         first = min(filter(None, found), default=None)
-        return first if first is not None and first.cuts_off(question.since) else None
+        return first if first is not None and first.truncates(question.since) else None
 
-    def say_missing(self, cost: Cost, beginning: Beginning | None) -> None:
+    def warn_missing(self, cost: Cost, beginning: Beginning | None) -> None:
         """Warn of missing records, so that a partial result does not look complete.
 
         Exit with an error if all nodes failed.
@@ -98,7 +98,7 @@ class Sources:
             warn(beginning_text(beginning))
         for first, last in cost.missing:
             warn(missing_text(first, last))
-        say_trouble(self.asked)
+        report_node_errors(self.asked)
 
 
 def beginning_text(beginning: Beginning) -> str:
@@ -107,7 +107,7 @@ def beginning_text(beginning: Beginning) -> str:
     return f"the oldest available record is {when} (index {beginning.entry_index}); earlier activity is not shown"
 
 
-def _or_end(found: Iterator[Row]) -> Iterator[Row]:
+def _exit_on_read_error(found: Iterator[Row]) -> Iterator[Row]:
     """Yield the rows, exiting on a read error, which the caller would blame on its output file."""
     try:
         yield from found
@@ -158,46 +158,46 @@ def open_sources(flags: dict[str, Any]) -> Sources:
     url, endpoint, region = (flags.pop(name) for name in ("url", "endpoint", "region"))
     data, endpoints, timeout = (flags.pop(name) for name in ("data", "endpoints", "timeout"))
     tier = None if url is None else open_archive(url, endpoint, region)
-    on_line = ParameterSource.COMMANDLINE
-    if _source("url") is on_line and _source("data") is not on_line:
+    command_line = ParameterSource.COMMANDLINE
+    if _source("url") is command_line and _source("data") is not command_line:
         # Container images set RAFTLOCK_DATA_DIR even if it is empty or belongs to another cluster.
         data = ()
     disks = offline(bool(data))
     if tier is not None and not disks and _source("endpoints") is ParameterSource.DEFAULT:
-        return Sources(tier, words=url)
+        return Sources(tier, description=url)
     cluster_id = None if tier is None else cluster_of(tier)
     if disks:
-        words = ", ".join([*([url] if url else []), *map(str, data)])
+        description = ", ".join([*([url] if url else []), *map(str, data)])
         directories = tuple(map(find, data))
         first = url
         for one in directories:
-            whose = _whose(one)
-            if whose not in (None, cluster_id) and cluster_id is not None:
+            its_cluster = _cluster_id_of(one)
+            if its_cluster not in (None, cluster_id) and cluster_id is not None:
                 fail(f"{one.path} and {first} belong to different clusters", EXIT_USAGE)
-            if whose is not None and cluster_id is None:
-                cluster_id, first = whose, str(one.path)
-        return Sources(tier, directories=directories, words=words)
+            if its_cluster is not None and cluster_id is None:
+                cluster_id, first = its_cluster, str(one.path)
+        return Sources(tier, directories=directories, description=description)
     nodes = open_nodes(endpoints, timeout, cluster_id)
     for node in nodes:
         click.get_current_context().call_on_close(node.close)
-    words = ", ".join([*([url] if url else []), endpoints])
-    return Sources(tier, asked=tuple(nodes), timeout_s=timeout, words=words)
+    description = ", ".join([*([url] if url else []), endpoints])
+    return Sources(tier, asked=tuple(nodes), timeout_s=timeout, description=description)
 
 
 def offline(has_data: bool) -> bool:
     """Return whether to read data directories instead of nodes. Flags override variables."""
-    on_line = ParameterSource.COMMANDLINE
+    command_line = ParameterSource.COMMANDLINE
     data, endpoints = _source("data"), _source("endpoints")
-    if data is on_line and endpoints is on_line:
+    if data is command_line and endpoints is command_line:
         raise click.UsageError("--data and --endpoints cannot be combined: use one of them")
-    return has_data and endpoints is not on_line
+    return has_data and endpoints is not command_line
 
 
 def _source(name: str) -> ParameterSource | None:
     return click.get_current_context().get_parameter_source(name)
 
 
-def _whose(directory: Directory) -> str | None:
+def _cluster_id_of(directory: Directory) -> str | None:
     """Return a directory's cluster ID, or None if it has no readable finished segment."""
     for *_, name in reversed(directory.segments()):
         # An unreadable segment is reported when its records are needed.
@@ -214,11 +214,11 @@ def reading(what: str, cost: Cost) -> Iterator[Callable[[], None]]:
     """
     with Progress(what) as progress:
 
-        def look() -> None:
+        def update_progress() -> None:
             progress.detail = f"index {cost.index}, {cost.objects_opened} objects, {cost.records} entries from nodes"
 
         try:
-            yield look
+            yield update_progress
         except TierUnavailable as error:
             fail(str(error), EXIT_UNAVAILABLE)
         except (TierRefused, AuditDamaged, BadFrame) as error:

@@ -125,7 +125,7 @@ def check_tier(url: str) -> None:
         fail(str(error), EXIT_USAGE)
 
 
-def open_place(
+def open_store(
     url: str,
     endpoint: str | None,
     region: str | None,
@@ -154,7 +154,7 @@ def open_archive(
     url: str, endpoint: str | None, region: str | None, put: PutOptions = _NO_OPTIONS
 ) -> Tier:
     """Open a store that has been shipped to, or exit: a wrong prefix is not an empty audit log."""
-    tier = open_place(url, endpoint, region, put)
+    tier = open_store(url, endpoint, region, put)
     try:
         _check_shipped(tier, url)
     except TierUnavailable as error:

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.audit import Recorded
-from raftlock.audit.query.lock_history import Chapter, Holding, LockHistory, Waiting
+from raftlock.audit.query.lock_history import Episode, Holding, LockHistory, Waiting
 from raftlock.audit.query.report import Tally
 from raftlock.audit.query.rows import iso, rows_of
 from raftlock.audit.segments.format import decode_records, encode_record
@@ -82,13 +82,13 @@ class Twin:
         return self.told + [(key, since, None, "") for key, since in self.waiting.items()]
 
 
-def told(chapter: Chapter) -> tuple[Any, ...]:
+def told(episode: Episode) -> tuple[Any, ...]:
     """Return a chapter in the twin's words."""
-    if isinstance(chapter, Holding):
-        c = chapter
+    if isinstance(episode, Holding):
+        c = episode
         assert c.taken_up == (c.since is not None)
         return (c.token, c.owner, c.ttl_ms or 0, c.offered, c.since, c.until, c.end)
-    w: Waiting = chapter
+    w: Waiting = episode
     return ((w.session, w.slot, w.n), w.since, w.until, w.end)
 
 
@@ -141,10 +141,10 @@ def test_a_story_that_begins_in_the_middle_says_so() -> None:
     """The end of a grant whose beginning is not there has no beginning, and keeps its owner."""
     expire = _row("expire", 1, token=7, owner="o", session=1, reason="its time passed")
 
-    [chapter] = LockHistory().tell([expire])
+    [episode] = LockHistory().tell([expire])
 
-    assert isinstance(chapter, Holding)
-    assert (chapter.owner, chapter.since, chapter.until, chapter.end) == (
+    assert isinstance(episode, Holding)
+    assert (episode.owner, episode.since, episode.until, episode.end) == (
         "o", None, expire["time"], "expired",
     )  # fmt: skip
 
@@ -155,9 +155,9 @@ def _refused(second: int, token: int, owner: str) -> dict[str, Any]:
 
 def test_who_is_refused_says_who_holds_it() -> None:
     """Where the grant is older than the first record, and nothing ends it, it is told with those it kept out."""
-    [chapter] = LockHistory().tell([_refused(1, 7, "ann"), _refused(2, 7, "ann")])
+    [episode] = LockHistory().tell([_refused(1, 7, "ann"), _refused(2, 7, "ann")])
 
-    assert chapter == Holding(token=7, owner="ann", refused=2)
+    assert episode == Holding(token=7, owner="ann", refused=2)
 
 
 def test_a_late_retry_brings_no_holder_back() -> None:
@@ -195,11 +195,11 @@ def test_a_forced_end_says_who_when_and_why() -> None:
         _row("expire", 3, **grant, reason="its time passed without a renewal"),
     ]  # fmt: skip
 
-    [chapter] = LockHistory().tell(rows)
+    [episode] = LockHistory().tell(rows)
 
-    assert isinstance(chapter, Holding)
-    assert chapter.forced is not None
-    assert (chapter.end, chapter.forced.by, chapter.forced.reason, chapter.forced.when) == (
+    assert isinstance(episode, Holding)
+    assert episode.forced is not None
+    assert (episode.end, episode.forced.by, episode.forced.reason, episode.forced.when) == (
         "expired", "root", "drain", "at_expiry",
     )  # fmt: skip
 
@@ -208,7 +208,7 @@ def test_a_grant_over_another_tells_of_missing_records() -> None:
     """A grant that begins while another is held: the end of that one is unknown, and it is not made up."""
     rows = [_row("acquire", s, token=s, owner="o", session=1, slot=0, n=s) for s in (1, 2)]
 
-    assert [chapter.end for chapter in LockHistory().tell(rows)] == ["unknown", ""]
+    assert [episode.end for episode in LockHistory().tell(rows)] == ["unknown", ""]
 
 
 def test_renewals_that_a_leader_counted_are_told() -> None:

@@ -17,7 +17,7 @@ from raftlock.audit.query.report import BINS_MAX, Names, Tally, Timeline, Use
 from raftlock.audit.query.rows import rows_of
 from raftlock.audit.segments.format import decode_records, encode_record
 from raftlock.cli.audit.output.report_page import page
-from raftlock.cli.audit.report import as_text, as_values
+from raftlock.cli.audit.report import as_text, to_json
 from tests.unit.audit.kit import records
 
 
@@ -97,7 +97,7 @@ def test_text_and_values_have_the_same_locks() -> None:
     tally = Tally()
     tally.add(rows(5))
 
-    hot = [one["resource"] for one in as_values(tally, 3)["hot"]]
+    hot = [one["resource"] for one in to_json(tally, 3)["hot"]]
     lines = as_text(tally, 3).split("\n\n")[1].splitlines()
 
     assert [line.split()[0] for line in lines[1:]] == hot
@@ -129,7 +129,7 @@ def test_a_lock_that_nobody_gives_back_is_the_longest_hold() -> None:
     )
     tally.finish()
 
-    found = as_values(tally, 3)
+    found = to_json(tally, 3)
 
     assert [(h["resource"], h["ms"], h["end"]) for h in found["longest_holds"]] == [
         ("stuck", 3_600_000, "not over yet"),
@@ -151,7 +151,7 @@ def test_counts_of_refusals_add_up_as_denials() -> None:
     }  # fmt: skip
     tally.add([{**row, "count": 300}, {**row, "count": 12}])
 
-    assert as_values(tally, 3)["denied"] == [
+    assert to_json(tally, 3)["denied"] == [
         {"operation": "refusals", "status": "OVERLOADED", "who": "ann", "host": "10.0.0.1", "count": 312}
     ]  # fmt: skip
     assert "refusals OVERLOADED  ann     10.0.0.1    312" in as_text(tally, 3)

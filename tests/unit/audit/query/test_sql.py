@@ -109,13 +109,13 @@ def test_what_is_shipped_meanwhile_is_not_missing(
     )
     before = json.loads(run(*statement).stdout)
     node(tmp_path / "more" / "audit", dict(FILES[HALF : HALF + 3]))
-    beside = Sources.rows_beside
+    beside = Sources.rows_with
 
     def ships_first(*arguments: Any) -> Any:
         run("ship", "--data", tmp_path / "more", "--to", url, "--once", "--nice", 0)
         return beside(*arguments)
 
-    monkeypatch.setattr(Sources, "rows_beside", ships_first)
+    monkeypatch.setattr(Sources, "rows_with", ships_first)
 
     assert json.loads(run(*statement).stdout) == before
 

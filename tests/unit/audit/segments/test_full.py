@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from raftlock.audit import DROPPED, AuditLog, Held, Keep
-from raftlock.audit.segments.retention import NOTES_MAX, Kept
+from raftlock.audit.segments.retention import GAP_MARKERS_MAX, Kept
 from raftlock.testing.disks.simulated import CrashPoint, SimDisk
 from tests.unit.audit.kit import (
     audit_on,
@@ -158,8 +158,8 @@ def test_notes_go_with_what_follows_them() -> None:
 
 def test_notes_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Beyond so many before the first segment the oldest note goes."""
-    assert NOTES_MAX == 1_000
-    monkeypatch.setattr("raftlock.audit.segments.retention.NOTES_MAX", 3)
+    assert GAP_MARKERS_MAX == 1_000
+    monkeypatch.setattr("raftlock.audit.segments.retention.GAP_MARKERS_MAX", 3)
 
     disk, log = node(refuse=False)
 

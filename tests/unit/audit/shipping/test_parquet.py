@@ -17,7 +17,7 @@ from raftlock.audit.segments.format import (
     decode_records,
 )
 from raftlock.audit.shipping.parquet import Origin, encode_segment, origin_of, read_schema
-from raftlock.audit.shipping.parquet_fast import PlainRows
+from raftlock.audit.shipping.parquet_fast import FastRows
 from raftlock.locks import Applied
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import Index
@@ -64,15 +64,15 @@ def test_entries_of_grants_and_releases_give_the_same_by_columns(
     """Nearly all entries are such, and go a shorter way: byte for byte to the same file as row by row."""
     files = {(seed, name): data for seed in range(8) for name, data in files_of_days(seed, 120).items()}  # fmt: skip
     took: list[bool] = []
-    add = PlainRows.add
+    add = FastRows.add
 
-    def noted(rows: PlainRows, record: Record) -> bool:
+    def noted(rows: FastRows, record: Record) -> bool:
         took.append(add(rows, record))
         return took[-1]
 
-    monkeypatch.setattr(PlainRows, "add", noted)
+    monkeypatch.setattr(FastRows, "add", noted)
     by_columns = [encode_segment(data, file=name) for (_, name), data in files.items()]
-    monkeypatch.setattr(PlainRows, "add", lambda *_: False)
+    monkeypatch.setattr(FastRows, "add", lambda *_: False)
     by_rows = [encode_segment(data, file=name) for (_, name), data in files.items()]
 
     assert by_columns == by_rows

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from raftlock.audit.shipping.shipper import Found, Shipper
-from raftlock.cli.main import OF_THE_SERVER, main
+from raftlock.cli.main import SERVER_PACKAGES, main
 from tests.unit.audit.ship_kit import MemoryTier, ShakyTier, files_of_days, node
 
 
@@ -70,7 +70,7 @@ def test_metrics_ask_the_store_nothing(
         return found
 
     store = ShakyTier(MemoryTier(), lambda: fails[0])
-    monkeypatch.setattr("raftlock.cli.audit.ship.open_place", lambda *_, **__: store)
+    monkeypatch.setattr("raftlock.cli.audit.ship.open_store", lambda *_, **__: store)
     monkeypatch.setattr(Shipper, "run_once", and_it_goes_away)
     file = tmp_path / "metrics"
 
@@ -266,12 +266,12 @@ def test_bad_input_says_what_is_allowed(
         (["lz4", "crc32c"], ["audit", "verify", "--data", "x"], "pip install 'raftlock[server]'"),
         (["lz4", "crc32c"], ["release", "x", "--token", "0"], "--token"),
         (
-            [*OF_THE_SERVER],
+            [*SERVER_PACKAGES],
             ["get", "x", "--endpoints", "127.0.0.1:1", "--timeout", "100ms"],
             "no node could be reached",
         ),
         (
-            [*OF_THE_SERVER],
+            [*SERVER_PACKAGES],
             ["server", "--node-id", "1", "--data-dir", "x"],
             "pip install 'raftlock[server]'",
         ),

@@ -16,7 +16,7 @@ from raftlock.audit.shipping.shipper import (
     Found,
     Lag,
     Shipper,
-    run_with_patience,
+    run_with_retries,
 )
 from raftlock.audit.shipping.verify import verify_archive
 from raftlock.audit.stores.directory import FileTier
@@ -327,7 +327,7 @@ def test_what_goes_to_a_bare_mount_point_does_not_count_as_shipped(
     if when == "between two passes":
         unmount()
     with pytest.raises(TierUnavailable, match="has disappeared"):
-        shipper.run_once(told=unmount)
+        shipper.run_once(on_shipped=unmount)
     there = shipper.waiting()[1]
     mount.rename(tmp_path / "bare")
     (tmp_path / "away").rename(mount)
@@ -360,11 +360,11 @@ def test_a_segment_that_the_node_deletes_meanwhile_is_passed_over(
     directory = node(tmp_path / "node")
     shipper, names = Shipper(directory, tier), sorted(files_of_days())
 
-    def told(_: str) -> None:
+    def on_shipped(_: str) -> None:
         (directory.path / names[5]).unlink(missing_ok=True)
         shipper.waiting()
 
-    found = shipper.run_once(told=told)
+    found = shipper.run_once(on_shipped=on_shipped)
 
     assert len(found.shipped) == len(names) - 1
 
@@ -390,11 +390,11 @@ def test_patience_waits_longer_each_time_and_gives_up_when_told(tmp_path: Path) 
     waits: list[float] = []
 
     with pytest.raises(TierUnavailable):
-        run_with_patience(
+        run_with_retries(
             shipper,
             backoff=Backoff(random.Random(1)),
             attempts_max=12,
-            complain=lambda error, wait_s: None,
+            on_retry=lambda error, wait_s: None,
             sleep=waits.append,
         )
 

@@ -9,16 +9,16 @@ import pytest
 
 from raftlock.audit.shipping.backoff import Backoff
 from raftlock.audit.shipping.shipper import AuditConflict, Shipper
-from raftlock.audit.shipping.worker import LEAD, STAND_BY, STANDBY_EVERY_S, Orders, Worker
+from raftlock.audit.shipping.worker import LEAD, STAND_BY, STANDBY_EVERY_S, Leadership, Worker
 from raftlock.audit.stores.store import TierRefused, TierUnavailable
 from tests.unit.audit.ship_kit import MemoryTier, ShakyTier, contents, files_of_days, node
 
 
 def worker_of(
     make: Callable[[], Any], *, order: str = LEAD
-) -> tuple[Worker, Orders, list[dict[str, Any]]]:
+) -> tuple[Worker, Leadership, list[dict[str, Any]]]:
     """Return a worker, who tells it what, and what it says."""
-    orders, said = Orders(), list[dict[str, Any]]()
+    orders, said = Leadership(), list[dict[str, Any]]()
     orders.take(order + "\n")
     backoff = Backoff(random.Random(1))
     return Worker(make, orders, said.append, every_s=7, backoff=backoff), orders, said

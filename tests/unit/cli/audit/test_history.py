@@ -17,7 +17,7 @@ from raftlock.audit.query.lock_history import Force, Holding, Waiting
 from raftlock.audit.query.schema import SCHEMA, rows_from_table
 from raftlock.audit.segments.reader import Directory
 from raftlock.cli.audit import tail as audit_tail
-from raftlock.cli.audit.history import as_values, duration, in_words
+from raftlock.cli.audit.history import duration, in_words, to_json
 from raftlock.cli.audit.output.formats import Table
 from raftlock.cli.audit.sources import options as audit_sources
 from raftlock.cli.audit.sources.nodes import open_nodes
@@ -434,7 +434,7 @@ def test_words() -> None:
 
     before = Holding(token=9, owner="w", until=AT.format(3), end="released")
 
-    assert [in_words(chapter) for chapter in (forced, offered, waited, before)] == [
+    assert [in_words(episode) for episode in (forced, offered, waited, before)] == [
         "2026-11-25T10:00:01.000Z  w held the lock for 2.5 s, until 2026-11-25T10:00:03.500Z; force-released by root at a:1: "
         "'drain'; waited 40 ms in the queue; 2 acquires refused meanwhile; token 9",
         "2026-11-25T10:00:04.000Z  v was offered the lock for 2 s, until 2026-11-25T10:00:06.000Z; the offer was not accepted in "
@@ -446,11 +446,11 @@ def test_words() -> None:
         Waiting(owner="u", session=1, slot=0, n=1),
         Holding(token=10, owner="v", taken_up=False),
     )
-    assert [in_words(chapter).removeprefix("earlier").lstrip() for chapter in unfinished] == [
+    assert [in_words(episode).removeprefix("earlier").lstrip() for episode in unfinished] == [
         "u is still waiting",
         "v was offered the lock and has not accepted yet; token 10",
     ]
-    assert as_values(offered)["what"] == "offered"
+    assert to_json(offered)["what"] == "offered"
     assert [duration(ms) for ms in (0.5, 90_000, 600_000, 7_200_000, 864_000_000)] == [
         "0.5 ms", "90 s", "10 min", "2 h", "10 days",
     ]  # fmt: skip

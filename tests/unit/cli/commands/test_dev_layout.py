@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from raftlock.cli.commands.dev import NOTE, claim, last_line, timing_flags
+from raftlock.cli.commands.dev import LAYOUT_FILE, claim, last_line, timing_flags
 from raftlock.cli.main import main
 
 
@@ -41,10 +41,10 @@ def test_data_of_other_ports_or_nodes_is_refused(
 
 def test_a_damaged_note_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """As a machine that lost power may leave it."""
-    (tmp_path / NOTE).write_bytes(bytes(35))
+    (tmp_path / LAYOUT_FILE).write_bytes(bytes(35))
     code, said = refusal(tmp_path, capsys, 3, 7401, [])
 
-    assert (code, f"{tmp_path / NOTE} is damaged" in said) == (1, True)
+    assert (code, f"{tmp_path / LAYOUT_FILE} is damaged" in said) == (1, True)
 
 
 def test_the_same_ports_go_on_with_the_data(tmp_path: Path) -> None:
@@ -53,7 +53,7 @@ def test_the_same_ports_go_on_with_the_data(tmp_path: Path) -> None:
         with claim(tmp_path, 3, 7401, []):
             pass
 
-    assert (tmp_path / NOTE).read_text() == '{"nodes": 3, "base_port": 7401}'
+    assert (tmp_path / LAYOUT_FILE).read_text() == '{"nodes": 3, "base_port": 7401}'
 
 
 def test_a_port_in_use_is_named_and_leaves_no_note(
@@ -65,7 +65,7 @@ def test_a_port_in_use_is_named_and_leaves_no_note(
         code, said = refusal(tmp_path, capsys, 3, 7401, [port])
 
     assert (code, f"127.0.0.1:{port} is in use" in said) == (1, True)
-    assert (tmp_path / NOTE).read_text() == ""
+    assert (tmp_path / LAYOUT_FILE).read_text() == ""
 
 
 def test_the_last_line_of_a_log_is_what_a_node_said(tmp_path: Path) -> None:

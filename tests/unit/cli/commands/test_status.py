@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 
 from raftlock.cli.commands import status as status_module
 from raftlock.cli.commands.status import table
-from raftlock.cli.errors import trouble_of
+from raftlock.cli.errors import explain_failure
 from raftlock.cli.main import main
 from raftlock.client import NodeStatus
 from raftlock.client.net.connection import CLOSED
@@ -77,7 +77,7 @@ def test_beside_a_cluster_a_node_without_one_is_to_be_added() -> None:
 
 def test_a_reset_says_what_a_close_says() -> None:
     """Which of the two it is depends on what was on its way."""
-    reset = trouble_of(ConnectionResetError(104, "Connection reset by peer"), "h:1", 1.0)
+    reset = explain_failure(ConnectionResetError(104, "Connection reset by peer"), "h:1", 1.0)
 
     assert reset == CLOSED
 
