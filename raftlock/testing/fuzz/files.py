@@ -36,7 +36,7 @@ from raftlock.audit.segments.format import (
 from raftlock.audit.segments.results import encode_results
 from raftlock.audit.segments.verify import verify
 from raftlock.audit.segments.writer import PENDING
-from raftlock.audit.shipping.manifest import (
+from raftlock.audit.stores.manifest import (
     NO_MANIFEST,
     Item,
     Manifest,

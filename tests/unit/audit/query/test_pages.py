@@ -14,7 +14,7 @@ from raftlock.audit import AuditDamaged, AuditLog, CutRule
 from raftlock.audit.query.filter import Cost, Question
 from raftlock.audit.query.merge import Disk, rows
 from raftlock.audit.query.pages import Bounds, Page, PageReader, Place
-from raftlock.audit.query.remote import LOOKS_MAX, Remote, last_rows
+from raftlock.audit.query.remote import POLLS_MAX, Remote, last_rows
 from raftlock.audit.segments.format import BLOCK_HEADER_SIZE
 from raftlock.audit.segments.reader import Directory
 from raftlock.storage.disk_os import OsDisk
@@ -156,7 +156,7 @@ def test_the_last_rows_are_the_last(
     assert decoded(PageReader(whole).read(question, Place(*place), Bounds())) == []
 
 
-@pytest.mark.parametrize("looks", [0, 3, LOOKS_MAX, LOOKS_MAX + 1])
+@pytest.mark.parametrize("looks", [0, 3, POLLS_MAX, POLLS_MAX + 1])
 def test_a_node_that_was_just_started_is_waited_for(
     whole: Directory, last_index: int, tmp_path: Path, looks: int
 ) -> None:
@@ -174,7 +174,7 @@ def test_a_node_that_was_just_started_is_waited_for(
 
     everything = as_wire(list(rows(Question(), Cost(), archive=None, nodes=[Disk(whole)])))
     end = finished.segments()[-1][1]
-    if looks <= LOOKS_MAX:
+    if looks <= POLLS_MAX:
         assert (found, cost.missing, last, is_all) == (everything, [], everything[-2:], True)
     else:
         assert found == [row for row in everything if row["index"] <= end]

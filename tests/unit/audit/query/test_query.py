@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.audit import AuditDamaged
-from raftlock.audit.query.parquet_scan import LOOKS, Cost, Question, answer
+from raftlock.audit.query.parquet_scan import SCANS_MAX, Cost, Question, answer
 from raftlock.audit.shipping.shipper import Shipper
 from raftlock.audit.stores.directory import FileTier
 from raftlock.audit.stores.manifest import RECORDS, shipped
@@ -119,7 +119,7 @@ def test_objects_are_looked_at_side_by_side(tmp_path: Path) -> None:
     """The first answer of the store comes only when it was asked for as many objects as are looked at at one time."""
 
     class Together(MemoryTier):
-        asked = threading.Barrier(LOOKS)
+        asked = threading.Barrier(SCANS_MAX)
         first = True
 
         def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
@@ -160,7 +160,7 @@ def test_an_object_that_is_none_is_named(tmp_path: Path) -> None:
 
 SILENT = """
 import sys, threading
-from raftlock.audit.stores.store import FileTier
+from raftlock.audit.stores.directory import FileTier
 from raftlock.cli.main import main
 read = FileTier.read
 def silent(self, key, *, start=0, size=None):

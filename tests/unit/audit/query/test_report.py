@@ -13,7 +13,7 @@ from raftlock.audit.query.lock_history import (
     LockHistory,
     milliseconds,
 )
-from raftlock.audit.query.report import BINS_MAX, Names, Tally, Timeline, Use
+from raftlock.audit.query.report import BINS_MAX, BoundedTable, LockUsage, Tally, Timeline
 from raftlock.audit.query.rows import rows_of
 from raftlock.audit.segments.format import decode_records, encode_record
 from raftlock.cli.audit.output.report_page import page
@@ -68,13 +68,13 @@ def test_a_timeline_keeps_every_count_in_few_bins(seconds: list[int]) -> None:
 
 def test_names_beyond_the_bound_are_forgotten_and_it_is_said() -> None:
     """A busy name outlives a thousand that come once, the table stays small, and `cut` says that it was cut."""
-    names: Names[Use] = Names(Use, lambda use: use.weight, size_max=10)
+    names: BoundedTable[Use] = BoundedTable(LockUsage, lambda use: use.weight, size_max=10)
     for number in range(1_000):
         names["busy"].granted += 1
         names[f"once-{number}"].granted += 1
 
     assert (len(names) <= 20, names.cut, names.top(1)) == (
-        True, True, [("busy", Use(granted=1_000))],
+        True, True, [("busy", LockUsage(granted=1_000))],
     )  # fmt: skip
 
 

@@ -256,7 +256,8 @@ def test_an_object_that_is_there_twice_counts_once(
 
 SLOW = """
 import atexit, os, sys, time
-from raftlock.audit.stores.store import FileTier, TierUnavailable
+from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.store import TierUnavailable
 from raftlock.cli.main import main
 # What a thread of the engine's does now and then when the interpreter is taken down.
 atexit.register(os.abort)
@@ -290,7 +291,7 @@ def test_the_process_ends_well_with_reads_under_way(
 
 SILENT = """
 import os, signal, sys, threading
-from raftlock.audit.stores.store import FileTier
+from raftlock.audit.stores.directory import FileTier
 from raftlock.cli.main import main
 read = FileTier.read
 def silently(self, key, *, start=0, size=None):

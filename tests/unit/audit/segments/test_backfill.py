@@ -205,7 +205,7 @@ def _part(last: int) -> Part:
 
 
 def test_a_part_is_of_the_segment_that_ends_there() -> None:
-    """Found by its end, then by its name; what is not there has no size."""
+    """PassResult by its end, then by its name; what is not there has no size."""
     name, data = list(twin_files().items())[5]
     first, last = int(name[6:26]), int(name[27:47])
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from raftlock.audit.shipping.shipper import Found, Shipper
+from raftlock.audit.shipping.shipper import PassResult, Shipper
 from raftlock.cli.main import SERVER_PACKAGES, main
 from tests.unit.audit.ship_kit import MemoryTier, ShakyTier, files_of_days, node
 
@@ -64,7 +64,7 @@ def test_metrics_ask_the_store_nothing(
     """One that goes away right behind a whole pass does not end the shipper, and what waits is told."""
     fails, run_once = [""], Shipper.run_once
 
-    def and_it_goes_away(shipper: Shipper) -> Found:
+    def and_it_goes_away(shipper: Shipper) -> PassResult:
         found = run_once(shipper)
         fails[0] = "before"
         return found

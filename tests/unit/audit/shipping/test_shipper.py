@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from raftlock.audit.shipping.backoff import BACKOFF_MAX_S, Backoff
 from raftlock.audit.shipping.shipper import (
     AuditConflict,
-    Found,
     Lag,
+    PassResult,
     Shipper,
     run_with_retries,
 )
@@ -75,7 +75,7 @@ def test_a_second_pass_finds_nothing_to_do(tmp_path: Path, tier: MemoryTier) -> 
     again = [shipper.run_once(), Shipper(directory, tier).run_once()]
 
     assert before[0] == len(files_of_days())
-    assert again == [Found(there=len(files_of_days()))] * 2
+    assert again == [PassResult(there=len(files_of_days()))] * 2
     assert contents(tier) == before[2]
     assert shipper.lag() == Lag()
 

@@ -185,7 +185,7 @@ def test_parts_that_do_not_end_well_are_given_up() -> None:
 
     writer = Writer(call, PutOptions(part_size=3), prefix="p/")
     writer._options = PutOptions(part_size=100)
-    writer._probe()
+    writer._probe_multipart()
     writer._options = PutOptions(part_size=3)
     with pytest.raises(TierRefused, match="AccessDenied"):
         writer.write("k", b"abcdefgh", {}, record=True)

@@ -86,7 +86,7 @@ def test_without_hard_links_and_locks_nothing_is_written(
 KILLED = """
 import os, signal, sys
 from pathlib import Path
-from raftlock.audit.stores.store import FileTier
+from raftlock.audit.stores.directory import FileTier
 
 os.fsync = lambda _: os.kill(os.getpid(), signal.SIGKILL)
 FileTier(Path(sys.argv[1])).put_new("a/b", b"one")
