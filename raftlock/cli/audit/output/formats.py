@@ -15,6 +15,7 @@ from raftlock.audit.stores.whole_file import whole_file
 from raftlock.cli.audit.output.escaping import csv_cell, json_text
 from raftlock.cli.audit.sources.store import need_extra
 from raftlock.cli.output import EXIT_USAGE, fail, printable
+from raftlock_wire.status import Status
 
 FORMATS = ("table", "json", "jsonl", "csv", "parquet")
 COLUMNS = (
@@ -71,7 +72,7 @@ class Table:
     WIDTHS = (
         ("time", 27),
         ("operation", 14),
-        ("status", 9),
+        ("status", max(map(len, Status.__members__))),
         ("resource", 20),
         ("owner", 20),
         ("token", 16),

@@ -22,6 +22,7 @@ from raftlock.cli.audit.output.formats import Table
 from raftlock.cli.audit.sources import options as audit_sources
 from raftlock.cli.audit.sources.nodes import open_nodes
 from raftlock.cli.main import main
+from raftlock_wire.status import Status
 from tests.e2e.conftest import free_ports
 from tests.unit.audit.query.test_merge import running
 from tests.unit.audit.ship_kit import files_of_days, node
@@ -382,6 +383,16 @@ def test_the_table_has_what_a_record_is_about(row: dict[str, Any], notes: str) -
 
     head, line = lines.getvalue().decode().splitlines()
     assert line[head.index("notes") :] == notes
+
+
+@pytest.mark.parametrize("status", Status.__members__)
+def test_the_table_stays_aligned_after_any_status(status: str) -> None:
+    """A long status such as SESSION_EXPIRED does not shift the later columns."""
+    lines = io.BytesIO()
+    Table(lines).write({"operation": "acquire", "status": status, "resource": "order:7"})
+
+    head, line = lines.getvalue().decode().splitlines()
+    assert line.index("order:7") == head.index("resource")
 
 
 def test_a_store_that_knows_nothing_of_a_lock_is_not_all_there_is(
