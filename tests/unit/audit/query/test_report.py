@@ -68,7 +68,7 @@ def test_a_timeline_keeps_every_count_in_few_bins(seconds: list[int]) -> None:
 
 def test_names_beyond_the_bound_are_forgotten_and_it_is_said() -> None:
     """A busy name outlives a thousand that come once, the table stays small, and `cut` says that it was cut."""
-    names: BoundedTable[Use] = BoundedTable(LockUsage, lambda use: use.weight, size_max=10)
+    names: BoundedTable[LockUsage] = BoundedTable(LockUsage, lambda use: use.weight, size_max=10)
     for number in range(1_000):
         names["busy"].granted += 1
         names[f"once-{number}"].granted += 1
