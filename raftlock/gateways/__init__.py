@@ -1,1 +1,1 @@
-"""Other protocols in front of the cluster, and the client that they share."""
+"""Other protocols in front of the cluster. Each translates its requests into calls of `local.client.LocalClient`."""

@@ -1,1 +1,1 @@
-"""HTTP on a node: locks for curl, metrics and health."""
+"""The HTTP gateway: the JSON API for locks and the audit, metrics and health checks."""

@@ -1,12 +1,9 @@
-"""The handler of the audit: a query to a page of this node's records, and the page to JSON.
-
-It owns the fields' names of both. What they may be is `openapi`'s to say, and a test holds the two together.
-"""
+"""GET /api/v1/audit: pages of this node's audit records."""
 
 import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any
 from urllib.parse import urlencode
 
 from aiohttp import web
@@ -14,11 +11,13 @@ from aiohttp import web
 from raftlock.audit import Oldest
 from raftlock.audit.query.rows import OPERATIONS
 from raftlock.gateways.http.bodies import check_text, only, query_of, show
+from raftlock.gateways.http.locks import caller_of
 from raftlock.gateways.http.problems import bad_field, line
+from raftlock.gateways.local.client import LocalClient
+from raftlock.gateways.local.model import (
+    AuditRequest,
+)
 from raftlock_wire import limits
-
-if TYPE_CHECKING:
-    from raftlock.gateways.local_client import Gateway
 
 PATH = "/api/v1/audit"
 LIMIT_DEFAULT = 100
@@ -37,30 +36,12 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 
 
-class RecordsPage(NamedTuple):
-    """Which records: the fields of AUDIT_READ, in their order."""
-
-    from_index: int
-    from_position: int
-    resource: str | None
-    prefix: str | None
-    owner: str | None
-    token: int | None
-    operation: str | None
-    since_us: int | None
-    until_us: int | None
-    limit: int
-
-
 class RecordsHandler:
     """GET /api/v1/audit."""
 
-    def __init__(
-        self, gateway: Gateway, caller_of: Any, oldest: Callable[[], Oldest | None]
-    ) -> None:
+    def __init__(self, client: LocalClient, oldest: Callable[[], Oldest | None]) -> None:
         self._oldest = oldest
-        self._gateway = gateway
-        self._caller_of = caller_of
+        self._client = client
 
     def add_to(self, router: web.UrlDispatcher) -> None:
         """Add the route."""
@@ -69,20 +50,20 @@ class RecordsHandler:
     async def records(self, request: web.Request) -> web.Response:
         """GET …?resource=&prefix=&owner=&token=&operation=&since=&until=&from=&limit=."""
         page = records_page(query_of(request.rel_url.raw_query_string))
-        found = await self._gateway.records(page, self._caller_of(request))
-        applied_index, spans, index, position, complete, rows = found
-        following = None if complete else next_path(page, index, position)
+        found = await self._client.read_audit(page, caller_of(request))
+        index, position = found.next_index, found.next_position
+        following = None if found.complete else next_path(page, index, position)
         headers = {"Cache-Control": "no-store"}
         if following is not None:
             headers["Link"] = f'<{following}>; rel="next"'
         oldest = self._oldest()
         body = {
-            "records": [{k: v for k, v in row.items() if v != ""} for row in rows],
+            "records": [{k: v for k, v in row.items() if v != ""} for row in found.records],
             "next": following,
             "nextFrom": f"{index}.{position}",
-            "complete": complete,
-            "appliedIndex": applied_index,
-            "spans": spans,
+            "complete": found.complete,
+            "appliedIndex": found.applied_index,
+            "spans": found.spans,
             "oldest": None
             if oldest is None
             else {"index": oldest.entry_index, "time": _text(oldest.wall_us)},
@@ -90,8 +71,8 @@ class RecordsHandler:
         return web.Response(body=line(body), content_type="application/json", headers=headers)
 
 
-def records_page(query: Mapping[str, str]) -> RecordsPage:
-    """Read the query."""
+def records_page(query: Mapping[str, str]) -> AuditRequest:
+    """Parse and validate the query string."""
     only(query, NAMES)
     texts = {name: query.get(name) for name in _TEXTS}
     for name, text in texts.items():
@@ -107,14 +88,14 @@ def records_page(query: Mapping[str, str]) -> RecordsPage:
     index, position = (int(match[1]), int(match[2] or 0)) if match else (0, 0)
     if not (1 <= index <= limits.NUMBER_MAX and position <= limits.NUMBER_MAX):
         raise bad_field("from", f"{show(begin)} is not allowed", FROM)
-    # One for both: 1h to 1h would have some microseconds else.
+    # Read the clock once, or since=1h&until=1h would span a few microseconds.
     now = datetime.now(UTC)
     since_us, until_us = _moment(query, "since", now), _moment(query, "until", now)
     if since_us is not None and until_us is not None and until_us <= since_us:
-        # An empty page would look like a time in which nothing happened.
+        # An empty page would suggest that nothing happened in that period.
         problem = f"{_text(until_us)} is not later than since, {_text(since_us)}"
         raise bad_field("until", problem, "a time later than `since`")
-    return RecordsPage(
+    return AuditRequest(
         index,
         position,
         texts["resource"],
@@ -128,8 +109,8 @@ def records_page(query: Mapping[str, str]) -> RecordsPage:
     )
 
 
-def next_path(page: RecordsPage, index: int, position: int) -> str:
-    """Return where the next page is, with times that stand still."""
+def next_path(page: AuditRequest, index: int, position: int) -> str:
+    """Return the next page's URL, with relative times made absolute."""
     asked: dict[str, Any] = {
         **{name: getattr(page, name) for name in (*_TEXTS, "token")},
         "since": _text(page.since_us),
@@ -150,7 +131,7 @@ def _moment(query: Mapping[str, str], name: str, now: datetime) -> int | None:
     text = query.get(name)
     if text is None:
         return None
-    # A plus in a query is a space to those who decode it.
+    # Query decoding turns the + of a UTC offset into a space, which is undone below.
     ago = re.fullmatch(r"(\d{1,9})([smhd])", text, re.ASCII)
     try:
         if ago is not None:
@@ -158,7 +139,7 @@ def _moment(query: Mapping[str, str], name: str, now: datetime) -> int | None:
         else:
             moment = datetime.fromisoformat(text.replace(" ", "+"))
             moment = moment if moment.tzinfo else moment.replace(tzinfo=UTC)
-        # A time beyond every record is one all the same: who asks for all says 9999.
+        # Clamp instead of refusing: clients use the year 9999 to mean no limit.
         return min(max(0, (moment - _EPOCH) // timedelta(microseconds=1)), limits.NUMBER_MAX)
     except OverflowError, ValueError:
         raise bad_field(name, f"{show(text)} is not allowed", MOMENT) from None

@@ -1,14 +1,15 @@
-"""What HTTP requests say, checked: JSON bodies, the resource in a path, and a list's query.
+"""Parses and validates HTTP input: JSON bodies, paths, query strings and headers.
 
-It owns the fields' names on HTTP and what each may be. Raises Problem with the field and what is allowed.
+Invalid input raises a `Problem` that names the field and its allowed values.
 """
 
 import json
 from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import Any
 from urllib.parse import parse_qsl, unquote_to_bytes
 
 from raftlock.gateways.http.problems import Problem, bad_field
+from raftlock.gateways.local.model import AcquireRequest, ForceReleaseRequest, Grant, ListRequest
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
 from raftlock_wire.messages import ListBy
@@ -34,51 +35,13 @@ ANSWER_FIELDS = (
     "success", "lockId", "expiresAt", "expiresInMs", "state", "session", "acquiredAt", "principal",
     "clientAddress", "waiters", "ageMs",
 )  # fmt: skip
-"""What only the answers that describe a lock have."""
+"""Fields that appear only in responses."""
 KNOWN_FIELDS = frozenset((*ACQUIRE_FIELDS, *ENDING_FIELDS, *ANSWER_FIELDS))
-"""Any body may have these: callers use one record for all requests, or send an answer back."""
-
-
-class AcquireBody(NamedTuple):
-    """What an acquire asks for."""
-
-    resource: str
-    owner: str
-    ttl_ms: int
-    wait_ms: int
-    """0: do not wait."""
-    metadata: dict[str, str] | None
-
-
-class Grant(NamedTuple):
-    """A resource and the token that names the grant of it."""
-
-    resource: str
-    token: int
-
-
-class ForceReleaseBody(NamedTuple):
-    """Which lock is ended for its holder, and why."""
-
-    resource: str
-    token: int | None
-    """None: whoever holds it."""
-    reason: str
-    now: bool
-
-
-class Page(NamedTuple):
-    """Which part of which list."""
-
-    by: ListBy
-    what: str
-    cursor: str
-    limit: int
-    stale: bool
+"""Accepted in any body, because clients reuse one record for all requests or send a response back."""
 
 
 def decode(data: bytes) -> dict[str, Any]:
-    """Decode a body: one JSON object, no field twice, no number that JSON does not know."""
+    """Decode a body, which must be one JSON object without duplicate keys, NaN or Infinity."""
     try:
         value = json.loads(data, object_pairs_hook=_unique, parse_constant=_no_constant)
     except RecursionError:
@@ -101,7 +64,7 @@ def _no_constant(name: str) -> Any:
     raise ValueError(f"{name} is not a JSON number")
 
 
-def acquire_order(body: Mapping[str, Any]) -> AcquireBody:
+def acquire_order(body: Mapping[str, Any]) -> AcquireRequest:
     """Read the body of an acquire."""
     body = _given(body, ACQUIRE_FIELDS)
     resource = _text(body, "resourceId", limits.RESOURCE_SIZE_MAX, NAME)
@@ -115,7 +78,7 @@ def acquire_order(body: Mapping[str, Any]) -> AcquireBody:
         wait_ms = _milliseconds(body, "timeout", 0, limits.HTTP_WAIT_S_MAX * 1_000, WAIT)
     elif blocking:
         wait_ms = WAIT_S_DEFAULT * 1_000
-    return AcquireBody(resource, owner, ttl_ms, wait_ms, _metadata(body))
+    return AcquireRequest(resource, owner, ttl_ms, wait_ms, _metadata(body))
 
 
 def grant(body: Mapping[str, Any]) -> Grant:
@@ -125,7 +88,7 @@ def grant(body: Mapping[str, Any]) -> Grant:
     return Grant(_text(body, "resourceId", limits.RESOURCE_SIZE_MAX, NAME), token)
 
 
-def ending(body: Mapping[str, Any]) -> ForceReleaseBody:
+def ending(body: Mapping[str, Any]) -> ForceReleaseRequest:
     """Read the body of a force-release."""
     body = _given(body, ENDING_FIELDS)
     if "lockId" in body and "lockToken" not in body:
@@ -137,7 +100,7 @@ def ending(body: Mapping[str, Any]) -> ForceReleaseBody:
     now = body.get("now", False)
     if type(now) is not bool:
         raise bad_field("now", f"{show(now)} is not a boolean", BOOLEAN)
-    return ForceReleaseBody(resource, token, reason, now)
+    return ForceReleaseRequest(resource, token, reason, now)
 
 
 def resource_in_path(raw: str) -> str:
@@ -151,14 +114,14 @@ def resource_in_path(raw: str) -> str:
 
 
 def query_of(raw: str) -> dict[str, str]:
-    """Decode a query. What is no UTF-8 is refused: aiohttp puts U+FFFD there, which would be another name."""
+    """Decode a query string, refusing invalid UTF-8. aiohttp would substitute U+FFFD, which names a different lock."""
     try:
         return dict(parse_qsl(raw, keep_blank_values=True, errors="strict"))
     except UnicodeDecodeError:
         raise bad_field("query", "not valid UTF-8", "percent-encoded UTF-8") from None
 
 
-def page(query: Mapping[str, str]) -> Page:
+def page(query: Mapping[str, str]) -> ListRequest:
     """Read the query of a list."""
     only(query, ("prefix", "owner", "cursor", "limit", "stale"))
     if "prefix" in query and "owner" in query:
@@ -177,11 +140,11 @@ def page(query: Mapping[str, str]) -> Page:
         raise bad_field("limit", f"{show(text)} is not allowed", LIMIT)
     if not 1 <= int(text) <= limits.LIST_PAGE_MAX:
         raise bad_field("limit", f"{text} is not allowed", LIMIT)
-    return Page(by, what, cursor, int(text), stale(query))
+    return ListRequest(by, what, cursor, int(text), stale(query))
 
 
 def stale(query: Mapping[str, str]) -> bool:
-    """Return whether a query allows an answer of this node's own state."""
+    """Return whether the query allows a stale read from this node's own state."""
     text = query.get("stale", "false")
     if text.lower() not in ("true", "false"):
         raise bad_field("stale", f"{show(text)} is not a boolean", BOOLEAN)
@@ -189,7 +152,7 @@ def stale(query: Mapping[str, str]) -> bool:
 
 
 def idempotency_key(header: str | None) -> str | None:
-    """Return the key of a request that may be sent again, or None."""
+    """Validate the Idempotency-Key header, if there is one."""
     if header is None:
         return None
     fits = 1 <= len(header) <= limits.HTTP_IDEMPOTENCY_KEY_SIZE_MAX
@@ -212,7 +175,7 @@ def bearer(header: str | None) -> str | None:
     return token
 
 
-# fields
+# Fields
 
 
 def only(names: Iterable[str], known: tuple[str, ...]) -> None:
@@ -251,7 +214,7 @@ def _text(body: Mapping[str, Any], field: str, size_max: int, allowed: str) -> s
 
 
 def check_text(value: str, field: str, size_max: int, allowed: str, *, low: int = 1) -> None:
-    """Refuse a text that is too short, too long, or no UTF-8."""
+    """Refuse a string that is too short, too long or not encodable as UTF-8."""
     size = _size(value)
     if size is None:
         raise bad_field(field, "it contains an unpaired surrogate", allowed)
@@ -260,7 +223,7 @@ def check_text(value: str, field: str, size_max: int, allowed: str, *, low: int 
 
 
 def _size(value: str) -> int | None:
-    """Return the bytes of a text in UTF-8; None for one that has no such form."""
+    """Return a string's length in UTF-8, or None if it cannot be encoded."""
     try:
         return len(value.encode())
     except UnicodeEncodeError:
@@ -291,8 +254,8 @@ def _metadata(body: Mapping[str, Any]) -> dict[str, str] | None:
 
 
 def show(value: Any) -> str:
-    """Return what a caller sent, short enough and safe for a text."""
-    # ASCII: what a caller sent goes back to him in a text that any encoder takes.
+    """Format a client's value for an error message."""
+    # ASCII, so that the message can be encoded whatever the client sent.
     try:
         text = ascii(value)
     except RecursionError:

@@ -1,9 +1,8 @@
-"""HTTP connections before their requests are whole: how many there may be, and how long each may dawdle.
+"""Limits the number of HTTP connections and the time that each may take to send a request.
 
-aiohttp waits for ever for the rest of a request's headers. A guard stands between the socket and aiohttp's protocol
-and ends a connection whose request does not become whole in time. At the limit a new connection takes the place of the
-one that has been without a whole request for longest, so idle and slow callers cannot lock others out. It must not know
-what a request says.
+aiohttp waits forever for the rest of a request's headers, so a guard sits between the socket and aiohttp's protocol and
+closes connections that are too slow. At the connection limit, a new connection evicts the one that has gone longest
+without a complete request, so idle or slow clients cannot lock others out.
 """
 
 import asyncio
@@ -29,23 +28,23 @@ class Guards:
         refused: Callable[[str, str, str], None],
         descriptors: ConnectionBudget,
     ) -> None:
-        """`refused` is told the address of a connection that is turned away or given up, the reason, and why in words."""
+        """`refused` is called with the address, a metric label and a message for each refused or dropped connection."""
         self._make_protocol = make_protocol
         self._refused = refused
         self._descriptors = descriptors
         self._open: dict[asyncio.BaseTransport, Guard] = {}
         self._idle: OrderedDict[asyncio.BaseTransport, Guard] = OrderedDict()
-        """Connections without a whole request, oldest first."""
+        """Connections without a complete request, oldest first."""
 
     def __len__(self) -> int:
         return len(self._open)
 
     def incoming(self) -> asyncio.Protocol:
-        """Make the protocol of a new connection."""
+        """Create the protocol for a new connection."""
         return Guard(self, self._make_protocol)
 
     def opened(self, transport: asyncio.BaseTransport, guard: Guard) -> bool:
-        """Know a connection. Return whether it may stay."""
+        """Register a connection. Return False if there is no room for it."""
         if len(self._open) >= self._descriptors.http_connections_max and not self.evict():
             self.refused(guard, "limit", f"all {len(self._open)} HTTP connections are busy")
             return False
@@ -54,7 +53,7 @@ class Guards:
         return True
 
     def evict(self) -> bool:
-        """Close the connection that has been without a whole request for longest. Return whether there was one."""
+        """Close the connection that has gone longest without a complete request. Return whether there was one."""
         if not self._idle:
             return False
         transport, guard = self._idle.popitem(last=False)
@@ -70,35 +69,35 @@ class Guards:
         self._descriptors.http_connections = len(self._open)
 
     def refused(self, guard: Guard, reason: str, why: str) -> None:
-        """Report a connection that is turned away or given up."""
+        """Report a refused or dropped connection."""
         self._refused(guard.address, reason, why)
 
     def request_begins(self, transport: asyncio.BaseTransport | None) -> None:
-        """Learn that a connection's request has all its headers: its handler watches the rest."""
+        """Record that a request's headers are complete. Its handler times the body."""
         guard = self._open.get(transport) if transport is not None else None
         if guard is not None:
             guard.request_begins()
 
-    def request_is_whole(self, transport: asyncio.BaseTransport | None) -> None:
-        """Learn that a request's body has come too: its connection is kept until it is answered."""
+    def request_is_complete(self, transport: asyncio.BaseTransport | None) -> None:
+        """Record that the body is complete too, which protects the connection from eviction."""
         if transport is not None:
             self._idle.pop(transport, None)
 
     def request_ends(self, transport: asyncio.BaseTransport | None) -> None:
-        """Learn that a request was answered, and all of it has come: the next one may."""
+        """Record that a request has been fully read and answered, which makes the connection idle."""
         if transport is not None and (guard := self._open.get(transport)) is not None:
             guard.request_ends()
             self._idle[transport] = guard
 
 
 class Guard(asyncio.Protocol):
-    """Hands everything on to aiohttp's protocol, and watches the time until a request is whole."""
+    """Wraps aiohttp's protocol to enforce the header and idle timeouts."""
 
     def __init__(self, guards: Guards, make_inner: Callable[[], asyncio.Protocol]) -> None:
         self._guards = guards
         self._make_inner = make_inner
         self._inner = asyncio.Protocol()
-        """aiohttp's once the caller is let in: that one is in a cycle until it is told that its connection is lost."""
+        """aiohttp's protocol, created only after admission: it is in a reference cycle until `connection_lost`."""
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._busy = 0
@@ -106,7 +105,7 @@ class Guard(asyncio.Protocol):
         self.address = "unknown"
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """See asyncio.BaseProtocol."""
+        """Admit the connection and start the header timeout, or abort it."""
         self.address = address_text(transport)
         if not self._guards.opened(transport, self):
             cast("asyncio.Transport", transport).abort()
@@ -114,25 +113,25 @@ class Guard(asyncio.Protocol):
         self._transport = cast("asyncio.Transport", transport)
         self._inner = self._make_inner()
         self._inner.connection_made(transport)
-        # A caller whose host vanished waits for nothing: his wait is withdrawn like that of one who hangs up.
+        # Detect a vanished client host, so that its acquire is withdrawn as after a disconnect.
         tune(transport, silence_ms=CLIENT_SILENCE_MS)
         self._arm(HTTP_HEADER_TIMEOUT_S, self._too_slow)
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio.Protocol. The first byte of a request starts its time; later ones do not prolong it."""
+        """Forward data. A request's first byte starts the header timeout, and later bytes do not extend it."""
         if not self._begun and not self._busy:
             self._begun = True
             self._arm(HTTP_HEADER_TIMEOUT_S, self._too_slow)
         self._inner.data_received(data)
 
     def request_begins(self) -> None:
-        """Stop the clock: the headers are there."""
+        """Stop the header timeout."""
         self._busy += 1
         self._begun = False
         self._disarm()
 
     def request_ends(self) -> None:
-        """Give the connection time for another request."""
+        """Start the idle timeout, unless another request is in progress."""
         self._busy -= 1
         if not self._busy:
             self._arm(HTTP_IDLE_TIMEOUT_S, self.abort)

@@ -1,4 +1,4 @@
-"""Whether this node lives and serves, its status, and its metrics."""
+"""The endpoints for liveness, readiness, status, metrics and the OpenAPI document."""
 
 import time
 from typing import Any
@@ -13,11 +13,11 @@ from raftlock.telemetry.exposition import Exposition
 from raftlock.version import package_version
 
 CAUGHT_UP_US = 1_000_000
-"""A node has caught up when its table has all that the leader had committed so long ago."""
+"""A node has caught up once it has applied everything that the leader had committed this long ago."""
 
 
 class NodeHandlers:
-    """What is asked of the node itself, whoever leads."""
+    """Handlers that describe this node and are never forwarded to the leader."""
 
     def __init__(self, node: HttpHost, exposition: Exposition | None) -> None:
         self._node = node
@@ -34,15 +34,16 @@ class NodeHandlers:
         router.add_get("/api/v1/openapi.json", self.openapi)
 
     async def healthz(self, request: web.Request) -> web.Response:
-        """GET /healthz: the process lives and its loop answers."""
+        """GET /healthz: the process is alive and its event loop responds."""
         del request
         return answer({"status": "ok"})
 
     async def readyz(self, request: web.Request) -> web.Response:
-        """GET /readyz: requests that come here are served, here or by the leader that this node knows.
+        """GET /readyz: this node can serve requests, itself or through the leader.
 
-        After a start also not before the node has caught up: until then it could not take over, and the next one must
-        not be stopped. If it falls behind later it stays ready, or load would take the followers out of a balancer.
+        A node that has just started must also catch up first. Until then it could not take over, so a rolling restart
+        must not proceed. It stays ready if it lags later, or heavy load would take the followers out of the load
+        balancer.
         """
         del request
         replica = self._node.replica
@@ -68,7 +69,7 @@ class NodeHandlers:
         return answer({"status": "ready", "leader": replica.raft.leader_id})
 
     async def statusz(self, request: web.Request) -> web.Response:
-        """GET /statusz: this node in one object."""
+        """GET /statusz: this node's status as JSON."""
         del request
         replica = self._node.replica
         shown: dict[str, Any] = {
@@ -93,13 +94,13 @@ class NodeHandlers:
         return answer(shown)
 
     async def metrics(self, request: web.Request) -> web.Response:
-        """GET /metrics: Prometheus' text format, or OpenMetrics for who asks for it."""
+        """GET /metrics: the Prometheus text format, or OpenMetrics on request."""
         if self._exposition is None:
             raise Problem("not-found", 'metrics are disabled on this node (metrics = "off")')
         text, content_type = self._exposition.render(request.headers.get("Accept", ""))
         return web.Response(body=text, headers={"Content-Type": content_type, **NO_STORE})
 
     async def openapi(self, request: web.Request) -> web.Response:
-        """GET /api/v1/openapi.json: this interface, described."""
+        """GET /api/v1/openapi.json: the description of this API."""
         del request
         return answer(document())

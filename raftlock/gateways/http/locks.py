@@ -1,7 +1,4 @@
-"""The handlers of the lock operations: HTTP requests to the gateway, and its results to JSON.
-
-It owns the shape of the answers. Which fields there are stands in `openapi`, and a test holds the two together.
-"""
+"""The lock endpoints, which translate between JSON and the local client. `openapi` describes them."""
 
 import asyncio
 import time
@@ -9,26 +6,24 @@ from typing import Any
 
 from aiohttp import web
 
-from raftlock.gateways.acquire import Granted
 from raftlock.gateways.http import bodies
 from raftlock.gateways.http.problems import Problem, bad_field, line
-from raftlock.gateways.local_client import Caller, Gateway
-from raftlock.gateways.local_connection import NotServed
+from raftlock.gateways.local.client import LocalClient
+from raftlock.gateways.local.model import Caller, Lease, LockInfo
 from raftlock.transport.connections import address_text
 from raftlock.transport.tls import shown_name
 from raftlock_wire.limits import HTTP_HEADER_TIMEOUT_S
-from raftlock_wire.messages import GrantState
-from raftlock_wire.status import Status
 
 PREFIX = "/api/v1/locks"
 CALLER = web.RequestKey("caller", Caller)
+NO_STORE = {"Cache-Control": "no-store"}
 
 
 class LockHandlers:
-    """One handler an operation."""
+    """One handler per lock operation."""
 
-    def __init__(self, gateway: Gateway) -> None:
-        self._gateway = gateway
+    def __init__(self, client: LocalClient) -> None:
+        self._client = client
 
     def add_to(self, router: web.UrlDispatcher) -> None:
         """Add the routes."""
@@ -38,102 +33,104 @@ class LockHandlers:
         router.add_post(f"{PREFIX}/check", self.check)
         router.add_post(f"{PREFIX}/force-release", self.force_release)
         router.add_get(PREFIX, self.list)
-        # Not `.+`, which matches no line break.
+        # Not `.+`, which does not match a newline.
         router.add_get(PREFIX + r"/{resource:[\s\S]+}", self.get)
 
     async def acquire(self, request: web.Request) -> web.Response:
         """POST …/acquire."""
-        order = bodies.acquire_order(await read(request))
+        wanted = bodies.acquire_order(await read(request))
         key = bodies.idempotency_key(request.headers.get("Idempotency-Key"))
-        acquired = await self._gateway.acquire(order, key=key, caller=caller_of(request))
-        heard = request.transport is not None and not request.transport.is_closing()
-        acquired.settle(heard=heard)
-        return answer(self._granted(acquired.granted))
+        acquired = await self._client.acquire(wanted, key=key, caller=caller_of(request))
+        connected = request.transport is not None and not request.transport.is_closing()
+        acquired.settle(delivered=connected)
+        return answer(self._lease_json(acquired.lease))
 
     async def renew(self, request: web.Request) -> web.Response:
         """POST …/renew."""
         grant = bodies.grant(await read(request))
-        return answer(self._granted(await self._gateway.renew(grant, caller_of(request))))
+        return answer(self._lease_json(await self._client.renew(grant, caller_of(request))))
 
     async def release(self, request: web.Request) -> web.Response:
         """POST …/release."""
         grant = bodies.grant(await read(request))
-        released = await self._gateway.release(grant, caller_of(request))
+        released = await self._client.release(grant, caller_of(request))
         return answer({"success": True, "released": released})
 
     async def check(self, request: web.Request) -> web.Response:
         """POST …/check."""
         grant = bodies.grant(await read(request))
-        checked = await self._gateway.check(grant, caller_of(request))
-        held = checked[1] == Status.OK
-        current = checked[3] if checked[1] == Status.NOT_HELD else grant.token
+        checked = await self._client.check(grant, caller_of(request))
         return answer(
-            {"held": held, "status": Status(checked[1]).name, "currentToken": current or None}
+            {
+                "held": checked.held,
+                "status": checked.status.name,
+                "currentToken": checked.current_token or None,
+            }
         )
 
     async def force_release(self, request: web.Request) -> web.Response:
         """POST …/force-release."""
         ending = bodies.ending(await read(request))
-        token, ended = await self._gateway.force_release(ending, caller_of(request))
+        token, ended = await self._client.force_release(ending, caller_of(request))
         when = "now" if ending.now else "at_expiry"
         return answer({"success": True, "ended": ended, "lockToken": token or None, "when": when})
 
     async def get(self, request: web.Request) -> web.Response:
         """GET …/{resource}."""
-        # By its place: what stands before it may be percent-encoded too, and is the same path then.
+        # Split by position, because the prefix may be percent-encoded too.
         raw = request.rel_url.raw_path.split("/", PREFIX.count("/") + 1)[-1]
         resource = bodies.resource_in_path(raw)
         stale = bodies.stale(bodies.query_of(request.rel_url.raw_query_string))
-        age_ms, info = await self._gateway.get(resource, caller_of(request), stale=stale)
-        if info is None:
+        lock, age_ms = await self._client.get(resource, caller_of(request), stale=stale)
+        if lock is None:
             raise Problem("not-found", f"{resource!r} is not held", ageMs=age_ms)
-        return answer({**lock_of(info), "ageMs": age_ms})
+        return answer({**lock_of(lock), "ageMs": age_ms})
 
     async def list(self, request: web.Request) -> web.Response:
         """GET …?prefix=&owner=&cursor=&limit=&stale=."""
         page = bodies.page(bodies.query_of(request.rel_url.raw_query_string))
-        age_ms, infos, cursor = await self._gateway.page(page, caller_of(request))
+        locks, cursor, age_ms = await self._client.list_locks(page, caller_of(request))
         return answer(
-            {"locks": [lock_of(info) for info in infos], "cursor": cursor or None, "ageMs": age_ms}
+            {"locks": [lock_of(lock) for lock in locks], "cursor": cursor or None, "ageMs": age_ms}
         )
 
-    def _granted(self, granted: Granted) -> dict[str, Any]:
-        shown: dict[str, Any] = {
+    def _lease_json(self, lease: Lease) -> dict[str, Any]:
+        body: dict[str, Any] = {
             "success": True,
-            "lockToken": granted.token,
-            "lockId": f"{granted.resource}#{granted.token}",
-            "ttl": granted.ttl_ms / 1_000,
+            "lockToken": lease.token,
+            "lockId": f"{lease.resource}#{lease.token}",
+            "ttl": lease.ttl_ms / 1_000,
             "expiresAt": None,
             "expiresInMs": None,
         }
-        if granted.deadline_s is not None:
-            left_ms = max(0, int((granted.deadline_s - self._gateway.clock()) * 1_000))
-            shown["expiresInMs"] = left_ms
-            shown["expiresAt"] = time.time_ns() // 1_000_000 + left_ms
-        return shown
+        if lease.deadline_s is not None:
+            left_ms = max(0, int((lease.deadline_s - self._client.clock()) * 1_000))
+            body["expiresInMs"] = left_ms
+            body["expiresAt"] = time.time_ns() // 1_000_000 + left_ms
+        return body
 
 
-def lock_of(info: tuple[Any, ...]) -> dict[str, Any]:
-    """Return what HTTP shows of a lock."""
+def lock_of(lock: LockInfo) -> dict[str, Any]:
+    """Return a lock as JSON."""
     return {
-        "resourceId": info[0],
-        "state": GrantState(info[1]).name,
-        "lockToken": info[2],
-        "lockId": f"{info[0]}#{info[2]}",
-        "clientId": info[4],
-        "session": info[5],
-        "ttl": info[8] / 1_000,
-        "acquiredAt": info[9] // 1_000,
-        "principal": info[10],
-        "clientAddress": info[11],
-        "metadata": info[12],
-        "waiters": info[13],
-        "expiresInMs": info[14],
+        "resourceId": lock.resource,
+        "state": lock.state.name,
+        "lockToken": lock.token,
+        "lockId": f"{lock.resource}#{lock.token}",
+        "clientId": lock.owner,
+        "session": lock.session,
+        "ttl": lock.ttl_ms / 1_000,
+        "acquiredAt": lock.since_us // 1_000,
+        "principal": lock.principal,
+        "clientAddress": lock.address,
+        "metadata": lock.metadata,
+        "waiters": lock.waiters,
+        "expiresInMs": lock.expires_in_ms,
     }
 
 
 async def read(request: web.Request) -> dict[str, Any]:
-    """Read a JSON body within its time and size. JSON only: no page in a browser can send that to another site."""
+    """Read a body within the time and size limits. Requiring JSON keeps web pages from posting across origins."""
     if request.content_type != "application/json":
         raise Problem(
             "unsupported-media-type",
@@ -142,7 +139,7 @@ async def read(request: web.Request) -> dict[str, Any]:
             allowed="application/json",
         )
     if "Origin" in request.headers:
-        # A page whose host name leads to this machine by now (DNS rebinding) may send JSON: to the browser it is its own site.
+        # After DNS rebinding a page can send JSON here, because the browser considers it the same origin.
         raise Problem(
             "forbidden",
             "requests with an Origin header are refused, so that web pages cannot change locks",
@@ -166,7 +163,7 @@ async def read(request: web.Request) -> dict[str, Any]:
 
 
 def caller_of(request: web.Request) -> Caller:
-    """Return who asks. A bearer's token is his access key, as in a client's hello."""
+    """Identify the caller. The bearer token is its API key."""
     transport = request.transport
     caller = Caller(
         address="unknown" if transport is None else address_text(transport),
@@ -180,14 +177,3 @@ def caller_of(request: web.Request) -> Caller:
 def answer(body: dict[str, Any]) -> web.Response:
     """Return 200 with a JSON object."""
     return web.Response(body=line(body), content_type="application/json", headers=NO_STORE)
-
-
-def not_served(error: NotServed) -> Problem:
-    """Return the problem for a request that had no final answer."""
-    if error.stranger:
-        return Problem("unauthenticated", error.why)
-    kind = "unknown" if error.unknown else "unavailable"
-    return Problem(kind, error.why, retry_after_ms=error.retry_after_ms)
-
-
-NO_STORE = {"Cache-Control": "no-store"}

@@ -1,4 +1,4 @@
-"""The OpenAPI 3.1 document of this interface. A test holds every path and answer of the server against it."""
+"""The API's OpenAPI 3.1 document. A test validates every route and response against it."""
 
 from typing import Any
 

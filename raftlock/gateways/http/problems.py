@@ -1,18 +1,20 @@
-"""Refusals as problem details (RFC 9457): what was wrong, where, and whether the request may yet take effect.
+"""Errors as problem details (RFC 9457), and the mapping from the local client's errors.
 
-It owns the kinds of problems. `outcome` is the contract's guarantee 9 in one word: `refused` is final, `not_taken`
-says only that this request changed nothing, `unknown` that it may yet take effect.
+`outcome` tells a client what it may assume: `refused` is final, `not_taken` means that this request changed nothing,
+and `unknown` that it may still take effect.
 """
 
 import json
 from typing import Any, NamedTuple
+
+from raftlock.gateways.local import errors
 
 CONTENT_TYPE = "application/problem+json"
 URN = "urn:raftlock:problem:"
 
 
 def line(body: dict[str, Any]) -> bytes:
-    """Return a JSON object as a line: the prompt of who asks with curl begins the next one."""
+    """Encode JSON with a final newline, so that a shell prompt after curl starts on its own line."""
     return json.dumps(body).encode() + b"\n"
 
 
@@ -47,9 +49,17 @@ KINDS = {
     "unknown": Kind(503, "The outcome is unknown: the request may still take effect", UNKNOWN),
 }
 
+_IDEMPOTENCY_KEY_DETAILS: dict[type[Exception], str] = {
+    errors.GrantLost: "the lock that this request acquired has since been released or has expired; acquire it again (with a new Idempotency-Key, if you use one)",
+    errors.KeyReused: "the Idempotency-Key was already used with a different body; use a new key",
+    errors.KeySessionExpired: "the session for this Idempotency-Key has expired",
+    errors.WaitUnconfirmed: "the cluster has not confirmed how the wait ended; retry with the same Idempotency-Key",
+}
+"""Errors that HTTP words itself, in order to name its header."""
+
 
 class Problem(Exception):
-    """An HTTP request is answered with this."""
+    """An error response, raised by a handler."""
 
     def __init__(self, kind: str, detail: str, *, retry_after_ms: int = 0, **extra: Any) -> None:
         super().__init__(f"{kind}: {detail}")
@@ -79,7 +89,7 @@ class Problem(Exception):
         return line({**members, **self.extra})
 
     def headers(self) -> dict[str, str]:
-        """Return the headers that go with it."""
+        """Return the headers that the status requires."""
         if self.status in (429, 503):
             return {"Retry-After": str(max(1, -(-self.retry_after_ms // 1_000)))}
         if self.status == 405:
@@ -88,5 +98,33 @@ class Problem(Exception):
 
 
 def bad_field(field: str, problem: str, allowed: str) -> Problem:
-    """Return the refusal of one field: which, what it is, and what is allowed."""
+    """Return the problem for an invalid field."""
     return Problem("bad-request", f"{field}: {problem}", field=field, allowed=allowed)
+
+
+def problem_of(error: errors.Refused | errors.NotServed) -> Problem:
+    """Return the problem for an error of the local client."""
+    detail = _IDEMPOTENCY_KEY_DETAILS.get(type(error), error.why)
+    match error:
+        case errors.InvalidCredentials():
+            return Problem("unauthenticated", detail)
+        case errors.Overloaded():
+            return Problem("overloaded", detail, retry_after_ms=error.retry_after_ms)
+        case errors.NotServed():
+            kind = "unknown" if error.unknown else "unavailable"
+            return Problem(kind, detail, retry_after_ms=error.retry_after_ms)
+        case errors.Contended(holder=holder) if holder is not None:
+            shown = {
+                "clientId": holder.owner,
+                "lockToken": holder.token,
+                "acquiredAt": holder.since_us // 1_000,
+            }
+            return Problem(error.code, detail, holder=shown)
+        case errors.NotHeld():
+            return Problem(error.code, detail, currentToken=error.current_token or None)
+        case errors.InvalidRequest() if error.field is not None:
+            return Problem(error.code, detail, field=error.field)
+        case errors.AuditDisabled():
+            return Problem("not-found", detail)
+        case _:
+            return Problem(error.code, detail)

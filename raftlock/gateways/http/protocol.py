@@ -1,7 +1,7 @@
-"""aiohttp's side of a connection, with this interface's last word: what no handler answered is a problem too.
+"""Adapts aiohttp's connection handler: malformed requests and handler bugs are answered as problem details too.
 
-It owns the answers to what is no HTTP, and to a bug in a handler. It opens the cycles that aiohttp's refusals are part of:
-each holds a whole request, and a node never collects what is old (`garbage`). It must not know what a request asks for.
+It also breaks the reference cycles that aiohttp's errors form. Each holds a whole request, and a node never collects
+old garbage.
 """
 
 import asyncio
@@ -18,11 +18,10 @@ from raftlock.telemetry import logs
 log = logging.getLogger("raftlock.http")
 
 REQUEST_ID = web.RequestKey("request_id", str)
-"""Under which a request keeps its id."""
 
 
 class Protocol(web.RequestHandler):
-    """aiohttp's protocol of one connection. Made with `bad_http`, which is told of what is no HTTP."""
+    """aiohttp's protocol for one connection. It calls `bad_http` for each malformed request."""
 
     __slots__ = ("_bad_http",)
 
@@ -33,9 +32,9 @@ class Protocol(web.RequestHandler):
             manager,
             loop=asyncio.get_running_loop(),
             keepalive_timeout=idle_timeout_s,
-            # A body is read as it comes: `read` refuses encodings, and none grows in this node's memory.
+            # Handlers refuse compressed bodies, so a decompression bomb never expands in memory.
             auto_decompress=False,
-            access_log=None,  # type: ignore[arg-type]  # aiohttp's own word for none
+            access_log=None,  # type: ignore[arg-type]  # aiohttp documents None as off
         )
         self._bad_http = bad_http
 
@@ -46,7 +45,7 @@ class Protocol(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Answer what was not answered, and close the connection (aiohttp.web.RequestHandler)."""
+        """Answer a malformed request or a handler's exception, and close the connection."""
         request_id = request.get(REQUEST_ID) or new_id()
         if status == HTTPStatus.INTERNAL_SERVER_ERROR:
             problem = self._bug(request, request_id)
@@ -65,28 +64,28 @@ class Protocol(web.RequestHandler):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Send an answer (aiohttp.web.RequestHandler)."""
-        _forget_frames(resp)
+        """Send a response, after breaking the reference cycles of its errors."""
+        _drop_traceback(resp)
         match_info = getattr(request, "_match_info", None)
         if match_info is not None and match_info.http_exception is not None:
-            _forget_frames(match_info.http_exception)
-            # The route of a 404 or 405 is made for this one request, and refers to itself.
+            _drop_traceback(match_info.http_exception)
+            # The route of a 404 or 405 is created for this one request, and refers to itself.
             vars(match_info.route).clear()
         try:
             return await super().finish_response(request, resp, start_time)
         finally:
-            # What came behind a request for an upgrade is parsed only now.
-            self._forget_frames_of_errors()
+            # Data that followed an upgrade request is parsed only now.
+            self._drop_queued_tracebacks()
 
     def data_received(self, data: bytes) -> None:
-        """Parse what came (asyncio.Protocol)."""
+        """Parse incoming data."""
         super().data_received(data)
-        self._forget_frames_of_errors()
+        self._drop_queued_tracebacks()
 
-    def _forget_frames_of_errors(self) -> None:
-        # While they wait for their answer: a caller who hangs up may never have one.
+    def _drop_queued_tracebacks(self) -> None:
+        # Do this while they are still queued: if the client disconnects, they are never answered.
         for message, _ in self._messages:
-            _forget_frames(getattr(message, "exc", None))
+            _drop_traceback(getattr(message, "exc", None))
 
     @staticmethod
     def _bug(request: web.BaseRequest, request_id: str) -> Problem:
@@ -103,19 +102,19 @@ class Protocol(web.RequestHandler):
         return Problem("internal", why)
 
 
-def _forget_frames(raised: object) -> None:
-    """Drop the traceback of what is an exception: the frames in it refer back to it."""
+def _drop_traceback(raised: object) -> None:
+    """Drop an exception's traceback, whose frames refer back to it."""
     if isinstance(raised, BaseException):
         raised.__traceback__ = None
 
 
 def new_id() -> str:
-    """Return an id for a request that came without one."""
+    """Generate a request ID."""
     return secrets.token_hex(8)
 
 
 def as_response(problem: Problem, request_id: str) -> web.Response:
-    """Return a problem as an answer to a request."""
+    """Return the response for a problem."""
     headers = {
         "Content-Type": CONTENT_TYPE,
         "Cache-Control": "no-store",

@@ -1,7 +1,4 @@
-"""The HTTP server of a node: its socket, what each request passes through, and what is counted of it.
-
-It owns the bounds of HTTP. It must not know what an operation does.
-"""
+"""A node's HTTP server: its lifecycle, and the middleware that limits, times and counts requests."""
 
 import asyncio
 import logging
@@ -19,12 +16,13 @@ from raftlock.gateways.http.bodies import show
 from raftlock.gateways.http.guard import Guards
 from raftlock.gateways.http.health import NodeHandlers
 from raftlock.gateways.http.hosts import HostCheck
-from raftlock.gateways.http.locks import CALLER, LockHandlers, caller_of, not_served
+from raftlock.gateways.http.locks import CALLER, LockHandlers
 from raftlock.gateways.http.ports import HttpHost
-from raftlock.gateways.http.problems import Problem
+from raftlock.gateways.http.problems import Problem, problem_of
 from raftlock.gateways.http.protocol import REQUEST_ID, Protocol, as_response, new_id
-from raftlock.gateways.local_client import Caller, Gateway
-from raftlock.gateways.local_connection import NotServed
+from raftlock.gateways.local.client import LocalClient
+from raftlock.gateways.local.errors import NotServed, Overloaded, Refused
+from raftlock.gateways.local.model import Caller
 from raftlock.gateways.ports import Priority
 from raftlock.telemetry import logs
 from raftlock.telemetry.exposition import Exposition, Samples
@@ -40,9 +38,9 @@ log = logging.getLogger("raftlock.http")
 
 STOP_TIMEOUT_S = 1.0
 CALLER_LEFT = "499"
-"""The code under which a request is counted whose caller hung up."""
+"""The status recorded for a request whose client disconnected, as in nginx."""
 BUG = "500"
-"""And one whose handler raised what it should not: the protocol answers it."""
+"""The status recorded when a handler raises an unexpected exception, which `Protocol` answers."""
 REQUEST_ID_SIZE_MAX = 128
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
@@ -50,7 +48,7 @@ type Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def clock_s() -> float:
-    """Return a clock that also runs while the machine sleeps, where there is one (guarantee 10)."""
+    """Read a clock that includes system suspend where possible, so that a suspend cannot extend a lease."""
     return time.clock_gettime(_CLOCK)
 
 
@@ -59,8 +57,10 @@ class HttpServer:
 
     def __init__(self, node: HttpHost) -> None:
         self._node = node
-        self._gateway = Gateway(
+        self._client = LocalClient(
             node,
+            name="http",
+            key_namespace=b"raftlock-http-1",
             admit=self._admit,
             cluster_id=lambda: node.cluster_id,
             clock=clock_s,
@@ -69,10 +69,10 @@ class HttpServer:
         )
         exposition = Exposition(self._samples) if node.config.metrics == "on" else None
         app = web.Application(client_max_size=HTTP_BODY_SIZE_MAX, middlewares=[self._middleware])
-        LockHandlers(self._gateway).add_to(app.router)
-        RecordsHandler(self._gateway, caller_of, self._oldest_record).add_to(app.router)
+        LockHandlers(self._client).add_to(app.router)
+        RecordsHandler(self._client, self._oldest_record).add_to(app.router)
         NodeHandlers(node, exposition).add_to(app.router)
-        # A caller who hangs up ends his handler: that is how a waiting acquire is withdrawn.
+        # A disconnect cancels the handler, which is how a waiting acquire is withdrawn.
         self._runner = web.AppRunner(
             app,
             handler_cancellation=True,
@@ -85,10 +85,10 @@ class HttpServer:
         self._answered: dict[tuple[str, ...], float] = {}
         self._durations: dict[str, Histogram] = {}
 
-    # life
+    # Lifecycle
 
     async def start(self) -> None:
-        """Listen. Raise OSError when the address is taken."""
+        """Start listening, or raise OSError."""
         await self._runner.setup()
         server = self._runner.server
         assert server is not None
@@ -112,21 +112,21 @@ class HttpServer:
         return self._guards is not None and self._guards.evict()
 
     async def withdraw(self) -> None:
-        """Take callers who wait for a lock out of its queue: the node will soon answer nobody."""
-        await self._gateway.withdraw(within_s=STOP_TIMEOUT_S)
+        """Withdraw the waiting acquires before the node stops."""
+        await self._client.withdraw(within_s=STOP_TIMEOUT_S)
 
     async def stop(self) -> None:
-        """Stop listening, and end what is under way."""
+        """Stop listening, and cancel the requests in progress."""
         if self._close_port is not None:
             self._close_port()
         await self._runner.cleanup()
-        await self._gateway.stop()
+        await self._client.stop()
 
-    # requests
+    # Requests
 
     @web.middleware
     async def _middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Bound, time and count a request; turn what it raises into a problem."""
+        """Track a request for the connection guard and the metrics, and add its ID to the response."""
         assert self._guards is not None
         transport = request.transport
         route = _route(request)
@@ -134,7 +134,7 @@ class HttpServer:
         began_s = time.monotonic()
         code = BUG
         self._guards.request_begins(transport)
-        request.content.on_eof(partial(self._guards.request_is_whole, transport))
+        request.content.on_eof(partial(self._guards.request_is_complete, transport))
         self._in_progress += 1
         try:
             response = await self._answer(request, handler)
@@ -146,7 +146,7 @@ class HttpServer:
             raise
         finally:
             self._in_progress -= 1
-            # A refusal may be quicker than the body, which would look like the beginning of the next request.
+            # A refusal can precede the end of the body, whose remainder would look like the start of the next request.
             request.content.on_eof(partial(self._guards.request_ends, transport))
             self._count(route, code, int((time.monotonic() - began_s) * 1e6))
             if log.isEnabledFor(logging.DEBUG):
@@ -157,15 +157,15 @@ class HttpServer:
             self._check_host(request)
             return await handler(request)
         except Problem as problem:
-            response = as_response(problem, request[REQUEST_ID])
-            if problem.kind == "overloaded":
-                # Kept alive, the connection would take a place in the reserve.
+            return as_response(problem, request[REQUEST_ID])
+        except (Refused, NotServed) as error:
+            response = as_response(problem_of(error), request[REQUEST_ID])
+            if isinstance(error, Overloaded):
+                # If kept alive, the connection would occupy part of the reserve.
                 response.force_close()
             return response
-        except NotServed as error:
-            return as_response(not_served(error), request[REQUEST_ID])
         except web.HTTPException as error:
-            return as_response(_problem_of(error, request), request[REQUEST_ID])
+            return as_response(_aiohttp_problem(error, request), request[REQUEST_ID])
 
     def _admit(self, caller: Caller, priority: Priority) -> None:
         descriptors = self._node.descriptors
@@ -175,7 +175,7 @@ class HttpServer:
         what = "blocking acquires" if priority is Priority.WAIT else "this kind of request"
         why = f"{requests_max} requests are in progress on this node, which is its limit for {what}"
         self._node.warn("http_refused", address=caller.address, reason="overloaded", why=why)
-        raise Problem("overloaded", why, retry_after_ms=1_000)
+        raise Overloaded(unknown=False, why=why, retry_after_ms=1_000)
 
     def _oldest_record(self) -> Oldest | None:
         replica = self._node.replica
@@ -190,7 +190,7 @@ class HttpServer:
         self._node.warn("http_refused", address=address, reason="host", why=why)
         raise Problem("forbidden", why, field="Host")
 
-    # what is counted
+    # Metrics and tracing
 
     def _count(self, route: str, code: str, took_us: int) -> None:
         key = (route, code)
@@ -208,7 +208,7 @@ class HttpServer:
                 (route,): (histogram, 1e-6) for route, histogram in self._durations.items()
             },
             "raftlock_http_requests_in_progress": {(): self._in_progress},
-            "raftlock_http_withdrawals_in_progress": {(): self._gateway.withdrawals},
+            "raftlock_http_withdrawals_in_progress": {(): self._client.withdrawals},
             "raftlock_http_connections": {(): len(self._guards) if self._guards else 0},
         }
 
@@ -228,20 +228,20 @@ class HttpServer:
 
 
 def _route(request: web.Request) -> str:
-    """Return the pattern of the path: few enough to be a label."""
+    """Return the route's pattern, which unlike the path is safe as a metric label."""
     resource = request.match_info.route.resource
     return "unknown" if resource is None else resource.canonical
 
 
 def id_of(request: web.Request) -> str:
-    """Return the caller's id of a request, or one made for it when there is none that may stand in a log."""
+    """Return the client's X-Request-Id if it is safe to log, and otherwise a new ID."""
     given = request.headers.get("X-Request-Id", "")
     fits = 1 <= len(given) <= REQUEST_ID_SIZE_MAX and given.isascii() and given.isprintable()
     return given if fits else new_id()
 
 
-def _problem_of(error: web.HTTPException, request: web.Request) -> Problem:
-    """Return what aiohttp refuses, as a problem. Raise what is none of it."""
+def _aiohttp_problem(error: web.HTTPException, request: web.Request) -> Problem:
+    """Convert one of aiohttp's refusals to a problem. Re-raise any other exception."""
     match error:
         case web.HTTPRequestEntityTooLarge():
             return Problem(

@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.gateways.http import bodies
-from raftlock.gateways.http.bodies import AcquireBody, ForceReleaseBody, Grant, Page
 from raftlock.gateways.http.locks import answer
 from raftlock.gateways.http.openapi import SCHEMAS
 from raftlock.gateways.http.problems import Problem, bad_field
+from raftlock.gateways.local.model import AcquireRequest, ForceReleaseRequest, Grant, ListRequest
 from raftlock_wire.messages import ListBy, Op, check_request
 
 ACQUIRE: dict[str, Any] = {"resourceId": "order:1", "ttl": 30, "clientId": "me"}
@@ -39,9 +39,9 @@ def test_an_acquire_as_people_write_it() -> None:
     waiting = bodies.acquire_order({**ACQUIRE, "blocking": True})
 
     assert (plain, full, waiting) == (
-        AcquireBody("order:1", "me", 30_000, 0, None),
-        AcquireBody("order:1", "me", 250, 1_500, {"a": "b"}),
-        AcquireBody("order:1", "me", 30_000, 30_000, None),
+        AcquireRequest("order:1", "me", 30_000, 0, None),
+        AcquireRequest("order:1", "me", 250, 1_500, {"a": "b"}),
+        AcquireRequest("order:1", "me", 30_000, 30_000, None),
     )
 
 
@@ -76,7 +76,7 @@ def test_a_wrong_field_is_named(field: str, value: Any) -> None:
     assert field_refused({**ACQUIRE, field: value}) == field
 
 
-PLAIN = AcquireBody("order:1", "me", 30_000, 0, None)
+PLAIN = AcquireRequest("order:1", "me", 30_000, 0, None)
 NULLS = dict.fromkeys(("blocking", "timeout", "metadata", "lockToken", "now", "comment"))
 GRANTED = {"success": True, "lockToken": 7, "lockId": "order:1#7", "ttl": 30.0, "expiresAt": 1, "expiresInMs": 1}  # fmt: skip
 
@@ -90,8 +90,8 @@ GRANTED = {"success": True, "lockToken": 7, "lockId": "order:1#7", "ttl": 30.0, 
         ("Acquire", {"blocking": True, "timeout": None}, PLAIN._replace(wait_ms=30_000)),
         ("Acquire", {"metadata": {"a": "b", "c": None}}, PLAIN._replace(metadata={"a": "b"})),
         ("Grant", {**NULLS, **GRANTED}, Grant("order:1", 7)),
-        ("Ending", {**NULLS, "reason": "why"}, ForceReleaseBody("order:1", None, "why", False)),
-        ("Ending", {**GRANTED, "reason": "why"}, ForceReleaseBody("order:1", 7, "why", False)),
+        ("Ending", {**NULLS, "reason": "why"}, ForceReleaseRequest("order:1", None, "why", False)),
+        ("Ending", {**GRANTED, "reason": "why"}, ForceReleaseRequest("order:1", 7, "why", False)),
     ],
 )
 def test_null_is_absent_and_what_does_not_apply_is_ignored(
@@ -117,7 +117,7 @@ def test_unused_parameters_of_a_list_may_be_empty() -> None:
     """As a form sends them; `True` is how Python's HTTP clients write a boolean."""
     query = bodies.query_of("prefix=&owner=me&cursor=&limit=&stale=True")
 
-    assert bodies.page(query) == Page(ListBy.OWNER, "me", "", 100, True)
+    assert bodies.page(query) == ListRequest(ListBy.OWNER, "me", "", 100, True)
 
 
 @pytest.mark.parametrize("field", ["resourceId", "ttl", "clientId"])
@@ -217,9 +217,9 @@ def test_a_page_of_a_list() -> None:
         bodies.page({"prefix": "a", "limit": "5", "cursor": "ab", "stale": "true"}),
         bodies.page({"owner": "me"}),
     ] == [
-        Page(ListBy.PREFIX, "", "", 100, False),
-        Page(ListBy.PREFIX, "a", "ab", 5, True),
-        Page(ListBy.OWNER, "me", "", 100, False),
+        ListRequest(ListBy.PREFIX, "", "", 100, False),
+        ListRequest(ListBy.PREFIX, "a", "ab", 5, True),
+        ListRequest(ListBy.OWNER, "me", "", 100, False),
     ]
 
 
@@ -276,8 +276,8 @@ def test_a_force_release_as_people_write_it() -> None:
     full = bodies.ending({"resourceId": "a", "reason": "why", "lockToken": 7, "now": True})
 
     assert (plain, full) == (
-        ForceReleaseBody("a", None, "why", False),
-        ForceReleaseBody("a", 7, "why", True),
+        ForceReleaseRequest("a", None, "why", False),
+        ForceReleaseRequest("a", 7, "why", True),
     )
 
 

@@ -118,7 +118,7 @@ def test_there_are_only_so_many_connections() -> None:
         make, counted = Mock(), refusals()
         guards = guards_of(make, counted)
         for _ in range(HTTP_CONNECTIONS_MAX):
-            guards.request_is_whole(connect(guards))
+            guards.request_is_complete(connect(guards))
         refused = connect(guards)
         await asyncio.sleep(0)
 
@@ -139,7 +139,7 @@ def test_a_new_connection_takes_the_place_of_the_one_idle_for_longest() -> None:
         for transport in (waiting, kept_alive, slow_body):
             guards.request_begins(transport)
         for transport in (waiting, kept_alive):
-            guards.request_is_whole(transport)
+            guards.request_is_complete(transport)
         guards.request_ends(kept_alive)
         while len(guards) < HTTP_CONNECTIONS_MAX:
             connect(guards)

@@ -1,11 +1,11 @@
-"""An event loop in simulated time, and a core that answers by script: what HTTP's own code is tested with."""
+"""An event loop in simulated time, and a core that answers by script: what the gateways' client is tested with."""
 
 import asyncio
 import selectors
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from raftlock.gateways.local_client import Gateway
+from raftlock.gateways.local.client import LocalClient
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.messages import Op, check_request
 from raftlock_wire.status import Status
@@ -106,10 +106,12 @@ class ScriptedCore:
         asyncio.get_running_loop().call_soon(port.send, pack([1, message]))
 
 
-def gateway(core: ScriptedCore, *, cluster_id: str = "cluster") -> Gateway:
+def gateway(core: ScriptedCore, *, cluster_id: str = "cluster") -> LocalClient:
     """Return a gateway to a scripted core, in the running loop's time."""
-    return Gateway(
+    return LocalClient(
         core,
+        name="test",
+        key_namespace=b"test",
         admit=lambda _caller, _priority: None,
         cluster_id=lambda: cluster_id,
         clock=asyncio.get_running_loop().time,

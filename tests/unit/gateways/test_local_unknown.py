@@ -1,14 +1,12 @@
-"""What a caller over HTTP is told of what nobody knows: whether his acquire holds, or who has the lock."""
+"""What a caller is told of what nobody knows: whether his acquire holds, or who has the lock."""
 
 import asyncio
 from typing import Any
 
 import pytest
 
-from raftlock.gateways.http.bodies import AcquireBody
-from raftlock.gateways.http.problems import Problem
-from raftlock.gateways.local_client import Caller
-from raftlock.gateways.local_connection import NotServed
+from raftlock.gateways.local.errors import Held, NotServed
+from raftlock.gateways.local.model import AcquireRequest, Caller
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
 from tests.unit.replica.simulated import TOKEN, ScriptedCore, gateway, run
@@ -39,7 +37,7 @@ def test_what_the_log_has_is_never_called_not_taken(
 
     async def main() -> NotServed:
         core = ScriptedCore(**scripts)
-        order = AcquireBody("r", "me", 3_600_000, 30_000, None)
+        order = AcquireRequest("r", "me", 3_600_000, 30_000, None)
         caller = Caller(address="10.0.0.9:1", credentials=None)
         task = asyncio.create_task(gateway(core).acquire(order, key=key, caller=caller))
         while "acquire" not in core.names:
@@ -59,7 +57,7 @@ def test_when_to_come_again_is_said_of_what_is_unknown_too() -> None:
 
     async def main() -> NotServed:
         core = ScriptedCore(acquire=[GRANTED], renew=[OVERLOADED])
-        order = AcquireBody("r", "me", 10_000, 0, None)
+        order = AcquireRequest("r", "me", 10_000, 0, None)
         caller = Caller(address="10.0.0.9:1", credentials=None)
         with pytest.raises(NotServed) as failed:
             await gateway(core).acquire(order, key="k", caller=caller)
@@ -71,17 +69,17 @@ def test_when_to_come_again_is_said_of_what_is_unknown_too() -> None:
 
 
 def test_a_lock_between_two_holders_is_held_by_nobody() -> None:
-    """It is handed on past waiters that are gone. The problem names no holder, and not one without a name."""
+    """It is handed on past waiters that are gone. The error names no holder, and not one without a name."""
 
-    async def main() -> Problem:
+    async def main() -> Held:
         core = ScriptedCore(acquire=[(Status.HELD, True, 0, "", 0, 0)])
-        order = AcquireBody("r", "me", 10_000, 0, None)
+        order = AcquireRequest("r", "me", 10_000, 0, None)
         caller = Caller(address="10.0.0.9:1", credentials=None)
-        with pytest.raises(Problem) as refused:
+        with pytest.raises(Held) as refused:
             await gateway(core).acquire(order, key=None, caller=caller)
         return refused.value
 
-    problem = run(main)
+    error = run(main)
 
-    assert (problem.kind, problem.extra) == ("held", {})
-    assert problem.detail == "the lock is being handed over to the next waiter"
+    assert (error.code, error.holder) == ("held", None)
+    assert error.why == "the lock is being handed over to the next waiter"

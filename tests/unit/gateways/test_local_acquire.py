@@ -1,16 +1,15 @@
-"""An acquire over HTTP against a scripted core: the smallest client of the contract, its retries and its leavings."""
+"""An acquire against a scripted node: retries, refusals and cleanup."""
 
 import asyncio
 from typing import Any
 
 import pytest
 
-from raftlock.gateways.acquire import Granted
-from raftlock.gateways.http.problems import Problem
-from raftlock.gateways.local_connection import NotServed
+from raftlock.gateways.local.errors import NotServed, Refused
+from raftlock.gateways.local.model import Lease
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
-from tests.unit.gateways.http_orders import (
+from tests.unit.gateways.local_requests import (
     CALLER,
     GRANTED,
     NO_QUORUM,
@@ -33,9 +32,9 @@ def test_an_acquire_is_one_session_and_one_key() -> None:
         began_s = asyncio.get_running_loop().time()
 
         acquired = await gateway(core).acquire(order(), key=None, caller=CALLER)
-        acquired.settle(heard=True)
+        acquired.settle(delivered=True)
 
-        assert acquired.granted == Granted("r", TOKEN, began_s + 10 - 0.105, 10_000)
+        assert acquired.lease == Lease("r", TOKEN, began_s + 10 - 0.105, 10_000)
         assert [request[0:1] + request[2:] for request in core.asked[1:]] == [
             (Op.OPEN_SESSION, b"n" * 16, 60_000),
             (Op.ACQUIRE, SESSION, 0, 1, "r", "me", 10_000, 0, None),
@@ -53,7 +52,7 @@ def test_what_was_not_taken_is_asked_again_with_the_same_key() -> None:
 
         acquired = await gateway(core).acquire(order(), key=None, caller=CALLER)
 
-        assert acquired.granted.token == TOKEN
+        assert acquired.lease.token == TOKEN
         assert core.names == ["open_session", "acquire", "acquire", "acquire"]
         assert len({request[2:5] for request in core.asked[2:]}) == 1
 
@@ -61,7 +60,7 @@ def test_what_was_not_taken_is_asked_again_with_the_same_key() -> None:
 
 
 def test_a_node_that_stops_withdraws_what_waits_without_a_key() -> None:
-    """Its caller can go on nowhere else. One with an Idempotency-Key can, and keeps its place."""
+    """Its caller can go on nowhere else. One with an idempotency key can, and keeps its place."""
 
     async def main() -> None:
         core = ScriptedCore(acquire=[QUEUED])
@@ -147,16 +146,16 @@ def test_a_lost_answer_is_unknown_and_is_withdrawn(answer: tuple[Any, ...] | Non
         ((Status.BAD_REQUEST, True, "ttl_ms", "too long"), "bad-request"),
     ],
 )
-def test_each_refusal_is_a_problem_of_its_kind(answer: tuple[Any, ...], kind: str) -> None:
+def test_each_refusal_has_its_own_code(answer: tuple[Any, ...], kind: str) -> None:
     """A final answer other than a grant is told as what it is; only ENDING has something to withdraw."""
 
     async def main() -> None:
         core = ScriptedCore(acquire=[answer])
 
-        with pytest.raises(Problem) as refused:
+        with pytest.raises(Refused) as refused:
             await gateway(core).acquire(order(), key=None, caller=CALLER)
 
-        assert refused.value.kind == kind
+        assert refused.value.code == kind
         assert core.names[2:] == {"ending": ["cancel"], "timeout": ["get"]}.get(kind, [])
 
     run(main)
@@ -171,7 +170,7 @@ def test_a_refusal_after_a_second_attempt_is_reported_when_cancelled() -> None:
             cancel=[UNKNOWN, (Status.CANCELLED, True, 0, 0, 0)],
         )
 
-        with pytest.raises(Problem, match="forbidden"):
+        with pytest.raises(Refused, match="forbidden"):
             await gateway(core).acquire(order(), key=None, caller=CALLER)
 
         assert core.names[1:] == ["acquire", "acquire", "cancel", "cancel"]
@@ -197,7 +196,7 @@ def test_an_expired_session_may_hide_a_grant(
     async def main() -> None:
         core = ScriptedCore(acquire=[answer], get=[(Status.OK, True, 0, shown)])
 
-        with pytest.raises(Problem, match="cancelled"):
+        with pytest.raises(Refused, match="cancelled"):
             await gateway(core).acquire(order(), key=None, caller=CALLER)
 
         assert core.names[2:] == (["get", "release"] if released else ["get"])
@@ -222,7 +221,7 @@ def test_who_may_not_look_for_a_grant_learns_that_it_is_not_known() -> None:
 
 
 def test_with_a_key_an_expired_session_is_left_to_its_caller() -> None:
-    """A grant under an Idempotency-Key may be one that the caller holds: nothing is released, the outcome is unknown."""
+    """A grant under an idempotency key may be one that the caller holds: nothing is released, the outcome is unknown."""
 
     async def main() -> None:
         core = ScriptedCore(acquire=[(Status.SESSION_EXPIRED, True)])
@@ -245,7 +244,7 @@ def test_a_repeated_request_renews_what_it_is_told_of() -> None:
         acquired = await gateway(core).acquire(order(), key="k", caller=CALLER)
 
         assert core.names == ["open_session", "acquire", "renew"]
-        assert acquired.granted.deadline_s is not None
+        assert acquired.lease.deadline_s is not None
 
     run(main)
 
@@ -270,7 +269,7 @@ def test_a_grant_nobody_heard_of_is_withdrawn() -> None:
         core = ScriptedCore(acquire=[GRANTED])
 
         acquired = await gateway(core).acquire(order(), key=None, caller=CALLER)
-        acquired.settle(heard=False)
+        acquired.settle(delivered=False)
         await until_asked(core, "cancel")
         await asyncio.sleep(0.01)
 
@@ -331,7 +330,7 @@ def test_a_keys_session_is_the_same_through_any_node_of_the_cluster() -> None:
             acquired = await gateway(core, cluster_id=cluster).acquire(
                 order(), key=key, caller=CALLER
             )
-            acquired.settle(heard=True)
+            acquired.settle(delivered=True)
             nonces.append(core.asked[1][2])
 
         assert nonces[0] == nonces[1]

@@ -1,15 +1,15 @@
-"""An acquire over HTTP that waits, against a scripted core: offers, callers who leave, and the end of the wait."""
+"""An acquire that waits, against a scripted core: offers, callers who leave, and the end of the wait."""
 
 import asyncio
 from typing import Any
 
 import pytest
 
-from raftlock.gateways.http.problems import Problem
-from raftlock.gateways.local_connection import NotServed
+from raftlock.gateways.local.errors import NotHeld, NotServed, Refused, WaitTimedOut
+from raftlock.gateways.local.model import Holder
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
-from tests.unit.gateways.http_orders import (
+from tests.unit.gateways.local_requests import (
     CALLER,
     NO_QUORUM,
     OFFERED,
@@ -39,10 +39,10 @@ def test_an_offer_is_taken_up_before_it_is_reported() -> None:
         core.push(core.ports[0], OFFERED)
         acquired = await task
 
-        assert acquired.granted.token == TOKEN
-        assert acquired.granted.deadline_s is not None
+        assert acquired.lease.token == TOKEN
+        assert acquired.lease.deadline_s is not None
         # The attempt that was answered was sent 10 ms of backoff after the event.
-        assert acquired.granted.deadline_s == pytest.approx(loop.time() + 10 - 0.105, abs=1e-6)
+        assert acquired.lease.deadline_s == pytest.approx(loop.time() + 10 - 0.105, abs=1e-6)
         assert core.names == ["open_session", "acquire", "renew", "renew"]
 
     run(main)
@@ -57,17 +57,18 @@ def test_an_offer_that_passed_on_is_no_grant() -> None:
             renew=[(Status.OK, True, [(Status.NOT_HELD, 77)])],
         )
 
-        with pytest.raises(Problem) as refused:
+        with pytest.raises(Refused) as refused:
             await gateway(core).acquire(order(wait_s=5), key=None, caller=CALLER)
 
-        assert (refused.value.kind, refused.value.extra) == ("not-held", {"currentToken": 77})
+        assert isinstance(refused.value, NotHeld)
+        assert refused.value.current_token == 77
         assert "cancel" not in core.names
 
     run(main)
 
 
 def test_who_may_not_take_up_an_offer_any_more_is_told_so() -> None:
-    """A waiter whose access is revoked during an HTTP wait gets an error, and its grant is withdrawn instead of left held."""
+    """A waiter whose access is revoked during a wait gets an error, and its grant is withdrawn instead of left held."""
 
     async def main() -> None:
         core = ScriptedCore(
@@ -76,10 +77,10 @@ def test_who_may_not_take_up_an_offer_any_more_is_told_so() -> None:
             cancel=[(Status.CANCELLED, True, 0, 2, TOKEN)],
         )
 
-        with pytest.raises(Problem) as refused:
+        with pytest.raises(Refused) as refused:
             await gateway(core).acquire(order(wait_s=5), key=None, caller=CALLER)
 
-        assert (refused.value.kind, refused.value.detail) == ("forbidden", "'ann' may not lock 'r'")
+        assert (refused.value.code, refused.value.why) == ("forbidden", "'ann' may not lock 'r'")
         assert core.names == ["open_session", "acquire", "renew", "cancel"]
 
     run(main)
@@ -124,7 +125,7 @@ def test_a_caller_who_hangs_up_leaves_nothing() -> None:
 
 
 def test_a_caller_with_a_key_may_come_again() -> None:
-    """Under an Idempotency-Key nothing is cancelled for a caller who left: the same key may be succeeding elsewhere."""
+    """Under an idempotency key nothing is cancelled for a caller who left: the same key may be succeeding elsewhere."""
 
     async def main() -> None:
         core = ScriptedCore(acquire=[QUEUED])
@@ -144,7 +145,7 @@ def test_a_wait_that_passes_ends_in_an_answered_cancel() -> None:
     async def main() -> None:
         core = ScriptedCore(acquire=[QUEUED], cancel=[UNKNOWN, (Status.CANCELLED, True, 0, 1, 0)])
 
-        with pytest.raises(Problem, match="timeout"):
+        with pytest.raises(Refused, match="timeout"):
             await gateway(core).acquire(order(wait_s=2), key=None, caller=CALLER)
 
         assert core.names == ["open_session", "acquire", "cancel", "cancel", "get"]
@@ -153,29 +154,29 @@ def test_a_wait_that_passes_ends_in_an_answered_cancel() -> None:
 
 
 @pytest.mark.parametrize(
-    ("answer", "extra"),
+    ("answer", "holder"),
     [
         (
             (Status.OK, True, 0, info(session=8, token=77)),
-            {"holder": {"clientId": "me", "lockToken": 77, "acquiredAt": 1_700_000_000_000}},
+            Holder("me", 77, 1_700_000_000_000_000),
         ),
-        ((Status.OK, True, 0, info(session=8, state=1)), {}),
-        ((Status.OK, True, 0, None), {}),
-        (None, {}),
+        ((Status.OK, True, 0, info(session=8, state=1)), None),
+        ((Status.OK, True, 0, None), None),
+        (None, None),
     ],
 )
 def test_who_waited_in_vain_hears_who_has_the_lock(
-    answer: tuple[Any, ...] | None, extra: dict[str, Any]
+    answer: tuple[Any, ...] | None, holder: Holder | None
 ) -> None:
     """The holder is named if there is one; a cluster that does not answer leaves the `timeout` as it is."""
 
     async def main() -> None:
         core = ScriptedCore(acquire=[QUEUED], get=[answer])
 
-        with pytest.raises(Problem, match="timeout") as waited:
+        with pytest.raises(WaitTimedOut) as waited:
             await gateway(core).acquire(order(wait_s=2), key=None, caller=CALLER)
 
-        assert waited.value.extra == extra
+        assert waited.value.holder == holder
 
     run(main)
 
@@ -208,7 +209,7 @@ def test_the_end_of_a_wait_with_a_key_is_the_logs() -> None:
         over_before_the_log_says_so = task.done()
         core.push(core.ports[0], TIMED_OUT)
 
-        with pytest.raises(Problem, match="timeout"):
+        with pytest.raises(Refused, match="timeout"):
             await task
 
         assert not over_before_the_log_says_so
@@ -227,7 +228,7 @@ def test_lost_routes_are_asked_after() -> None:
         core.push(core.ports[0], (0, int(Event.ROUTES_LOST)))
         acquired = await task
 
-        assert acquired.granted.token == TOKEN
+        assert acquired.lease.token == TOKEN
         assert core.names == ["open_session", "acquire", "acquire", "renew"]
 
     run(main)
@@ -244,7 +245,7 @@ def test_a_long_wait_keeps_its_session_alive_and_sees_what_it_missed() -> None:
 
         acquired = await gateway(core).acquire(order(wait_s=300), key=None, caller=CALLER)
 
-        assert acquired.granted.token == TOKEN
+        assert acquired.lease.token == TOKEN
         assert core.names == ["open_session", "acquire", *["keep_alive"] * 5, "acquire", "renew"]
 
     run(main)

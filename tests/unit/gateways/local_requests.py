@@ -1,14 +1,12 @@
-"""What the tests of an acquire over HTTP ask, and what their scripted core answers."""
+"""What the tests of an acquire ask, and what their scripted core answers."""
 
 import asyncio
 from typing import Any
 
 import pytest
 
-from raftlock.gateways.http.bodies import AcquireBody
-from raftlock.gateways.http.problems import Problem
-from raftlock.gateways.local_client import Caller
-from raftlock.gateways.local_connection import NotServed
+from raftlock.gateways.local.errors import NotServed, Refused
+from raftlock.gateways.local.model import AcquireRequest, Caller
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
 from tests.unit.replica.simulated import SESSION, TOKEN, ScriptedCore
@@ -23,13 +21,13 @@ UNKNOWN = (Status.UNKNOWN, False)
 NOT_ATTACHED = (Status.BAD_REQUEST, False, "session", "7 is not attached on this connection")
 
 
-def order(*, wait_s: int = 0, ttl_ms: int = 10_000) -> AcquireBody:
-    return AcquireBody("r", "me", ttl_ms, wait_s * 1_000, None)
+def order(*, wait_s: int = 0, ttl_ms: int = 10_000) -> AcquireRequest:
+    return AcquireRequest("r", "me", ttl_ms, wait_s * 1_000, None)
 
 
 async def ends(task: asyncio.Task[Any], core: ScriptedCore) -> None:
     """Let a task and what it leaves in the background come to an end."""
-    with pytest.raises((asyncio.CancelledError, Problem, NotServed)):
+    with pytest.raises((asyncio.CancelledError, Refused, NotServed)):
         await task
     while len(core.gone) < len(core.ports):
         await asyncio.sleep(0.01)

@@ -1,0 +1,295 @@
+"""One acquire, from opening its session to a lease or a refusal.
+
+Each acquire has a session of its own, which outlives the request, and uses the request key (session, 0, 1).
+
+Without an idempotency key nobody can ask for the outcome again, so an abandoned acquire is cancelled until the cluster
+confirms it. With one, the caller may be retrying successfully through another node, so it is never cancelled here: the
+leader times the wait out, and an offer that nobody accepts passes to the next waiter (L10).
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection, Reply
+from raftlock.gateways.local.errors import (
+    Cancelled,
+    KeySessionExpired,
+    NotServed,
+    WaitTimedOut,
+    WaitUnconfirmed,
+    refusal_of,
+    renewal_refusal_of,
+)
+from raftlock.gateways.local.model import AcquireRequest, Holder, Lease, LockInfo, lease_deadline_s
+from raftlock_wire.messages import Event, GrantState, Op
+from raftlock_wire.status import Status
+
+SESSION_TTL_MS = 60_000
+SLOT, SEQUENCE = 0, 1
+HOLDER_LOOKUP_S = 1.0
+"""How long a timed-out acquire waits to learn who holds the lock."""
+KEEP_ALIVE_S = 15.0
+KEYED_POLL_S = 0.5
+"""Another request with the same key may receive the session's events, so each polls, at least four times per TTL."""
+
+
+class Acquisition:
+    """The state of one acquire."""
+
+    def __init__(
+        self,
+        connection: LocalConnection,
+        request: AcquireRequest,
+        *,
+        nonce: bytes,
+        keyed: bool,
+        clock: Callable[[], float],
+    ) -> None:
+        self._connection = connection
+        self._request = request
+        self._nonce = nonce
+        self._keyed = keyed
+        self._clock = clock
+        self._session = 0
+        self._in_log = False
+        """Whether the cluster has answered an attempt, so that the acquire must be assumed to be in the log."""
+        self._unresolved = False
+        """Whether the cluster may have a waiter or a grant that the caller does not know of."""
+        self._attempts = 0
+        self._wait_until_s = clock() + request.wait_ms / 1_000
+        self._event_count = 0
+        self._node_stops = False
+
+    @property
+    def must_withdraw(self) -> bool:
+        """Return whether a waiter or a grant may remain that nobody will ever ask about."""
+        return self._unresolved and not self._keyed
+
+    async def run(self) -> Lease:
+        """Acquire the lock, or raise `Refused` or `NotServed`."""
+        try:
+            reply = await self._call(Op.OPEN_SESSION, self._nonce, SESSION_TTL_MS)
+        except NotServed as error:
+            # No lock was requested. At worst there is a session, which expires by itself.
+            error.unknown = False
+            raise
+        self._session = reply.expect(Status.OK)[0]
+        try:
+            lease = await self._acquire()
+        except WaitTimedOut as error:
+            error.holder = await self._find_holder()
+            raise
+        except NotServed as error:
+            if error.unknown or not self._in_log or not self._unresolved:
+                raise
+            # Only a renewal or a repeat was not taken. The acquire itself was, and may hold the lock.
+            raise NotServed(
+                unknown=True, why=error.why, retry_after_ms=error.retry_after_ms
+            ) from error
+        self._unresolved = False
+        return lease
+
+    def node_stops(self) -> None:
+        """Withdraw from the queue now, unless an idempotency key lets the caller resume elsewhere."""
+        self._node_stops = not self._keyed
+        self._connection.wake()
+
+    def undelivered(self) -> None:
+        """Record that the caller left before it could be told of the grant."""
+        self._unresolved = True
+
+    # Requesting
+
+    async def _call(self, op: Op, *fields: object) -> Reply:
+        return await self._connection.call(op, *fields, until_s=self._clock() + ANSWER_TIMEOUT_S)
+
+    async def _send_acquire(self) -> Reply:
+        """Send the acquire. Its request key makes a repeat harmless."""
+        self._unresolved = True
+        resource, owner, ttl_ms, wait_ms, metadata = self._request
+        try:
+            reply = await self._call(
+                Op.ACQUIRE,
+                self._session,
+                SLOT,
+                SEQUENCE,
+                resource,
+                owner,
+                ttl_ms,
+                wait_ms,
+                metadata,
+            )
+        except NotServed as error:
+            # If no attempt can have been appended, there is nothing to withdraw (R4).
+            self._unresolved = self._in_log or error.unknown
+            raise
+        self._in_log = True
+        self._attempts += reply.attempts
+        return reply
+
+    async def _acquire(self) -> Lease:
+        while True:
+            reply = await self._send_acquire()
+            match reply.status:
+                case Status.OK:
+                    return await self._granted(reply)
+                case Status.OFFERED:
+                    return await self._renew(token=reply.fields[1])
+                case Status.QUEUED:
+                    self._event_count = reply.fields[0]
+                    if token := await self._wait():
+                        return await self._renew(token)
+                case _:
+                    await self._refuse(reply)
+
+    async def _refuse(self, reply: Reply) -> None:
+        """Raise the error for a refusal, after making sure that the acquire leaves nothing behind."""
+        if _session_is_gone(reply):
+            if self._keyed:
+                # The caller may have been told of a grant under this key, so it is not ours to release.
+                raise KeySessionExpired(
+                    unknown=True, why="the session for this idempotency key has expired"
+                )
+            await self._release_orphan(until_s=self._clock() + ANSWER_TIMEOUT_S)
+            raise Cancelled("the request's session expired before the lock was granted; try again")
+        only_this_attempt = not reply.final and self._attempts > 1
+        if reply.status is Status.ENDING or only_this_attempt:
+            # An earlier attempt may still take effect, or has done so and must be undone (R4).
+            await self._cancel()
+        self._unresolved = False
+        raise refusal_of(reply.answer)
+
+    # Grants
+
+    async def _granted(self, reply: Reply) -> Lease:
+        token, request = reply.fields[1], self._request
+        deadline_s = lease_deadline_s(reply.first_sent_s, request.ttl_ms)
+        # With an idempotency key this may repeat an old outcome, and a repeat does not restart the lease.
+        if self._keyed or self._clock() >= deadline_s:
+            return await self._renew(token)
+        return Lease(request.resource, token, deadline_s, request.ttl_ms)
+
+    async def _renew(self, token: int) -> Lease:
+        """Renew once, which accepts an offer (L10) and gives the lease a known start."""
+        resource = self._request.resource
+        reply = await self._call(Op.RENEW, [(resource, token)])
+        if reply.status is not Status.OK:
+            # The access rules have changed since the acquire, which must not keep the lock.
+            await self._cancel()
+            raise refusal_of(reply.answer)
+        item = reply.fields[0][0]
+        if item[0] == Status.OK:
+            ttl_ms = item[3]
+            return Lease(resource, token, lease_deadline_s(reply.sent_s, ttl_ms), ttl_ms)
+        if item[0] == Status.ENDING:
+            await self._cancel()
+        self._unresolved = False
+        raise renewal_refusal_of(item)
+
+    # Waiting
+
+    async def _wait(self) -> int:
+        """Wait in the queue. Return the token of an offer, or 0 if the acquire must be repeated to learn its state."""
+        poll_s = KEEP_ALIVE_S
+        if self._keyed:
+            poll_s = min(KEYED_POLL_S, self._request.ttl_ms / 4_000)
+        while True:
+            if self._node_stops:
+                await self._cancel()
+                raise NotServed(unknown=False, why="this node is being stopped")
+            left_s = self._wait_until_s - self._clock()
+            if left_s <= 0 and not self._keyed:
+                await self._cancel()
+                raise self._timed_out()
+            if left_s <= -ANSWER_TIMEOUT_S:
+                raise WaitUnconfirmed(
+                    unknown=True, why="the cluster has not confirmed how the wait ended"
+                )
+            event = await self._connection.event(min(poll_s, max(left_s, 0.05)))
+            if self._connection.closed_because:
+                raise NotServed(unknown=True, why=self._connection.closed_because)
+            if event is None:
+                if not self._node_stops and not await self._nothing_missed():
+                    return 0
+            elif event[1] == Event.OFFERED and event[2] == self._session:
+                return int(event[7])
+            elif event[1] == Event.TIMEOUT and event[2] == self._session:
+                self._unresolved = False
+                raise self._timed_out()
+            else:
+                return 0
+
+    async def _nothing_missed(self) -> bool:
+        """Keep the session alive. Return False if its event count shows that an event was missed (R6)."""
+        if self._wait_until_s <= self._clock():
+            return not self._keyed
+        try:
+            reply = await self._call(Op.KEEP_ALIVE, self._session)
+        except NotServed as error:
+            if self._connection.closed_because:
+                raise NotServed(unknown=True, why=error.why) from error
+            return True
+        return reply.status is Status.OK and reply.fields[0] == self._event_count
+
+    async def _find_holder(self) -> Holder | None:
+        """Return the lock's holder, if there is one and the cluster answers quickly."""
+        with suppress(NotServed):
+            reply = await self._get(until_s=self._clock() + HOLDER_LOOKUP_S)
+            lock = _lock_in(reply) if reply.status is Status.OK else None
+            if lock is not None and lock.state in (GrantState.HELD, GrantState.ENDING):
+                return Holder(lock.owner, lock.token, lock.since_us)
+        return None
+
+    async def _get(self, *, until_s: float | None) -> Reply:
+        stale = False
+        return await self._connection.call(Op.GET, self._request.resource, stale, until_s=until_s)
+
+    def _timed_out(self) -> WaitTimedOut:
+        return WaitTimedOut(f"not granted within {self._request.wait_ms / 1_000:g} s")
+
+    # Withdrawing
+
+    async def _cancel(self) -> None:
+        """Withdraw the acquire before reporting failure, unless a request with the same key may be succeeding."""
+        if not self._keyed:
+            await self.withdraw(until_s=self._clock() + ANSWER_TIMEOUT_S)
+
+    async def withdraw(self, *, until_s: float | None) -> None:
+        """Cancel the acquire until that is confirmed. From now on, no answer to the acquire counts (R3)."""
+        reply = await self._connection.call(
+            Op.CANCEL, self._session, SLOT, SEQUENCE, until_s=until_s
+        )
+        if _session_is_gone(reply):
+            await self._release_orphan(until_s=until_s)
+        self._unresolved = False
+
+    async def _release_orphan(self, *, until_s: float | None) -> None:
+        """Release this acquire's grant if it has outlived the session, as a lock with a TTL does (R9)."""
+        reply = await self._get(until_s=until_s)
+        if reply.status is not Status.OK:
+            # The access rules have changed and forbid the lookup, so the outcome cannot be known.
+            raise NotServed(unknown=True, why=str(refusal_of(reply.answer)))
+        lock = _lock_in(reply)
+        if (
+            lock is not None
+            and (lock.session, lock.slot, lock.sequence) == (self._session, SLOT, SEQUENCE)
+            and lock.state is not GrantState.WAITING
+        ):
+            await self._connection.call(
+                Op.RELEASE, self._request.resource, lock.token, until_s=until_s
+            )
+        self._unresolved = False
+
+
+def _lock_in(reply: Reply) -> LockInfo | None:
+    """Return the lock in a successful answer to GET."""
+    info = reply.fields[1]
+    return None if info is None else LockInfo.from_wire(info)
+
+
+def _session_is_gone(reply: Reply) -> bool:
+    """Return whether the session has expired, which also detaches it from the connection."""
+    detached = (
+        reply.status is Status.BAD_REQUEST and not reply.final and reply.fields[0] == "session"
+    )
+    return detached or reply.status is Status.SESSION_EXPIRED

@@ -1,0 +1,257 @@
+"""Lock operations on behalf of a gateway's callers.
+
+Each operation is an ordinary client of the node, on an in-process connection of its own. So it is authorized, audited and
+forwarded to the leader like any other request. It returns a type from `model`, or raises `Refused` or `NotServed`.
+"""
+
+import asyncio
+import hashlib
+from collections.abc import Callable
+from functools import partial
+
+from raftlock.gateways.local.acquire import Acquisition
+from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection, Reply
+from raftlock.gateways.local.errors import AuditDisabled, NotServed, renewal_refusal_of
+from raftlock.gateways.local.model import (
+    AcquireRequest,
+    AuditPage,
+    AuditRequest,
+    Caller,
+    CheckResult,
+    ForceReleaseRequest,
+    ForceReleaseResult,
+    GetResult,
+    Grant,
+    Lease,
+    ListRequest,
+    LockInfo,
+    LockPage,
+    lease_deadline_s,
+)
+from raftlock.gateways.ports import LocalNode, Priority
+from raftlock_wire.messages import Op
+from raftlock_wire.status import Status
+
+
+class Acquired:
+    """A lease that the caller has not been told of yet. The gateway must call `settle` once."""
+
+    __slots__ = ("_acquisition", "_finish", "lease")
+
+    def __init__(self, lease: Lease, acquisition: Acquisition, finish: Callable[[], None]) -> None:
+        self.lease = lease
+        self._acquisition = acquisition
+        self._finish = finish
+
+    def settle(self, *, delivered: bool) -> None:
+        """Close the connection. If the caller has gone, withdraw the grant, unless it has an idempotency key."""
+        if not delivered:
+            self._acquisition.undelivered()
+        self._finish()
+
+
+class LocalClient:
+    """Runs lock operations on the local node for any number of concurrent callers."""
+
+    def __init__(
+        self,
+        node: LocalNode,
+        *,
+        name: str,
+        key_namespace: bytes,
+        admit: Callable[[Caller, Priority], None],
+        cluster_id: Callable[[], str],
+        clock: Callable[[], float],
+        jitter: Callable[[], float],
+        nonces: Callable[[], bytes],
+    ) -> None:
+        """`name` identifies the gateway in its hellos, and `admit` raises `Overloaded` to shed a request.
+
+        `key_namespace`, of at most 16 bytes, separates its idempotency keys from other gateways'. It must never change,
+        or a retry during a rolling upgrade would become a second acquire.
+        """
+        self._node = node
+        self._name = name
+        self._key_namespace = key_namespace
+        self._admit = admit
+        self._cluster_id = cluster_id
+        self.clock = clock
+        self._jitter = jitter
+        self._nonces = nonces
+        self._withdrawals: set[asyncio.Task[None]] = set()
+        self._unkeyed: dict[Acquisition, asyncio.Future[None]] = {}
+        """Acquires in progress without an idempotency key, each with a future that completes when it ends."""
+
+    @property
+    def withdrawals(self) -> int:
+        """Return the number of abandoned acquires whose withdrawal is not confirmed yet."""
+        return len(self._withdrawals)
+
+    async def withdraw(self, *, within_s: float) -> None:
+        """Remove waiters without an idempotency key from their queues, while the node can still do so.
+
+        Otherwise each would be offered the lock after the node has stopped, and block it until the offer expires.
+        """
+        for acquisition in self._unkeyed:
+            acquisition.node_stops()
+        pending = [*self._unkeyed.values(), *self._withdrawals]
+        if pending:
+            await asyncio.wait(pending, timeout=within_s)
+
+    async def stop(self) -> None:
+        """Abandon the remaining withdrawals. Session and lease expiry will clean up."""
+        tasks = list(self._withdrawals)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    # Operations
+
+    async def acquire(
+        self, request: AcquireRequest, *, key: str | None, caller: Caller
+    ) -> Acquired:
+        """Acquire a lock. With an idempotency `key`, the caller may repeat the request through any node.
+
+        Without one, an acquire that is cancelled or has an unknown outcome is withdrawn in the background.
+        """
+        connection = self._connect(caller, Priority.WAIT if request.wait_ms else Priority.ORDINARY)
+        nonce = self._nonces() if key is None else self._nonce_of(key, caller)
+        acquisition = Acquisition(
+            connection, request, nonce=nonce, keyed=key is not None, clock=self.clock
+        )
+        ended = asyncio.get_running_loop().create_future()
+        if key is None:
+            self._unkeyed[acquisition] = ended
+        try:
+            lease = await acquisition.run()
+        except BaseException:
+            self._finish(connection, acquisition)
+            raise
+        finally:
+            self._unkeyed.pop(acquisition, None)
+            ended.set_result(None)
+        return Acquired(lease, acquisition, partial(self._finish, connection, acquisition))
+
+    async def renew(self, grant: Grant, caller: Caller) -> Lease:
+        """Renew a lease."""
+        reply = await self._call(caller, Priority.HOLDER, Op.RENEW, [tuple(grant)])
+        item = reply.expect(Status.OK)[0][0]
+        if item[0] != Status.OK:
+            raise renewal_refusal_of(item)
+        ttl_ms = item[3]
+        deadline_s = lease_deadline_s(reply.sent_s, ttl_ms) if ttl_ms else None
+        return Lease(grant.resource, grant.token, deadline_s, ttl_ms)
+
+    async def release(self, grant: Grant, caller: Caller) -> bool:
+        """Release a lock. Return whether the token held it until now."""
+        reply = await self._call(caller, Priority.HOLDER, Op.RELEASE, *grant)
+        reply.expect(Status.OK, Status.NOT_HELD)
+        return reply.status is Status.OK
+
+    async def force_release(
+        self, request: ForceReleaseRequest, caller: Caller
+    ) -> ForceReleaseResult:
+        """End a grant without its holder's consent."""
+        resource, token, reason, now = request
+        if token is None:
+            # Name the token, so that a retry cannot end the next holder's grant as well.
+            found = await self.get(resource, caller, stale=False, priority=Priority.HOLDER)
+            if found.lock is None:
+                return ForceReleaseResult(0, ended=False)
+            token = found.lock.token
+        reply = await self._call(
+            caller, Priority.HOLDER, Op.FORCE_RELEASE, resource, token, reason, now
+        )
+        reply.expect(Status.OK, Status.NOT_HELD)
+        return ForceReleaseResult(token, ended=reply.status is Status.OK)
+
+    async def check(self, grant: Grant, caller: Caller) -> CheckResult:
+        """Check whether a token holds its lock."""
+        reply = await self._call(caller, Priority.HOLDER, Op.CHECK, *grant)
+        fields = reply.expect(Status.OK, Status.OFFERED, Status.NOT_HELD)
+        return CheckResult(
+            reply.status, fields[0] if reply.status is Status.NOT_HELD else grant.token
+        )
+
+    async def get(
+        self, resource: str, caller: Caller, *, stale: bool, priority: Priority = Priority.ORDINARY
+    ) -> GetResult:
+        """Look up a lock. A `stale` read is answered from this node's own state."""
+        reply = await self._call(caller, priority, Op.GET, resource, stale)
+        age_ms, info = reply.expect(Status.OK)
+        return GetResult(None if info is None else LockInfo.from_wire(info), age_ms)
+
+    async def list_locks(self, request: ListRequest, caller: Caller) -> LockPage:
+        """Return a page of locks.
+
+        Empty pages, which a node returns while it builds its index, are skipped for a while: a caller that reads only the
+        first page would conclude that there are no locks.
+        """
+        by, what, cursor, limit, stale = request
+        until_s = self.clock() + ANSWER_TIMEOUT_S
+        while True:
+            reply = await self._call(
+                caller, Priority.ORDINARY, Op.LIST, int(by), what, cursor, limit, stale
+            )
+            age_ms, infos, cursor = reply.expect(Status.OK)
+            if infos or not cursor or self.clock() >= until_s:
+                return LockPage([LockInfo.from_wire(info) for info in infos], cursor, age_ms)
+
+    async def read_audit(self, request: AuditRequest, caller: Caller) -> AuditPage:
+        """Return a page of this node's audit records."""
+        reply = await self._call(caller, Priority.ORDINARY, Op.AUDIT_READ, *request)
+        if reply.status is Status.REFUSED:
+            cause, why, *_ = reply.fields
+            if cause == "no_audit":
+                raise AuditDisabled(str(why))
+            raise NotServed(unknown=False, why=str(why))
+        return AuditPage(*reply.expect(Status.OK)[: len(AuditPage._fields)])
+
+    # Connections
+
+    def _connect(self, caller: Caller, priority: Priority) -> LocalConnection:
+        self._admit(caller, priority)
+        connection = LocalConnection(self._node, caller, clock=self.clock, jitter=self._jitter)
+        connection.open(self._name)
+        caller.conn = connection.tag
+        return connection
+
+    async def _call(self, caller: Caller, priority: Priority, op: Op, *fields: object) -> Reply:
+        connection = self._connect(caller, priority)
+        try:
+            return await connection.call(op, *fields, until_s=self.clock() + ANSWER_TIMEOUT_S)
+        finally:
+            connection.finish()
+
+    def _nonce_of(self, key: str, caller: Caller) -> bytes:
+        """Derive a session nonce from an idempotency key, identically on every node of the cluster.
+
+        The caller's identity is part of the hash, so one caller's key can never name another's session (R8).
+        """
+        digest = hashlib.blake2b(digest_size=16, person=self._key_namespace)
+        parts = [self._cluster_id(), caller.principal, key]
+        if caller.credentials is not None:
+            parts.append(caller.credentials)
+        for part in parts:
+            encoded = part.encode()
+            digest.update(len(encoded).to_bytes(4, "big") + encoded)
+        return digest.digest()
+
+    def _finish(self, connection: LocalConnection, acquisition: Acquisition) -> None:
+        """Close an acquire's connection, after withdrawing the acquire in the background if necessary."""
+        if not acquisition.must_withdraw or connection.closed_because:
+            connection.finish()
+            return
+
+        async def withdraw() -> None:
+            try:
+                await acquisition.withdraw(until_s=None)
+            except NotServed:
+                # The node is stopping. A waiter will expire with its session, and an offer or a lease on its own.
+                return
+            finally:
+                connection.finish()
+
+        task = asyncio.get_running_loop().create_task(withdraw())
+        self._withdrawals.add(task)
+        task.add_done_callback(self._withdrawals.discard)

@@ -1,0 +1,184 @@
+"""The errors of the local client, which each gateway translates into its own protocol.
+
+`Refused` is the cluster's final answer. `NotServed` means that there was no final answer.
+"""
+
+from typing import Any, ClassVar
+
+from raftlock.gateways.local.model import Holder
+from raftlock_wire.status import Status
+
+
+class NotServed(Exception):
+    """There was no final answer in time."""
+
+    def __init__(self, *, unknown: bool, why: str, retry_after_ms: int = 0) -> None:
+        super().__init__(why)
+        self.unknown = unknown
+        """Whether the request may still take effect. If not, it changed nothing."""
+        self.why = why
+        self.retry_after_ms = retry_after_ms
+
+
+class Overloaded(NotServed):
+    """The gateway's own node has no room for the request."""
+
+
+class InvalidCredentials(NotServed):
+    """The node refused the caller's API key, so the request was never considered."""
+
+
+class KeySessionExpired(NotServed):
+    """The session of an idempotency key has expired, and with it the record of the acquire's outcome."""
+
+
+class WaitUnconfirmed(NotServed):
+    """The wait of an acquire with an idempotency key is over, but the cluster has not said how it ended."""
+
+
+class Refused(Exception):
+    """The cluster refused the request."""
+
+    code: ClassVar[str]
+    """A stable name for the kind of refusal."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(f"{self.code}: {why}")
+        self.why = why
+
+
+class Contended(Refused):
+    """Another grant was in the way."""
+
+    def __init__(self, why: str, holder: Holder | None = None) -> None:
+        super().__init__(why)
+        self.holder = holder
+        """None if it is unknown, or if the lock is between two holders."""
+
+
+class Held(Contended):
+    """The lock is held, and the acquire did not wait."""
+
+    code = "held"
+
+
+class WaitTimedOut(Contended):
+    """The lock was not granted within the wait."""
+
+    code = "timeout"
+
+
+class NotHeld(Refused):
+    """The token does not hold the lock."""
+
+    code = "not-held"
+
+    def __init__(self, why: str, current_token: int) -> None:
+        super().__init__(why)
+        self.current_token = current_token
+        """0 if the lock is free."""
+
+
+class GrantLost(NotHeld):
+    """An earlier attempt of this acquire succeeded, but its grant has since ended."""
+
+
+class ForceReleased(Refused):
+    """The grant was force-released and lasts only until its lease expires."""
+
+    code = "ending"
+
+
+class Cancelled(Refused):
+    """The acquire was cancelled, or its session expired, before the lock was granted."""
+
+    code = "cancelled"
+
+
+class QuotaExceeded(Refused):
+    """A limit of the cluster was reached."""
+
+    code = "quota"
+
+
+class Unauthenticated(Refused):
+    """The request requires a valid API key."""
+
+    code = "unauthenticated"
+
+
+class Forbidden(Refused):
+    """The access rules do not allow the request."""
+
+    code = "forbidden"
+
+
+class KeyReused(Refused):
+    """The idempotency key was already used for a different acquire."""
+
+    code = "key-reused"
+
+
+class AuditDisabled(Refused):
+    """This node keeps no audit log."""
+
+    code = "no-audit"
+
+
+class InvalidRequest(Refused):
+    """The cluster does not accept the request as it is."""
+
+    code = "bad-request"
+
+    def __init__(self, why: str, field: str | None = None) -> None:
+        super().__init__(why)
+        self.field = field
+
+
+def refusal_of(answer: tuple[Any, ...]) -> Refused:
+    """Return the error for an answer that refuses a request, or one attempt of it."""
+    _request_id, code, _final, *fields = answer
+    match status := Status(code):
+        case Status.HELD:
+            _count, owner, token, since_us = fields
+            if not token:
+                return Held("the lock is being handed over to the next waiter")
+            return Held(f"held by {owner!r}", Holder(owner, token, since_us))
+        case Status.NOT_HELD:
+            why = "the lock that this request acquired has since been released or has expired"
+            return GrantLost(why, answer[-1])
+        case Status.ENDING:
+            return ForceReleased("the lock was force-released, and is freed when its lease expires")
+        case Status.TIMEOUT:
+            return WaitTimedOut("the timeout passed before the lock became free")
+        case Status.CANCELLED:
+            return Cancelled("the acquire was cancelled before the lock was granted; try again")
+        case Status.QUOTA_EXCEEDED:
+            return QuotaExceeded(": ".join(map(str, fields)))
+        case Status.UNAUTHENTICATED:
+            return Unauthenticated(str(fields[0]))
+        case Status.FORBIDDEN:
+            return Forbidden(str(fields[0]))
+        case Status.BAD_REQUEST if fields[0] == "n":
+            return KeyReused("the idempotency key was already used for a different acquire")
+        case Status.BAD_REQUEST:
+            return InvalidRequest(f"{fields[0]}: {fields[1]}", fields[0])
+        case _:
+            return InvalidRequest(f"refused with {status.name}")
+
+
+def renewal_refusal_of(item: tuple[Any, ...]) -> Refused:
+    """Return the error for one refused lease in the answer to a renewal."""
+    code, *fields = item
+    match status := Status(code):
+        case Status.NOT_HELD:
+            why = "the token does not hold the lock; stop any work that relies on it"
+            return NotHeld(why, fields[0] if fields else 0)
+        case Status.ENDING:
+            return ForceReleased(
+                "the lock was force-released and cannot be renewed; stop before its lease expires"
+            )
+        case Status.FORBIDDEN:
+            return Forbidden(str(fields[0]))
+        case _:
+            return InvalidRequest(f"refused with {status.name}")
