@@ -1,6 +1,7 @@
 """The layering and purity rules of ARCHITECTURE.md, checked on the source."""
 
 import ast
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
@@ -23,9 +24,16 @@ ALLOWED = {
     "raftlock.audit": {"raftlock_wire"},
     "raftlock.client": {"raftlock_wire", "raftlock.transport"},
     "raftlock.telemetry": {"raftlock_wire"},
-    "raftlock.loadgen": {"raftlock_wire", "raftlock.transport", "raftlock.client"},
+    "raftlock.loadgen": {"raftlock_wire", "raftlock.client"},
     "raftlock.replica": CORES,
-    "raftlock.gateways": {*CORES, "raftlock.replica", "raftlock.transport", "raftlock.version"},
+    "raftlock.gateways": {
+        "raftlock_wire",
+        "raftlock.audit",
+        "raftlock.replica",
+        "raftlock.telemetry",
+        "raftlock.transport",
+        "raftlock.version",
+    },
     "raftlock.server": {
         *CORES,
         "raftlock.replica",
@@ -33,7 +41,15 @@ ALLOWED = {
         "raftlock.gateways",
         "raftlock.version",
     },
-    "raftlock.admin": {*CORES, "raftlock.replica", "raftlock.transport", "raftlock.server"},
+    "raftlock.admin": {
+        "raftlock_wire",
+        "raftlock.audit",
+        "raftlock.locks",
+        "raftlock.replica",
+        "raftlock.server",
+        "raftlock.storage",
+        "raftlock.transport",
+    },
     "raftlock.cli": {
         "raftlock_wire",
         "raftlock.admin",
@@ -46,6 +62,14 @@ ALLOWED = {
         "raftlock.transport",
     },
 }
+KNOWN_CYCLES: dict[str, set[str]] = {
+    "raftlock.locks": {
+        "commands.cluster", "commands.expiry", "commands.locks", "commands.short_ways", "handover", "model", "queries",
+        "snapshot.dirty", "snapshot.reader", "snapshot.writer", "state_machine", "store.index", "store.name_index",
+        "store.size", "store.token_index", "versions",
+    },
+}  # fmt: skip
+"""Per package, the modules that still import each other. These sets may only shrink."""
 IMPURE = {
     "asyncio", "uvloop", "socket", "os", "pathlib", "time", "random", "threading", "logging", "queue",
     "secrets", "signal", "subprocess",
@@ -109,6 +133,50 @@ def impure_imports(source: str) -> set[str]:
     return clocks | {module for module in imports_of(source) if module.split(".")[0] in IMPURE}
 
 
+def project_sources() -> dict[str, str]:
+    """Return the source of every module by name. A package's name ends in `.__init__`."""
+    return {
+        ".".join(file.relative_to(base).with_suffix("").parts): file.read_text()
+        for base, package in ((ROOT, "raftlock"), (ROOT / "wire", "raftlock_wire"))
+        for file in (base / package).rglob("*.py")
+    }
+
+
+def import_graph(sources: Mapping[str, str]) -> dict[str, set[str]]:
+    """Return the modules that each module imports by name, in any scope and under any condition."""
+    names = {name.removesuffix(".__init__") for name in sources}
+    graph: dict[str, set[str]] = {}
+    for name, source in sources.items():
+        imported: set[str] = set()
+        for node in ast.walk(ast.parse(source)):
+            if isinstance(node, ast.Import):
+                imported |= {alias.name for alias in node.names}
+            elif isinstance(node, ast.ImportFrom):
+                parents = name.split(".")[: -node.level] if node.level else []
+                base = ".".join([*parents, *filter(None, [node.module])])
+                # `from package import module` depends on that module, not on the package's other contents.
+                targets = (f"{base}.{alias.name}" for alias in node.names)
+                imported |= {target if target in names else base for target in targets}
+        graph[name.removesuffix(".__init__")] = imported & names
+    return graph
+
+
+def import_cycles(graph: Mapping[str, set[str]]) -> set[frozenset[str]]:
+    """Return the groups of modules that import each other: the strongly connected components."""
+    reachable: dict[str, set[str]] = {}
+    for start in graph:
+        seen = reachable[start] = set()
+        frontier = graph[start]
+        while frontier:
+            seen |= frontier
+            frontier = {target for module in frontier for target in graph[module]} - seen
+    return {
+        frozenset(other for other in seen if module in reachable[other])
+        for module, seen in reachable.items()
+        if module in seen
+    }
+
+
 @pytest.mark.parametrize("package", sorted(ALLOWED))
 def test_imports_point_one_way(package: str) -> None:
     """A package imports only what stands below it, and siblings never import each other."""
@@ -134,6 +202,41 @@ def test_the_cores_are_pure(path: str) -> None:
     }
 
     assert wrong == set()
+
+
+def test_there_are_no_import_cycles() -> None:
+    """Imports under TYPE_CHECKING and inside functions count: they hide a cycle from Python, not from the reader."""
+    known = [{f"{package}.{name}" for name in names} for package, names in KNOWN_CYCLES.items()]
+
+    cycles = import_cycles(import_graph(project_sources()))
+
+    assert [sorted(c) for c in cycles if not any(c <= allowed for allowed in known)] == []
+
+
+def test_the_cycle_check_sees_hidden_imports() -> None:
+    """It follows conditional, late and relative imports, and does not blame a module that only uses a cycle."""
+    sources = {
+        "p.__init__": "from p.a import A",
+        "p.a": "if TYPE_CHECKING:\n    from p.b import B",
+        "p.b": "def f():\n    import p.c",
+        "p.c": "from . import a",
+    }
+
+    assert import_cycles(import_graph(sources)) == {frozenset({"p.a", "p.b", "p.c"})}
+
+
+def test_the_local_client_knows_no_gateway() -> None:
+    """It uses only the wire protocol and the node's ports, so that any gateway can share it."""
+    own = ("raftlock_wire", "raftlock.gateways.local", "raftlock.gateways.ports")
+    files = [*files_of("raftlock/gateways/local"), ROOT / "raftlock/gateways/ports.py"]
+
+    imported = {module for file in files for module in imports_of(file.read_text())}
+
+    assert {
+        m
+        for m in imported
+        if m.startswith(("raftlock", "aiohttp", "http")) and not m.startswith(own)
+    } == set()
 
 
 def test_nothing_imports_the_test_kit() -> None:
