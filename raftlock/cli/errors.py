@@ -3,6 +3,7 @@
 import asyncio
 
 from raftlock.client.net.connection import CLOSED, why_unreached
+from raftlock.client.net.reconnect import NO_LEADER
 
 NO_CLUSTER = "this node has no cluster yet"
 """A node's message to clients before it has joined a cluster."""
@@ -32,4 +33,5 @@ def explain_failure(error: Exception, address: str, timeout_s: float) -> str:
 
 def hint(text: str) -> str:
     """Return the hint for an error that says that no node could serve a request."""
-    return BOOTSTRAP_HINT if NO_CLUSTER in text else MAJORITY_HINT
+    # A node without a leader is a member of some cluster, so bootstrapping would create a second one.
+    return BOOTSTRAP_HINT if NO_CLUSTER in text and NO_LEADER not in text else MAJORITY_HINT

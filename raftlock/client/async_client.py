@@ -448,8 +448,7 @@ class AsyncClient(Queries):
         if self._link.wire is not None:
             none = "the request timed out: the cluster has no leader or no quorum"
             return self._core.why_no_session or none
-        why = f"; last error: {self._link.trouble}" if self._link.trouble else ""
-        return f"no node could be reached in time{why}"
+        return "; ".join(["no node could be reached in time", *self._link.failures.values()])
 
     def _check_process(self) -> None:
         if os.getpid() != self._pid:

@@ -49,6 +49,8 @@ SHUTDOWN_TIMEOUT_S = 0.5
 WAKE_UP_S = 0.5
 """The longest interval between readings of the client's clock while any deadline is pending."""
 
+NO_LEADER = "the node has no leader"
+
 
 class Link:
     """Maintains a connection to the cluster, preferably to the leader, from `start` to `stop`."""
@@ -72,8 +74,8 @@ class Link:
         self._runner: asyncio.Task[None] | None = None
         self._follow_from = 0.0
         self.wire: Connection | None = None
-        self.trouble = ""
-        """Why the last connection, or attempt to connect, failed."""
+        self.failures: dict[str, str] = {}
+        """The latest failure of each endpoint since a leader was last reached."""
         self._rejection: tuple[Any, ...] = ()
         """The details of an API key rejection, if there was one since the last accepted hello."""
         self._failed_count = 0
@@ -152,22 +154,24 @@ class Link:
                     hello_s = loop.time() - asked
                 check_hello(answer)
                 self._failed_count, self._rejection = 0, ()
+                self.failures.pop(endpoint, None)
                 self.wire = wire
                 self._core.connected(answer, client_now_us())
                 self.flush()
                 left = endpoint
-                wanted = await self._use(wire, hello_s)
+                wanted = await self._use(wire, endpoint, hello_s)
                 if self._core.leader_id:
                     tried = 0
+                    self.failures = {e: why for e, why in self.failures.items() if e == endpoint}
                 pause_s = RECONNECT_MIN_S
             except TimeoutError:
-                self.trouble = f"{endpoint} did not answer within {timeout_s:g} s"
+                self.failures[endpoint] = f"{endpoint} did not answer within {timeout_s:g} s"
             except OSError as error:
-                self.trouble = f"{endpoint}: {why_unreached(error)}"
+                self.failures[endpoint] = f"{endpoint}: {why_unreached(error)}"
             except (WireError, Unavailable) as error:
-                self.trouble = f"{endpoint}: {error}"
+                self.failures[endpoint] = f"{endpoint}: {error}"
             except Unauthenticated as error:
-                self.trouble = f"{endpoint}: {error}"
+                self.failures[endpoint] = f"{endpoint}: {error}"
                 self._rejection, rejected = error.details, True
             finally:
                 wire.close()
@@ -209,7 +213,7 @@ class Link:
     def _all_known(self) -> list[str]:
         return list(dict.fromkeys([*self._endpoints, *self._core.nodes.values()]))
 
-    async def _use(self, wire: Connection, hello_s: float) -> str | None:
+    async def _use(self, wire: Connection, endpoint: str, hello_s: float) -> str | None:
         """Use a connection until it is lost, or its node is silent, leaderless or a follower.
 
         Return the leader's address in the last case, and otherwise None.
@@ -240,12 +244,12 @@ class Link:
                 self._core.asking.probe()
                 self.flush()
             elif (left_s := probed_at + max(PROBE_S, 2 * round_trip_s) - now) <= 0:
-                self.trouble = "the node stopped responding"
+                self.failures[endpoint] = f"{endpoint}: the node stopped responding"
                 return None
             if self._core.leader_id or not self._core.busy:
                 led_at = now
             elif now - led_at >= max(LEADERLESS_S, 2 * round_trip_s):
-                self.trouble = "the node has no leader"
+                self.failures[endpoint] = f"{endpoint}: {NO_LEADER}"
                 return None
             if now - leader_checked_at >= FOLLOW_LEADER_S:
                 leader_checked_at = now

@@ -10,10 +10,11 @@ from click.testing import CliRunner, Result
 
 from raftlock.cli.commands import status as status_module
 from raftlock.cli.commands.status import table
-from raftlock.cli.errors import explain_failure
+from raftlock.cli.errors import MAJORITY_HINT, explain_failure, hint
 from raftlock.cli.main import main
 from raftlock.client import NodeStatus
 from raftlock.client.net.connection import CLOSED
+from raftlock.client.net.reconnect import NO_LEADER
 from tests.unit.cli.fake_nodes import NO_CLUSTER, answering, refusal
 
 FOLLOWER = {
@@ -101,6 +102,22 @@ def test_without_a_cluster_bootstrap_is_named(arguments: tuple[str, ...]) -> Non
     assert "no cluster yet" in result.stderr
     assert "form a cluster with `raftlock bootstrap`" in result.stderr
     assert "majority" not in result.stderr
+
+
+def test_an_error_names_every_node_that_was_tried(nobody: str) -> None:
+    """A node that is down must not hide that another one has no cluster yet."""
+    with answering(refusal(NO_CLUSTER)) as address:
+        result = raftlock("get", "x", "--endpoints", f"{address},{nobody}", "--timeout", "2s")
+
+    assert result.exit_code == 69
+    assert f"{nobody}: Connection refused" in result.stderr
+    assert result.stderr.count(NO_CLUSTER) == 1
+    assert "form a cluster with `raftlock bootstrap`" in result.stderr
+
+
+def test_bootstrap_is_not_suggested_beside_a_member_without_a_leader() -> None:
+    """An emptied member also has no cluster, and bootstrapping it would create a second one."""
+    assert hint(f"a:1: {NO_CLUSTER}; b:1: {NO_LEADER}") == MAJORITY_HINT
 
 
 def test_who_gets_no_answer_is_sent_to_the_status(nobody: str) -> None:
