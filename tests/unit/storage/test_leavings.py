@@ -4,9 +4,8 @@ from typing import Any
 
 import pytest
 
-from raftlock.storage import Prepared, Store, snapshots, store
-from raftlock.storage import deferred_delete as leavings
-from raftlock.storage.deferred_delete import DeferredDelete, leave
+from raftlock.storage import Prepared, Store, deferred_delete, snapshots, store
+from raftlock.storage.deferred_delete import DeferredDelete, retire
 from raftlock.testing.disks.memory import MemoryDisk
 from raftlock.testing.disks.simulated import SimDisk
 from raftlock.testing.storage_tables.recording import CONFIG, NODE, Run
@@ -16,7 +15,7 @@ from tests.unit.storage.kit import Diary, in_use, run_on, sim_disk
 @pytest.fixture(autouse=True)
 def slices(monkeypatch: pytest.MonkeyPatch) -> None:
     """Free 1,000 bytes at a time."""
-    monkeypatch.setattr(leavings, "SLICE_SIZE", 1_000)
+    monkeypatch.setattr(deferred_delete, "SLICE_SIZE", 1_000)
 
 
 def compacted_on(disk: Any) -> Run:
@@ -35,9 +34,9 @@ def test_a_large_file_goes_in_slices() -> None:
     disk = Diary()
     disk.create("f")
     disk.pwrite("f", 0, bytes(2_500))
-    leave(disk, "f")
+    retire(disk, "f")
     left = DeferredDelete(disk)
-    left.look()
+    left.scan()
     disk.calls.clear()
 
     while left:

@@ -135,7 +135,7 @@ async def test_a_frame_of_a_few_reads_comes_in_one_go(size: int, in_one_turn: bo
     """A longer one lets the others have their turns in between."""
     recorder = Recorder()
     connection, other = await pair(recorder, read_size_max=10)
-    with patch.object(connection, "_rest", wraps=connection._rest) as rest:
+    with patch.object(connection, "_yield_turn", wraps=connection._yield_turn) as rest:
         other.sendall(size.to_bytes(4, "big") + bytes(size))
         while not recorder.events:
             await asyncio.sleep(0)
