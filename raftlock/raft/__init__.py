@@ -1,6 +1,8 @@
-"""Consensus without input or output: `step`, `tick`, `propose` in, one `Ready` out (Raft; Ongaro's thesis).
+"""Raft without I/O: `step`, `tick` and `propose` go in, and a `Ready` comes out.
 
-The ordering contract of a Ready is written at its fields. Nothing here reads a clock, a file or a socket.
+The fields of Ready state the order in which its work must be done. In comments, "Raft 5.2" cites
+the extended Raft paper, and "thesis 9.6" cites Ongaro's dissertation. A round is a ReadIndex round:
+a numbered heartbeat that confirms leadership once a quorum has answered it.
 """
 
 from raftlock.raft.core import MembershipBusy, NotLeader, Raft

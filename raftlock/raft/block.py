@@ -1,6 +1,6 @@
-"""Consecutive entries of one term, compressed: how the log keeps what only a late member will ask for again.
+"""Compressed runs of applied log entries, which only a lagging member will need again.
 
-A block never leaves the process, so its encoding is no format. It must not know what the entries' data means.
+A block never leaves the process, so its encoding can change freely.
 """
 
 from collections.abc import Sequence
@@ -18,7 +18,7 @@ _KINDS = {int(kind): kind for kind in EntryKind}
 
 
 class Block(NamedTuple):
-    """The entries `first` to `last`."""
+    """The entries `first` to `last`, all of one term."""
 
     first: Index
     last: Index
@@ -29,20 +29,20 @@ class Block(NamedTuple):
 
 
 def entry_size(entry: Entry) -> int:
-    """Return the bytes that an entry counts as: what it takes in memory before it is compressed."""
-    # Not the data alone: an idle cluster's entries have next to none, and millions of them would be kept.
+    """Return an entry's approximate size in memory before compression."""
+    # Include the overhead, or millions of an idle cluster's nearly empty entries would be kept.
     return len(entry.data) + ENTRY_OVERHEAD_SIZE
 
 
 def compress(entries: Sequence[Entry]) -> Block:
-    """Return the block of one or more consecutive entries of one term."""
+    """Compress one or more consecutive entries of one term."""
     data = lz4.block.compress(pack_own([(e.kind, e.stamp_us, e.wall_us, e.data) for e in entries]))
     first, last = entries[0], entries[-1]
     return Block(first.index, last.index, first.term, sum(map(entry_size, entries)), data)
 
 
 def decompress(block: Block, first: int, last: int) -> list[Entry]:
-    """Return those of the entries `first` to `last` that a block has."""
+    """Return the block's entries within `first` to `last`."""
     first, term = max(first, block.first), block.term
     rows = unpack_own(lz4.block.decompress(block.data))[
         first - block.first : last + 1 - block.first

@@ -1,4 +1,4 @@
-"""The consensus core: what goes in, and the dispatch to the handlers. It holds no logic of its own."""
+"""The interface of the Raft core, which dispatches its inputs to the other modules."""
 
 import copy
 import hashlib
@@ -25,24 +25,24 @@ from raftlock_wire.invariant import check
 from raftlock_wire.membership import Membership
 
 TERM_JUMP_MAX = 1 << 32
-"""How far a member's term may be ahead: a hundred elections a second for a year. Beyond it the member lies, or is broken.
+"""How far ahead a member's term can plausibly be: a hundred elections a second for a year.
 
-One message with the largest number there is would otherwise be the end of the cluster: it is taken over, made durable,
-and there is no next term.
+Without this bound, one message with the largest possible term would be adopted and persisted, and
+the cluster could never hold another election.
 """
 _OF_A_LEADER = (AppendEntries, InstallSnapshot, LogLost)
 
 
 class NotLeader(Exception):
-    """Only a leader whose term has begun, and that is not handing over, takes proposals."""
+    """This node is not the leader, has not begun its term, or is transferring leadership."""
 
 
 class MembershipBusy(Exception):
-    """A membership change must wait: for an entry of the own term, or for the change before it (decision 18)."""
+    """A membership change must wait until the previous one and an entry of this term commit."""
 
 
 class Raft:
-    """One member's consensus. The driver calls `step` for all input of a turn, then `tick`, then `ready`."""
+    """One member's Raft. Each turn, call `step` for every message, then `tick`, then `ready`."""
 
     def __init__(
         self,
@@ -56,9 +56,9 @@ class Raft:
         now_us: int,
         recovered_commit_index: Index = NO_INDEX,
     ) -> None:
-        """Start from what was recovered and made durable again (decision 12).
+        """Start from recovered state, all of which must be durable.
 
-        `membership` is that of the snapshot, or the first one; an entry in the log may replace it.
+        `membership` is the snapshot's, or the initial one. An entry in the log may replace it.
         """
         self._state = RaftState(
             config=config,
@@ -72,12 +72,12 @@ class Raft:
         )
         self._now_us = now_us
         self.contradicted_by = NO_NODE
-        """Who said last what no member can say that keeps to the protocol; the driver's owner sets it back."""
+        """The last member whose message violated the protocol. The caller resets it."""
 
-    # input
+    # Input
 
     def step(self, sender: NodeId, message: Message, now_us: int) -> None:
-        """Take a message of a member. Raise RolledBack or Diverged if it proves that this node must halt."""
+        """Handle a member's message. Raise RolledBack or Diverged if this node must halt."""
         state = self._state
         self._now_us = now_us
         if self._contradicts(sender, message):
@@ -112,10 +112,10 @@ class Raft:
                     rollback.on_log_lost(state, sender, message)
 
     def is_echo(self, sender: NodeId, message: Message) -> bool:
-        """Return whether a message commits nothing, and lets this leader send nothing more.
+        """Return whether a message can neither commit anything nor let this leader send more.
 
-        Every heartbeat is answered, and so is every entry by the slower members, after it is committed: the next turn is
-        soon enough for these answers.
+        Heartbeat responses and late acknowledgements of committed entries can wait for the next
+        turn.
         """
         state = self._state
         progress = state.progress.get(sender)
@@ -131,9 +131,10 @@ class Raft:
 
     @property
     def waits_for_own_disk(self) -> bool:
-        """Return whether something may come of it that this node's disk has written more of the log.
+        """Whether the completion of a local log write could make a difference.
 
-        A leader's disk is one voice: as long as no other member has more than what is committed, it decides nothing.
+        A leader's disk is only one vote, so it commits nothing until another member is ahead of the
+        commit index.
         """
         state = self._state
         if state.role is not Role.LEADER or len(state.voters) == 1:
@@ -141,9 +142,9 @@ class Raft:
         return replication.is_peer_ahead(state)
 
     def _contradicts(self, sender: NodeId, message: Message) -> bool:
-        """Return whether a message breaks what every member keeps to: it is not taken, whoever is at fault.
+        """Return whether a message violates the protocol, and must be ignored.
 
-        A term has one leader (election safety): who claims a term in which this node knows another one is not followed.
+        A term has at most one leader, so a second node that claims the same term is not followed.
         """
         state = self._state
         if message.term > state.current_term + TERM_JUMP_MAX:
@@ -154,7 +155,7 @@ class Raft:
         return known not in (NO_NODE, sender)
 
     def _follow(self, term: Term, leader_id: NodeId, now_us: int) -> bool:
-        """Follow the leader of a term that is not old. Return whether it is not."""
+        """Follow the leader of `term`, or return False if that term is stale."""
         state = self._state
         if term < state.current_term:
             return False
@@ -170,25 +171,28 @@ class Raft:
         return state.role is Role.LEADER and term == state.current_term
 
     def link_lost(self, peer: NodeId, now_us: int) -> None:
-        """Learn that the link with a member is closed or reset (decision 18)."""
+        """Handle a closed or reset connection with a member."""
         self._now_us = now_us
         election.on_link_lost(self._state, peer, now_us)
 
     def link_made(self, now_us: int) -> None:
-        """Learn that a link with a member stands, one way or the other."""
+        """Handle a new connection with a member, in either direction."""
         election.on_link_made(self._state, now_us)
 
     def applied(self, index: Index) -> None:
-        """Learn how far the state machine is. A node that would serve late lets others lead, and applied log is compressed."""
+        """Record the applied index, which guides the choice of leader and log compression."""
         self._state.applied_index = index
         self._state.log.compress_before(index)
 
     def stalled(self, missed_us: int) -> None:
-        """Learn, before the input of a turn, that this node was not running for so long since the last one."""
+        """Discount time in which this process was not running. Call it before the turn's input."""
         election.leave_out_stall(self._state, missed_us)
 
     def tick(self, now_us: int) -> bool:
-        """Let timers run, after all input of the turn (decision 17). Return whether one was due."""
+        """Run the timers, and return whether one was due.
+
+        Call it after the turn's input, so that a heartbeat that has arrived beats its timeout.
+        """
         self._now_us = now_us
         state = self._state
         was_due = now_us >= self.next_deadline_us
@@ -202,7 +206,7 @@ class Raft:
         return was_due
 
     def begin_term(self, *, stamp_us: int, wall_us: int) -> Index:
-        """Append the leader's first entry of its term (Raft 8). Return its index."""
+        """Append the no-op that starts a leader's term (Raft 8), and return its index."""
         state = self._state
         check(
             state.role is Role.LEADER and not state.term_begun,
@@ -214,7 +218,7 @@ class Raft:
         return index
 
     def propose(self, kind: EntryKind, data: bytes, *, stamp_us: int, wall_us: int) -> Index:
-        """Append an entry and return its index. Raise NotLeader when this node cannot."""
+        """Append an entry and return its index. Raise NotLeader if this node cannot."""
         state = self._state
         if state.role is not Role.LEADER or not state.term_begun or state.transfer_to != NO_NODE:
             raise NotLeader
@@ -227,7 +231,7 @@ class Raft:
         return index
 
     def start_round(self) -> int:
-        """Begin the next quorum round: the coming Ready sends it to every member. Return its number."""
+        """Start a round, which the next Ready sends to every member. Return its number."""
         state = self._state
         check(state.role is Role.LEADER, "only a leader asks for a quorum")
         state.round += 1
@@ -235,11 +239,11 @@ class Raft:
         return state.round
 
     def transfer(self, target: NodeId, now_us: int) -> None:
-        """Hand leadership to `target`; proposals are refused until that is done or given up."""
+        """Transfer leadership to `target`. Proposals are refused until it succeeds or times out."""
         transfer.begin(self._state, target, now_us)
 
     def transfer_target(self) -> NodeId:
-        """Return who could lead best, or NO_NODE."""
+        """Return the best successor, or NO_NODE."""
         return transfer.best_target(self._state, self._now_us)
 
     def change_membership(self, new: Membership, *, stamp_us: int, wall_us: int) -> Index:
@@ -261,55 +265,55 @@ class Raft:
 
     @property
     def disk_lags(self) -> bool:
-        """Return whether the others have committed this leader's whole log without its own disk."""
+        """Whether the followers have committed this leader's whole log without its own disk."""
         return transfer.disk_lags(self._state)
 
-    # the disk
+    # The disk
 
     def durable(self, write_number: int) -> None:
-        """Learn that all writes up to this number are durable."""
+        """Record that all writes up to this number are durable."""
         self._state.note_durable(write_number)
         replication.advance_commit(self._state)
 
     def compact(self, meta: SnapshotMeta) -> None:
-        """Learn that a snapshot of our own is durable: drop the log that it covers."""
+        """Drop the log that a durable local snapshot covers."""
         snapshots.compact(self._state, meta)
 
     def send_snapshot_chunk(
         self, peer: NodeId, meta: SnapshotMeta, offset: int, data: bytes, done: bool
     ) -> None:
-        """Send a part of a snapshot that a Ready wanted."""
+        """Send a snapshot chunk that a Ready asked for."""
         snapshots.send_chunk(self._state, peer, meta, offset, data, done=done)
 
     def snapshot_unavailable(self, peer: NodeId) -> None:
-        """Learn that the snapshot's file is gone."""
+        """Restart a peer's snapshot, because its file has been replaced."""
         snapshots.restart(self._state, peer)
 
     def chunk_stored(self) -> None:
-        """Learn that the part of a snapshot that was under way to the disk is stored."""
+        """Record that the received snapshot chunk is stored."""
         snapshots.chunk_stored(self._state)
 
     def snapshot_installed(self, meta: SnapshotMeta) -> None:
-        """Learn that a received snapshot is durable and its state loaded."""
+        """Record that a received snapshot is durable and loaded."""
         snapshots.installed(self._state, meta)
 
     def chunk_not_stored(self) -> None:
-        """Learn that there was no room for a part of a snapshot: the leader begins again, an election timeout later."""
+        """Record that a chunk did not fit on disk. The leader restarts after an election timeout."""
         snapshots.chunk_not_stored(self._state)
 
     def snapshot_rejected(self, meta: SnapshotMeta) -> None:
-        """Learn that what was received is not the snapshot that was named."""
+        """Record that the received snapshot failed verification."""
         snapshots.rejected(self._state, meta)
 
-    # output
+    # Output
 
     def ready(self) -> Ready:
-        """Return everything to do since the last call."""
+        """Return the work that has accumulated since the last call."""
         state = self._state
         if state.log.dropped:
             state.log.free()
         if state.role is Role.LEADER and state.term_begun:
-            # One voter alone commits by its own disk, which no message tells of.
+            # A sole voter commits through its own disk, without any message to trigger it.
             replication.advance_commit(state)
             replication.replicate(state, self._now_us)
             snapshots.want_chunks(state, self._now_us)
@@ -331,9 +335,9 @@ class Raft:
 
     @property
     def has_ready(self) -> bool:
-        """Return whether the next Ready holds anything, as long as no member was heard and no timer was due.
+        """Whether there is work for `ready`, provided that no message came and no timer was due.
 
-        Most turns of a node ask for nothing, and to look all the same was a quarter of what such a turn costs.
+        This lets an idle turn skip the cost of building a Ready.
         """
         state = self._state
         return (
@@ -348,39 +352,40 @@ class Raft:
 
     @property
     def next_deadline_us(self) -> int:
-        """Return the time at which `tick` has something to do."""
+        """When `tick` is next due."""
         state = self._state
         if state.role is Role.LEADER:
             return state.heartbeat_due_us
         return state.election_deadline_us
 
-    # for the driver, and for people
+    # Status
 
     @property
     def role(self) -> Role:
-        """Return what this node is."""
+        """This node's role."""
         return self._state.role
 
     @property
     def term(self) -> Term:
-        """Return the current term."""
+        """The current term."""
         return self._state.current_term
 
     @property
     def leader_id(self) -> NodeId:
-        """Return who leads, as far as this node knows; NO_NODE otherwise."""
+        """The leader as far as this node knows, or NO_NODE."""
         return self._state.leader_id
 
     @property
     def commit_index(self) -> Index:
-        """Return the highest index known to be committed."""
+        """The highest index known to be committed."""
         return self._state.commit_index
 
     @property
     def durable_commit_index(self) -> Index:
-        """Return the highest index that may be recorded on the disk as committed; 0 while the term is not durable.
+        """The highest index that may be persisted as committed, or 0 until the term is durable.
 
-        After a restart in an earlier term, a deposed leader that lacks the entry would pass for a diverged one.
+        Otherwise this node could restart in an earlier term, and take a deposed leader that lacks
+        the entry for one that has diverged.
         """
         state = self._state
         if state.hard_state_unsaved or state.hard_state_number > state.durable_number:
@@ -389,32 +394,32 @@ class Raft:
 
     @property
     def last_index(self) -> Index:
-        """Return the index of the last entry."""
+        """The index of the last entry."""
         return self._state.log.last_index
 
     @property
     def last_stamp_us(self) -> int:
-        """Return the highest stamp in the log."""
+        """The highest stamp in the log."""
         return self._state.log.last_stamp_us
 
     @property
     def last_wall_us(self) -> int:
-        """Return the highest wall time in the log."""
+        """The highest wall-clock time in the log."""
         return self._state.log.last_wall_us
 
     @property
     def membership(self) -> Membership:
-        """Return the members in force."""
+        """The membership in force, committed or not."""
         return self._state.membership
 
     @property
     def committed_membership(self) -> Membership:
-        """Return the last membership that is known to be committed."""
+        """The last membership known to be committed."""
         return self._state.committed_membership
 
     @property
     def membership_settled(self) -> bool:
-        """Return whether the members in force are committed."""
+        """Whether the membership in force is committed."""
         memberships = self._state.memberships
         return not memberships or memberships[-1][0] <= self._state.commit_index
 
@@ -424,27 +429,27 @@ class Raft:
 
     @property
     def rolled_back(self) -> set[NodeId]:
-        """Return the members that have lost entries which they acknowledged to this leader."""
+        """The members that have lost entries that they acknowledged to this leader."""
         return {peer for peer, progress in self._state.progress.items() if progress.rolled_back}
 
     @property
     def transferring(self) -> bool:
-        """Return whether leadership is being handed over."""
+        """Whether a leadership transfer is in progress."""
         return self._state.transfer_to != NO_NODE
 
     @property
     def own_term_committed(self) -> bool:
-        """Return whether this leader has committed an entry of its own term."""
+        """Whether this leader has committed an entry of its own term."""
         state = self._state
         return state.role is Role.LEADER and 0 < state.own_first_index <= state.commit_index
 
     def entry(self, index: Index) -> Entry:
-        """Return an entry that the log holds."""
+        """Return an entry that is still in the log."""
         return self._state.log.entry(index)
 
     @property
     def state(self) -> RaftState:
-        """Return the state, for checkers. Nobody else may touch it."""
+        """The internal state, for the invariant checkers only."""
         return self._state
 
     def clone(self) -> Raft:
@@ -452,7 +457,7 @@ class Raft:
         return copy.deepcopy(self)
 
     def digest(self) -> bytes:
-        """Return a hash of what consensus must not lose, and of what it has decided: 16 bytes."""
+        """Return a 16-byte hash of the term, vote, role, commit index and log."""
         state = self._state
         parts = (
             state.current_term,

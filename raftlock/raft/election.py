@@ -1,4 +1,4 @@
-"""Elections: timeouts, pre-vote, votes, and the leader that lost its majority (Raft 5.2, 5.4.1; thesis 6.2, 9.6)."""
+"""Elections: timeouts, pre-vote, voting and check-quorum (Raft 5.2, 5.4.1; thesis 6.2, 9.6)."""
 
 from raftlock.raft.messages import RequestVote, RequestVoteResult
 from raftlock.raft.quorum import VoteResult, majority, vote_result
@@ -6,13 +6,13 @@ from raftlock.raft.state import LINK_LOST_PAUSE_US, Mode, Progress, RaftState, R
 from raftlock_wire.ids import NO_NODE, Index, NodeId, Term
 
 LATE_BYTES = 1 << 20
-"""Log that takes about as long to apply as an election: 25,000 short commands."""
+"""The bytes of log that take about as long to apply as an election: 25,000 short commands."""
 LATE_ENTRIES = 512
-"""So do so many entries, however small they are."""
+"""The number of entries that take that long, however small they are."""
 
 
 def tick(state: RaftState, now_us: int) -> None:
-    """Campaign when the election timeout has passed; step down when a majority has not been heard for one."""
+    """Campaign after an election timeout, or step down after one without contact with a quorum."""
     if state.role is Role.LEADER:
         if not has_quorum_contact(state, now_us):
             state.become_follower(state.current_term, NO_NODE, now_us)
@@ -21,7 +21,8 @@ def tick(state: RaftState, now_us: int) -> None:
         state.gave_way |= gives_way
         state.reset_election_timer(now_us)
         if gives_way and state.leader_heard_us is None:
-            # The others' links have closed too, so they need no timeout to begin. They may all be as late.
+            # The other nodes have lost their connections too, and campaign at once. Wait only
+            # briefly, since they may be just as far behind.
             state.election_deadline_us = now_us + _head_start_us(state)
         state.leader_id = NO_NODE
         state.leader_heard_us = None
@@ -30,15 +31,15 @@ def tick(state: RaftState, now_us: int) -> None:
 
 
 def _head_start_us(state: RaftState) -> int:
-    """Return for how long another node is left to win an election that it is about to begin."""
+    """Return the time to leave another node for winning an election that it is about to start."""
     return state.config.election_min_us // 3
 
 
 def leave_out_stall(state: RaftState, missed_us: int) -> None:
-    """Do not count time in which this node was not running as the silence of its peers.
+    """Do not count time in which this node was not running as silence of its peers.
 
-    A leader has sent nothing that they could have answered. A follower's leader may have stood still with it, and its
-    heartbeat is then on the way. Who knows no leader has nobody to wait for.
+    A stalled leader sent nothing for them to answer. A follower's leader may have stalled with it,
+    and its heartbeat is then on the way. A node without a leader has nothing to wait for.
     """
     if state.role is Role.LEADER:
         for progress in state.progress.values():
@@ -48,12 +49,12 @@ def leave_out_stall(state: RaftState, missed_us: int) -> None:
 
 
 def would_serve_late(state: RaftState) -> bool:
-    """Return whether much of the log is still to be applied here: others are better leaders, and go first once."""
+    """Return whether this node has so much to apply that others should campaign first, once."""
     return takes_long_to_apply(state, state.log.last_index)
 
 
 def takes_long_to_apply(state: RaftState, last: Index) -> bool:
-    """Return whether this node needs longer than an election takes to apply its log up to `last`."""
+    """Return whether applying the log up to `last` would take longer than an election."""
     size = 0
     first = max(state.applied_index, state.log.base_index) + 1
     if last - first >= LATE_ENTRIES:
@@ -66,13 +67,13 @@ def takes_long_to_apply(state: RaftState, last: Index) -> bool:
 
 
 def has_quorum_contact(state: RaftState, now_us: int) -> bool:
-    """Return whether a majority, this node counted, was heard within an election timeout (check-quorum)."""
+    """Return whether a quorum, including this node, was heard within an election timeout."""
     since = now_us - state.patience * state.config.election_min_us
     for peer in state.progress.values():
         if peer.heard_us < since:
             break
     else:
-        # Everybody was, as in nearly every turn: there is nothing to count.
+        # Fast path: every peer was heard.
         return True
     heard = int(state.is_voter)
     for voter in state.voters:
@@ -82,7 +83,7 @@ def has_quorum_contact(state: RaftState, now_us: int) -> bool:
 
 
 def campaign(state: RaftState, now_us: int, *, pre_vote: bool, transfer: bool = False) -> None:
-    """Ask for votes: first whether they would be given, then for the votes themselves."""
+    """Start a pre-vote or an election."""
     own = state.config.node_id
     state.votes = {own: True}
     state.leader_id = NO_NODE
@@ -103,7 +104,7 @@ def campaign(state: RaftState, now_us: int, *, pre_vote: bool, transfer: bool = 
         pre_vote=pre_vote,
         transfer=transfer,
     )
-    # A candidate's own vote is durable before it asks for others: after a crash it must not vote again in this term.
+    # Persist the candidate's own vote first, or after a crash it could vote again in this term.
     fence = 0 if pre_vote else state.fence()
     for voter in sorted(state.voters):
         if voter != own:
@@ -112,9 +113,10 @@ def campaign(state: RaftState, now_us: int, *, pre_vote: bool, transfer: bool = 
 
 
 def on_request_vote(state: RaftState, sender: NodeId, message: RequestVote, now_us: int) -> None:
-    """Answer a candidate."""
+    """Grant or refuse a vote or pre-vote."""
     if message.term < state.current_term or (_hears_leader(state, now_us) and not message.transfer):
-        # A voter that hears a leader keeps it (thesis 4.2.3), and says its term so that nobody is stuck behind.
+        # A voter that hears a leader stays with it (thesis 4.2.3). The refusal carries its term, so
+        # that a candidate in an older one catches up.
         _answer(state, sender, message, granted=False)
         if message.pre_vote:
             state.turned_down = (sender, message)
@@ -141,18 +143,23 @@ def on_request_vote(state: RaftState, sender: NodeId, message: RequestVote, now_
 
 
 def _meet_rival(state: RaftState, rival: NodeId, now_us: int, *, up_to_date: bool) -> None:
-    """Settle whether this node goes on or one that asks for pre-votes. Both, or neither, would cost an election timeout."""
+    """Decide whether this node or a rival pre-candidate proceeds.
+
+    If both did, or neither, it would cost another election timeout.
+    """
     if state.role is Role.PRE_CANDIDATE:
         if up_to_date and rival < state.config.node_id:
             state.become_follower(state.current_term, NO_NODE, now_us)
     elif state.role is Role.FOLLOWER and up_to_date:
-        # The answer may wait for the disk. A request of this node would overtake it, and both would be granted.
+        # The response may wait for the disk. This node's own request could overtake it, and both
+        # would be granted.
         after_rival_us = now_us + _head_start_us(state)
         state.election_deadline_us = max(state.election_deadline_us, after_rival_us)
     elif state.role is Role.FOLLOWER:
         gives_way = state.gave_way or state.leader_id != NO_NODE
         if gives_way and would_serve_late(state):
-            # Who was to go first lacks entries. It gets them from here, and then the leadership (`transfer.give_way`).
+            # This node held back, but the rival lacks entries and cannot win. Get elected,
+            # replicate them, then transfer leadership (`transfer.give_way`).
             state.gave_way = True
             state.reset_election_timer(now_us)
             campaign(state, now_us, pre_vote=True)
@@ -169,14 +176,14 @@ def _answer(state: RaftState, sender: NodeId, message: RequestVote, *, granted: 
     result = RequestVoteResult(
         term=state.current_term, granted=granted, pre_vote=message.pre_vote, asked_term=message.term
     )
-    # The vote and the term are durable before the answer (Raft figure 2, decision 13).
+    # The term and vote must be durable before the response is sent (Raft figure 2).
     state.send(sender, result, after_write=state.fence())
 
 
 def on_request_vote_result(
     state: RaftState, sender: NodeId, message: RequestVoteResult, now_us: int
 ) -> None:
-    """Count a vote of the campaign that is on."""
+    """Count a vote, if it belongs to the current campaign."""
     if message.term > state.current_term and not message.granted:
         state.become_follower(message.term, NO_NODE, now_us)
         return
@@ -185,7 +192,8 @@ def on_request_vote_result(
     else:
         current = state.role is Role.CANDIDATE and message.asked_term == state.current_term
     if current:
-        # Votes are kept by voter, not counted: a duplicated answer must not elect a second leader in this term.
+        # Votes are kept by voter, not counted: a duplicated response must not elect a second leader
+        # in this term.
         state.votes[sender] = message.granted
         _count(state, now_us)
 
@@ -213,37 +221,43 @@ def _lead(state: RaftState, now_us: int) -> None:
 
 
 def new_progress(state: RaftState, now_us: int) -> Progress:
-    """Return what a leader assumes of a peer: it may have everything, and was heard just now."""
+    """Return a peer's initial progress, which assumes that it is up to date and was just heard."""
     return Progress(next_index=Index(state.log.last_index + 1), heard_us=now_us, acked_us=now_us)
 
 
 def on_link_made(state: RaftState, now_us: int) -> None:
-    """Let the first voter of a cluster that never had a leader campaign at once.
+    """In a new cluster, let the voter with the lowest ID campaign at once.
 
-    Nobody can be heard there, so a timeout would only be time without service. One node alone: all would split the votes.
+    There is no leader to wait for. Only one node does this, to avoid a split vote.
     """
     if state.current_term == 0 and state.config.node_id == min(state.voters, default=NO_NODE):
         state.election_deadline_us = now_us
 
 
 def on_link_lost(state: RaftState, peer: NodeId, now_us: int) -> None:
-    """Count a closed or reset link from the leader as not having heard it (decision 18)."""
+    """Handle a lost connection. A follower that loses its leader campaigns without a timeout.
+
+    This is safe because reads are confirmed by a quorum, never by a leader lease.
+    """
     if state.role is Role.LEADER:
         progress = state.progress.get(peer)
         if progress is not None:
             if progress.mode is Mode.PROBE:
-                # Nothing is known to match yet: from there a peer with a good log would get a snapshot.
+                # `match_index` may still be 0, and probing from there would send a snapshot to a
+                # peer whose log is fine.
                 progress.probe_sent = False
             else:
                 progress.probe_from(progress.match_index + 1)
             progress.snapshot_asked_us = 0
     elif peer == state.leader_id and state.leader_heard_us is not None:
-        # Only for the first of its two links: the second must not end a rival's head start.
+        # Only for the first of the leader's two connections: the second must not end a rival's head
+        # start.
         state.leader_heard_us = None
         state.election_deadline_us = min(
             state.election_deadline_us, now_us + state.rng.randrange(0, LINK_LOST_PAUSE_US)
         )
         asked, state.turned_down = state.turned_down, None
         if asked is not None:
-            # That one noticed it sooner. As safe as a request that the network has doubled.
+            # That candidate noticed the loss first. Reconsidering its pre-vote is as safe as
+            # receiving a duplicate.
             on_request_vote(state, *asked, now_us)

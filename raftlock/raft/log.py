@@ -1,7 +1,4 @@
-"""The log in memory: entries after a base. Those that are applied lie in compressed blocks, which no caller can tell.
-
-It owns the entries since the last compaction. It must not know terms of office, votes or peers.
-"""
+"""The in-memory log since the last compaction. Applied entries are transparently compressed."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
@@ -15,24 +12,24 @@ from raftlock_wire.invariant import check
 
 _last = attrgetter("last")
 BLOCK_SIZE = 64 << 10
-"""Bytes of entries that fill a block: as far as lz4 looks back, and 256 entries at most."""
+"""The bytes of entries per block: the size of LZ4's window, and at most 256 entries."""
 COMPRESS_SLICE = 8
-"""Blocks made in one call of `compress_before`: some milliseconds, and more than a turn usually applies."""
+"""The most blocks per `compress_before`: a few milliseconds, and more than a usual turn applies."""
 FREE_SLICE = 5_000
-"""Dropped entries freed in one call of `free`: about a millisecond. All of a long log at once are some hundred."""
+"""The entries freed per `free`: about a millisecond. A long log at once would take hundreds."""
 
 
 class Position(NamedTuple):
-    """What identifies an entry across the logs of members."""
+    """Identifies an entry across members' logs."""
 
-    index: Index  # type: ignore[assignment]  # the field's word; nobody calls tuple.index on it
+    index: Index  # type: ignore[assignment]  # it shadows tuple.index, which is unused
     term: Term
     wall_us: int | None
-    """None: not known."""
+    """None if unknown."""
 
 
 class Log:
-    """Entries up to `last_index`, after a base whose term is known."""
+    """The entries after `base_index`, up to `last_index`. The base's term is still known."""
 
     __slots__ = (
         "_blocks",
@@ -53,15 +50,15 @@ class Log:
         self.base_stamp_us = snapshot.stamp_us if snapshot is not None else 0
         self.base_wall_us = snapshot.wall_us if snapshot is not None else 0
         self.last_index = self.base_index
-        """Of the last entry; the base's where there is none."""
+        """The index of the last entry, or of the base if there is none."""
         self._blocks: list[Block] = []
-        """The base may lie within the first one."""
+        """The compressed entries. The base may lie within the first block."""
         self._recent: list[Entry] = []
-        """All that follows the blocks. The last entry is always here."""
+        """The entries after the blocks. The last entry is always here."""
         self._open_count = self._open_size = 0
-        """Of the first recent entries, as far as they are known to belong to the next block."""
+        """The count and size of the leading recent entries that are assigned to the next block."""
         self.dropped: list[Entry] = []
-        """No part of the log any more, and not freed yet."""
+        """Entries that have been compacted but not yet freed."""
         for entry in entries:
             if entry.index > self.base_index:
                 check(entry.index == self.last_index + 1, "the recovered log has no gap")
@@ -69,43 +66,43 @@ class Log:
 
     @property
     def last_term(self) -> Term:
-        """Return the term of the last entry."""
+        """The term of the last entry."""
         return self._recent[-1].term if self._recent else self.base_term
 
     @property
     def last_stamp_us(self) -> int:
-        """Return the highest stamp in the log (rule L7)."""
+        """The highest stamp in the log (L7)."""
         return self._recent[-1].stamp_us if self._recent else self.base_stamp_us
 
     @property
     def last_wall_us(self) -> int:
-        """Return the highest wall time in the log."""
+        """The highest wall-clock time in the log."""
         return self._recent[-1].wall_us if self._recent else self.base_wall_us
 
     def term_at(self, index: int) -> Term | None:
-        """Return the term at `index`; None before the base or after the end."""
+        """Return the term at `index`, or None before the base or after the end."""
         if self.base_index < index <= self.last_index:
             return self._term_of(index)
         return self.base_term if index == self.base_index else None
 
     def position(self, index: int) -> Position:
-        """Return the position of the base, or of an entry that the log holds."""
+        """Return the position of the base, or of an entry in the log."""
         if index == self.base_index:
             return Position(self.base_index, self.base_term, self.base_wall_us)
         entry = self.entry(index)
         return Position(entry.index, entry.term, entry.wall_us)
 
     def entry(self, index: int) -> Entry:
-        """Return the entry at an index that the log holds."""
+        """Return the entry at an index that is in the log."""
         check(index > self.base_index, "the entry was not compacted")
         return self.between(index, index)[0]
 
     def all_entries(self) -> list[Entry]:
-        """Return every entry, for a start and for checkers."""
+        """Return every entry. This is slow, and meant for startup and the checkers."""
         return self.between(self.base_index + 1, self.last_index)
 
     def slice(self, first: int, count_max: int, size_max: int) -> tuple[Entry, ...]:
-        """Return entries from `first` on: at least one if there is any, then up to the bounds."""
+        """Return entries from `first` on, within the bounds, but at least one if any exists."""
         found: list[Entry] = []
         size = 0
         for entry in self._read(first, first + count_max - 1):
@@ -116,7 +113,7 @@ class Log:
         return tuple(found)
 
     def between(self, first: int, last: int) -> list[Entry]:
-        """Return entries `first` to `last`, both included: none if `last` lies before `first`."""
+        """Return the entries `first` to `last`, inclusive."""
         return list(self._read(first, last)) if first <= last else []
 
     def append(self, entry: Entry) -> None:
@@ -132,17 +129,20 @@ class Log:
         self.last_index = self._recent[-1].index if self._recent else self.base_index
 
     def first_index_of_term(self, term: Term, until: int) -> Index:
-        """Return the first index of the run of entries of `term` that reaches `until`."""
+        """Return the first index of the run of `term` that contains `until`."""
         indexes = range(self.base_index + 1, until + 1)
         return Index(indexes.start + bisect_left(indexes, term, key=self._term_of))
 
     def last_index_of_term(self, term: Term, before: int) -> Index:
-        """Return the last index up to `before` whose entry is of `term` or an earlier one; the base if none is."""
+        """Return the last index up to `before` with a term of at most `term`, or the base."""
         indexes = range(self.base_index + 1, min(before, self.last_index) + 1)
         return Index(self.base_index + bisect_right(indexes, term, key=self._term_of))
 
     def tail_from(self, last: int, size_min: int) -> Index:
-        """Return where the shortest tail up to `last` begins whose `entry_size` is `size_min`, or all there is."""
+        """Return the first index of the shortest run that ends at `last` and has `size_min` bytes.
+
+        If the log is shorter, return its first index.
+        """
         recent = self._recent[: max(self._position(last + 1), 0)]
         first, missing = _extend_tail(last + 1, size_min, recent)
         for block in reversed(self._blocks[: self._block_number(last) + 1]):
@@ -155,7 +155,7 @@ class Log:
         return Index(max(first, self.base_index + 1))
 
     def compress_before(self, applied_index: int) -> None:
-        """Put the entries before the last applied one into blocks, as far as they fill them: a slice a call."""
+        """Compress full blocks of the entries before `applied_index`, a bounded number per call."""
         recent, left = self._recent, COMPRESS_SLICE
         while left and self._open_count < self._position(applied_index):
             entry = recent[self._open_count]
@@ -168,7 +168,7 @@ class Log:
                 left -= 1
 
     def compact(self, meta: SnapshotMeta, keep_from: int) -> None:
-        """Drop entries before `keep_from`, which lies at most one after the snapshot's index."""
+        """Drop the entries before `keep_from`, but none after the snapshot's index."""
         base = min(keep_from - 1, meta.index)
         if base > self.base_index:
             entry = self.entry(base)
@@ -176,17 +176,17 @@ class Log:
             self._set_base(entry)
 
     def reset(self, meta: SnapshotMeta) -> None:
-        """Hold nothing but the state of a snapshot."""
+        """Drop every entry, and make the snapshot the base."""
         self._drop_before(self.last_index + 1)
         self._set_base(meta)
         self.last_index = meta.index
 
     def free(self) -> None:
-        """Free a slice of what was dropped."""
+        """Free a slice of the dropped entries."""
         del self.dropped[-FREE_SLICE:]
 
     def _position(self, index: int) -> int:
-        """Return where an index is among the recent entries: below 0 if it is before them."""
+        """Return an index's position in `_recent`, which is negative for earlier entries."""
         return index - self.last_index - 1 + len(self._recent)
 
     def _block_number(self, index: int) -> int:
@@ -205,7 +205,7 @@ class Log:
         return self._recent[position : position + last + 1 - first]
 
     def _read_from_blocks(self, first: int, last: int) -> Iterator[Entry]:
-        """Decompress no block before it is needed: a message may be full after the first."""
+        """Decompress lazily, since a message may be full after the first block."""
         for block in self._blocks[self._block_number(first) : self._block_number(last) + 1]:
             yield from decompress(block, first, last)
         yield from self._recent[: max(self._position(last + 1), 0)]
@@ -215,21 +215,21 @@ class Log:
         self.base_stamp_us, self.base_wall_us = base.stamp_us, base.wall_us
 
     def _drop_before(self, index: int) -> None:
-        """Take entries out of the log. Blocks are few and go at once, the others are left to `free`."""
+        """Remove entries. Blocks are few and are freed at once; the rest are left to `free`."""
         del self._blocks[: self._block_number(index)]
         count = self._position(index)
         if count <= 0:
             return
         dropped, self._recent = self._recent, self._recent[count:]
         del dropped[count:]
-        # Freed from the end on, where a list gives up items without moving the others.
+        # `free` deletes from the end of the list, which moves no other items.
         dropped.reverse()
         self.dropped = dropped + self.dropped if self.dropped else dropped
         self._open_count = self._open_size = 0
 
 
 def _extend_tail(first: int, missing: int, before: Sequence[Entry]) -> tuple[int, int]:
-    """Add the entries just before a tail to it, until no bytes are missing. Return its first index, and how many are."""
+    """Extend a run backwards by `missing` bytes. Return its first index and what is still missing."""
     for entry in reversed(before):
         if missing <= 0:
             break

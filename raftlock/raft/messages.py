@@ -1,6 +1,7 @@
-"""The messages of consensus (Raft figure 2 and figure 13; thesis 3.10, 4.2.3, 6.4, 9.6). The sender comes beside.
+"""Raft's messages (Raft figures 2 and 13; thesis 3.10, 4.2.3, 6.4, 9.6).
 
-They are msgspec's structs: a frozen dataclass takes several times as long to make, and each entry needs some.
+The sender is known from the connection. These are msgspec structs because every entry needs
+several, and frozen dataclasses are much slower to create.
 """
 
 from msgspec import Struct
@@ -17,21 +18,22 @@ class RequestVote(Struct, frozen=True, kw_only=True):
     last_log_term: Term
     pre_vote: bool = False
     transfer: bool = False
-    """The leader asked for this election (thesis 3.10): voters do not refuse because they hear a leader."""
+    """The leader asked for this election (thesis 3.10), so hearing a leader is no reason to refuse.
+    """
 
 
 class RequestVoteResult(Struct, frozen=True, kw_only=True):
-    """A voter's answer. A refusal carries the voter's own term, so that nobody is stuck behind (decision 18)."""
+    """A voter's response. It carries the voter's term, so that a stale candidate catches up."""
 
     term: Term
     granted: bool
     pre_vote: bool = False
     asked_term: Term = NO_TERM
-    """The term of the request that this answers: an answer to an earlier campaign counts in no later one."""
+    """The term of the request, so that a response to an earlier campaign is not counted."""
 
 
 class AppendEntries(Struct, frozen=True, kw_only=True):
-    """The leader replicates (Raft 5.3); without entries it is a heartbeat. `round` is the newest quorum round."""
+    """Replicates entries (Raft 5.3), or is a heartbeat. `round` is the leader's latest round."""
 
     term: Term
     leader_id: NodeId
@@ -41,26 +43,26 @@ class AppendEntries(Struct, frozen=True, kw_only=True):
     leader_commit: Index
     round: int
     prev_log_wall_us: int | None = None
-    """The wall time of the previous entry, while the leader probes for where the logs agree."""
+    """The previous entry's wall-clock time. It is sent while probing, to detect divergence."""
 
 
 class AppendEntriesResult(Struct, frozen=True, kw_only=True):
-    """A follower's answer. On success its log matches the leader's, durably, up to `match_index`."""
+    """A follower's response. On success, its log durably matches up to `match_index`."""
 
     term: Term
     success: bool
     match_index: Index
     conflict_term: Term = NO_TERM
-    """On a refusal: the term of the follower's entry at prev_log_index; 0 if it has none there."""
+    """On refusal: the term of the follower's entry at `prev_log_index`, or 0 if it has none."""
     conflict_index: Index = NO_INDEX
-    """On a refusal: the first index of that term, or the one after the follower's last entry (Raft 5.3)."""
+    """On refusal: the first index of that term, or the follower's last index plus 1 (Raft 5.3)."""
     round: int = 0
     applied_index: Index = NO_INDEX
-    """On success: how much of what matches it has applied. No safety rests on it: it is for choosing a successor."""
+    """On success: the applied index. It only guides the choice of a successor, never safety."""
 
 
 class InstallSnapshot(Struct, frozen=True, kw_only=True):
-    """A chunk of a snapshot (Raft figure 13). `meta` names it whole: chunks of two snapshots are never mixed."""
+    """A snapshot chunk (Raft figure 13). `meta` keeps chunks of different snapshots apart."""
 
     term: Term
     leader_id: NodeId
@@ -72,7 +74,7 @@ class InstallSnapshot(Struct, frozen=True, kw_only=True):
 
 
 class InstallSnapshotResult(Struct, frozen=True, kw_only=True):
-    """The follower has stored what lies before `next_offset` of the snapshot that `meta_sha256` names."""
+    """The follower has stored the snapshot `meta_sha256` up to `next_offset`."""
 
     term: Term
     meta_index: Index
@@ -88,12 +90,12 @@ class TimeoutNow(Struct, frozen=True, kw_only=True):
 
 
 class LogLost(Struct, frozen=True, kw_only=True):
-    """The leader tells a follower that it no longer has an entry that it acknowledged in this term."""
+    """The leader tells a follower that it has lost an entry that it acknowledged in this term."""
 
     term: Term
     index: Index
     index_term: Term
-    """The term of that entry; 0 if the leader has compacted it."""
+    """The term of that entry, or 0 if the leader has compacted it."""
 
 
 type Message = (

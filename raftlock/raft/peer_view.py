@@ -1,4 +1,4 @@
-"""What a leader knows of the other members, for who asks: how far each is, and when it was heard."""
+"""A leader's read-only view of the other members: their lag, and when they were last heard."""
 
 from typing import NamedTuple
 
@@ -12,21 +12,21 @@ class PeerView(NamedTuple):
     node_id: NodeId
     match_index: Index
     behind: int
-    """Entries of the leader's log that it is not known to have."""
+    """The number of the leader's entries that it is not known to have."""
     heard_us: int | None
-    """How long ago it answered; None: it has not, in this term."""
+    """The time since its last response, or None if there was none in this term."""
     keeps_up: bool
-    """Whether entries are sent to it as they come, and it was heard within an election timeout."""
+    """Whether replication to it is pipelined, and it was heard within an election timeout."""
     rolled_back: bool = False
     """Whether it has lost entries that it acknowledged in this term."""
 
 
 def peer_views(state: RaftState, now_us: int) -> list[PeerView]:
-    """Return a view of each peer, in order of their ids; none where this node does not lead."""
+    """Return a view of each peer, ordered by ID. The list is empty except on a leader."""
     found = []
     for peer in sorted(state.progress):
         progress = state.progress[peer]
-        # A term, and a member's time in it, begin with the assumption that it was heard just now: that is no answer.
+        # `heard_us` starts as the time that the progress was created, which is not a response.
         answered = progress.round > 0 or progress.match_index > 0
         heard_us = max(0, now_us - progress.heard_us) if answered else None
         keeps_up = (

@@ -1,4 +1,4 @@
-"""Quorums as pure functions of who said what."""
+"""Quorum arithmetic."""
 
 from collections.abc import Mapping
 from enum import Enum, auto
@@ -7,7 +7,7 @@ from raftlock_wire.ids import NodeId
 
 
 class VoteResult(Enum):
-    """How an election stands."""
+    """The state of an election."""
 
     PENDING = auto()
     WON = auto()
@@ -20,7 +20,7 @@ def majority(voters: frozenset[NodeId]) -> int:
 
 
 def vote_result(voters: frozenset[NodeId], votes: Mapping[NodeId, bool]) -> VoteResult:
-    """Return how an election stands; only voters count, each once."""
+    """Return the state of an election. Only voters count, each once."""
     granted = sum(votes.get(voter, False) for voter in voters)
     missing = sum(voter not in votes for voter in voters)
     need = majority(voters)
@@ -30,7 +30,7 @@ def vote_result(voters: frozenset[NodeId], votes: Mapping[NodeId, bool]) -> Vote
 
 
 def quorum_value(voters: frozenset[NodeId], values: Mapping[NodeId, int]) -> int:
-    """Return the largest value that a majority of the voters has reached; a voter that is missing has reached 0."""
+    """Return the largest value that a majority of voters has reached. A missing one counts as 0."""
     if not voters:
         return 0
     reached = sorted([values.get(voter, 0) for voter in voters], reverse=True)

@@ -1,4 +1,4 @@
-"""What consensus wants done: the Ready, and the order in which its parts must happen."""
+"""The output of the Raft core, and the order in which its parts must be carried out."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -15,11 +15,11 @@ class Outgoing(NamedTuple):
     to: NodeId
     message: Message
     after_write: int
-    """Send it only when the write with this number is durable; 0: at once."""
+    """Send it only once the write with this number is durable. 0 means immediately."""
 
 
 class SnapshotWanted(NamedTuple):
-    """A laggard needs this part of a snapshot: read it and call `send_snapshot_chunk`."""
+    """A lagging peer needs this snapshot chunk. Read it and call `send_snapshot_chunk`."""
 
     peer: NodeId
     meta: SnapshotMeta
@@ -28,7 +28,7 @@ class SnapshotWanted(NamedTuple):
 
 
 class SnapshotChunk(NamedTuple):
-    """A part of a snapshot that the leader sent: store it and call `chunk_stored`, or install it after the last."""
+    """A received chunk. Store it and call `chunk_stored`, or install the snapshot after the last."""
 
     meta: SnapshotMeta
     offset: int
@@ -38,21 +38,27 @@ class SnapshotChunk(NamedTuple):
 
 @dataclass(slots=True)
 class Ready:
-    """Everything to do since the last Ready. Each field says what must come before it."""
+    """The work since the last Ready. Each field states what must happen before it."""
 
     write: Write | None = None
-    """To persist. Writes reach the disk in the order of their numbers; their durability is told with `durable`."""
+    """To persist. Writes must reach the disk in order, and be reported with `durable`."""
     messages: list[Outgoing] = field(default_factory=list)
-    """To send, each after the write that it names. A leader's entries name none: its own disk is one vote beside the
-    others (decision 3). A vote, and an answer to entries, name the write that makes them true."""
+    """To send, each after the write that it names.
+
+    Votes and acknowledgements name the write that makes them true. A leader's entries name none:
+    its own write runs in parallel, and counts as one member of the quorum.
+    """
     committed: Sequence[Entry] = ()
-    """To apply, in order, each once. They are durable on a majority, perhaps not yet here."""
+    """To apply once each, in order. They are durable on a quorum, but perhaps not yet locally."""
     round_confirmed: int = 0
-    """The newest quorum round of this term that a majority has answered, 0 if no newer one has: what was asked before
-    it was sent may be answered once everything in `committed` up to here is applied (thesis 6.4, rule L4)."""
+    """The latest round of this term that a quorum has answered, or 0 if it has not advanced.
+
+    Reads that arrived before that round was sent may be answered once everything in `committed` so
+    far is applied (thesis 6.4, L4).
+    """
     snapshot_wanted: list[SnapshotWanted] = field(default_factory=list)
     snapshot_chunks: list[SnapshotChunk] = field(default_factory=list)
     elected: bool = False
-    """A majority of votes was had just now: read the lease clock, then call `begin_term` (rule L5)."""
+    """This node has just won an election. Read the lease clock, then call `begin_term` (L5)."""
     stepped_down: bool = False
-    """Leadership ended: everything proposed and not applied has an unknown outcome (rule R4)."""
+    """Leadership has ended. Every unapplied proposal has an unknown outcome (R4)."""

@@ -1,4 +1,4 @@
-"""Replication: AppendEntries both ways, the window, commitment, and the quorum rounds (Raft 5.3, 5.4; thesis 6.4)."""
+"""Log replication, flow control, commitment and ReadIndex rounds (Raft 5.3, 5.4; thesis 6.4)."""
 
 from raftlock.raft import rollback
 from raftlock.raft.log import Position
@@ -12,18 +12,18 @@ from raftlock_wire.ids import Index, NodeId, Term
 
 
 def replicate(state: RaftState, now_us: int) -> None:
-    """Send what is new to every peer, and heartbeats and rounds that are due."""
+    """Send new entries to every peer, and any heartbeats and rounds that are due."""
     heartbeat = now_us >= state.heartbeat_due_us
     if heartbeat:
         state.heartbeat_due_us = now_us + state.config.heartbeat_us
     made: dict[Index, AppendEntries] = {}
     for peer, progress in state.progress.items():
         if progress.inflight and now_us - progress.acked_us > state.config.election_min_us:
-            # Lost on the way, or its answer was.
+            # A message or its response was lost.
             progress.probe_from(progress.match_index + 1)
             progress.acked_us = now_us
         if progress.rolled_back:
-            # It still gets heartbeats: its answers show when it is started on the right directory.
+            # It still gets heartbeats, whose responses show if it restarts on the right directory.
             sent = False
             if heartbeat:
                 rollback.tell_follower(state, peer, progress)
@@ -46,7 +46,7 @@ def _send_window(
     now_us: int,
     made: dict[Index, AppendEntries],
 ) -> bool:
-    """Send what fits into a peer's window. Peers that are equally far get the same message, which is encoded once."""
+    """Fill a peer's window. Peers at the same index share a message, which is encoded once."""
     config, last = state.config, state.log.last_index
     sent = False
     while (
@@ -66,7 +66,7 @@ def _send_window(
         progress.inflight_bytes += size
         progress.next_index = Index(message.entries[-1].index + 1)
         progress.round_sent = state.round
-        # The leader's own disk write runs beside this (decision 3): no fence.
+        # No fence: the leader's own write runs in parallel with replication.
         state.send(peer, message, after_write=0)
         sent = True
     return sent
@@ -75,7 +75,8 @@ def _send_window(
 def _send_probe(state: RaftState, peer: NodeId, progress: Progress, *, again: bool) -> bool:
     if progress.probe_sent and not again:
         return False
-    # Entries once; then empty probes only, so that a peer that hangs is not sent the same megabyte again and again.
+    # Only the first probe has entries, so that a hung peer is not sent the same megabyte
+    # repeatedly.
     message = _append(state, progress, with_entries=not progress.probe_sent)
     if message is None:
         progress.mode = Mode.SNAPSHOT
@@ -87,8 +88,8 @@ def _send_probe(state: RaftState, peer: NodeId, progress: Progress, *, again: bo
 
 
 def _send_heartbeat(state: RaftState, peer: NodeId, progress: Progress) -> None:
-    # It names what is known to match, so that it says nothing of what is under way; a peer that needs a snapshot
-    # will refuse it, and has heard its leader all the same.
+    # Use the known match as the previous entry, so that the response says nothing about entries in
+    # flight. A peer that needs a snapshot refuses it, but has still heard its leader.
     log = state.log
     prev = max(progress.match_index, log.base_index)
     progress.round_sent = state.round
@@ -105,7 +106,7 @@ def _send_heartbeat(state: RaftState, peer: NodeId, progress: Progress) -> None:
 
 
 def _append(state: RaftState, progress: Progress, *, with_entries: bool) -> AppendEntries | None:
-    """Return the next message for a peer; None if the entry before it is compacted."""
+    """Return a peer's next message, or None if the previous entry has been compacted."""
     config, log = state.config, state.log
     prev = Index(progress.next_index - 1)
     prev_term = log.term_at(prev)
@@ -129,7 +130,7 @@ def _append(state: RaftState, progress: Progress, *, with_entries: bool) -> Appe
 def on_append_entries_result(
     state: RaftState, sender: NodeId, message: AppendEntriesResult, now_us: int
 ) -> None:
-    """Move a peer's progress on, or back to where the logs agree."""
+    """Advance a peer's progress, or move it back to where the logs agree."""
     progress = state.progress.get(sender)
     if progress is None:
         return
@@ -142,7 +143,7 @@ def on_append_entries_result(
     if not message.success:
         _refused(state, progress, message)
         return
-    # The newest, not the highest: a peer that was started again applies its log anew.
+    # The latest value, not the highest: a restarted peer applies its log again.
     progress.applied_index = message.applied_index
     if message.match_index > progress.match_index:
         progress.match_index = message.match_index
@@ -158,29 +159,30 @@ def on_append_entries_result(
 
 
 def _refused(state: RaftState, progress: Progress, message: AppendEntriesResult) -> None:
-    # In SNAPSHOT mode heartbeats are refused by the way.
+    # In SNAPSHOT mode, heartbeats are expected to be refused.
     if progress.mode is Mode.SNAPSHOT or not message.conflict_index:
         return
     next_index = message.conflict_index
     if next_index <= progress.match_index:
         if progress.mode is Mode.REPLICATE:
-            # An old one.
+            # A stale refusal.
             return
-        # Or one about what lies behind the entries that are known to match: they may all be of one term.
+        # While probing, the conflict may lie after `match_index`, in a term that began before it.
         next_index = Index(progress.match_index + 1)
     elif message.conflict_term:
-        # Skip the follower's whole run of that term unless we have entries of it (Raft 5.3).
+        # Skip the follower's whole run of that term, unless this log has entries of it (Raft 5.3).
         ours = state.log.last_index_of_term(message.conflict_term, progress.next_index - 1)
         if state.log.term_at(ours) == message.conflict_term:
             next_index = Index(ours + 1)
     next_index = Index(min(next_index, state.log.last_index + 1))
-    # One that says nothing new waits for the next heartbeat: a peer that installs a snapshot refuses everything.
+    # If nothing changed, wait for the next heartbeat: a peer that is installing a snapshot refuses
+    # everything.
     if progress.mode is Mode.REPLICATE or next_index != progress.next_index:
         progress.probe_from(next_index)
 
 
 def advance_commit(state: RaftState) -> None:
-    """Commit what a majority holds durably, if it is of this term (Raft 5.4.2, figure 8)."""
+    """Commit what a quorum has durably, if it is of the current term (Raft 5.4.2, figure 8)."""
     if state.role is not Role.LEADER or state.commit_index == state.log.last_index:
         return
     if not is_peer_ahead(state) and len(state.voters) > 1:
@@ -195,15 +197,15 @@ def advance_commit(state: RaftState) -> None:
 
 
 def is_peer_ahead(state: RaftState) -> bool:
-    """Return whether another member holds more than is committed: else only a single voter could commit anything."""
-    for progress in state.progress.values():  # noqa: SIM110 - a generator takes longer than this loop
+    """Return whether a peer has uncommitted entries. If none has, only a sole voter can commit."""
+    for progress in state.progress.values():  # noqa: SIM110 - a generator is slower
         if progress.match_index > state.commit_index:
             return True
     return False
 
 
 def confirmed_round(state: RaftState) -> int:
-    """Return the newest round that a majority has answered in this term, this node counted; 0 if it was told before."""
+    """Return the latest round that a quorum has answered, or 0 if it was already reported."""
     if state.role is not Role.LEADER or state.round_confirmed == state.round:
         return 0
     rounds: dict[NodeId, int] = {peer: p.round for peer, p in state.progress.items()}
@@ -221,14 +223,14 @@ def confirmed_round(state: RaftState) -> int:
 def on_append_entries(
     state: RaftState, sender: NodeId, message: AppendEntries, now_us: int
 ) -> None:
-    """Take a leader's entries. The term is the current one."""
+    """Handle AppendEntries of the current term."""
     log = state.log
     state.leader_id = message.leader_id
     state.leader_heard_us = now_us
     state.reset_election_timer(now_us)
     if state.incoming is not None and state.incoming.installing:
-        # The log may be dropped by the snapshot that is being installed: nothing is added to it now. The leader hears
-        # this all the same: with another node down it would lose its majority for as long as the installation takes.
+        # The snapshot being installed may replace the log, so append nothing. Still respond: with
+        # another node down, the leader would otherwise lose its quorum during the installation.
         _refuse(state, sender, message)
         return
     prev, entries = message.prev_log_index, message.entries
@@ -241,7 +243,7 @@ def on_append_entries(
         for entry in entries[: log.last_index - prev]:
             rollback.check_leader(state, sender, Position(entry.index, entry.term, entry.wall_us))
     if prev < log.base_index:
-        # What lies before the base is committed and in the snapshot: it agrees.
+        # Entries up to the base are committed, so they match.
         skip = log.base_index - prev
         entries = entries[skip:]
         prev = Index(min(prev + len(message.entries), log.base_index))
@@ -254,7 +256,7 @@ def on_append_entries(
         if term == entry.term:
             continue
         if term is not None:
-            # Only a conflict truncates: an old message, shorter than the log, must not cut off what came after it.
+            # Truncate only on a conflict: a delayed, shorter message must not remove later entries.
             state.truncate(entry.index)
         for new in entries[position:]:
             state.append(new)
@@ -267,7 +269,7 @@ def on_append_entries(
         round=message.round,
         applied_index=min(state.applied_index, match_index),
     )
-    # Also a repeated message is answered only when the write that last placed its entries is durable.
+    # Even a duplicate is acknowledged only once the write that last placed its entries is durable.
     state.send(sender, result, after_write=state.fence_for(match_index))
 
 
@@ -277,7 +279,8 @@ def _refuse(state: RaftState, sender: NodeId, message: AppendEntries) -> None:
     if term is None:
         conflict_term, conflict_index = Term(0), Index(log.last_index + 1)
     else:
-        # What is committed agrees, whatever its terms are: the leader must not take this for an old refusal.
+        # Committed entries always match. Naming one would make the leader ignore this refusal as
+        # stale.
         first = log.first_index_of_term(term, message.prev_log_index)
         conflict_term, conflict_index = term, Index(max(first, state.commit_index + 1))
     result = AppendEntriesResult(
@@ -292,13 +295,13 @@ def _refuse(state: RaftState, sender: NodeId, message: AppendEntries) -> None:
 
 
 def stale_append(state: RaftState, sender: NodeId) -> None:
-    """Tell a leader of an older term that it is over."""
+    """Tell the leader of an older term about the current one."""
     result = AppendEntriesResult(term=state.current_term, success=False, match_index=Index(0))
     state.send(sender, result, after_write=state.fence())
 
 
 def take_committed(state: RaftState) -> list[Entry]:
-    """Return committed entries that were not handed out yet, and put an own removal into effect."""
+    """Return the committed entries that have not been handed out to be applied."""
     if state.incoming is not None and state.incoming.installing:
         return []
     entries = state.log.between(Index(state.handed_index + 1), state.commit_index)
@@ -307,9 +310,9 @@ def take_committed(state: RaftState) -> list[Entry]:
 
 
 def left_cluster(state: RaftState) -> bool:
-    """Return whether a committed membership does not list this leader as a voter any more (thesis 4.2.2).
+    """Return whether a committed membership has removed this leader as a voter (thesis 4.2.2).
 
-    Only once that entry was handed out: its results are answered by who was asked.
+    The entry must also have been handed out, so that this node still answers the request.
     """
     if state.role is not Role.LEADER or not state.memberships or state.is_voter:
         return False

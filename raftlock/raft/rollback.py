@@ -1,7 +1,8 @@
-"""Members that have lost durable state, as a machine does that is rolled back to an older copy of its disk.
+"""Detects members that have lost durable state, such as a VM restored from an older disk image.
 
-Raft assumes that this never happens, so a node that has proof of it halts. Catching it up would not be safe: it may also
-have forgotten a vote, and so help one leader commit while another, elected with that vote, is in office.
+Raft assumes that this never happens, so a node with proof of it halts. Catching it up would be
+unsafe: it may also have forgotten a vote, and could help one leader commit while another, elected
+with that vote, is still leading.
 """
 
 from raftlock.raft.log import Position
@@ -18,7 +19,7 @@ class RolledBack(Exception):
 
 
 class Diverged(Exception):
-    """The leader's log contradicts this node's where no correct leader's can: a majority has lost entries."""
+    """The leader's log contradicts this node's committed history: a majority has lost entries."""
 
     def __init__(self, *, leader: NodeId, index: Index) -> None:
         super().__init__(
@@ -30,10 +31,10 @@ class Diverged(Exception):
 
 
 def check_follower(state: RaftState, progress: Progress, answer: AppendEntriesResult) -> None:
-    """Decide from an answer whether a follower has lost entries that it acknowledged in this term.
+    """Decide from a response whether a follower has lost entries that it acknowledged this term.
 
-    A refusal that was delayed or duplicated looks the same as one that follows a loss. So only the answer to a round
-    that began after the acknowledgement counts.
+    A delayed or duplicated refusal looks the same as one after a loss, so only the response to a
+    round that began after the acknowledgement counts.
     """
     term = state.log.term_at(progress.match_index)
     denies = (
@@ -61,7 +62,7 @@ def tell_follower(state: RaftState, peer: NodeId, progress: Progress) -> None:
 
 
 def on_log_lost(state: RaftState, leader: NodeId, message: LogLost) -> None:
-    """Raise RolledBack if the leader of the current term is right. The message may be meant for an earlier process."""
+    """Raise RolledBack if the entry is really missing. The message may predate a restart."""
     term = state.log.term_at(message.index)
     differs = bool(term and message.index_term and term != message.index_term)
     if message.index > state.log.last_index or differs:
@@ -69,16 +70,17 @@ def on_log_lost(state: RaftState, leader: NodeId, message: LogLost) -> None:
 
 
 def check_leader(state: RaftState, leader: NodeId, theirs: Position) -> None:
-    """Raise Diverged unless an entry of the current leader's log can be of the same history as this node's log."""
+    """Raise Diverged unless an entry of the leader's log is consistent with this node's history."""
     log = state.log
     if theirs.wall_us is not None and log.term_at(theirs.index) == theirs.term:
-        # A majority that was rolled back uses its terms again, so index and term alone do not identify an entry.
+        # A rolled-back majority reuses terms, so index and term alone do not identify an entry.
         if log.position(theirs.index).wall_us != theirs.wall_us:
             raise Diverged(leader=leader, index=theirs.index)
         return
     committed = max(state.commit_index, state.recovered_commit_index)
     ours = log.position(min(max(theirs.index, log.base_index), committed))
-    # Terms and wall times never decrease along a log, and every leader's log holds all committed entries.
+    # Terms and wall-clock times never decrease along a log, and every leader has all committed
+    # entries.
     if (theirs.index <= ours.index and _is_newer(theirs, ours)) or (
         theirs.index >= ours.index and _is_newer(ours, theirs)
     ):

@@ -1,4 +1,4 @@
-"""Snapshots for laggards: chunks out, chunks in, with resume (Raft figure 13; decision 4)."""
+"""Resumable snapshot transfer to lagging peers (Raft figure 13), and log compaction."""
 
 from raftlock.raft import rollback
 from raftlock.raft.log import Position
@@ -13,7 +13,7 @@ from raftlock_wire.membership import decode_membership
 
 
 def want_chunks(state: RaftState, now_us: int) -> None:
-    """Ask the driver for the next part for each peer that needs one; ask again when no answer came."""
+    """Request the next chunk for each peer that needs one, or the same one after a timeout."""
     for peer, progress in state.progress.items():
         if progress.mode is not Mode.SNAPSHOT or state.snapshot is None or progress.rolled_back:
             continue
@@ -36,7 +36,7 @@ def want_chunks(state: RaftState, now_us: int) -> None:
 def send_chunk(
     state: RaftState, peer: NodeId, meta: SnapshotMeta, offset: int, data: bytes, *, done: bool
 ) -> None:
-    """Send a part that the driver has read, if the peer still waits for it."""
+    """Send a chunk that has been read, if the peer still needs it."""
     progress = state.progress.get(peer)
     if progress is None or progress.mode is not Mode.SNAPSHOT or progress.snapshot != meta:
         return
@@ -53,7 +53,7 @@ def send_chunk(
 
 
 def restart(state: RaftState, peer: NodeId) -> None:
-    """Begin anew with the current snapshot: the file of the one under way is gone."""
+    """Restart with the current snapshot, because the file being sent is gone."""
     progress = state.progress.get(peer)
     if progress is not None:
         progress.snapshot = None
@@ -63,7 +63,7 @@ def restart(state: RaftState, peer: NodeId) -> None:
 def on_install_result(
     state: RaftState, sender: NodeId, message: InstallSnapshotResult, now_us: int
 ) -> None:
-    """Go on with the next part, or with the log when the peer has it all."""
+    """Continue with the next chunk, or with the log once the peer has the whole snapshot."""
     progress = state.progress.get(sender)
     if progress is None or progress.rolled_back:
         return
@@ -76,8 +76,9 @@ def on_install_result(
         _has_all(progress, meta)
         progress.match_round = state.round + 1
     elif message.next_offset != progress.snapshot_offset:
-        # Not for the answer to a second copy: each part after it would go twice as well, and once more with every timeout,
-        # until the log waits behind their reads (the Sorcerer's Apprentice Syndrome, RFC 1123 4.2.3.1).
+        # Ignore the response to a duplicate. Otherwise every later chunk would be sent twice, and
+        # once more per timeout, until log writes queue behind the reads (the Sorcerer's Apprentice
+        # Syndrome, RFC 1123 4.2.3.1).
         progress.snapshot_offset = message.next_offset
         progress.snapshot_asked_us = 0
 
@@ -93,7 +94,7 @@ def _has_all(progress: Progress, meta: SnapshotMeta) -> None:
 
 
 def on_install(state: RaftState, sender: NodeId, message: InstallSnapshot, now_us: int) -> None:
-    """Take a part of a snapshot. The term is the current one."""
+    """Handle a snapshot chunk of the current term."""
     state.leader_id = message.leader_id
     state.leader_heard_us = now_us
     state.reset_election_timer(now_us)
@@ -106,7 +107,8 @@ def on_install(state: RaftState, sender: NodeId, message: InstallSnapshot, now_u
         _answer(state, sender, meta, meta.size, message.round)
         return
     if incoming is not None and incoming.storing and incoming.meta != meta:
-        # One part at a time, of whichever snapshot: each new one of the leader would add a part to a slow disk's queue.
+        # Store one chunk at a time, or each new snapshot of the leader would add one to a slow
+        # disk's queue.
         return
     if incoming is None or incoming.meta != meta:
         incoming = state.incoming = Incoming(meta=meta)
@@ -123,7 +125,7 @@ def on_install(state: RaftState, sender: NodeId, message: InstallSnapshot, now_u
 
 
 def chunk_stored(state: RaftState) -> None:
-    """Tell the leader that a part is stored, and what comes next."""
+    """Acknowledge a stored chunk with the next offset."""
     incoming = state.incoming
     assert incoming is not None
     incoming.storing = False
@@ -132,12 +134,12 @@ def chunk_stored(state: RaftState) -> None:
 
 
 def chunk_not_stored(state: RaftState) -> None:
-    """Forget the snapshot under way. Nothing is answered, so that the leader waits before it asks where to begin."""
+    """Forget the incoming snapshot. Send no response, so that the leader waits before retrying."""
     state.incoming = None
 
 
 def installed(state: RaftState, meta: SnapshotMeta) -> None:
-    """Go on from an installed snapshot: with the log behind it if it agrees, else with nothing (decision 12)."""
+    """Continue from an installed snapshot, keeping the log only if it has the snapshot's entry."""
     log = state.log
     if log.term_at(meta.index) != meta.term:
         log.reset(meta)
@@ -155,7 +157,7 @@ def installed(state: RaftState, meta: SnapshotMeta) -> None:
 
 
 def rejected(state: RaftState, meta: SnapshotMeta) -> None:
-    """Ask for the snapshot again from its beginning: what was received is not what its name says."""
+    """Ask for the snapshot again from the start, because it failed verification."""
     round_ = state.incoming.round_in(state.current_term) if state.incoming is not None else 0
     state.incoming = None
     _answer(state, state.leader_id, meta, 0, round_)
@@ -177,7 +179,7 @@ def _answer(
 
 
 def compact(state: RaftState, meta: SnapshotMeta) -> None:
-    """Drop log that a durable snapshot of our own covers, but for a tail for peers that are a little late."""
+    """Drop the log that a durable local snapshot covers, except a tail for slightly slow peers."""
     if state.snapshot is not None and meta.index <= state.snapshot.index:
         return
     state.snapshot = meta

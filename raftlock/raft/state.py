@@ -1,7 +1,4 @@
-"""The one state of a consensus core, and the few operations that every concern needs.
-
-It owns all mutable state. The handlers of election, replication, snapshots, transfer and membership work on it.
-"""
+"""All mutable state of the Raft core, and the operations that the other modules share."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -18,20 +15,20 @@ from raftlock_wire.invariant import check
 from raftlock_wire.membership import Membership, decode_membership
 
 ELECTION_BACKOFF_MAX = 3
-"""How often election timeouts double, at the most: eight times their length."""
+"""The most times that the election timeout doubles."""
 LINK_LOST_PAUSE_US = 10_000
-"""A follower whose leader's link closed campaigns after a random part of this (decision 18)."""
+"""A follower that loses its connection to the leader campaigns after a random delay up to this."""
 
 
 class Rng(Protocol):
-    """Where randomness comes from."""
+    """The source of randomness."""
 
     def randrange(self, start: int, stop: int) -> int:
-        """Return an integer from start to stop - 1."""
+        """Return an integer in [start, stop)."""
 
 
 class Role(Enum):
-    """What a node is in its term."""
+    """A node's role in its current term."""
 
     FOLLOWER = auto()
     PRE_CANDIDATE = auto()
@@ -43,11 +40,11 @@ class Mode(Enum):
     """How a leader sends to a peer."""
 
     PROBE = auto()
-    """One message at a time, until it is known where the logs agree."""
+    """One message at a time, until the point where the logs agree is found."""
     REPLICATE = auto()
     """Pipelined within the window."""
     SNAPSHOT = auto()
-    """The peer needs entries that are gone."""
+    """The peer needs entries that have been compacted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,9 +61,12 @@ class RaftConfig:
     append_bytes_max: int = 1 << 20
     snapshot_chunk_size: int = 256 << 10
     incarnation: str = ""
-    """Of this node's directory; empty: it is not looked at. Under another incarnation the same id was another node."""
+    """The ID of this node's data directory, or empty to skip the check.
+
+    The same node ID with another incarnation is a different member.
+    """
     compact_keep_bytes: int = 64 << 20
-    """Memory of the log kept behind a snapshot, so that a follower that is a little late needs no snapshot."""
+    """The log to keep before a snapshot, so that a slightly slow follower needs no snapshot."""
 
 
 @dataclass(slots=True)
@@ -80,15 +80,15 @@ class Progress:
     rolled_back: bool = False
     """Whether it has lost entries up to `match_index`. It then counts in no quorum."""
     applied_index: Index = NO_INDEX
-    """As its last answer said."""
+    """From its latest response."""
     mode: Mode = Mode.PROBE
     probe_sent: bool = False
     inflight: deque[tuple[Index, int]] = field(default_factory=deque)
-    """Last index and bytes of each message under way."""
+    """The last index and size of each message in flight."""
     inflight_bytes: int = 0
     heard_us: int = 0
     acked_us: int = 0
-    """When the oldest message under way became the oldest: too long ago means that it was lost."""
+    """When the window last advanced. After an election timeout, its messages count as lost."""
     round: int = 0
     round_sent: int = 0
     snapshot: SnapshotMeta | None = None
@@ -106,23 +106,23 @@ class Progress:
 
 @dataclass(slots=True)
 class Incoming:
-    """A snapshot on its way to this node."""
+    """A snapshot that this node is receiving."""
 
     meta: SnapshotMeta
     next_offset: int = 0
     storing: bool = False
     installing: bool = False
     heard: tuple[Term, int] = (Term(0), 0)
-    """The term and the round of the newest message of it."""
+    """The term and round of its latest message."""
 
     def round_in(self, term: Term) -> int:
-        """Return the round that an answer in this term names: each leader counts its own, and 0 confirms none."""
+        """Return the round to echo in `term`, or 0: another leader's round must confirm nothing."""
         return self.heard[1] if self.heard[0] == term else 0
 
 
 @dataclass(slots=True)
 class PlacedBy:
-    """One write that is not durable yet, and the entries it placed (decision 11)."""
+    """A write that is not yet durable, and the entries that it contains."""
 
     number: int
     first: Index
@@ -130,7 +130,7 @@ class PlacedBy:
 
 
 class RaftState:
-    """All state of one core."""
+    """The state of one Raft member."""
 
     def __init__(
         self,
@@ -158,62 +158,63 @@ class RaftState:
             self.note_membership(entry)
         self.commit_index = self.log.base_index
         self.recovered_commit_index = recovered_commit_index
-        """What this node knew to be committed before it was started. It only serves to check leaders."""
+        """The commit index persisted before the restart. It is used only to detect divergence."""
         self.handed_index = self.log.base_index
         """The last entry handed out to be applied."""
         self.applied_index = self.log.base_index
-        """The last entry that is applied, as this node said last."""
+        """The last entry that the state machine has reported as applied."""
         self.role = Role.FOLLOWER
         self.leader_id = NO_NODE
         self.leader_heard_us: int | None = None
         self.votes: dict[NodeId, bool] = {}
         self.elections = 0
-        """Elections that this node took part in since anything was committed."""
+        """The elections that this node has taken part in since the last commit."""
         self.progress: dict[NodeId, Progress] = {}
         self.election_deadline_us = 0
         self.turned_down: tuple[NodeId, RequestVote] | None = None
-        """The last pre-vote that was refused for the sake of the leader, and who asked."""
+        """The last pre-vote that was refused in favour of the current leader, and its sender."""
         self.gave_way = False
-        """Whether it let others campaign first because it would serve late, and has not led since."""
+        """Whether it let others campaign first because of its apply backlog, and has not led since.
+        """
         self.heartbeat_due_us = 0
         self.term_begun = False
         self.own_first_index = Index(0)
         self.round = 0
         self.round_wanted = False
         self.round_confirmed = 0
-        """The newest round that a majority has answered, as the driver was told."""
+        """The latest confirmed round that a Ready has reported."""
         self.transfer_to = NO_NODE
         self.transfer_deadline_us = 0
         self.transfer_sent = False
         self.leaving = False
-        """Whether this leader hands over because it is no voter any more: it tries once."""
+        """Whether this leader has made its one attempt to transfer after being removed."""
         self.incoming: Incoming | None = None
         self.elected = False
         self.stepped_down = False
         self.messages: list[Outgoing] = []
         self.snapshot_wanted: list[SnapshotWanted] = []
         self.snapshot_chunks: list[SnapshotChunk] = []
-        # The disk (decision 11). What was recovered is durable.
+        # The disk. Everything that was recovered is durable.
         self.write_number = 0
         self.durable_number = 0
         self.durable_index = self.log.last_index
         self.unsaved_from: Index | None = None
         self.hard_state_unsaved = False
         self.hard_state_number = 0
-        """The last write that holds a term and vote."""
+        """The number of the last write that contains the term and vote."""
         self.placed: deque[PlacedBy] = deque()
         self.reset_election_timer(now_us)
 
-    # membership
+    # Membership
 
     @property
     def membership(self) -> Membership:
-        """Return the members in force: of the last membership entry, committed or not (thesis 4.1)."""
+        """The membership in force: the last one in the log, committed or not (thesis 4.1)."""
         return self.memberships[-1][1] if self.memberships else self.base_membership
 
     @property
     def committed_membership(self) -> Membership:
-        """Return the last membership that is known to be committed: nothing undoes it."""
+        """The last membership known to be committed, which no truncation can undo."""
         for index, members in reversed(self.memberships):
             if index <= self.commit_index:
                 return members
@@ -226,7 +227,7 @@ class RaftState:
 
     @property
     def voters(self) -> frozenset[NodeId]:
-        """Return who counts in quorums."""
+        """The members that count towards a quorum."""
         members = self.membership
         if members is not self._voters_of:
             self._voters_of, self._voters = members, members.voters
@@ -234,14 +235,15 @@ class RaftState:
 
     @property
     def is_voter(self) -> bool:
-        """Return whether this node may vote for itself."""
+        """Whether this node may campaign."""
         config = self.config
         if config.node_id not in self.voters:
             return False
-        # A replaced disk reads in its leader's log that its id was a voter: that was the directory before it.
+        # A node with a replaced disk replays memberships that list its ID as a voter, but those
+        # meant its previous directory.
         return not config.incarnation or self.membership.lists(config.node_id, config.incarnation)
 
-    # time
+    # Time
 
     def reset_election_timer(self, now_us: int) -> None:
         """Draw a new election timeout (Raft 5.2)."""
@@ -251,15 +253,15 @@ class RaftState:
 
     @property
     def patience(self) -> int:
-        """Return how many times longer than configured this node waits, for votes and for answers.
+        """The factor by which election and check-quorum timeouts are currently stretched.
 
-        Where a vote takes longer than a timeout, because disks or processors are busy, each candidate is overtaken by
-        the next one before its votes are there, and no term ever has a leader (chaos, seed 1: 300 terms in a minute).
-        From the second election without a commit on, everybody who takes part waits twice as long as before.
+        If busy disks or CPUs make a vote take longer than the timeout, each candidate is superseded
+        before its votes arrive, and no term gets a leader. So from the second election without a
+        commit, each one doubles the timeouts of the nodes that take part.
         """
         return 1 << min(max(self.elections - 1, 0), ELECTION_BACKOFF_MAX)
 
-    # the disk
+    # The disk
 
     def fence(self) -> int:
         """Return the number of the write that makes everything decided so far durable."""
@@ -268,10 +270,10 @@ class RaftState:
         return self.write_number
 
     def fence_for(self, match_index: Index) -> int:
-        """Return the number of the write after which an answer to AppendEntries is true; 0 if it is true now.
+        """Return the write that an acknowledgement up to `match_index` must wait for.
 
-        A heartbeat names what is durable long since, and must not wait for a disk that is busy with other entries:
-        the leader would take a slow disk for a lost majority.
+        A heartbeat refers to entries that are already durable, and must not wait for a disk that is
+        busy with others. The leader would mistake a slow disk for a lost quorum.
         """
         if (
             self.hard_state_unsaved
@@ -293,17 +295,17 @@ class RaftState:
         hard_state = None
         if self.hard_state_unsaved:
             hard_state = HardState(self.current_term, self.voted_for)
-            # An answer that names old entries only says the term all the same: it waits for this write.
+            # Even an acknowledgement of old entries carries the term, so it waits for this write.
             self.hard_state_number = self.write_number
         self.hard_state_unsaved = False
         self.unsaved_from = None
         return Write(self.write_number, hard_state, entries)
 
     def note_durable(self, number: int) -> None:
-        """Learn that all writes up to `number` are durable.
+        """Record that all writes up to `number` are durable.
 
-        An entry is durable when the write that last placed it is (decision 11): a write whose entries a later one
-        replaces makes durable only what lies before those.
+        An entry is durable once the write that last placed it is. If a later write replaces some of
+        a write's entries, the earlier write makes only those before them durable.
         """
         check(number <= self.write_number, "only writes that were handed out become durable")
         self.durable_number = max(self.durable_number, number)
@@ -316,7 +318,7 @@ class RaftState:
                 last = min(last, Index(self.unsaved_from - 1))
             self.durable_index = Index(max(self.durable_index, last))
 
-    # the log
+    # The log
 
     def append(self, entry: Entry) -> None:
         """Append one entry at the end."""
@@ -332,7 +334,7 @@ class RaftState:
         self.note_membership(entry)
 
     def truncate(self, from_index: Index) -> None:
-        """Remove entries that conflict with the leader's. What is committed is never removed."""
+        """Remove entries that conflict with the leader's. Committed entries are never removed."""
         check(
             from_index > self.commit_index,
             "a committed entry is never removed (leader completeness)",
@@ -346,16 +348,16 @@ class RaftState:
             self.memberships.pop()
 
     def commit_to(self, index: Index) -> None:
-        """Advance the commit index; it never goes back."""
+        """Advance the commit index, which never decreases."""
         if index > self.commit_index:
             check(index <= self.log.last_index, "only entries that the log holds are committed")
             self.commit_index = index
             self.elections = 0
 
-    # messages and roles
+    # Messages and roles
 
     def send(self, to: NodeId, message: Message, *, after_write: int) -> None:
-        """Queue a message. None leaves before the term that it names is durable: after a crash it would come again."""
+        """Queue a message. It waits until the term is durable, or a crash could reuse that term."""
         if self.hard_state_unsaved:
             after_write = self.write_number + 1
         elif self.hard_state_number > self.durable_number:
@@ -363,7 +365,7 @@ class RaftState:
         self.messages.append(Outgoing(to, message, after_write))
 
     def become_follower(self, term: Term, leader_id: NodeId, now_us: int) -> None:
-        """Follow, in `term`, which is not below the current one."""
+        """Become a follower in `term`, which must not be below the current one."""
         if term > self.current_term:
             self.current_term = term
             self.voted_for = NO_NODE
@@ -384,5 +386,5 @@ class RaftState:
         self.votes = {}
 
     def peers(self) -> list[NodeId]:
-        """Return the other members, learners too, in order of their ids."""
+        """Return the other members, including learners, ordered by ID."""
         return [m.node_id for m in self.membership.members if m.node_id != self.config.node_id]

@@ -1,4 +1,4 @@
-"""Leadership transfer (thesis 3.10): stop proposing, let the successor catch up, then ask it to campaign at once."""
+"""Leadership transfer (thesis 3.10): stop proposing, let the target catch up, send TimeoutNow."""
 
 from raftlock.raft import election
 from raftlock.raft.messages import TimeoutNow
@@ -8,7 +8,7 @@ from raftlock_wire.invariant import check
 
 
 def begin(state: RaftState, target: NodeId, now_us: int) -> None:
-    """Begin to hand leadership to another voter. It is given up after an election timeout."""
+    """Start a transfer to another voter. It is abandoned after an election timeout."""
     check(
         target in state.voters and target != state.config.node_id,
         "leadership goes to another voter",
@@ -19,22 +19,23 @@ def begin(state: RaftState, target: NodeId, now_us: int) -> None:
 
 
 def advance(state: RaftState, now_us: int) -> None:
-    """Send TimeoutNow once the target has the whole log; give up when it takes too long."""
+    """Send TimeoutNow once the target has the whole log, or abandon the transfer at its deadline."""
     if state.transfer_to == NO_NODE:
         return
     progress = state.progress.get(state.transfer_to)
     if progress is None or now_us >= state.transfer_deadline_us:
         state.transfer_to = NO_NODE
     elif not state.transfer_sent and progress.match_index == state.log.last_index:
-        # A laggard would only raise the term and lose.
+        # Only now: a target with a shorter log would raise the term and then lose.
         state.transfer_sent = True
         state.send(state.transfer_to, TimeoutNow(term=state.current_term), after_write=0)
 
 
 def leave(state: RaftState, now_us: int) -> None:
-    """End the leadership of who is no voter any more, handing it over first where somebody can take it.
+    """Step down after being removed as a voter, transferring leadership first if possible.
 
-    The others would notice by their election timeouts alone: the links of a leader that steps down stay open.
+    Without a transfer the others would wait for an election timeout, because this node's
+    connections stay open.
     """
     target = best_target(state, now_us)
     if state.transfer_to == NO_NODE and not state.leaving and target != NO_NODE:
@@ -46,10 +47,11 @@ def leave(state: RaftState, now_us: int) -> None:
 
 
 def give_way(state: RaftState, now_us: int) -> None:
-    """Hand over a leadership that would serve late, now that a majority has the whole log.
+    """Transfer leadership away from a node with a long apply backlog, once a quorum has its log.
 
-    The last leader died between its sends to two followers. The one with the longer log had to win, however much of it was
-    left to apply. Only to one that is ahead by more than the election costs: two that are both late would take turns.
+    If a leader dies between its sends to two followers, the one with the longer log must win,
+    however much it has left to apply. The target must be ahead by more than an election costs, or
+    two slow nodes would pass leadership back and forth.
     """
     state.gave_way = False
     target = best_target(state, now_us)
@@ -61,22 +63,23 @@ def give_way(state: RaftState, now_us: int) -> None:
 
 
 def on_timeout_now(state: RaftState, now_us: int) -> None:
-    """Campaign at once, without asking first whether votes would be given."""
+    """Campaign at once, skipping the pre-vote."""
     if state.is_voter:
         election.campaign(state, now_us, pre_vote=False, transfer=True)
 
 
 def best_target(state: RaftState, now_us: int) -> NodeId:
-    """Return the voter that was heard of late and would serve soonest, or NO_NODE.
+    """Return the recently heard voter that has applied the most, or NO_NODE.
 
-    That is who has applied most. One that was started again has the whole log at once, and its table seconds later.
+    The applied index matters because a restarted node has its whole log at once, but takes seconds
+    to rebuild its table.
     """
     fresh = [(p.applied_index, p.match_index, -peer) for peer, p in _fresh(state, now_us)]
     return NodeId(-max(fresh)[2]) if fresh else NO_NODE
 
 
 def disk_lags(state: RaftState) -> bool:
-    """Return whether the others have committed a leader's whole log without its own disk (thesis 10.2.1)."""
+    """Return whether the followers committed the whole log before this leader (thesis 10.2.1)."""
     return state.durable_index < state.commit_index == state.log.last_index
 
 
