@@ -1,4 +1,4 @@
-"""TLS contexts from PEM files, the name in a certificate, and readable errors."""
+"""TLS contexts from PEM files, the name and expiry of certificates, and readable errors."""
 
 import asyncio
 import codecs
@@ -148,6 +148,22 @@ def shown_name(transport: asyncio.BaseTransport) -> str:
             return name
     whole = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
     return f"sha256:{hashlib.sha256(whole).hexdigest()}"
+
+
+def earliest_expiry(path: str) -> float | None:
+    """Return the earliest expiry in a PEM file as Unix time, or None if it cannot be parsed.
+
+    The `ssl` module gives the expiry only of a valid certificate that a peer has presented.
+    """
+    # Imported here because it is slow to load, and clients need not have it.
+    from cryptography import x509
+
+    try:
+        certificates = x509.load_pem_x509_certificates(Path(path).read_bytes())
+    except ValueError:
+        # OpenSSL accepted the file, but a replacement may be half-written by now.
+        return None
+    return min(certificate.not_valid_after_utc.timestamp() for certificate in certificates)
 
 
 def why_of(error: OSError) -> str:

@@ -11,8 +11,7 @@ from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.watched_files import WatchedFiles
 from raftlock.telemetry import logs
-from raftlock.transport.expiry import first_end
-from raftlock.transport.tls import BadPem, called, calling
+from raftlock.transport.tls import BadPem, called, calling, earliest_expiry
 
 log = logging.getLogger("raftlock.node")
 
@@ -109,6 +108,8 @@ class Certificates:
         except BadPem as error:
             field = next(name for name, path in self._files.items() if path == error.path)
             raise ConfigError(field, error.problem) from error
-        ends = {name: first_end(path) for name, path in self._files.items() if name != "tls_key"}
+        ends = {
+            name: earliest_expiry(path) for name, path in self._files.items() if name != "tls_key"
+        }
         self.expiries_s = {name: end_s for name, end_s in ends.items() if end_s is not None}
         return contexts

@@ -21,8 +21,7 @@ from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.watched_files import LOOK_EVERY_S
 from raftlock.server.net import certificates
 from raftlock.server.net.certificates import FIELDS, Certificates
-from raftlock.transport.expiry import first_end
-from raftlock.transport.tls import calling
+from raftlock.transport.tls import calling, earliest_expiry
 from tests.pem import Signer
 
 HOST = "127.0.0.1"
@@ -292,5 +291,8 @@ def test_the_end_of_a_certificate_is_what_openssl_says(tmp_path: Path) -> None:
     half = tmp_path / "half"
     half.write_text(certs[0].read_text()[:100] + "\n-----END CERTIFICATE-----")
 
-    assert [first_end(str(cert)) for cert in certs] == [end.timestamp() for end in ends]
-    assert (first_end(str(several)), first_end(str(half))) == (ends[0].timestamp(), None)
+    assert [earliest_expiry(str(cert)) for cert in certs] == [end.timestamp() for end in ends]
+    assert (earliest_expiry(str(several)), earliest_expiry(str(half))) == (
+        ends[0].timestamp(),
+        None,
+    )
