@@ -26,9 +26,14 @@ LENGTH = 300
 SNAPSHOT = 170
 
 
-@cache
 def digests() -> list[bytes]:
-    """Return the digest of the live table behind each entry; that of index 0 first."""
+    """Return the digest of the live table after each entry, starting with index 0."""
+    return _digests(LockTable().bucket_count)
+
+
+@cache
+def _digests(_bucket_count: int) -> list[bytes]:
+    """Cache by bucket count: digests depend on it, and property tests run with fewer buckets."""
     table = LockTable()
     found = [table.digest()]
     for entry in random_log(1, LENGTH, sizes=False):

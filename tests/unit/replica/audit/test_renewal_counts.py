@@ -127,7 +127,7 @@ def test_what_ends_otherwise_is_forgotten() -> None:
 def test_the_leases_that_are_counted_have_a_bound(monkeypatch: Any) -> None:
     """Beyond it a lease is not counted; one that is counted goes on."""
     monkeypatch.setattr(module, "RENEWALS_COUNTED_MAX", 2)
-    leases = module.Leases()
+    leases = module.Deadlines()
     for token in (1, 2, 3, 1, 3):
         leases.renewed([token])
 
@@ -136,7 +136,7 @@ def test_the_leases_that_are_counted_have_a_bound(monkeypatch: Any) -> None:
 
 def test_counts_end_with_their_leadership() -> None:
     """They are one leader's memory, as deadlines are (L1)."""
-    leases = module.Leases()
+    leases = module.Deadlines()
     leases.renewed([1])
     leases.end()
 
