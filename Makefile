@@ -61,8 +61,8 @@ $(COMPILED_STAMP): pyproject.toml requirements.lock deploy/compiled_hook.py $(sh
 	@pwd > "$$($(COMPILED)/bin/python -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/tests-of-raftlock.pth"
 	@touch $@
 
-compiled: $(COMPILED_STAMP) ## Make .venv-compiled, with consensus and the driver compiled by mypyc (needs a C compiler)
-	@$(COMPILED_RUN) -c 'from raftlock.server import driver; print("compiled:", driver.__file__)'
+compiled: $(COMPILED_STAMP) ## Make .venv-compiled, with Raft and the replica compiled by mypyc (needs a C compiler)
+	@$(COMPILED_RUN) -c 'from raftlock.replica import replica; print("compiled:", replica.__file__)'
 
 compiled-test: $(COMPILED_STAMP) ## Run the tests of the compiled modules against the compiled build
 	@$(COMPILED_RUN) -m pytest --import-mode=append --quiet --numprocesses 3 --dist loadgroup $(COMPILED_SUITES)

@@ -381,7 +381,11 @@ def test_colours_are_for_terminals(nobody: str) -> None:
 @pytest.mark.parametrize(
     ("module", "needs", "does_not_need"),
     [
-        ("commands.run_locked", "raftlock.client", ["raftlock.server", "raftlock.audit", "pyarrow"]),
+        (
+            "commands.run_locked",
+            "raftlock.client",
+            ["raftlock.server", "raftlock.audit", "pyarrow"],
+        ),
         ("commands.server", "raftlock.server", ["raftlock.client", "pyarrow"]),
     ],
 )

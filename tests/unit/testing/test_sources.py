@@ -34,7 +34,7 @@ def test_a_program_is_not_made_of_what_it_never_imports() -> None:
         "raftlock.audit.segments.writer",
     } <= found
     assert not {
-        name for name in found if name.startswith(("raftlock.cli.", "raftlock.server.http"))
+        name for name in found if name.startswith(("raftlock.cli.", "raftlock.gateways.http"))
     }
 
 

@@ -122,7 +122,7 @@ class Served:
         driver = self.drivers[i]
         wall_us = WALL_US + self.now_us - START_US
         # The clock stands still from one request to the next: a keep-alive would wait for ever for others to join it.
-        driver.leading.reads.is_pressing = True
+        driver.leadership.reads.is_pressing = True
         effects = driver.turn(self.now_us, wall_us)
         for job in effects.jobs:
             driver.job_done(job, self._runners[i].run(job))
@@ -171,7 +171,7 @@ class Served:
 
     def command(self, request: Message, node: int = 1) -> None:
         """Let the leader log a command of its own."""
-        self.drivers[node].leading.batcher.command(request)
+        self.drivers[node].leadership.batcher.command(request)
         self.settle()
 
     def drop_link(self, node: int, peer: int) -> None:
