@@ -81,7 +81,7 @@ def test_a_part_of_a_snapshot_that_is_due_shares_no_long_turn(
         commands_in_turn=maintenance.LONG_TURN_COMMANDS, table=Mock(tenuring=nursery.Tenuring({}))
     )
     snapshots = Mock(wake_us=part_us)
-    slices = maintenance.Chores(
+    slices = maintenance.Maintenance(
         applier=applied, leadership=Mock(), snapshots=snapshots, clock=Mock(), effects=Mock()
     )
 
@@ -101,7 +101,7 @@ def test_packing_and_a_part_of_a_snapshot_share_no_turn(monkeypatch: pytest.Monk
         Mock(commands_in_turn=0, table=Mock(tenuring=nursery.Tenuring({"r": ()}))),
         Mock(wake_us=0),
     )
-    slices = maintenance.Chores(
+    slices = maintenance.Maintenance(
         applier=applied, leadership=Mock(), snapshots=snapshots, clock=Mock(), effects=Mock()
     )
 

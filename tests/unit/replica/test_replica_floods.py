@@ -73,7 +73,7 @@ def test_a_node_far_behind_applies_more_in_a_turn(monkeypatch: pytest.MonkeyPatc
     nodes, _, conn, _ = with_lock(ttl_ms=50_000)
     late = nodes.follower()
     with monkeypatch.context() as patched:
-        patched.setattr(nodes.drivers[late].recorder, "_under_way_size", 1 << 40)
+        patched.setattr(nodes.drivers[late].recorder, "_in_flight_size", 1 << 40)
         for _ in range(100):
             nodes.send(conn, *((RELEASE, 10 + n, "q", 1) for n in range(250)))
             nodes.run(5)

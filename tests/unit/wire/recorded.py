@@ -294,7 +294,7 @@ def _refusals(r: Recorder) -> None:
     r.ask("too many elements", Op.KEEP_ALIVE, session, 0)
     r.served.send(r.connection, pack([(int(Op.KEEP_ALIVE), 0, session)]))
     r.event("a request whose id cannot be read", 15)
-    leading = r.served.drivers[1].leading
+    leading = r.served.drivers[1].leadership
     leading.ordinary += limits.ORDINARY_REQUESTS_MAX
     r.acquire("too many requests are open", (session, 0, 1), "order:1")
     leading.ordinary -= limits.ORDINARY_REQUESTS_MAX

@@ -129,7 +129,7 @@ class Served:
         for audit_job in effects.audit_jobs:
             driver.audit_job_done(audit_job, self._auditors[i].run(audit_job))
         for records_job in effects.record_jobs:
-            driver.front.records.done(self._readers[i].run(records_job))
+            driver.admission.records.done(self._readers[i].run(records_job))
         self._carry(i, effects)
         return bool(
             effects.jobs

@@ -128,7 +128,7 @@ def test_a_plain_frame_takes_the_short_way(monkeypatch: pytest.MonkeyPatch) -> N
 
     sorted_ = door.sort_out(payload, requests, {5}, 100, "queue")
 
-    assert sorted_ == door.Sorted(payload[1:], requests, 2, [], [], True, 5, payload)
+    assert sorted_ == door.ClassifiedFrame(payload[1:], requests, 2, [], [], True, 5, payload)
 
 
 def acquire_with(metadata: Any) -> tuple[Any, ...]:
