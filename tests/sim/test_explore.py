@@ -247,7 +247,7 @@ PLANTED: dict[str, Planted] = {
         "never early",
     ),
     "a lock that is cut goes on with its session": Planted(
-        lambda: [patch.object(client_leases.Deadlines, "freeze", lambda *_: None)],
+        lambda: [patch.object(client_leases.Leases, "freeze", lambda *_: None)],
         _leases([[IN_SESSION, END_SOFTLY]], step_us=SESSION_STEP_US, steps=3, session_ttl_ms=1_000),
         "never early",
     ),
