@@ -9,8 +9,9 @@ Both clusters run at once, and this tree's load generator alternates between the
 A difference is real only if the 95% interval of the ratio excludes 1; more rounds narrow it.
 
 Besides those of `throughput`, the workloads are: in-session and metadata (other kinds of acquire),
-mix (5% reads), skew (Zipf names), contended (an operation is a handover), and turnover. Give
-turnover slices of several seconds, since work deferred into the other's slice is not counted.
+mix (5% reads), skew (Zipf names), contended (an operation is a handover), turnover (see that
+command), renewed and renewed-changing (see `renew`). The last three hold --locks locks, and need
+slices of a few seconds. Renewals follow a schedule, so compare their CPU time and not their rate.
 """
 
 import argparse
@@ -42,6 +43,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--compiled", action="store_true", help="measure the build of `make compiled`")
     add("--workload", choices=paired.ALL, default="pipelined", help="see above")
     add("--rate", type=positive, help="op/s of an open loop, instead of a closed one")
+    add("--restart", action="store_true", help="at the end, time a killed follower's recovery")
     add("--rounds", type=count, default=4, help="pairs of clusters")
     add("--slices", type=count, default=10, help="for each cluster")
     add_seconds(parser, 0.6)

@@ -78,6 +78,7 @@ async def renew(endpoints: list[str], options: argparse.Namespace) -> dict[str, 
     try:
         for connection in connections:
             connection.reset_counters()
+            connection.statuses.clear()
         renewals.spread()
         sent_before, renewals.late_max = renewals.sent, 0.0
         _, beside = await asyncio.gather(

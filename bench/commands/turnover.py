@@ -4,6 +4,9 @@ The other loads reuse their names within a second, so everything stays in the CP
 table holds N locks; each acquire uses a new name, and each release picks a random held lock. A
 lock lasts 2N operations on average: 30 s with a million locks at 67,000 op/s. At the end the
 leader must hold exactly as many locks as the load believes it does.
+
+Names are 30 bytes and look random. Each acquire has one of 100 owners and one of four TTLs (1 to 2
+times --ttl), and every tenth has metadata of its own.
 """
 
 import argparse
@@ -54,7 +57,7 @@ def run(options: argparse.Namespace) -> int:
         result = uvloop.run(measure(cluster, options))
     print(records_table(COLUMNS, [result]))
     load = f"an open loop of {options.rate:,g}/s" if options.rate else f"{CONNECTIONS} x {DEPTH}"
-    print(f"{load} for {options.seconds:g} s, TTL {options.ttl:g} s; {machine_line()}")
+    print(f"{load} for {options.seconds:g} s, TTLs from {options.ttl:g} s; {machine_line()}")
     write(options, result)
     return 1 if result["errors"] else 0
 

@@ -19,12 +19,17 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from bench.harness.logs import LEADERSHIP_EVENTS, Event, logged
 from bench.harness.process import DIE_WITH_PARENT
+from bench.report.results import BenchError
 
 NODES = 3
 PORTS = (*range(NODES), *range(10, 10 + NODES), *range(20, 20 + NODES))
 """Offsets from the base port: client, peer and HTTP listeners."""
 STOP_TIMEOUT_S = 20.0
 STALL = "raftlock_loop_longest_stall_seconds"
+
+
+class NotStarted(BenchError):
+    """A cluster exited before it was ready."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,9 +99,7 @@ def local_cluster(settings: Mapping[str, str] | None = None) -> Iterator[LocalCl
                     break
             else:
                 logs = [log.read_text()[-1_000:] for log in sorted(Path(folder).glob("*.log"))]
-                raise RuntimeError(
-                    "the cluster did not start; the nodes logged:\n" + "\n".join(logs)
-                )
+                raise NotStarted("\n".join(["the cluster did not start", *dict.fromkeys(logs)]))
             yield LocalCluster(base, Path(folder))
         finally:
             process.send_signal(signal.SIGTERM)

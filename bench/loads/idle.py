@@ -155,9 +155,9 @@ async def hold_locks(endpoint: str, number: int) -> Holding:
     return Holding([], errors)
 
 
-async def hold_renewed(endpoint: str, number: int) -> Holding:
+async def hold_renewed(endpoint: str, number: int, *, changing: bool = False) -> Holding:
     """Hold short leases and renew them in batches. Raise RenewalsBehind if there are too many."""
-    renewals = Renewals(batch=RENEW_ITEMS_MAX, ttl_s=KEPT_TTL_S)
+    renewals = Renewals(batch=RENEW_ITEMS_MAX, ttl_s=KEPT_TTL_S, changing=changing)
     ttl_ms = round(KEPT_TTL_S * 1_000)
     connections, _ = await acquire_leases(endpoint, number, ttl_ms=ttl_ms, meanwhile=renewals.run)
     errors = sum((connection.statuses for connection in connections), Counter())

@@ -66,8 +66,8 @@ class LeaseConnection(LeanConnection):
         """How many grants have been assigned to a renewal batch."""
 
     def reset_counters(self) -> None:
+        """Forget the renewals so far, but not the errors."""
         self.renewed, self.items_ok = array("d"), 0
-        self.statuses.clear()
 
     def lost(self) -> None:
         self.statuses["connection lost"] += 1

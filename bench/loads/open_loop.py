@@ -28,6 +28,8 @@ DRAIN_S = 10.0
 KEEP_ALIVE_EVERY_S = 15.0
 _ACQUIRE, _RELEASE = int(Op.ACQUIRE), int(Op.RELEASE)
 _OK = int(Status.OK)
+type AcquireTerms = tuple[str, int, int, dict[str, str] | None]
+"""The last fields of an acquire: owner, ttl_ms, wait_ms and metadata."""
 
 
 class Schedule:
@@ -127,8 +129,11 @@ class OpenConnection(LeanConnection):
         name, token = self._names[slot], self._tokens[slot]
         if token:
             return (_RELEASE, slot + 1, name, token)
-        key = (self.session, slot, self._ns[slot])
-        return (_ACQUIRE, slot + 1, *key, name, "bench", self._ttl_ms, 0, None)
+        return (_ACQUIRE, slot + 1, self.session, slot, self._ns[slot], name, *self.terms(slot))
+
+    def terms(self, slot: int) -> AcquireTerms:  # noqa: ARG002 - for subclasses
+        """Return the terms of a slot's acquire, which must be the same for a retry."""
+        return ("bench", self._ttl_ms, 0, None)
 
     def answered(self, messages: list[tuple[Any, ...]]) -> None:
         now = time.perf_counter()

@@ -2,7 +2,7 @@
 
 import asyncio
 import itertools
-import os
+import math
 import random
 import time
 from array import array
@@ -14,26 +14,58 @@ from typing import Any
 from bench.harness.process import CpuMeter
 from bench.harness.timeouts import within
 from bench.loads.closed_loop import PIPELINED
-from bench.loads.open_loop import DRAIN_S, OpenConnection, OpenLoop, OpenTally, slots_each
-from raftlock.loadgen.connection import open_all
+from bench.loads.open_loop import (
+    DRAIN_S,
+    AcquireTerms,
+    OpenConnection,
+    OpenLoop,
+    OpenTally,
+    slots_each,
+)
+from raftlock.loadgen.connection import open_all, sleep_and_keep_alive
+from raftlock_wire.limits import TTL_MS_MAX
 
 CONNECTIONS, DEPTH = PIPELINED
 POLL_S = 0.01
+OWNERS = tuple(f"checkout-{n * 40_503 % 65_536:04x}@10.0.{n % 7}.{n}" for n in range(100))
+TTL_FACTORS = (1.0, 1.25, 1.5, 2.0)
+METADATA_EVERY = 10
+_SCRAMBLE, _NAME_MASK = 0x9E3779B97F4A7C15F39CC061, (1 << 96) - 1
+"""Multiplying by an odd number permutes the integers modulo 2**96, so names never collide."""
 
 
 class HeldLocks:
-    """The locks held on one cluster. Each has its own lease, and outlives the connections."""
+    """The locks held on one cluster. Each has its own lease, and outlives the connections.
+
+    Only a lock's number and token are stored. Its name and terms are derived from the number.
+    """
 
     def __init__(self, size: int, *, ttl_s: float) -> None:
         self.size = size
         self.ttl_ms = round(ttl_s * 1_000)
-        self.prefix = f"order:{os.urandom(3).hex()}:"
+        """The shortest TTL."""
+        ttls_ms = [min(TTL_MS_MAX, round(self.ttl_ms * factor)) for factor in TTL_FACTORS]
+        self._terms = [(owner, ttl_ms, 0, None) for owner in OWNERS for ttl_ms in ttls_ms]
+        random.Random(0).shuffle(self._terms)
         self._new = itertools.count(1)
         # Arrays, because the garbage collector would stall the load scanning lists of millions.
         self._numbers, self._tokens = array("q"), array("q")
 
     def __len__(self) -> int:
         return len(self._tokens)
+
+    @staticmethod
+    def name(number: int) -> str:
+        """Return a lock's name: 30 bytes, of which 24 look random."""
+        return f"order:{number * _SCRAMBLE & _NAME_MASK:024x}"
+
+    def terms(self, number: int) -> AcquireTerms:
+        """Return a lock's terms. Neighbours differ in owner and TTL, and no metadata repeats."""
+        terms = self._terms[number % len(self._terms)]
+        if number % METADATA_EVERY:
+            return terms
+        owner, ttl_ms, wait_ms, _ = terms
+        return owner, ttl_ms, wait_ms, {"region": "us-east-1", "job": str(number)}
 
     def keep(self, number: int, token: int) -> None:
         self._numbers.append(number)
@@ -55,7 +87,7 @@ class Holder(OpenConnection):
     """A connection that draws its operations from `HeldLocks` and adds its grants to them."""
 
     def __init__(self, held: HeldLocks, slots: int, tally: OpenTally) -> None:
-        super().__init__(0, slots, tally, ttl_ms=held.ttl_ms)
+        super().__init__(0, slots, tally)
         self._held = held
         self._numbers = [0] * slots
         self.eager = False
@@ -65,8 +97,11 @@ class Holder(OpenConnection):
         held, numbers, tokens = self._held, self._numbers, self._tokens
         for slot in itertools.islice(self.free, len(times)):
             numbers[slot], tokens[slot] = held.draw()
-            self._names[slot] = f"{held.prefix}{numbers[slot]}"
+            self._names[slot] = held.name(numbers[slot])
         super().send_due(times)
+
+    def terms(self, slot: int) -> AcquireTerms:
+        return self._held.terms(self._numbers[slot])
 
     def answered(self, messages: list[tuple[Any, ...]]) -> None:
         before = len(self.free)
@@ -102,7 +137,11 @@ async def _closed_loop(holders: list[Holder], enough: Callable[[], bool]) -> Non
     for holder in holders:
         holder.eager = True
         holder.refill()
-    await _until(enough)
+    keeping = asyncio.create_task(sleep_and_keep_alive(holders, math.inf))
+    try:
+        await _until(enough)
+    finally:
+        keeping.cancel()
     for holder in holders:
         holder.eager = False
     async with within(DRAIN_S, "the last answers"):

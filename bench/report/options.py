@@ -18,8 +18,10 @@ def add_endpoints(parser: argparse.ArgumentParser) -> None:
 
 
 def add_turnover_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--locks", type=count, default=1_000_000, help="held during a turnover")
-    parser.add_argument("--ttl", type=positive, default=3_600.0, help="of those locks, in seconds")
+    parser.add_argument("--locks", type=count, default=1_000_000, help="how many are held")
+    parser.add_argument(
+        "--ttl", type=positive, default=3_600.0, help="shortest in a turnover, in seconds"
+    )
 
 
 class UsageError(Exception):

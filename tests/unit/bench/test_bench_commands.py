@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -17,6 +18,8 @@ import uvloop
 
 from bench.__main__ import COMMANDS, leave, main, parse
 from bench.commands import against, audit_bytes, expiry, scale, soak
+from bench.comparison import paired
+from bench.report.results import BenchError
 from bench.report.table import table
 from raftlock.audit.shipping.estimate import read_measured
 from tests.unit.replica.simulated import run
@@ -115,6 +118,22 @@ def test_against_runs_the_commit_and_not_the_working_tree(
 
     assert output == [[b"now", b"now"], [b"then", b"then"]]
     assert [env.get("SETTING") for env in envs] == [None, "1"]
+
+
+def test_against_names_the_side_that_cannot_start(tmp_path: Path) -> None:
+    (tmp_path / "raftlock.py").write_text("import a_dropped_dependency")
+    sides = {"old": against.importing(tmp_path)}
+
+    with pytest.raises(BenchError, match=r"(?s)old: the cluster did not start.*use --python"):
+        paired.one_round(sides, 0, parse(["against"]), Counter())
+
+
+def test_against_compares_only_what_both_sides_measured() -> None:
+    rounds = [{"new": {"peak_mb": 3.0, "longest_stall_ms": 9.0}, "old": {"peak_mb": 4.0}}]
+
+    assert paired.compare(rounds) == {
+        "peak_mb": {"new": 3.0, "old": 4.0, "ratio": 0.75, "low": None, "high": None}
+    }
 
 
 def test_against_refuses_to_measure_the_source_as_the_compiled_build(

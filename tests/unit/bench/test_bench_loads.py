@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import random
+import zlib
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -20,6 +21,7 @@ from bench.loads.open_loop import OpenTally, open_loop
 from bench.loads.turnover import HeldLocks, Holder
 from raftlock.client import Lock
 from raftlock_wire.codec import pack, unpack
+from raftlock_wire.limits import TTL_MS_MAX
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 from tests.unit.client.granting_node import GrantingNode, Hesitant, Message
@@ -118,7 +120,7 @@ async def test_new_names_come_and_locks_of_any_age_go(monkeypatch: pytest.Monkey
         answers = []
         for request, token in zip(frames.pop(), tokens, strict=False):
             if request[0] == Op.ACQUIRE:
-                assert request[7] == 9_000
+                assert request[7] >= 9_000
                 table[request[5]] = token
                 names.append(request[5])
             else:
@@ -131,6 +133,20 @@ async def test_new_names_come_and_locks_of_any_age_go(monkeypatch: pytest.Monkey
     assert len(set(names)) == len(names)
     assert 100 <= min(sizes[25:]) <= max(sizes) <= 104
     assert min(ages) < 20 < 600 < max(ages)
+
+
+async def test_a_turnover_has_random_names_and_mixed_terms(monkeypatch: pytest.MonkeyPatch) -> None:
+    holder, sent = Holder(HeldLocks(4_000, ttl_s=50_000), 4_000, OpenTally()), list[Any]()
+    monkeypatch.setattr(holder, "send", sent.extend)
+
+    holder.send_due([0.0] * 4_000)
+
+    *_, names, owners, ttls_ms, _, metadata = zip(*sent, strict=True)
+    assert {len(name) for name in names} == {30}
+    assert len(zlib.compress("".join(names).encode())) > 10 * len(names)
+    assert (len(set(owners)), len(set(owners[:10])) > 5) == (100, True)
+    assert set(ttls_ms) == {50_000_000, 62_500_000, 75_000_000, TTL_MS_MAX}
+    assert len({str(one) for one in metadata if one}) == 400
 
 
 async def test_a_contender_accepts_its_offer_once_and_notices_a_repeated_token(
