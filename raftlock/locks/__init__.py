@@ -1,21 +1,15 @@
-"""The lock table: a deterministic state machine. Apply is a function of (state, entry) and of nothing else (decision 6)."""
+"""The lock table: a deterministic state machine of grants, queues and sessions."""
 
-from raftlock.locks.applied import Applied
 from raftlock.locks.commands.cluster import AUTO, setting_problem
-from raftlock.locks.model import Grant, PlainGrant, Session, Settings, Waiter
-from raftlock.locks.queries import OwnLease, RenewalClass, Terms, own_leases
+from raftlock.locks.commands.sweeps import open_sweeps
+from raftlock.locks.context import Applied, Result
+from raftlock.locks.model import Grant, Settings, Waiter
+from raftlock.locks.queries import OwnLease, RenewalClass, Terms
 from raftlock.locks.snapshot.reader import SnapshotLoader
 from raftlock.locks.snapshot.writer import SnapshotStream
-from raftlock.locks.state_machine import LockTable
-from raftlock.locks.store.packing import Lease
-from raftlock.locks.versions import (
-    SETTINGS_SINCE,
-    SIZE_SINCE,
-    VERSIONS,
-    UnknownCommand,
-    UnknownVersion,
-    Versions,
-)
+from raftlock.locks.state_machine import VERSIONS, LockTable, Versions
+from raftlock.locks.store.session import Session
+from raftlock.locks.versions import SETTINGS_SINCE, SIZE_SINCE, UnknownCommand, UnknownVersion
 
 __all__ = [
     "AUTO",
@@ -24,11 +18,10 @@ __all__ = [
     "VERSIONS",
     "Applied",
     "Grant",
-    "Lease",
     "LockTable",
     "OwnLease",
-    "PlainGrant",
     "RenewalClass",
+    "Result",
     "Session",
     "Settings",
     "SnapshotLoader",
@@ -38,6 +31,6 @@ __all__ = [
     "UnknownVersion",
     "Versions",
     "Waiter",
-    "own_leases",
+    "open_sweeps",
     "setting_problem",
 ]

@@ -1,28 +1,53 @@
-"""What the table answers without changing: renewals by class, checks, infos and lists."""
+"""What the table answers without changing: renewals, checks, gets and lists."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cache
-from typing import TYPE_CHECKING, Any
 
-from raftlock.locks.model import Grant, Session, Waiter
+from raftlock.locks.model import Grant, Waiter
+from raftlock.locks.state import State
 from raftlock.locks.store.index import owner_prefix
-from raftlock.locks.store.packing import fields_of_all
+from raftlock.locks.store.session import Session
 from raftlock.locks.store.token_index import TokenIndex
+from raftlock_wire.answers import (
+    Answer,
+    Checked,
+    LeaseAnswer,
+    LeaseNotHeld,
+    LeaseState,
+    LockInfo,
+    NotHeld,
+)
 from raftlock_wire.limits import RESOURCE_SIZE_MAX
 from raftlock_wire.messages import GrantState, ListBy
+from raftlock_wire.requests import Check
 from raftlock_wire.status import Status
 
-if TYPE_CHECKING:
-    from raftlock.locks.state_machine import LockTable
+PAGE_STEPS_MAX = 4_000
+"""Index entries that one page reads. If many are of ended locks, the page is short."""
+FROM_THE_START = "!" * (RESOURCE_SIZE_MAX + 1)
+"""The cursor of a list that has passed no name yet. An empty cursor would end the list."""
 
-type Answer = tuple[Any, ...]
+
+class RenewalClass(Enum):
+    """How a renewal is handled."""
+
+    NOT_HELD = auto()
+    ENDING = auto()
+    OFFER = auto()
+    """Logged: it takes up the offer (L10)."""
+    LOGGED = auto()
+    """Logged, because the lease is long (L6)."""
+    SESSION = auto()
+    """Answered OK, without any effect (L9)."""
+    OWN = auto()
+    """Not logged: it moves the leader's deadline (L4)."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Terms:
-    """What a renewal must know of a lease. Those that were granted together share one, which is quick to compare and to hash."""
+    """What a renewal must know of a lease. Leases share one, so it is compared by identity."""
 
     rev: int
     ttl_ms: int
@@ -30,34 +55,11 @@ class Terms:
 
 
 type OwnLease = tuple[str, Terms]
-"""The resource of a lease whose renewal is of the class OWN, and its terms."""
-
-PAGE_STEPS_MAX = 4_000
-"""Entries of an index that one page reads. Where many are of locks that have ended, the page is short."""
-FROM_THE_START = "!" * (RESOURCE_SIZE_MAX + 1)
-"""The cursor of a list that has passed no name yet. It is too long to be one, and an empty cursor would end the list."""
-_TOKEN, _REV, _STATE, _TTL_MS, _PRINCIPAL = map(
-    Grant._fields.index, ("token", "rev", "state", "ttl_ms", "principal")
-)
+"""The resource and the terms of a lease of the class OWN."""
 
 
-class RenewalClass(Enum):
-    """Which way a renewal goes."""
-
-    NOT_HELD = auto()
-    ENDING = auto()
-    OFFER = auto()
-    """Through the log: it takes the offer up (L10)."""
-    LOGGED = auto()
-    """Through the log (L6)."""
-    SESSION = auto()
-    """Answered OK, and does nothing (L9)."""
-    OWN = auto()
-    """Re-arms the leader's deadline (L4)."""
-
-
-def renewal_class(table: LockTable, grant: Grant | None, token: int) -> RenewalClass:
-    """Return the class of a renewal of this token, by what `lookup` says of its resource."""
+def renewal_class(state: State, grant: Grant | None, token: int) -> RenewalClass:
+    """Return how a renewal of a token is handled, given the current grant of its resource."""
     if grant is None or grant.token != token:
         return RenewalClass.NOT_HELD
     if grant.state is GrantState.ENDING:
@@ -66,144 +68,130 @@ def renewal_class(table: LockTable, grant: Grant | None, token: int) -> RenewalC
         return RenewalClass.OFFER
     if not grant.ttl_ms:
         return RenewalClass.SESSION
-    return RenewalClass.LOGGED if table.is_logged_class(grant) else RenewalClass.OWN
+    return RenewalClass.LOGGED if state.grants.is_logged(grant) else RenewalClass.OWN
 
 
-def own_leases(table: LockTable, asked: Sequence[tuple[str, int]]) -> dict[int, OwnLease]:
-    """Return by token those of these (resource, token) that are held, and renewed without the log (L4)."""
-    held, logged_ttl_ms = int(GrantState.HELD), table.settings.logged_renewal_ttl_ms
-    grants = fields_of_all(table.stored_all([resource for resource, _ in asked]))
-    shared = cache(Terms)
+def own_leases(state: State, asked: Iterable[tuple[str, int]]) -> dict[int, OwnLease]:
+    """Return by token those of these (resource, token) that are of the class OWN."""
+    shared, own = cache(Terms), RenewalClass.OWN
     return {
-        token: (resource, shared(grant[_REV], grant[_TTL_MS], grant[_PRINCIPAL]))
-        for (resource, token), grant in zip(asked, grants, strict=True)
-        if grant is not None
-        and grant[_TOKEN] == token
-        and grant[_STATE] == held
-        and 0 < grant[_TTL_MS] < logged_ttl_ms
+        token: (resource, shared(grant.rev, grant.ttl_ms, grant.principal))
+        for resource, token in asked
+        if (grant := state.grants.get(resource)) and renewal_class(state, grant, token) is own
     }
 
 
-def renewal_answer(table: LockTable, grant: Grant | None, token: int) -> Answer:
-    """Return the item that answers a renewal that needs no log entry, by what `lookup` says of its resource."""
+def renewal_answer(state: State, grant: Grant | None, token: int) -> LeaseAnswer:
+    """Return the answer to a renewal of a token, given the current grant of its resource."""
     if grant is None or grant.token != token:
-        return (int(Status.NOT_HELD), grant.token if grant is not None else 0)
-    session = table.session(grant.session) if not grant.ttl_ms or grant.cut else None
-    count = session.count if session is not None else None
-    status = Status.ENDING if grant.state is GrantState.ENDING else Status.OK
-    return (int(status), count, grant.rev, grant.ttl_ms, -1)
-
-
-def check_answer(table: LockTable, request_id: int, resource: str, token: int) -> Answer:
-    """Return whether a token is the current grant."""
-    grant = table.lookup(resource)
-    if grant is None or grant.token != token:
-        return (request_id, int(Status.NOT_HELD), True, grant.token if grant is not None else 0)
-    status = Status.OFFERED if grant.offer else Status.OK
-    return (request_id, int(status), True, grant.rev)
-
-
-def info(table: LockTable, grant: Grant) -> Answer:
-    """Return what people and clients see of a grant."""
-    queue = table.queues.get(grant.resource)
-    return (
-        grant.resource,
-        int(grant.state),
-        grant.token,
-        grant.rev,
-        grant.owner,
-        grant.session,
-        grant.slot,
-        grant.n,
-        grant.ttl_ms,
-        grant.granted_wall_us,
-        grant.principal,
-        grant.address,
-        grant.metadata,
-        len(queue) if queue is not None else 0,
-        None,
+        return LeaseNotHeld(token=grant.token if grant else 0)
+    session = state.session(grant.session) if grant.detached or not grant.ttl_ms else None
+    return LeaseState(
+        status=int(Status.ENDING if grant.state is GrantState.ENDING else Status.OK),
+        count=session.event_count if session else None,
+        rev=grant.rev,
+        ttl_ms=grant.ttl_ms,
     )
 
 
-def _waiting_info(waiter: Waiter) -> Answer:
-    return (
-        waiter.resource,
-        int(GrantState.WAITING),
-        0,
-        0,
-        waiter.owner,
-        waiter.session,
-        waiter.slot,
-        waiter.n,
-        waiter.ttl_ms,
-        waiter.wall_us,
-        waiter.principal,
-        waiter.address,
-        waiter.metadata,
-        0,
-        None,
+def check(state: State, request: Check) -> Answer:
+    """Return whether a token is that of the current grant."""
+    grant = state.lookup(request.resource)
+    if grant is None or grant.token != request.token:
+        return NotHeld(id=request.id, token=grant.token if grant else 0)
+    status = Status.OFFERED if grant.offer else Status.OK
+    return Checked(id=request.id, status=int(status), rev=grant.rev)
+
+
+def get(state: State, resource: str) -> LockInfo | None:
+    """Return what a get shows of a resource."""
+    grant = state.lookup(resource)
+    return None if grant is None else _info(state, grant)
+
+
+def _info(state: State, of: Grant | Waiter) -> LockInfo:
+    if isinstance(of, Grant):
+        shown, token, rev, since_us = of.state, of.token, of.rev, of.granted_wall_us
+    else:
+        shown, token, rev, since_us = GrantState.WAITING, 0, 0, of.wall_us
+    return LockInfo(
+        resource=of.resource,
+        state=int(shown),
+        token=token,
+        rev=rev,
+        owner=of.owner,
+        session=of.session,
+        slot=of.slot,
+        n=of.n,
+        ttl_ms=of.ttl_ms,
+        since_wall_us=since_us,
+        principal=of.principal,
+        address=of.address,
+        metadata=of.metadata,
+        waiters=state.queues.length(of.resource) if token else 0,
     )
 
 
 def list_page(
-    table: LockTable, by: int, what: Any, cursor: str, limit: int
-) -> tuple[list[Answer], str]:
-    """Return one page in the order of names, or of a session's tokens, and the cursor of the next."""
-    if by != ListBy.SESSION:
-        return _names_page(table, by, what, "" if cursor == FROM_THE_START else cursor, limit)
-    session = table.session(what)
+    state: State, by: int, what: str | int, cursor: str, limit: int
+) -> tuple[list[LockInfo], str]:
+    """Return one page of a list and the cursor of the next, which is empty at the end."""
+    if isinstance(what, str):
+        return _names_page(state, by, what, "" if cursor == FROM_THE_START else cursor, limit)
+    session = state.session(what)
     if session is None or session.ended:
         return [], ""
-    return _session_page(table, session, cursor, limit)
+    return _session_page(state, session, cursor, limit)
 
 
 def _names_page(
-    table: LockTable, by: int, what: str, last: str, limit: int
-) -> tuple[list[Answer], str]:
+    state: State, by: int, what: str, last: str, limit: int
+) -> tuple[list[LockInfo], str]:
     """List the locks with a prefix, or of an owner, whose names follow `last`.
 
-    While the index is being built the page is empty and its cursor stays. Unlike a refusal, that shows the client that the
-    list goes on, so none times out however large the table is.
+    While the index is being built, pages are empty and the cursor stays. Unlike a refusal, that
+    shows the client that the list is progressing, so it does not time out on a large table.
     """
-    index = table.index.ready(table, by, what)
+    index = state.index.ready(by, what)
     if index is None:
         return [], last or FROM_THE_START
     before_name = owner_prefix(what) if by == ListBy.OWNER else ""
     prefix = before_name or what
     start = max(prefix, f"{before_name}{last}\0")
-    found: list[Answer] = []
-    for key in index.keys_from(table, start, steps=PAGE_STEPS_MAX):
+    found: list[LockInfo] = []
+    for key in index.keys_from(start, steps=PAGE_STEPS_MAX):
         if key is None:
             return found, last or FROM_THE_START
         if not key.startswith(prefix):
             break
         last = key[len(before_name) :]
-        if grant := table.lookup(last):
-            found.append(info(table, grant))
+        if grant := state.lookup(last):
+            found.append(_info(state, grant))
             if len(found) >= limit:
                 return found, last
     return found, ""
 
 
 def _session_page(
-    table: LockTable, session: Session, cursor: str, limit: int
-) -> tuple[list[Answer], str]:
-    """List a session's locks and offers, what was cut out of it, and its waiting acquires (L9).
+    state: State, session: Session, cursor: str, limit: int
+) -> tuple[list[LockInfo], str]:
+    """List a session's locks and offers, detached ones included, and then its waiters (L9).
 
-    The cursor is the last token ("t17"), then the last slot ("s3"): a lock that is there all the time is on a page,
-    whatever else comes and goes between two pages.
+    The cursor is the last token ("t17") or the last slot ("s3"). A lock that exists throughout is
+    therefore listed, whatever else changes between two pages.
     """
-    found: list[Answer] = []
-    # `isdigit` is true of "²" too, which `int` refuses: a client could end the node with it.
+    found: list[LockInfo] = []
+    # Not `isdigit`, which accepts "²" although `int` does not.
     after = int(cursor[1:]) if cursor[1:].isdecimal() else 0
     if not cursor.startswith("s"):
         session.index = session.index or TokenIndex()
-        tokens = session.index.after(session, after, limit=PAGE_STEPS_MAX)
+        session.index.update(session.locks, session.detached, session.event_count)
+        tokens = session.index.after(after, limit=PAGE_STEPS_MAX)
         for token in tokens:
-            resource = session.locks.get(token) or session.cut.get(token)
-            grant = table.lookup(resource) if resource else None
+            resource = session.locks.get(token) or session.detached.get(token)
+            grant = state.lookup(resource) if resource else None
             if grant is not None and grant.token == token:
-                found.append(info(table, grant))
+                found.append(_info(state, grant))
             if len(found) >= limit:
                 return found, f"t{token}"
         if len(tokens) == PAGE_STEPS_MAX:
@@ -211,7 +199,7 @@ def _session_page(
         after = -1
     for slot in sorted(session.waiting):
         if slot > after:
-            found.append(_waiting_info(session.waiter(slot)))
+            found.append(_info(state, session.waiter(slot)))
             if len(found) >= limit:
                 return found, f"s{slot}"
     return found, ""

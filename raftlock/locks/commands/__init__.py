@@ -1,1 +1,1 @@
-"""The handlers of logged commands."""
+"""One handler for each logged command: `(state, request, context) -> answer`."""

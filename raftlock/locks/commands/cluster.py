@@ -1,20 +1,22 @@
-"""Commands of the cluster itself: its first entry, its life after a restore, its settings, and what only the audit reads.
-
-It must not know of clients or their locks, but for ending them all after a restore.
-"""
+"""Commands about the cluster itself: its first entry, recovery, settings and versions."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from raftlock.locks.context import Context
+from raftlock.locks.state import State
+from raftlock.locks.versions import SIZE_SINCE
 from raftlock_wire import limits
-from raftlock_wire.status import Status
-
-if TYPE_CHECKING:
-    from raftlock.locks.applied import Applied
-    from raftlock.locks.state_machine import LockTable
-
-type Request = tuple[Any, ...]
-type Answer = tuple[Any, ...]
+from raftlock_wire.answers import Answer, BadRequest, RecoveryWait
+from raftlock_wire.requests import (
+    ChangeSetting,
+    Genesis,
+    Recover,
+    Request,
+    SetSettings,
+    SetVersion,
+    ShortenRecoveryWait,
+)
 
 AUTO = "auto"
 """The value of `table_size_max` that leaves the limit to the leader. It is stored as 0."""
@@ -26,96 +28,66 @@ CHANGEABLE: Mapping[str, range | tuple[str, ...]] = {
     "table_size_max": range(limits.TABLE_SIZE_MIN, limits.NUMBER_MAX + 1),
     "waiters_per_resource_max": range(limits.WAITERS_PER_RESOURCE_MAX + 1),
 }
-"""The settings that an administrator may change, and their values. A new one, or a value of another kind, needs a new
-version of the state machine: a member that does not know it could not apply the change (decision 7).
-"""
+"""The settings that an administrator may change, and their values. Adding to them needs a new
+version of the state machine, since an older member could not apply the change."""
 _COUNTS = frozenset({"sessions_max", "slots_max", "waiters_per_resource_max"})
 _SIZES = frozenset({"table_size_max", "table_size_max_auto"})
 
 
-def genesis(
-    table: LockTable, request: Request, principal: str, address: str, applied: Applied
-) -> Answer:
-    """Start the token counter (T1) and fix what is chosen at bootstrap; a second one does nothing."""
-    del principal, address, applied
-    _, _, token, logged_renewal_ttl_ms = request
-    if not table.initialised:
-        table.initialised = True
-        table.token = token
-        table.settings = table.settings._replace(logged_renewal_ttl_ms=logged_renewal_ttl_ms)
-    return (0, int(Status.OK), True)
+def genesis(state: State, request: Genesis, _: Context) -> Answer:
+    """Start the token counter (T1), and fix the bootstrap settings. A second one does nothing."""
+    if not state.initialised:
+        state.initialised = True
+        state.token = request.token
+        state.configure(
+            state.settings._replace(logged_renewal_ttl_ms=request.logged_renewal_ttl_ms)
+        )
+    return Answer(id=0)
 
 
-def new_life(
-    table: LockTable, request: Request, principal: str, address: str, applied: Applied
-) -> Answer:
-    """End everything after a restore, in one step, and refuse acquires until old grants are over (T2)."""
-    del principal, address, applied
-    _, _, token_floor, refuse_until_us = request
-    fresh = type(table)()
-    table.token = max(table.token + 1, table.wall_us, token_floor)
-    table.refuse_until_us = refuse_until_us
-    table.buckets, table.queues, table.handing_on = fresh.buckets, fresh.queues, fresh.handing_on
-    table.sessions, table.nonces, table.ending = fresh.sessions, fresh.nonces, fresh.ending
-    table.index, table.young, table.filter = fresh.index, fresh.young, fresh.filter
-    table.nursery.clear()
-    table.lock_count = table.waiter_count = table.session_count = table.logged_count = 0
-    table.size = 0
-    table.stream = table.changes = None
-    return (0, int(Status.OK), True)
+def recover(state: State, request: Recover, _: Context) -> Answer:
+    """End every lock and session, and refuse acquires until the old leases are over (T2)."""
+    state.token = max(state.token + 1, state.wall_us, request.token_floor)
+    state.refuse_until_us = request.refuse_until_us
+    state.clear()
+    return Answer(id=0)
 
 
-def shorten_recovery_wait(
-    table: LockTable, request: Request, principal: str, address: str, applied: Applied
-) -> Answer:
-    """Let the wait after a recovery end at most `remaining_ms` from now (T2). It never grows, so a duplicate does nothing."""
-    del principal, address, applied
-    _, request_id, remaining_ms, _ = request
-    table.refuse_until_us = min(table.refuse_until_us, table.stamp_us + remaining_ms * 1_000)
-    return (request_id, int(Status.OK), True, table.refuses_ms)
+def shorten_recovery_wait(state: State, request: ShortenRecoveryWait, _: Context) -> Answer:
+    """Bring the end of the wait after a recovery forward (T2). A duplicate cannot prolong it."""
+    until_us = state.stamp_us + request.remaining_ms * 1_000
+    state.refuse_until_us = min(state.refuse_until_us, until_us)
+    return RecoveryWait(id=request.id, remaining_ms=state.refuses_ms)
 
 
-def set_settings(
-    table: LockTable, request: Request, principal: str, address: str, applied: Applied
-) -> Answer:
-    """Change replicated limits by their names; logged_renewal_ttl_ms is fixed at bootstrap (L6)."""
-    del principal, address, applied
-    return _set_settings(table, request, _COUNTS)
+def set_version(state: State, request: SetVersion, _: Context) -> Answer:
+    """Raise the version from the next entry on. It is never lowered."""
+    state.next_version = max(state.next_version, request.version)
+    return Answer(id=0)
 
 
-def set_settings_sized(
-    table: LockTable, request: Request, principal: str, address: str, applied: Applied
-) -> Answer:
-    """Change replicated limits as `set_settings` does, including those on the table's size."""
-    del principal, address, applied
-    return _set_settings(table, request, _COUNTS | _SIZES)
+def set_settings(state: State, request: SetSettings, _: Context) -> Answer:
+    """Change limits on the leader's own initiative."""
+    known = _COUNTS | _SIZES if state.version >= SIZE_SINCE else _COUNTS
+    if unknown := sorted(request.settings.keys() - known):
+        problem = f"{unknown[0]} is none of {', '.join(sorted(known))}"
+        return BadRequest(id=request.id, field="settings", problem=problem)
+    changes: dict[str, Any] = request.settings
+    state.configure(state.settings._replace(**changes))
+    return Answer(id=request.id)
 
 
-def _set_settings(table: LockTable, request: Request, known: frozenset[str]) -> Answer:
-    changes = request[2]
-    unknown = sorted(set(changes) - known)
-    if unknown:
-        why = f"{unknown[0]} is none of {', '.join(sorted(known))}"
-        return (request[1], int(Status.BAD_REQUEST), True, "settings", why)
-    table.settings = table.settings._replace(**changes)
-    return (request[1], int(Status.OK), True)
-
-
-def change_setting(
-    table: LockTable, request: Request, principal: str, address: str, applied: Applied
-) -> Answer:
-    """Change one setting, for an administrator. The leader has checked the value (`setting_problem`)."""
-    del principal, address, applied
-    _, request_id, name, text, _ = request
-    value: Any = text
-    if type(CHANGEABLE[name]) is range:
-        value = 0 if text == AUTO else int(text)
-    table.settings = table.settings._replace(**{name: value})
-    return (request_id, int(Status.OK), True)
+def change_setting(state: State, request: ChangeSetting, _: Context) -> Answer:
+    """Change one setting for an administrator. The leader has checked it with `setting_problem`."""
+    value: Any = request.value
+    if type(CHANGEABLE[request.setting]) is range:
+        value = 0 if value == AUTO else int(value)
+    state.configure(state.settings._replace(**{request.setting: value}))
+    return Answer(id=request.id)
 
 
 def setting_problem(name: str, text: str) -> tuple[str, str] | None:
-    """Return the field that is wrong with a change of a setting, and why; None: nothing is."""
+    """Return the field that is wrong with a change of a setting, and why, or None."""
     if name == "logged_renewal_ttl_ms":
         return "setting", f"{name} is fixed at bootstrap and cannot be changed"
     if name == "table_size_max_auto":
@@ -136,9 +108,6 @@ def setting_problem(name: str, text: str) -> tuple[str, str] | None:
     return None if fits else ("value", f"{name}: {text} is not {what}")
 
 
-def for_the_audit(
-    table: LockTable, request: Request, principal: str, address: str, applied: Applied
-) -> Answer:
-    """Change nothing: what was counted outside of the log is there for the audit alone."""
-    del table, request, principal, address, applied
-    return (0, int(Status.OK), True)
+def audit_only(_state: State, _request: Request, _context: Context) -> Answer:
+    """Change nothing: the command is in the log only so that the audit records it."""
+    return Answer(id=0)

@@ -1,1 +1,1 @@
-"""Writing and reading snapshots of the lock table."""
+"""Snapshots of the lock table, full and incremental. storage/FORMAT.md describes their files."""

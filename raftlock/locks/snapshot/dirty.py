@@ -1,84 +1,70 @@
-"""What has changed in a large table since its last snapshot began, so that the next one need hold nothing else.
+"""What has changed in a large table since its last snapshot began, for the next increment.
 
-It owns names and ids, and knows when a whole snapshot is the better one. It is no part of the state: it may name more
-than has changed, never less. What it names was in the table or is in the log since, and that bounds it.
+This is not part of the replicated state. It may name more than has changed, but never less.
 """
 
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import lz4.block
 
+from raftlock.locks.state import State
+from raftlock.locks.store.session import Session
+from raftlock.locks.store.sessions import SESSION_BUCKETS
 from raftlock.locks.versions import INCREMENTS_SINCE
 from raftlock_wire.codec import unpack_own
 from raftlock_wire.own import pack_own
 
-if TYPE_CHECKING:
-    from raftlock.locks.state_machine import LockTable
-
 LARGE_FROM = 20_000
-"""Locks, waiters and sessions. A smaller table notes nothing, and is saved whole: that takes some ten milliseconds."""
+"""A table with fewer locks, waiters and sessions is always saved in full, in some 10 ms."""
 INCREMENTS_PERCENT = 50
-"""An increment may name so much of the table. A file may be so much larger than a whole snapshot: a start loads all of it."""
+"""An increment may name this share of the table, and a file may be this much larger than a full
+snapshot would be, since a start loads all of it."""
 PAGE_NAMES = 2_048
-"""Names that are encoded together, and later make one chunk."""
-MANY = 64
-"""Names that are worth a page."""
+"""Names that are compressed together, and later make one chunk."""
 GROWTH_MAX = 4
-"""What a whole snapshot would take is estimated from the last one, up to so many times its size."""
+"""The size of a full snapshot is extrapolated from the last one, up to this many times its size."""
 
 
-class Whole(NamedTuple):
-    """A snapshot that is no increment."""
+class FullSnapshot(NamedTuple):
+    """The measures of a snapshot that is not an increment."""
 
     size: int
-    """Bytes of its chunks."""
+    """The bytes of its chunks."""
     item_count: int
 
 
 class Changes:
-    """The resources and sessions that were about to change."""
+    """An observer that notes which resources and sessions change."""
 
     def __init__(self, index: int) -> None:
         self.index = index
-        """Of the snapshot that they are changes to."""
-        self.whole = Whole(0, 0)
-        """The one that its file begins with."""
+        """Of the snapshot that the changes are relative to."""
+        self.base = FullSnapshot(0, 0)
+        """The snapshot that its file begins with."""
         self.sessions: defaultdict[int, dict[int, None]] = defaultdict(dict)
-        """By bucket."""
-        # A journal, in which a name may stand on several pages. A set of them all is in no cache: it took a quarter of a
-        # follower's time in a mass expiry, and kept each name's object alive.
+        """Their ids, by bucket."""
+        # A journal, in which a name may be on several pages. One set of millions of names would
+        # miss the CPU cache on every change, and keep each name's object alive.
         self._page: dict[str, None] = {}
         self._pages: list[bytes] = []
-        """Compressed: millions of names may change while a whole snapshot is saved, and they have much in common."""
         self._paged_count = 0
 
     @property
     def count(self) -> int:
-        """Return how many records an increment would have, about."""
-        names = self._paged_count + len(self._page)
-        return names + sum(map(len, self.sessions.values()))
+        """Return about how many records an increment would have."""
+        return self._paged_count + len(self._page) + sum(map(len, self.sessions.values()))
 
-    def note(self, resource: str) -> None:
-        """Note a resource. One that comes into the nursery needs no note: the next snapshot finds it there."""
+    def before_resource(self, resource: str) -> None:
         self._page[resource] = None
         if len(self._page) >= PAGE_NAMES:
-            self._add_page(list(self._page))
+            self._pages.append(lz4.block.compress(pack_own(list(self._page))))
+            self._paged_count += len(self._page)
             self._page.clear()
 
-    def note_all(self, resources: list[str]) -> None:
-        """Note resources. Where they are many they get pages of their own."""
-        if len(resources) < MANY:
-            for resource in resources:
-                self.note(resource)
-            return
-        for start in range(0, len(resources), PAGE_NAMES):
-            self._add_page(resources[start : start + PAGE_NAMES])
-
-    def _add_page(self, resources: list[str]) -> None:
-        self._pages.append(lz4.block.compress(pack_own(resources)))
-        self._paged_count += len(resources)
+    def before_session(self, session_id: int, _session: Session | None, /) -> None:
+        self.sessions[session_id % SESSION_BUCKETS][session_id] = None
 
     def pages(self) -> Iterator[tuple[str, ...]]:
         """Yield the resources, a page at a time."""
@@ -88,25 +74,38 @@ class Changes:
             yield tuple(self._page)
 
 
-def new_changes(table: LockTable) -> Changes | None:
-    """Return no changes as of the table's index; None if the snapshot after the one of that index will be whole."""
-    if table.version < INCREMENTS_SINCE or item_count(table) < LARGE_FROM:
+def tracked(state: State) -> Changes | None:
+    """Return the changes that are being tracked."""
+    return next((one for one in state.ledger.observers if isinstance(one, Changes)), None)
+
+
+def stop_tracking(state: State) -> None:
+    """Forget the changes, so that the next snapshot is a full one."""
+    if changes := tracked(state):
+        state.ledger.observers.remove(changes)
+
+
+def start_tracking(state: State) -> Changes | None:
+    """Track the changes from the current index on, unless the table is always saved in full."""
+    stop_tracking(state)
+    if state.version < INCREMENTS_SINCE or item_count(state) < LARGE_FROM:
         return None
-    return Changes(table.applied_index)
+    changes = Changes(state.applied_index)
+    state.ledger.observers.append(changes)
+    return changes
 
 
-def increment_pays(table: LockTable, file_size: int) -> bool:
-    """Return whether the changes are worth adding to the last snapshot, whose file has `file_size` bytes by now."""
-    changes = table.changes
+def increment_pays(state: State, file_size: int) -> bool:
+    """Return whether to append the changes to the last snapshot, whose file has this size."""
+    changes = tracked(state)
     if changes is None:
         return False
-    count = item_count(table)
-    # A table that only grows has nothing dead in its file, and one that was emptied little else.
-    whole_size = changes.whole.size * min(count / max(changes.whole.item_count, 1), GROWTH_MAX)
+    count = item_count(state)
+    full_size = changes.base.size * min(count / max(changes.base.item_count, 1), GROWTH_MAX)
     share = INCREMENTS_PERCENT / 100
-    return changes.count <= count * share and file_size <= whole_size * (1 + share)
+    return changes.count <= count * share and file_size <= full_size * (1 + share)
 
 
-def item_count(table: LockTable) -> int:
+def item_count(state: State) -> int:
     """Return how many locks, waiters and sessions there are."""
-    return table.lock_count + table.waiter_count + table.session_count
+    return state.lock_count + state.waiter_count + state.session_count

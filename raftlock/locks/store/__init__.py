@@ -1,1 +1,1 @@
-"""How grants are stored and indexed."""
+"""How grants, queues and sessions are kept, counted and indexed. No rule of locking is here."""

@@ -1,17 +1,14 @@
-"""One ordered index of locks, by name or by owner and name, that is built from the table's buckets in slices."""
+"""An ordered index of locks, by name or by owner and name, which is built in slices."""
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import compress
-from typing import TYPE_CHECKING
 
 from sortedcontainers import SortedDict
 
-from raftlock.locks.store.packing import Stored, may_be_owned, owners_of
+from raftlock.locks.store.encoding import Stored, may_be_owned, owners_of
+from raftlock.locks.store.grants import Grants
 from raftlock_wire.messages import ListBy
-
-if TYPE_CHECKING:
-    from raftlock.locks.state_machine import LockTable
 
 LEAF_MIN, LEAF_MAX = 16, 1_024
 """Names in a leaf at which it is split: at the start of a build, and from its end on."""
@@ -27,12 +24,13 @@ def owner_prefix(owner: str) -> str:
 class Index:
     """Names in leaves that partition the range of their keys, like the lowest level of a B-tree.
 
-    A leaf is sorted, and rid of locks that have ended, only when it is read or full. So adding a name is one search of the
-    leaves' bounds, a release costs nothing, and an entry is just a reference to the name that the table holds anyway.
+    A leaf is sorted and cleared of ended locks only when it is read or full. Adding a name is
+    therefore one search, a release costs nothing, and an entry is one reference to the name.
     """
 
-    def __init__(self, by: int, scope: str | None, *, bucket_count: int) -> None:
+    def __init__(self, grants: Grants, by: int, scope: str | None) -> None:
         """`scope`: the one prefix or owner whose locks it takes; None for all locks."""
+        self._grants = grants
         self.by, self.scope = by, scope
         self.leaves: SortedDict = SortedDict({"": []})
         """By the lowest key that each may hold."""
@@ -40,7 +38,7 @@ class Index:
         """Entries, including stale ones and duplicates."""
         self._compacted = ""
         """The key at which `compact` goes on."""
-        self.buckets_left = bucket_count
+        self.buckets_left = len(grants.buckets)
         """How many buckets, the last ones of the table, are not read yet."""
         self._unread: list[tuple[str, str]] = []
         """(key, name) of the last bucket that was read, as far as they are in no leaf yet."""
@@ -73,17 +71,17 @@ class Index:
             if scope is None or owner == scope
         ]
 
-    def add(self, table: LockTable, names: list[str], grants: Sequence[Stored]) -> None:
+    def add(self, names: list[str], grants: Sequence[Stored]) -> None:
         """Add locks that were granted since the build began."""
         for key, name in self._entries(names, grants):
-            self._insert(table, key, name, LEAF_MAX)
+            self._insert(key, name, LEAF_MAX)
 
-    def build(self, table: LockTable, steps: int) -> None:
+    def build(self, steps: int) -> None:
         """Go on with the buckets, for about `steps` names that are inserted or sorted."""
-        total = table.bucket_count
+        total = len(self._grants.buckets)
         while steps > 0 and not self.is_built:
             if not self._unread:
-                if bucket := table.buckets[total - self.buckets_left]:
+                if bucket := self._grants.buckets[total - self.buckets_left]:
                     grants = list(bucket.values()) if self.by == ListBy.OWNER else ()
                     self._unread = self._entries(list(bucket), grants)
                     steps -= 1 + len(bucket) // SCANNED_A_STEP
@@ -93,7 +91,7 @@ class Index:
             leaf_max = max(LEAF_MIN, LEAF_MAX * (total - self.buckets_left) // total)
             while self._unread and steps > 0:
                 key, name = self._unread.pop()
-                steps -= self._insert(table, key, name, leaf_max)
+                steps -= self._insert(key, name, leaf_max)
 
     def _bound_of(self, key: str) -> str:
         """Return the lower bound of the leaf that a key belongs to."""
@@ -104,7 +102,7 @@ class Index:
         """Return the lower bound of the next leaf, or None."""
         return next(self.leaves.irange(bound, inclusive=(False, True)), None)
 
-    def _insert(self, table: LockTable, key: str, name: str, leaf_max: int) -> int:
+    def _insert(self, key: str, name: str, leaf_max: int) -> int:
         """Put a name into its leaf, and split that if it outgrows `leaf_max`. Return how many entries that touched."""
         bound = self._bound_of(key)
         leaf = self.leaves[bound]
@@ -112,16 +110,16 @@ class Index:
         self._count += 1
         if len(leaf) <= leaf_max:
             return 1
-        keys = self._clean(table, bound)
+        keys = self._clean(bound)
         if len(keys) > leaf_max // 2:
             half, names = len(keys) // 2, self.leaves[bound]
             self.leaves[bound], self.leaves[keys[half]] = names[:half], names[half:]
         return len(leaf)
 
-    def _clean(self, table: LockTable, bound: str) -> list[str]:
+    def _clean(self, bound: str) -> list[str]:
         """Sort a leaf and drop its stale entries. Return its keys; a leaf without any is removed, unless it is the first."""
         leaf = self.leaves[bound]
-        stored = table.stored_all(leaf)
+        stored = self._grants.stored(leaf)
         by_key = dict(self._entries(list(compress(leaf, stored)), list(filter(None, stored))))
         keys = sorted(by_key)
         # A name that another owner has acquired since belongs to another leaf.
@@ -135,20 +133,20 @@ class Index:
             del self.leaves[bound]
         return keys
 
-    def compact(self, table: LockTable, steps: int) -> None:
+    def compact(self, steps: int) -> None:
         """Clean leaves of about `steps` entries if most are stale: they keep their names alive."""
-        while steps > 0 and self._count > 2 * table.lock_count:
+        while steps > 0 and self._count > 2 * self._grants.count:
             bound = self._bound_of(self._compacted)
             steps -= 1 + len(self.leaves[bound])
-            self._clean(table, bound)
+            self._clean(bound)
             self._compacted = self._bound_after(bound) or ""
 
-    def keys_from(self, table: LockTable, start: str, *, steps: int) -> Iterator[str | None]:
+    def keys_from(self, start: str, *, steps: int) -> Iterator[str | None]:
         """Yield the keys from `start` on, in order, and None instead of the rest once about `steps` entries were read."""
         bound: str | None = self._bound_of(start)
         while bound is not None and steps > 0:
             steps -= 1 + len(self.leaves[bound])
-            keys = self._clean(table, bound)
+            keys = self._clean(bound)
             yield from keys[bisect_left(keys, start) :]
             bound = self._bound_after(bound)
         if bound is not None:

@@ -1,17 +1,16 @@
-"""Which indexes a table has for its lists, and for how long. They are not part of the replicated state.
+"""The indexes that lists use. They are not part of the replicated state.
 
-Most tables are never listed, and an index that was always kept would slow every acquire. So a list starts one, the event
-loop builds it in slices, and it is dropped when no list has used it for long. Apply only notes new names in `delta`.
+Most tables are never listed, and a permanent index would slow every acquire. So a list starts one,
+the event loop builds it in slices, and it is dropped once it has long been unused. Apply only notes
+the new names.
 """
 
 from itertools import compress, islice
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from raftlock.locks.store.grants import Grants
 from raftlock.locks.store.index import Index
 from raftlock_wire.messages import ListBy
-
-if TYPE_CHECKING:
-    from raftlock.locks.state_machine import LockTable
 
 SCOPED_MAX = 4
 """Indexes of one prefix each, and of one owner each. Such an index takes a scan of the table, a fraction of what one of all
@@ -29,7 +28,8 @@ SLICE_BUILT = 2_500
 class NameIndex:
     """The indexes that lists have asked for, and the names that they have yet to take."""
 
-    def __init__(self) -> None:
+    def __init__(self, grants: Grants) -> None:
+        self._grants = grants
         self.delta: dict[str, None] = {}
         """Names granted since the last merge. None are noted while there is no index."""
         self._indexes: list[Index] = []
@@ -38,20 +38,10 @@ class NameIndex:
         """Leaves of dropped indexes that are not freed yet."""
         self._slice_count = 0
 
-    @property
-    def exists(self) -> bool:
-        """Return whether there is an index that must hear of new names."""
-        return bool(self._indexes)
-
     def parts(self) -> list[Any]:
         """Return the containers that it is made of."""
         leaves = [leaf for index in self._indexes for leaf in index.leaves.values()]
         return [self.delta, *self._dropped, *leaves]
-
-    def touch(self, name: str) -> None:
-        """Note that a name was granted."""
-        if self._indexes:
-            self.delta[name] = None
 
     def bound(self) -> None:
         """Drop the indexes if too many names wait for a merge."""
@@ -64,79 +54,80 @@ class NameIndex:
         self._dropped += index.leaves.values()
         if not self._indexes:
             self.delta.clear()
+            self._grants.new_names = None
 
-    def ready(self, table: LockTable, by: int, what: str) -> Index | None:
-        """Return an index for a list, up to date; None if that takes too long for one turn, and `go_on` continues it."""
-        index = self._choose(table, by, what)
-        index.kept_for = table.lock_count + 2 * DELTA_MAX
-        in_buckets = table.lock_count - len(table.nursery)
-        if len(self.delta) + in_buckets * index.buckets_left // table.bucket_count > LIST_MERGE_MAX:
+    def ready(self, by: int, what: str) -> Index | None:
+        """Return an index for a list, up to date; None if that takes too long for one turn, and `maintain` continues it."""
+        index = self._choose(by, what)
+        index.kept_for = self._grants.count + 2 * DELTA_MAX
+        unread = self._grants.count * index.buckets_left // len(self._grants.buckets)
+        if len(self.delta) + unread > LIST_MERGE_MAX:
             return None
-        index.build(table, 4 * LIST_MERGE_MAX)
-        self._merge(table, LIST_MERGE_MAX)
+        index.build(4 * LIST_MERGE_MAX)
+        self._merge(LIST_MERGE_MAX)
         return index if index.is_built else None
 
-    def _choose(self, table: LockTable, by: int, what: str) -> Index:
+    def _choose(self, by: int, what: str) -> Index:
         """Return the index that answers a list soonest, which may be a new one."""
         for index in self._indexes:
             if index.is_built and index.covers(by, what):
                 return index
-        if table.lock_count <= LIST_MERGE_MAX or (by == ListBy.PREFIX and not what):
-            return self._index(table, by, None)
+        if self._grants.count <= LIST_MERGE_MAX or (by == ListBy.PREFIX and not what):
+            return self._index(by, None)
         scoped = [index for index in self._indexes if index.by == by and index.scope is not None]
         if len(scoped) >= SCOPED_MAX and all(index.scope != what for index in scoped):
-            whole = self._index(table, by, None)
+            whole = self._index(by, None)
             oldest = next((index for index in scoped if index.is_built), None)
             if oldest is None:
                 return whole
             self._drop(oldest)
-        return self._index(table, by, what)
+        return self._index(by, what)
 
-    def _index(self, table: LockTable, by: int, scope: str | None) -> Index:
+    def _index(self, by: int, scope: str | None) -> Index:
         """Return the index of a scope, and start it if there is none."""
         for index in self._indexes:
             if (index.by, index.scope) == (by, scope):
                 return index
-        index = Index(by, scope, bucket_count=table.bucket_count)
-        index.kept_for = table.lock_count + 2 * DELTA_MAX
+        index = Index(self._grants, by, scope)
+        index.kept_for = self._grants.count + 2 * DELTA_MAX
         self._indexes.append(index)
-        self.delta.update(dict.fromkeys(table.nursery))
+        self._grants.new_names = self.delta
         return index
 
     @property
     def wants_turn(self) -> bool:
-        """Return whether a list waits for `go_on`."""
+        """Return whether a list waits for `maintain`."""
         is_building = any(not index.is_built for index in self._indexes)
         return is_building or len(self.delta) > LIST_MERGE_MAX
 
-    def go_on(self, table: LockTable) -> None:
+    def maintain(self) -> None:
         """Do a slice of freeing, merging, and building or compacting."""
         freed = 0
         while self._dropped and freed < SLICE_ADDED:
             freed += 1 + len(self._dropped.pop())
         if not self._indexes:
             return
-        merged = self._merge(table, SLICE_ADDED)
-        # The indexes take turns, so that a slice is no longer for having several.
+        merged = self._merge(SLICE_ADDED)
+        # The indexes take turns, so that several do not make a slice longer.
         self._slice_count += 1
         if building := [index for index in self._indexes if not index.is_built]:
-            building[self._slice_count % len(building)].build(table, SLICE_BUILT)
-        self._indexes[self._slice_count % len(self._indexes)].compact(table, SLICE_ADDED)
+            building[self._slice_count % len(building)].build(SLICE_BUILT)
+        self._indexes[self._slice_count % len(self._indexes)].compact(SLICE_ADDED)
         whole = {index.by for index in self._indexes if index.scope is None and index.is_built}
         for index in list(self._indexes):
             index.kept_for -= merged
             if index.kept_for <= 0 or (index.scope is not None and index.by in whole):
                 self._drop(index)
 
-    def _merge(self, table: LockTable, steps: int) -> int:
+    def _merge(self, steps: int) -> int:
         """Add up to `steps` names of the delta to each index. Return how many were taken."""
         if not self.delta:
             return 0
         taken = list(islice(self.delta, steps))
         for name in taken:
             del self.delta[name]
-        stored = table.stored_all(taken)
+        stored = self._grants.stored(taken)
         names, grants = list(compress(taken, stored)), list(filter(None, stored))
         for index in self._indexes:
-            index.add(table, names, grants)
+            index.add(names, grants)
         return len(taken)

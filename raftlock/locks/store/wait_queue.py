@@ -1,9 +1,7 @@
-"""The waiters of one resource, in the order of the log (guarantee 5).
+"""The waiters of one resource, in log order.
 
-It owns that order. It must not know sessions or grants.
-
-They lie in small blocks, which a copy shares until they change. One dict would grow, and be copied for a snapshot, in one
-step; and one entry may do that to many long queues (decision 17).
+They are kept in small blocks, which a copy shares until they change. A single dict would stall the
+event loop when it grows or is copied for a snapshot, and one entry may touch many long queues.
 """
 
 from bisect import bisect_right
@@ -14,7 +12,7 @@ from operator import attrgetter
 from raftlock.locks.model import Waiter
 
 BLOCK_MAX = 128
-"""Waiters in a block. Two neighbours hold more than half of that together: an emptied dict keeps its room."""
+"""Waiters in a block. Sparse neighbours are merged, because an emptied dict keeps its memory."""
 _since_us = attrgetter("since_us")
 
 
@@ -25,12 +23,12 @@ class _Block(dict[tuple[int, int], Waiter]):
 
     def __init__(self, since_us: int) -> None:
         self.since_us = since_us
-        """None of them came before this wall time, and none of an earlier block after it."""
+        """The wall time of the first waiter that it held."""
         self.is_shared = False
 
 
 class WaitQueue:
-    """Waiters, the oldest first. One is found by its wall time, which never goes back in the log (decision 10)."""
+    """Waiters, oldest first. One is found by its wall time, which never decreases in the log."""
 
     __slots__ = ("_blocks", "_count")
 
@@ -60,7 +58,7 @@ class WaitQueue:
     def remove(self, waiter: Waiter) -> None:
         """Take out a waiter from anywhere. Raise KeyError if its slot does not wait here."""
         key = waiter.session, waiter.slot
-        # Many blocks may have one time: a leader whose clock is behind the log's repeats the last one.
+        # Blocks may share a time: a leader whose clock is behind the log repeats the last one.
         for at in reversed(range(bisect_right(self._blocks, waiter.wall_us, key=_since_us))):
             if key in self._blocks[at]:
                 self._take(at, key)
@@ -68,7 +66,7 @@ class WaitQueue:
         raise KeyError(key)
 
     def copy(self) -> WaitQueue:
-        """Return a queue that later changes of this one leave as it is. It takes a step a block, and none a waiter."""
+        """Return an independent copy, in time proportional to the number of blocks."""
         for block in self._blocks:
             block.is_shared = True
         copied = WaitQueue()

@@ -1,6 +1,6 @@
-"""A dict's changes, kept beside it while a snapshot reads it (decisions 14 and 17).
+"""A copy-on-write view of a dict, for use while a snapshot reads the original.
 
-It must not know what the dict holds. A copy would take one step as long as the dict, and one entry may change a thousand sessions.
+Copying takes time proportional to the dict, and one entry may change a thousand large sessions.
 """
 
 from collections.abc import Iterator, MutableMapping, Reversible
@@ -16,7 +16,7 @@ def newest_first(mapping: MutableMapping[int, Any]) -> Iterator[int]:
 class Overlay[V](MutableMapping[int, V]):
     """Behaves as a copy of the dict `base`, which must not change until `merged`.
 
-    In its order too: Sweeps go by that, and each node has its snapshots at other times.
+    That includes its order: sweeps depend on it, and nodes take snapshots at different times.
     """
 
     __slots__ = ("_added", "_base", "_deleted", "_front", "_replaced")
@@ -28,7 +28,7 @@ class Overlay[V](MutableMapping[int, V]):
         """Keys that have lost their place in the base. One that comes again is added, at the end."""
         self._added: dict[int, V] = {}
         self._front = iter(base)
-        """The base's keys, but for deleted ones at its front: a Sweep would pass over those in each step."""
+        """The base's keys after its deleted prefix, which every sweep would otherwise skip again."""
 
     def __len__(self) -> int:
         return len(self._base) - len(self._deleted) + len(self._added)
@@ -51,7 +51,7 @@ class Overlay[V](MutableMapping[int, V]):
         return self._base[key] if self._is_in_place(key) else self._added[key]
 
     def get(self, key: int, default: Any = None) -> Any:
-        """See dict. Each acquire asks, and the inherited one catches a KeyError for a new slot."""
+        """Return the value or `default`, without the cost of the inherited KeyError."""
         if self._is_in_place(key):
             return self._replaced.get(key, self._base[key])
         return self._added.get(key, default)
@@ -67,7 +67,7 @@ class Overlay[V](MutableMapping[int, V]):
             del self._added[key]
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # A table's clone has no snapshot under way, whose end would merge this.
+        # A clone of the table has no snapshot whose end would merge this.
         return dict, (list(self.items()),)
 
     def _is_in_place(self, key: int) -> bool:
@@ -79,7 +79,7 @@ class Overlay[V](MutableMapping[int, V]):
         return len(self._replaced) + len(self._deleted) + len(self._added)
 
     def merged(self) -> MutableMapping[int, V]:
-        """Make the changes in the base, and return that. It takes a step a change, and ends the use of this."""
+        """Apply the changes to the base and return it. The overlay must not be used afterwards."""
         for key in self._deleted:
             del self._base[key]
         self._base.update(self._replaced)

@@ -1,0 +1,67 @@
+"""Opening and ending sessions."""
+
+from raftlock.locks.commands.acquire import TABLE_SIZE
+from raftlock.locks.context import Applied, Context
+from raftlock.locks.state import State
+from raftlock.locks.store.session import Session
+from raftlock_wire.answers import Answer, Forbidden, QuotaExceeded, SessionExpired, SessionOpened
+from raftlock_wire.effects import Effect
+from raftlock_wire.requests import CloseSession, ExpireSession, OpenSession
+
+
+def open_session(state: State, request: OpenSession, context: Context) -> Answer:
+    """Open a session. A retry has the same nonce, and gets the same session."""
+    session = state.sessions.get(state.sessions.by_nonce.get(request.nonce, 0))
+    if session is None:
+        if state.session_count >= state.settings.sessions_max:
+            return QuotaExceeded(id=request.id, quota="sessions", limit=state.settings.sessions_max)
+        if state.is_full:
+            return QuotaExceeded(
+                id=request.id, final=False, quota=TABLE_SIZE, limit=state.size_limit
+            )
+        session = _create(state, request, context)
+    elif session.principal != context.principal:
+        return Forbidden(id=request.id, why="the session is another principal's")
+    return SessionOpened(
+        id=request.id, session=session.session_id, ttl_ms=session.ttl_ms, count=session.event_count
+    )
+
+
+def _create(state: State, request: OpenSession, context: Context) -> Session:
+    state.session_counter += 1
+    session = Session(
+        session_id=state.session_counter,
+        nonce=request.nonce,
+        ttl_ms=request.ttl_ms,
+        rev=state.applied_index,
+        principal=context.principal,
+        address=context.address,
+    )
+    state.sessions.add(session)
+    context.applied.sessions_opened.append((session.session_id, session.ttl_ms))
+    return session
+
+
+def close_session(state: State, request: CloseSession, context: Context) -> Answer:
+    """End a session at its client's request."""
+    session = state.sessions.live(request.session)
+    if session is None:
+        return SessionExpired(id=request.id)
+    _end(state, session, context.applied)
+    return Answer(id=request.id)
+
+
+def expire_session(state: State, request: ExpireSession, context: Context) -> Answer:
+    """End a session, if its rev is still the one that the leader found due (L2)."""
+    session = state.sessions.live(request.session)
+    if session is not None and session.rev == request.rev:
+        _end(state, session, context.applied)
+    return Answer(id=0)
+
+
+def _end(state: State, session: Session, applied: Applied) -> None:
+    """End a session and all its locks in one step. Sweeps then hand the locks over."""
+    state.sessions.end(session)
+    applied.sessions_ended.append(session.session_id)
+    applied.note(Effect.SESSION_ENDED, session.session_id, session.principal, session.address)
+    state.sessions.forget_if_swept(session)

@@ -1,0 +1,58 @@
+"""Sweeps: logged commands that continue, in bounded steps, what one command could not finish."""
+
+from itertools import islice
+
+from raftlock.locks import granting
+from raftlock.locks.context import Context
+from raftlock.locks.state import State
+from raftlock_wire import limits
+from raftlock_wire.answers import Answer
+from raftlock_wire.requests import SweepResource, SweepSession
+
+SWEEP_STEPS_AT_ONCE = 500
+"""Steps of the sweeps that a leader proposes together. Other clients wait while they are applied."""
+
+
+def sweep_session(state: State, request: SweepSession, context: Context) -> Answer:
+    """Hand over an ended session's locks in token order, and then withdraw its waiters."""
+    session = state.sessions.to_change(request.session)
+    if session is None or not session.ended:
+        return Answer(id=0)
+    steps = limits.STEPS_PER_COMMAND_MAX
+    # Listed in one pass: each new iterator of a dict skips all the entries deleted from its front.
+    for resource in list(islice(session.locks.values(), steps)):
+        if steps <= 0:
+            break
+        grant = state.grants.get(resource)
+        assert grant is not None, "a session's locks are current grants"
+        steps = granting.revoke(state, grant, context.applied, steps)
+    for slot in list(islice(session.waiting, max(steps, 0))):
+        granting.withdraw(state, session, slot, context.applied)
+    state.sessions.forget_if_swept(session)
+    return Answer(id=0)
+
+
+def sweep_resource(state: State, request: SweepResource, context: Context) -> Answer:
+    """Go on handing over a resource whose queue began with too many waiters of ended sessions."""
+    if request.resource in state.queues.pending_handoff:
+        granting.hand_over(state, request.resource, context.applied, limits.STEPS_PER_COMMAND_MAX)
+    return Answer(id=0)
+
+
+def open_sweeps(state: State) -> list[SweepSession | SweepResource]:
+    """Return the next sweeps that the state calls for, oldest first."""
+    found: list[SweepSession | SweepResource] = []
+    steps = 0
+    for session_id in state.sessions.ending:
+        if steps >= SWEEP_STEPS_AT_ONCE:
+            return found
+        session = state.sessions.get(session_id)
+        assert session is not None
+        steps += min(limits.STEPS_PER_COMMAND_MAX, len(session.locks) + len(session.waiting))
+        found.append(SweepSession(0, session_id))
+    for resource in state.queues.pending_handoff:
+        if steps >= SWEEP_STEPS_AT_ONCE:
+            return found
+        steps += min(limits.STEPS_PER_COMMAND_MAX, state.queues.length(resource))
+        found.append(SweepResource(0, resource))
+    return found

@@ -1,0 +1,70 @@
+"""What a command's handler is given beside the state, and where it reports what it did."""
+
+from typing import Any
+
+from raftlock.locks.model import Grant
+from raftlock_wire.answers import Answer, LeaseAnswer, SessionEvent
+from raftlock_wire.effects import Effect
+
+type Result = Answer | LeaseAnswer
+"""The answer to a command. That to a logged renewal is one item of the answer to a renew."""
+
+
+class Applied:
+    """What one entry did: the answers, and what the leader and the audit must hear of."""
+
+    __slots__ = (
+        "answers",
+        "compact",
+        "dequeued",
+        "effects",
+        "ended",
+        "events",
+        "new_grants",
+        "owners",
+        "queued",
+        "sessions_ended",
+        "sessions_opened",
+        "updated_grants",
+    )
+
+    def __init__(self) -> None:
+        self.answers: list[list[Result]] = []
+        """One list for each group of the entry."""
+        self.compact: list[tuple[int, int] | None] = []
+        """For each group that only granted and released: (the last token before it, the sessions'
+        event count). Its answers follow from these. None for any other group."""
+        self.new_grants: list[Grant] = []
+        """Grants that acquires got at once, in token order."""
+        self.updated_grants: list[Grant] = []
+        """Offers, and leases that were changed or renewed. They come after `new_grants`."""
+        self.ended: list[int] = []
+        """The tokens of grants that are over."""
+        self.queued: list[tuple[int, int, int, int]] = []
+        """(session, slot, n, wait_ms)"""
+        self.dequeued: list[tuple[int, int, int]] = []
+        """(session, slot, n)"""
+        self.sessions_opened: list[tuple[int, int]] = []
+        """(session, ttl_ms)"""
+        self.sessions_ended: list[int] = []
+        self.events: list[SessionEvent] = []
+        self.effects: list[tuple[Any, ...]] = []
+        """For the audit: what no answer says. `Effect` lists the fields."""
+        self.owners: list[str] = []
+        """For the audit: the owner of the lease, for each successful command that names one."""
+
+    def note(self, effect: Effect, *fields: Any) -> None:
+        """Record an effect of the command that is being applied."""
+        group, position = len(self.answers) - 1, len(self.answers[-1])
+        self.effects.append((int(effect), group, position, *fields))
+
+
+class Context:
+    """Who sent the command that is being applied. Both are empty for the leader's own commands."""
+
+    __slots__ = ("address", "applied", "principal")
+
+    def __init__(self, principal: str, address: str, applied: Applied) -> None:
+        self.principal = principal
+        self.address = address
+        self.applied = applied

@@ -1,0 +1,122 @@
+"""The table of operations: everything that a node must know about each kind of request."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Any
+
+from raftlock.locks.commands import acquire, cluster, leases, sessions, sweeps
+from raftlock.locks.context import Context, Result
+from raftlock.locks.state import State
+from raftlock.locks.versions import RECOVERY_WAIT_SINCE, SETTINGS_SINCE
+from raftlock_wire import requests as r
+
+type Handler = Callable[[State, Any, Context], Result]
+
+
+class Route(Enum):
+    """Where a request is handled."""
+
+    LOG = auto()
+    """It is appended to the log as the client encoded it."""
+    ADMIN = auto()
+    """The same, once the leader has checked it against the version in force."""
+    READ = auto()
+    """The leader answers from its table after a ReadIndex round."""
+    RENEW = auto()
+    """The leader decides for each lease whether the renewal is logged."""
+    MEMBERS = auto()
+    """The leader answers from Raft's state after a ReadIndex round."""
+    LOCAL = auto()
+    """The node that received it answers."""
+    INTERNAL = auto()
+    """Only a leader writes it to the log. Clients cannot send it."""
+
+
+class Permission(Enum):
+    """What the access file must allow a client."""
+
+    NONE = auto()
+    """The request reveals no lock, or acts only on the client's own session."""
+    HOLDER = auto()
+    """Nothing for a named client, since apply checks that the lock is its own (R8)."""
+    ANY_LOCK = auto()
+    LOCK = auto()
+    READ = auto()
+    LIST = auto()
+    AUDIT = auto()
+    FORCE = auto()
+    MEMBERS = auto()
+    SETTINGS = auto()
+    RECOVERY = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """One row of the table."""
+
+    route: Route
+    permission: Permission | None = None
+    """An operation without one is refused to every client."""
+    handler: Handler | None = None
+    """How a logged command is applied."""
+    audit: str = ""
+    """The request's fields that its audit record shows."""
+    sheddable: bool = False
+    """Whether it is refused first under overload. Requests that keep or free locks are not."""
+    in_session: bool = False
+    """Whether its session must be attached to the connection."""
+    since: int = 1
+    """The first version of the state machine that has the command."""
+
+
+LOG, ADMIN, READ, RENEW, MEMBERS, LOCAL, INTERNAL = Route
+P = Permission
+
+# fmt: off
+OPERATIONS: Mapping[type[r.Request], Operation] = {
+    r.Hello:         Operation(LOCAL, P.NONE),
+    r.OpenSession:   Operation(LOG, P.ANY_LOCK, sessions.open_session, "ttl_ms", sheddable=True),
+    r.Attach:        Operation(READ, P.NONE),
+    r.KeepAlive:     Operation(READ, P.NONE, in_session=True),
+    r.CloseSession:  Operation(LOG, P.NONE, sessions.close_session, "session", in_session=True),
+    r.Acquire:       Operation(LOG, P.LOCK, acquire.acquire,
+                               "resource owner session slot n ttl_ms wait_ms metadata",
+                               sheddable=True, in_session=True),
+    r.Cancel:        Operation(LOG, P.NONE, acquire.cancel, "session slot n", in_session=True),
+    r.Renew:         Operation(RENEW, P.HOLDER),
+    r.ChangeTtl:     Operation(LOG, P.HOLDER, leases.change_ttl, "resource token ttl_ms"),
+    r.Release:       Operation(LOG, P.HOLDER, leases.release, "resource token"),
+    r.ForceRelease:  Operation(LOG, P.FORCE, leases.force_release, "resource token reason"),
+
+    r.Check:         Operation(READ, P.READ),
+    r.Get:           Operation(READ, P.READ, sheddable=True),
+    r.List:          Operation(READ, P.LIST, sheddable=True),
+    r.AuditRead:     Operation(LOCAL, P.AUDIT),
+
+    r.NodeStatus:    Operation(LOCAL, P.NONE),
+    r.Members:       Operation(MEMBERS, P.NONE),
+    r.AddMember:     Operation(MEMBERS, P.MEMBERS),
+    r.PromoteMember: Operation(MEMBERS, P.MEMBERS),
+    r.RemoveMember:  Operation(MEMBERS, P.MEMBERS),
+    r.GetSettings:   Operation(READ, P.NONE),
+    r.ChangeSetting: Operation(ADMIN, P.SETTINGS, cluster.change_setting, "reason",
+                               since=SETTINGS_SINCE),
+    r.ShortenRecoveryWait: Operation(ADMIN, P.RECOVERY, cluster.shorten_recovery_wait, "reason",
+                               since=RECOVERY_WAIT_SINCE),
+
+    r.ExpireLock:    Operation(INTERNAL, None, leases.expire_lock, "resource token"),
+    r.LoggedRenew:   Operation(INTERNAL, None, leases.logged_renew, "resource token"),
+    r.ExpireSession: Operation(INTERNAL, None, sessions.expire_session, "session"),
+    r.WaitTimeout:   Operation(INTERNAL, None, acquire.wait_timeout, "session slot n"),
+    r.SweepSession:  Operation(INTERNAL, None, sweeps.sweep_session, "session"),
+    r.SweepResource: Operation(INTERNAL, None, sweeps.sweep_resource, "resource"),
+    r.Genesis:       Operation(INTERNAL, None, cluster.genesis),
+    r.Recover:       Operation(INTERNAL, None, cluster.recover, "token_floor"),
+    r.SetSettings:   Operation(INTERNAL, None, cluster.set_settings, "settings"),
+    r.SetVersion:    Operation(INTERNAL, None, cluster.set_version, "version"),
+    r.Refusals:      Operation(INTERNAL, None, cluster.audit_only),
+    r.RenewalCounts: Operation(INTERNAL, None, cluster.audit_only),
+    r.MemberChange:  Operation(INTERNAL, None, cluster.audit_only),
+}
+# fmt: on

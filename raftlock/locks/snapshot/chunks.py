@@ -1,0 +1,132 @@
+"""The chunks of a snapshot. Each is one msgpack array that begins with its kind.
+
+An encoder that may take long is a generator. It yields b"" whenever it has done a turn's work.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from io import BytesIO
+from itertools import islice
+from typing import Any
+
+from raftlock.locks.model import Content, Grant, Outcome, Waiter
+from raftlock.locks.state import State
+from raftlock.locks.store.encoding import Stored, decode_all
+from raftlock.locks.store.session import Session
+from raftlock.locks.store.wait_queue import WaitQueue
+from raftlock.locks.versions import INCREMENTS_SINCE, SIZE_SINCE
+from raftlock_wire.codec import array_header
+from raftlock_wire.limits import SLOTS_MAX
+from raftlock_wire.own import pack_own
+
+HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED, INCREMENT, CHANGED, NO_SESSION = range(10)
+FORMATS = 1, 2, 3
+"""1 has LOCKS chunks. 2 has PACKED chunks, and counts the logged leases. 3 adds the table's size."""
+OUTCOME_TYPES = (type(None), Grant, Waiter, Content)
+"""What a slot's outcome may be of. The chunk holds the position in this tuple."""
+STEP_WORK = 500
+"""Waiters, sessions or slots that one turn encodes, in a few milliseconds."""
+LOCKS_PER_SLOT = 8
+"""So many of a session's locks take as long as one of its slots."""
+
+
+def head(state: State) -> bytes:
+    """Return the first chunk."""
+    packed, sized = state.version >= INCREMENTS_SINCE, state.version >= SIZE_SINCE
+    return pack_own(
+        (
+            HEAD,
+            FORMATS[packed + sized],
+            state.applied_index,
+            state.stamp_us,
+            state.wall_us,
+            state.version,
+            state.initialised,
+            state.token,
+            state.session_counter,
+            state.refuse_until_us,
+            *((state.grants.logged_count,) if packed else ()),
+            *((state.size,) if sized else ()),
+            state.settings.by_name,
+        )
+    )
+
+
+def grants(bucket: Mapping[str, Stored], version: int) -> bytes:
+    """Return the chunk of one bucket. It is not sorted, which would take longer than all the rest."""
+    names, stored = list(bucket), list(bucket.values())
+    if version < INCREMENTS_SINCE:
+        return pack_own((LOCKS, decode_all(names, stored)))
+    return pack_own((PACKED, names, stored))
+
+
+def queue(resource: str, waiters: WaitQueue) -> Iterator[bytes]:
+    """Yield the chunk of a queue."""
+    chunk = BytesIO()
+    chunk.write(array_header(3) + pack_own(QUEUE) + pack_own(resource))
+    yield from _write_array(chunk, waiters, len(waiters), STEP_WORK)
+    yield chunk.getvalue()
+
+
+def session(one: Session, *, in_order: bool = False) -> Iterator[bytes]:
+    """Yield the chunk of a session. `in_order` sorts what has no meaningful order."""
+    order = sorted if in_order else list
+    slots, locks = one.slots.items(), one.locks.items()
+    before = (
+        SESSION,
+        one.session_id,
+        one.nonce,
+        one.ttl_ms,
+        one.rev,
+        one.principal,
+        one.address,
+        one.event_count,
+        one.ended,
+    )
+    closed = (one.slots_max,) if one.slots_max < SLOTS_MAX else ()
+    after = (list(one.detached.items()), order(one.waiting.items()), *closed)
+    if max(len(slots), len(locks) // LOCKS_PER_SLOT) < STEP_WORK:
+        yield pack_own((*before, list(map(_slot, order(slots))), list(locks), *after))
+        return
+    # The session may change between steps. Only its mappings are then kept as they are, so all
+    # else is encoded in the first step.
+    chunk, tail = BytesIO(), pack_own(after)[1:]
+    chunk.write(array_header(len(before) + 2 + len(after)) + pack_own(before)[1:])
+    yield from _write_array(chunk, map(_slot, order(slots)), len(slots), STEP_WORK)
+    yield from _write_array(chunk, locks, len(locks), STEP_WORK * LOCKS_PER_SLOT)
+    chunk.write(tail)
+    yield chunk.getvalue()
+
+
+def order(state: State) -> bytes:
+    """Return the chunk that lists what sweeps have yet to do."""
+    return pack_own((ORDER, list(state.queues.pending_handoff), list(state.sessions.ending)))
+
+
+def canonical(state: State) -> Iterator[bytes]:
+    """Yield the whole state at once, in an order that does not depend on how it came about."""
+    yield head(state)
+    for bucket in filter(None, state.grants.buckets):
+        yield grants(dict(sorted(bucket.items())), state.version)
+    for resource, waiters in sorted(state.queues.by_resource.items()):
+        yield from queue(resource, waiters)
+    for sessions in filter(None, state.sessions.buckets):
+        for session_id in sorted(sessions):
+            yield from session(sessions[session_id], in_order=True)
+    yield order(state)
+
+
+def _slot(item: tuple[int, Outcome]) -> tuple[Any, ...]:
+    slot, outcome = item
+    kind = OUTCOME_TYPES.index(type(outcome.of))
+    return (slot, outcome.n, outcome.status, kind, outcome.of, outcome.detail)
+
+
+def _write_array(chunk: BytesIO, items: Iterable[Any], count: int, step: int) -> Iterator[bytes]:
+    """Append an array to a chunk, `step` items a turn."""
+    chunk.write(array_header(count))
+    left = iter(items)
+    for start in range(0, count, step):
+        if start:
+            yield b""
+        part = list(islice(left, step))
+        chunk.write(pack_own(part)[len(array_header(len(part))) :])

@@ -1,0 +1,91 @@
+"""The replicated state that commands work on."""
+
+from raftlock.locks.model import Grant, Settings
+from raftlock.locks.store.grants import Grants
+from raftlock.locks.store.ledger import Ledger
+from raftlock.locks.store.name_index import NameIndex
+from raftlock.locks.store.queues import Queues
+from raftlock.locks.store.session import Session
+from raftlock.locks.store.sessions import Sessions
+
+
+class State:
+    """All grants, queues, sessions and settings of the cluster, as of `applied_index`."""
+
+    def __init__(self) -> None:
+        self.applied_index = 0
+        self.stamp_us = 0
+        """The lease clock of that entry (L7)."""
+        self.wall_us = 0
+        self.version = 1
+        self.next_version = 1
+        """The version from the next entry on."""
+        self.initialised = False
+        self.token = 0
+        """The last fencing token issued."""
+        self.session_counter = 0
+        self.refuse_until_us = 0
+        """After a recovery, acquires are refused until this time on the lease clock (T2)."""
+        self.settings = Settings()
+        self.clear()
+
+    def clear(self) -> None:
+        """Drop all grants, waiters and sessions, and any snapshot that is reading them."""
+        self.ledger = Ledger()
+        self.grants = Grants(self.ledger)
+        self.queues = Queues(self.ledger)
+        self.sessions = Sessions(self.ledger)
+        self.index = NameIndex(self.grants)
+        self.configure(self.settings)
+
+    def configure(self, settings: Settings) -> None:
+        """Put settings in force."""
+        self.settings = settings
+        self.size_limit = settings.size_limit
+        self.grants.logged_ttl_ms = settings.logged_renewal_ttl_ms
+
+    def lookup(self, resource: str) -> Grant | None:
+        """Return the current grant or offer of a resource."""
+        grant = self.grants.get(resource)
+        return None if grant is None or (self.sessions.ending and self.is_orphan(grant)) else grant
+
+    def is_orphan(self, grant: Grant) -> bool:
+        """Return whether a grant has ended with its session, and only awaits its sweep."""
+        return not grant.ttl_ms and grant.session in self.sessions.ending
+
+    def session(self, session_id: int) -> Session | None:
+        """Return a session for reading. An ended one stays until it is swept."""
+        return self.sessions.get(session_id)
+
+    @property
+    def lock_count(self) -> int:
+        return self.grants.count
+
+    @property
+    def waiter_count(self) -> int:
+        return self.queues.waiter_count
+
+    @property
+    def session_count(self) -> int:
+        """Return how many sessions have not ended."""
+        return len(self.sessions.by_nonce)
+
+    @property
+    def size(self) -> int:
+        """Return the table's size in bytes, by the formula of `store/size.py`."""
+        return self.ledger.size
+
+    @property
+    def is_full(self) -> bool:
+        """Return whether new sessions and acquires are refused for the table's size."""
+        return 0 < self.size_limit <= self.ledger.size
+
+    @property
+    def refuses_ms(self) -> int:
+        """Return for how much longer acquires are refused after a recovery (T2), or 0."""
+        return max(0, -((self.stamp_us - self.refuse_until_us) // 1_000))
+
+    @property
+    def needs_clock(self) -> bool:
+        """Return whether the log must carry the lease clock forward even while idle (L7)."""
+        return self.grants.logged_count > 0 or self.stamp_us < self.refuse_until_us

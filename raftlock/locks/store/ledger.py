@@ -1,0 +1,26 @@
+"""What the stores of grants, queues and sessions share: the table's size, and its observers."""
+
+from typing import Protocol
+
+from raftlock.locks.store.session import Session
+
+
+class Observer(Protocol):
+    """Hears of each change before it is made. Snapshots are built on this."""
+
+    def before_resource(self, resource: str) -> None:
+        """The grant or the queue of a resource is about to change."""
+
+    def before_session(self, session_id: int, session: Session | None, /) -> None:
+        """A session is about to change, or to be created if it is None."""
+
+
+class Ledger:
+    """The stores keep it up to date, so that no command has to."""
+
+    __slots__ = ("observers", "size")
+
+    def __init__(self) -> None:
+        self.size = 0
+        """In bytes, by the formula of `size.py`."""
+        self.observers: list[Observer] = []

@@ -1,0 +1,261 @@
+"""Answers and events as typed records. Each encodes to its wire form; PROTOCOL.md has the fields.
+
+Only servers import this module, because it needs msgspec.
+
+`count` is always the session's event count (L9). Statuses are plain integers, which encode faster
+than members of an enum.
+"""
+
+from msgspec import Struct
+
+from raftlock_wire.messages import Event
+from raftlock_wire.status import Status
+
+
+class Record(Struct, array_like=True, gc=False, kw_only=True):
+    """Anything that a server encodes as an array."""
+
+
+class Answer(Record, kw_only=True):
+    """`[id, status, final, *fields]`. By itself it is a plain OK."""
+
+    id: int
+    status: int = int(Status.OK)
+    final: bool = True
+
+
+# Refusals of any request
+
+
+class BadRequest(Answer, kw_only=True):
+    status: int = int(Status.BAD_REQUEST)
+    field: str
+    problem: str
+
+
+class Forbidden(Answer, kw_only=True):
+    status: int = int(Status.FORBIDDEN)
+    why: str
+
+
+class QuotaExceeded(Answer, kw_only=True):
+    status: int = int(Status.QUOTA_EXCEEDED)
+    quota: str
+    limit: int
+
+
+class Overloaded(Answer, kw_only=True):
+    status: int = int(Status.OVERLOADED)
+    final: bool = False
+    retry_after_ms: int
+    reason: str
+
+
+class NoQuorum(Answer, kw_only=True):
+    """This attempt was not appended (R4)."""
+
+    status: int = int(Status.NO_QUORUM)
+    final: bool = False
+    why: str
+
+
+class Unknown(Answer, kw_only=True):
+    """This attempt may or may not take effect (R4)."""
+
+    status: int = int(Status.UNKNOWN)
+    final: bool = False
+
+
+class Refused(Answer, kw_only=True):
+    status: int = int(Status.REFUSED)
+    cause: str
+    why: str
+
+
+# Sessions
+
+
+class SessionOpened(Answer, kw_only=True):
+    session: int
+    ttl_ms: int
+    count: int
+
+
+class SessionAlive(Answer, kw_only=True):
+    count: int
+
+
+class SessionExpired(Answer, kw_only=True):
+    status: int = int(Status.SESSION_EXPIRED)
+
+
+# Acquire and cancel
+
+
+class Granted(Answer, kw_only=True):
+    """The acquire got a new grant."""
+
+    count: int
+    token: int
+    rev: int
+
+
+class StillGranted(Granted, kw_only=True):
+    """OK or OFFERED: a repeated acquire's grant is still current."""
+
+
+class GrantOver(Answer, kw_only=True):
+    """A repeated acquire's grant is ENDING, or NOT_HELD; the token is then the current one."""
+
+    count: int
+    token: int
+
+
+class Queued(Answer, kw_only=True):
+    status: int = int(Status.QUEUED)
+    final: bool = False
+    count: int
+    place: int
+
+
+class Held(Answer, kw_only=True):
+    status: int = int(Status.HELD)
+    count: int
+    owner: str
+    token: int
+    since_wall_us: int
+
+
+class WaitOver(Answer, kw_only=True):
+    """A repeated acquire has ended in TIMEOUT or CANCELLED."""
+
+    count: int
+
+
+class Cancelled(Answer, kw_only=True):
+    status: int = int(Status.CANCELLED)
+    count: int
+    withdrawn: int
+    """0: nothing, 1: a waiter, 2: a grant."""
+    token: int
+
+
+# Requests that name a grant
+
+
+class Released(Answer, kw_only=True):
+    pass
+
+
+class NotHeld(Answer, kw_only=True):
+    status: int = int(Status.NOT_HELD)
+    token: int
+    """Of the current grant, or 0."""
+
+
+class LeaseTerms(Answer, kw_only=True):
+    """OK: the TTL was changed. HELD: it was not, because the lease has another rev."""
+
+    rev: int
+    ttl_ms: int
+
+
+class Checked(Answer, kw_only=True):
+    """OK or OFFERED."""
+
+    rev: int
+
+
+class Forced(Answer, kw_only=True):
+    now: bool
+
+
+class RecoveryWait(Answer, kw_only=True):
+    remaining_ms: int
+
+
+# The items of the answer to a renew
+
+
+class LeaseAnswer(Record, kw_only=True):
+    """By itself: UNKNOWN or NO_QUORUM."""
+
+    status: int
+
+
+class LeaseState(LeaseAnswer, kw_only=True):
+    """OK or ENDING."""
+
+    count: int | None
+    """None unless the lock depends on a session."""
+    rev: int
+    ttl_ms: int
+    expires_in_ms: int | None = -1
+    """Only the leader knows it. The audit records -1."""
+
+
+class LeaseNotHeld(LeaseAnswer, kw_only=True):
+    status: int = int(Status.NOT_HELD)
+    token: int
+
+
+class LeaseForbidden(LeaseAnswer, kw_only=True):
+    status: int = int(Status.FORBIDDEN)
+    why: str
+
+
+# Reads
+
+
+class LockInfo(Record, kw_only=True):
+    """A grant or a waiter, as GET and LIST show it."""
+
+    resource: str
+    state: int
+    token: int
+    rev: int
+    owner: str
+    session: int
+    slot: int
+    n: int
+    ttl_ms: int
+    since_wall_us: int
+    principal: str
+    address: str
+    metadata: dict[str, str] | None
+    waiters: int
+    expires_in_ms: int | None = None
+
+
+# Events
+
+
+class SessionEvent(Record, kw_only=True):
+    """`[0, code, session, count, *fields]`: something that others did to a session."""
+
+    id: int = 0
+    code: int
+    session: int
+    count: int
+
+
+class OfferedEvent(SessionEvent, kw_only=True):
+    code: int = int(Event.OFFERED)
+    slot: int
+    n: int
+    resource: str
+    token: int
+    rev: int
+
+
+class TimeoutEvent(SessionEvent, kw_only=True):
+    code: int = int(Event.TIMEOUT)
+    slot: int
+    n: int
+
+
+class LockEvent(SessionEvent, kw_only=True):
+    """LOST or CUT."""
+
+    resource: str
+    token: int

@@ -1,0 +1,354 @@
+"""Requests and log commands as typed records. Each encodes to its wire form, `[code, id, *fields]`.
+
+Only servers import this module, because it needs msgspec. wire/PROTOCOL.md describes the fields.
+
+Decoding checks the shape and the types, and `Request.check` the rest. The frequent requests state
+their ranges in their types, so that the decoder checks nearly everything. The others leave that to
+`messages.check_request`, which clients share and which words every error.
+"""
+
+from collections.abc import Sequence
+from functools import cached_property
+from typing import Annotated, Any, ClassVar
+
+from msgspec import Meta, Raw, Struct
+from msgspec.msgpack import Decoder, encode
+from msgspec.structs import astuple
+
+from raftlock_wire import limits
+from raftlock_wire.messages import Op, check_request
+
+type Number = Annotated[int, Meta(ge=1, le=limits.NUMBER_MAX)]
+type Name = Annotated[str, Meta(min_length=1)]
+
+# A character takes at most four bytes, so texts of these lengths are within their limits.
+_SHORT_RESOURCE = limits.RESOURCE_SIZE_MAX // 4
+_SHORT_OWNER = limits.OWNER_SIZE_MAX // 4
+
+
+class Request(Struct, array_like=True, gc=False, forbid_unknown_fields=True):
+    """A client's request, or a command that only a leader writes. The id of the latter is 0."""
+
+    code: ClassVar[int]
+    id: int
+
+    def fields(self) -> tuple[Any, ...]:
+        """Return the elements of the wire form."""
+        return (self.code, *astuple(self))
+
+    def check(self) -> None:
+        """Raise BadField if a client's request breaks a limit that its types do not express."""
+        check_request(self.fields())
+
+
+# Sessions
+
+
+class Hello(Request, tag=int(Op.HELLO)):
+    version_min: int
+    version_max: int
+    cluster_id: str | None
+    auth: str | None
+    client_name: str
+
+
+class OpenSession(Request, tag=int(Op.OPEN_SESSION)):
+    nonce: bytes
+    ttl_ms: int
+
+
+class Attach(Request, tag=int(Op.ATTACH)):
+    session: int
+    nonce: bytes
+
+
+class KeepAlive(Request, tag=int(Op.KEEP_ALIVE)):
+    id: Number
+    session: Number
+
+    def check(self) -> None:
+        """Do nothing: the types express every limit."""
+
+
+class CloseSession(Request, tag=int(Op.CLOSE_SESSION)):
+    session: int
+
+
+# Locks
+
+
+class Acquire(Request, tag=int(Op.ACQUIRE)):
+    id: Number
+    session: Number
+    slot: Annotated[int, Meta(ge=0, lt=limits.SLOTS_MAX)]
+    n: Number
+    resource: Name
+    owner: Name
+    ttl_ms: Annotated[int, Meta(ge=0, le=limits.TTL_MS_MAX)]
+    """0: the lock lives with its session."""
+    wait_ms: Annotated[int, Meta(ge=0, le=limits.WAIT_MS_MAX)]
+    metadata: Annotated[dict[str, str], Meta(max_length=limits.METADATA_KEYS_MAX)] | None
+
+    def check(self) -> None:
+        if (
+            len(self.resource) > _SHORT_RESOURCE
+            or len(self.owner) > _SHORT_OWNER
+            or 0 < self.ttl_ms < limits.TTL_MS_MIN
+            or (self.metadata and len(encode(self.metadata)) > limits.METADATA_SIZE_MAX)
+        ):
+            check_request(self.fields())
+
+
+class Cancel(Request, tag=int(Op.CANCEL)):
+    session: int
+    slot: int
+    n: int
+
+
+class LeaseRequest(Request):
+    """A request that names one grant."""
+
+    resource: Name
+    token: Number
+
+
+class Release(LeaseRequest, tag=int(Op.RELEASE)):
+    id: Number
+
+    def check(self) -> None:
+        if len(self.resource) > _SHORT_RESOURCE:
+            check_request(self.fields())
+
+
+class ChangeTtl(LeaseRequest, tag=int(Op.CHANGE_TTL)):
+    ttl_ms: int
+    rev: int
+
+
+class ForceRelease(LeaseRequest, tag=int(Op.FORCE_RELEASE)):
+    reason: str
+    now: bool
+
+
+_decode_leases = Decoder(
+    Annotated[
+        tuple[tuple[Name, Number], ...], Meta(min_length=1, max_length=limits.RENEW_ITEMS_MAX)
+    ]
+).decode
+
+
+class Renew(Request, tag=int(Op.RENEW), gc=True, dict=True):
+    """The leases stay encoded until they are used: a leader knows a repeated request by its bytes."""
+
+    id: Number
+    raw_leases: Raw
+
+    @cached_property
+    def encoded(self) -> bytes:
+        """Return the encoding of the array of leases."""
+        return bytes(self.raw_leases)
+
+    @cached_property
+    def leases(self) -> Sequence[tuple[str, int]]:
+        """Return (resource, token) of each lease. Raise msgspec.DecodeError if they are malformed."""
+        leases: Sequence[tuple[str, int]] = _decode_leases(self.encoded)
+        return leases
+
+    def fields(self) -> tuple[Any, ...]:
+        return (self.code, self.id, self.leases)
+
+    def check(self) -> None:
+        if any(len(resource) > _SHORT_RESOURCE for resource, _ in self.leases):
+            check_request(self.fields())
+
+
+# Reads
+
+
+class Check(LeaseRequest, tag=int(Op.CHECK)):
+    pass
+
+
+class Get(Request, tag=int(Op.GET)):
+    resource: str
+    stale: bool
+
+
+class List(Request, tag=int(Op.LIST)):
+    by: int
+    what: str | int
+    cursor: str
+    limit: int
+    stale: bool
+
+
+class AuditRead(Request, tag=int(Op.AUDIT_READ)):
+    from_index: int
+    from_position: int
+    resource: str | None
+    prefix: str | None
+    owner: str | None
+    token: int | None
+    operation: str | None
+    since_us: int | None
+    until_us: int | None
+    limit: int
+
+
+# Administration
+
+
+class NodeStatus(Request, tag=int(Op.NODE_STATUS)):
+    pass
+
+
+class Members(Request, tag=int(Op.MEMBERS)):
+    pass
+
+
+class MemberRequest(Request):
+    """A change of the members. Its last element, a reason for the audit, is optional."""
+
+    node_id: int
+    incarnation: str
+
+    def fields(self) -> tuple[Any, ...]:
+        *required, reason = super().fields()
+        return (*required, reason) if reason else tuple(required)
+
+
+class AddMember(MemberRequest, tag=int(Op.ADD_MEMBER)):
+    peer_address: str
+    client_address: str
+    reason: Name = ""
+
+
+class PromoteMember(MemberRequest, tag=int(Op.PROMOTE_MEMBER)):
+    reason: Name = ""
+
+
+class RemoveMember(MemberRequest, tag=int(Op.REMOVE_MEMBER)):
+    reason: Name = ""
+
+
+class GetSettings(Request, tag=int(Op.SETTINGS)):
+    pass
+
+
+class ChangeSetting(Request, tag=int(Op.CHANGE_SETTING)):
+    setting: str
+    value: str
+    reason: str
+
+
+class ShortenRecoveryWait(Request, tag=int(Op.SHORTEN_RECOVERY_WAIT)):
+    remaining_ms: int
+    reason: str
+
+
+# Commands that only a leader writes
+
+
+class ExpireLock(LeaseRequest, tag=int(Op.EXPIRE_LOCK)):
+    rev: int
+
+
+class ExpireSession(Request, tag=int(Op.EXPIRE_SESSION)):
+    session: int
+    rev: int
+
+
+class WaitTimeout(Request, tag=int(Op.WAIT_TIMEOUT)):
+    session: int
+    slot: int
+    n: int
+
+
+class SweepSession(Request, tag=int(Op.SWEEP_SESSION)):
+    session: int
+
+
+class SweepResource(Request, tag=int(Op.SWEEP_RESOURCE)):
+    resource: str
+
+
+class LoggedRenew(LeaseRequest, tag=int(Op.LOGGED_RENEW)):
+    """The first renewal of an offer (L10), or a renewal of a long lease (L6)."""
+
+
+class Genesis(Request, tag=int(Op.GENESIS)):
+    """The first command of a cluster (T1)."""
+
+    token: int
+    logged_renewal_ttl_ms: int
+
+
+class Recover(Request, tag=int(Op.NEW_LIFE)):
+    """The first command after `raftlock recover` (T2)."""
+
+    token_floor: int
+    refuse_until_us: int
+    """On the lease clock."""
+
+
+class SetSettings(Request, tag=int(Op.SET_SETTINGS)):
+    settings: dict[str, int]
+
+
+class SetVersion(Request, tag=int(Op.SET_VERSION)):
+    version: int
+
+
+class Refusals(Request, tag=int(Op.REFUSALS)):
+    """For the audit: what a node refused without logging it."""
+
+    node: int
+    since_us: int
+    counts: Sequence[tuple[int, str, str, str, int]]
+    """(status, reason, principal, address, count)"""
+
+
+class RenewalCounts(Request, tag=int(Op.RENEWALS)):
+    """For the audit: the unlogged renewals of leases that a command of the same entry names."""
+
+    counts: Sequence[tuple[int, int]]
+    """(token, count)"""
+
+
+class MemberChange(Request, tag=int(Op.MEMBER_CHANGE)):
+    """For the audit: who asked to change the members, and the answer."""
+
+    asked: int
+    """The request's code."""
+    node_id: int
+    status: int
+    why: str
+    principal: str
+    address: str
+    reason: str = ""
+    """Empty or absent if none was given."""
+
+
+def _tagged(base: type[Request]) -> dict[int, type[Request]]:
+    found: dict[int, type[Request]] = {}
+    for kind in base.__subclasses__():
+        if isinstance(tag := kind.__struct_config__.tag, int):
+            kind.code, found[tag] = tag, kind
+        found |= _tagged(kind)
+    return found
+
+
+TYPES = _tagged(Request)
+"""The type of each code."""
+
+
+def from_fields(fields: Sequence[Any]) -> Request:
+    """Return the record of `[code, id, *fields]`, without checking its values.
+
+    Raise LookupError for an unknown code, and TypeError for a wrong number of elements.
+    """
+    code, *values = fields
+    if code == Op.RENEW:
+        request_id, leases = values
+        return Renew(request_id, Raw(encode(leases)))
+    return TYPES[code](*values)
