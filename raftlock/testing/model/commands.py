@@ -1,6 +1,6 @@
 """The effect and the answer of each logged command in the model (PROTOCOL.md, Requests and Rules).
 
-The model has no fast path, index or snapshot. It does bound the steps of one command, because
+The model has no index or snapshot. It does bound the steps of one command, because
 clients can observe that: a resource may be briefly free while others wait for it.
 """
 
@@ -20,7 +20,7 @@ from raftlock_wire.status import Status
 DONE: Answer = (Status.OK, True)
 SESSION_EXPIRED: Answer = (Status.SESSION_EXPIRED, True)
 FORBIDDEN: Answer = (Status.FORBIDDEN, True, ANY)
-LOST_ON_RELEASE_SINCE = 3
+LOST_ON_RELEASE_SINCE = 6
 BOUNDED_CANCEL_SINCE = 7
 AUTO = "auto"
 
@@ -85,7 +85,7 @@ class Model:
             Op.SWEEP_RESOURCE: self._sweep_resource,
             Op.GENESIS: self._genesis,
             Op.SET_VERSION: self._set_version,
-            Op.NEW_LIFE: self._new_life,
+            Op.NEW_LIFE: self._recover,
             Op.SHORTEN_RECOVERY_WAIT: self._shorten_recovery_wait,
             Op.SET_SETTINGS: self._set_settings,
             Op.CHANGE_SETTING: self._change_setting,
@@ -117,7 +117,7 @@ class Model:
     def _set_version(self, version: int) -> None:
         self._next_version = max(self._next_version, version)
 
-    def _new_life(self, token_floor: int, refuse_until_us: int) -> None:
+    def _recover(self, token_floor: int, refuse_until_us: int) -> None:
         self.token = max(self.token + 1, self._wall_us, token_floor)
         self._refuse_until_us = refuse_until_us
         self.state = State(settings=self.state.settings)
@@ -333,9 +333,9 @@ class Model:
     def _end(self, resource: str, steps: int | None = None) -> int:
         """End a resource's grant and hand the lock over. Return the remaining steps."""
         del self.state.grants[resource]
-        return self._hand_on(resource, (steps or self._steps_max) - 1)
+        return self._hand_over(resource, (steps or self._steps_max) - 1)
 
-    def _hand_on(self, resource: str, steps: int) -> int:
+    def _hand_over(self, resource: str, steps: int) -> int:
         """Offer a free resource to the first waiter with a live session.
 
         Return the remaining steps.
@@ -365,7 +365,7 @@ class Model:
 
     def _sweep_resource(self, resource: str) -> None:
         if resource not in self.state.grants:
-            self._hand_on(resource, self._steps_max)
+            self._hand_over(resource, self._steps_max)
 
     # Commands that name a token
 

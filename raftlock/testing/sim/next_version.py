@@ -4,41 +4,43 @@ It adds one command and changes one rule. Both affect the state, so nodes that s
 indexes diverge.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import ClassVar
 
 from raftlock.locks import VERSIONS, Versions
-from raftlock.locks.commands import locks as commands
-from raftlock_wire.messages import Op
-from raftlock_wire.status import Status
-
-if TYPE_CHECKING:
-    from raftlock.locks import Applied, LockTable
+from raftlock.locks.commands.sessions import open_session
+from raftlock.locks.context import Context
+from raftlock.locks.state import State
+from raftlock.locks.state_machine import Commands
+from raftlock_wire.answers import Answer
+from raftlock_wire.requests import OpenSession, Request
 
 NEXT = max(VERSIONS) + 1
 PASS_OVER = 63
-"""[63, 0]: the new command, which skips one fencing token."""
 
 
-def _open_session(
-    table: LockTable, request: tuple[Any, ...], principal: str, address: str, applied: Applied
-) -> tuple[Any, ...]:
+class PassOver(Request, tag=PASS_OVER):
+    """The new command, which skips one fencing token."""
+
+    code: ClassVar[int] = PASS_OVER
+
+
+def _open_session(state: State, request: OpenSession, context: Context) -> Answer:
     """The changed rule: skip one session id after each new session."""
-    before = table.session_counter
-    answer = commands.open_session(table, request, principal, address, applied)
-    table.session_counter += table.session_counter - before
+    before = state.session_counter
+    answer = open_session(state, request, context)
+    state.session_counter += state.session_counter - before
     return answer
 
 
-def _pass_over(
-    table: LockTable, request: tuple[Any, ...], principal: str, address: str, applied: Applied
-) -> tuple[Any, ...]:
-    del request, principal, address, applied
-    table.token += 1
-    return (0, int(Status.OK), True)
+def _pass_over(state: State, _request: PassOver, _context: Context) -> Answer:
+    state.token += 1
+    return Answer(id=0)
 
 
 WITH_NEXT: Versions = {
     **VERSIONS,
-    NEXT: {**VERSIONS[NEXT - 1], Op.OPEN_SESSION: _open_session, PASS_OVER: _pass_over},
+    NEXT: Commands(
+        {**VERSIONS[NEXT - 1].handlers, OpenSession: _open_session, PassOver: _pass_over}
+    ),
 }
 """The versions that a build of the next release supports."""
