@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from raftlock.locks import state_machine as table
+from raftlock.locks.store import grants
 from tests.properties import register_profiles
 
 register_profiles()
@@ -22,10 +22,10 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
-# What commands do with an output that is buffered, as everybody's is, would go unseen.
+# Users' output is buffered, and tests must see what commands do then.
 os.environ.pop("PYTHONUNBUFFERED", None)
 
-# Nor do tests ask the cluster, or read the disk, that their author's shell names for the command line.
+# Tests must not reach the cluster or the data directory that the developer's shell is set up for.
 for name in [name for name in os.environ if name.startswith("RAFTLOCK_")]:
     if not name.startswith("RAFTLOCK_TEST_"):
         del os.environ[name]
@@ -43,5 +43,4 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def few_buckets(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Give the tables of property tests 16 buckets: quicker to scan, and names collide more often."""
     if request.node.get_closest_marker("hypothesis"):
-        monkeypatch.setattr(table, "BUCKETS", 16)
-        monkeypatch.setattr(table, "_MASK", 15)
+        monkeypatch.setattr(grants, "BUCKETS", 16)

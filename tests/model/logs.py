@@ -1,29 +1,22 @@
-"""Logs of random commands for the lock table, with a small world of names so that they meet."""
+"""Logs of random commands for the lock table, over so few names that they conflict."""
 
 import random
 from collections.abc import Sequence
-from typing import Any
 
 from raftlock.locks import VERSIONS, Applied, LockTable
-from raftlock_wire.messages import Op
+from raftlock.locks.state_machine import Group
+from raftlock_wire import requests as r
 
-type Entry = tuple[int, int, int, tuple[tuple[Any, ...], ...]]
+type Entry = tuple[int, int, int, Sequence[Group]]
 """(index, stamp_us, wall_us, groups)"""
 
 FIRST_TOKEN = 1_000
 NAMES = ("a", "b", "c" * 100)
 
 
-class LongWay(LockTable):
-    """A table that carries out every command by its function: none takes the hot path of apply."""
-
-    def _is_plain(self) -> bool:
-        return False
-
-
 def genesis(*, logged_renewal_ttl_ms: int = 60_000) -> Entry:
     """Return the first entry of a cluster."""
-    return (1, 0, 0, (("", "", (int(Op.GENESIS), 0, FIRST_TOKEN, logged_renewal_ttl_ms)),))
+    return (1, 0, 0, (("", "", r.Genesis(0, FIRST_TOKEN, logged_renewal_ttl_ms)),))
 
 
 def apply(table: LockTable, entry: Entry) -> Applied:
@@ -41,7 +34,7 @@ def fresh(log: Sequence[Entry] = (), *, version: int = max(VERSIONS)) -> LockTab
 
 
 def random_log(seed: int, length: int, *, sizes: bool = True) -> list[Entry]:
-    """Return a log in which commands of every kind meet: it is made against a table, so that tokens fit.
+    """Return a log of every kind of command. It is built against a table, so most tokens are current.
 
     Without `sizes`, names are short and the table's size is never limited. The audit's tests depend on where that log
     is cut into blocks and segments.
@@ -57,28 +50,30 @@ def random_log(seed: int, length: int, *, sizes: bool = True) -> list[Entry]:
         groups = []
         for group in range(rng.randint(1, 2)):
             requests = [
-                _command(rng, table, sessions, next_n, sizes=sizes)
+                random_command(rng, table, sessions, next_n, sizes=sizes)
                 for _ in range(rng.randint(1, 4))
             ]
             groups.append((rng.choice(("", "", "p")), f"host-{group}", *requests))
         entry = (index, stamp, wall, tuple(groups))
         applied = apply(table, entry)
-        sessions += [session for session, _ in applied.opened]
+        sessions += [session for session, _ in applied.sessions_opened]
         log.append(entry)
     return log
 
 
-def _command(
+def random_command(
     rng: random.Random,
     table: LockTable,
     sessions: list[int],
     next_n: dict[tuple[int, int], int],
     *,
     sizes: bool = True,
-) -> tuple[Any, ...]:
+) -> r.Request:
+    """Return a command for a table. `next_n` holds the last n of each (session, slot)."""
     name = rng.choice(NAMES if sizes else [name[0] for name in NAMES])
     session = rng.choice(sessions[-5:] or [1])
-    waiting = rng.choice([w[:3] for w in table.iter_waiters()] or [(session, 0, 1)])
+    waiters = [(w.session, w.slot, w.n) for w in table.iter_waiters()]
+    waiting = rng.choice(waiters or [(session, 0, 1)])
     slot = rng.randrange(3)
     request_id = rng.randrange(1, 1_000)
     grant = table.lookup(name)
@@ -86,14 +81,13 @@ def _command(
     rev = grant.rev if grant is not None and rng.random() < 0.8 else 1
     kind = rng.random()
     if kind < 0.12 or len(sessions) < 2:
-        return (int(Op.OPEN_SESSION), request_id, bytes([rng.randrange(40)]) * 16, 10_000)
+        return r.OpenSession(request_id, bytes([rng.randrange(40)]) * 16, 10_000)
     if kind < 0.55:
         n = next_n.get((session, slot), 0) + rng.choice((0, 1, 1, 1))
         next_n[session, slot] = n = max(n, 1)
         ttl, wait = rng.choice((0, 300, 5_000)), rng.choice((0, 0, 9_000))
         metadata = rng.choice((None, None, {"k": "v"}))
-        return (
-            int(Op.ACQUIRE),
+        return r.Acquire(
             request_id,
             session,
             slot,
@@ -105,24 +99,24 @@ def _command(
             metadata,
         )
     if kind < 0.72:
-        return (int(Op.RELEASE), request_id, name, token)
-    others: tuple[tuple[Any, ...], ...] = (
-        (int(Op.CANCEL), request_id, session, slot, next_n.get((session, slot), 0) + rng.randrange(2) or 1),
-        (int(Op.LOGGED_RENEW), 0, name, token),
-        (int(Op.LOGGED_RENEW), 0, name, token),
-        (int(Op.CHANGE_TTL), request_id, name, token, 700, rev),
-        (int(Op.FORCE_RELEASE), request_id, name, token, "why", rng.random() < 0.5),
-        (int(Op.EXPIRE_LOCK), 0, name, token, rev),
-        (int(Op.WAIT_TIMEOUT), 0, *waiting),
-        (int(Op.CLOSE_SESSION), request_id, session),
-        (int(Op.EXPIRE_SESSION), 0, session, _rev(table, session)),
-        (int(Op.SWEEP_SESSION), 0, session),
-        (int(Op.SWEEP_RESOURCE), 0, name),
-        (int(Op.SET_SETTINGS), request_id, {"slots_max": rng.choice((2, 4_096))}),
-    )  # fmt: skip
+        return r.Release(request_id, name, token)
+    others: tuple[r.Request, ...] = (
+        r.Cancel(request_id, session, slot, next_n.get((session, slot), 0) + rng.randrange(2) or 1),
+        r.LoggedRenew(0, name, token),
+        r.LoggedRenew(0, name, token),
+        r.ChangeTtl(request_id, name, token, 700, rev),
+        r.ForceRelease(request_id, name, token, "why", rng.random() < 0.5),
+        r.ExpireLock(0, name, token, rev),
+        r.WaitTimeout(0, *waiting),
+        r.CloseSession(request_id, session),
+        r.ExpireSession(0, session, _rev(table, session)),
+        r.SweepSession(0, session),
+        r.SweepResource(0, name),
+        r.SetSettings(request_id, {"slots_max": rng.choice((2, 4_096))}),
+    )
     if sizes:
         size_max = rng.choice((0, 0, 0, 0, 0, table.size))
-        others += ((int(Op.SET_SETTINGS), request_id, {"table_size_max": size_max}),)
+        others += (r.SetSettings(request_id, {"table_size_max": size_max}),)
     return rng.choice(others)
 
 

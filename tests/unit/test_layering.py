@@ -21,7 +21,7 @@ ALLOWED = {
     "raftlock.locks": {"raftlock_wire"},
     "raftlock.storage": {"raftlock_wire"},
     "raftlock.transport": {"raftlock_wire"},
-    "raftlock.audit": {"raftlock_wire"},
+    "raftlock.audit": {"raftlock_wire", "raftlock.locks"},
     "raftlock.client": {"raftlock_wire", "raftlock.transport"},
     "raftlock.telemetry": {"raftlock_wire"},
     "raftlock.loadgen": {"raftlock_wire", "raftlock.client"},
@@ -62,14 +62,6 @@ ALLOWED = {
         "raftlock.transport",
     },
 }
-KNOWN_CYCLES: dict[str, set[str]] = {
-    "raftlock.locks": {
-        "commands.cluster", "commands.expiry", "commands.locks", "commands.short_ways", "handover", "model", "queries",
-        "snapshot.dirty", "snapshot.reader", "snapshot.writer", "state_machine", "store.index", "store.name_index",
-        "store.size", "store.token_index", "versions",
-    },
-}  # fmt: skip
-"""Per package, the modules that still import each other. These sets may only shrink."""
 IMPURE = {
     "asyncio", "uvloop", "socket", "os", "pathlib", "time", "random", "threading", "logging", "queue",
     "secrets", "signal", "subprocess",
@@ -206,11 +198,7 @@ def test_the_cores_are_pure(path: str) -> None:
 
 def test_there_are_no_import_cycles() -> None:
     """Imports under TYPE_CHECKING and inside functions count: they hide a cycle from Python, not from the reader."""
-    known = [{f"{package}.{name}" for name in names} for package, names in KNOWN_CYCLES.items()]
-
-    cycles = import_cycles(import_graph(project_sources()))
-
-    assert [sorted(c) for c in cycles if not any(c <= allowed for allowed in known)] == []
+    assert [sorted(cycle) for cycle in import_cycles(import_graph(project_sources()))] == []
 
 
 def test_the_cycle_check_sees_hidden_imports() -> None:

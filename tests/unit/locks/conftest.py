@@ -1,11 +1,11 @@
-"""Every test of the table runs twice: through the short way for the common commands, and without it."""
+"""The fixture of the lock table's tests."""
 
 import pytest
 
 from tests.unit.locks.kit import Log
 
 
-@pytest.fixture(params=["short way", "long way"])
-def log(request: pytest.FixtureRequest) -> Log:
+@pytest.fixture
+def log() -> Log:
     """Return a log with its genesis."""
-    return Log(long_way=request.param == "long way")
+    return Log()

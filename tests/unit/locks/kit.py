@@ -1,13 +1,19 @@
 """A table with a log of its own: each command is one entry, so that every index, token and time is known in a test.
 
 Genesis is entry 1 and sets the token counter to 1,000; the next command is entry 2, and the first grant is token 1,001.
+Commands may be given as wire tuples, and answers and events are returned as such.
 """
 
+from collections.abc import Iterable
 from typing import Any
 
-from raftlock.locks import VERSIONS, Applied, LockTable
+from msgspec.structs import astuple
+
+from raftlock.locks import VERSIONS, Applied, LockTable, Versions
+from raftlock.locks.state_machine import Group
+from raftlock_wire.answers import Record
 from raftlock_wire.messages import Op
-from tests.model.logs import LongWay
+from raftlock_wire.requests import Request, from_fields
 
 ID = 7
 """The id of every request."""
@@ -20,6 +26,19 @@ type Answer = tuple[Any, ...]
 def wall(index: int) -> int:
     """Return the wall time of an entry."""
     return WALL_US + index * 1_000
+
+
+def tuples(records: Iterable[Record]) -> list[Answer]:
+    """Return the wire form of answers, events or listed locks."""
+    return [astuple(record) for record in records]
+
+
+def typed(groups: Iterable[Group]) -> list[Group]:
+    """Return groups in which each wire tuple is replaced by its request."""
+    return [
+        (principal, address, *(r if isinstance(r, Request) else from_fields(r) for r in requests))
+        for principal, address, *requests in groups
+    ]
 
 
 def reloaded(table: LockTable) -> LockTable:
@@ -36,12 +55,12 @@ class Log:
     def __init__(
         self,
         *,
-        long_way: bool = False,
         logged_renewal_ttl_ms: int = 60_000,
         token: int = 1_000,
         version: int = max(VERSIONS),
+        versions: Versions = VERSIONS,
     ) -> None:
-        self.table = LongWay() if long_way else LockTable()
+        self.table = LockTable(versions)
         self.table.set_version(version)
         self.index = 0
         self.skipped_us = 0
@@ -53,14 +72,14 @@ class Log:
         request = (int(op), ID if op < Op.EXPIRE_LOCK else 0, *fields)
         return self.entry((principal, address, request))[0][0]
 
-    def entry(self, *groups: tuple[Any, ...]) -> list[list[Answer]]:
+    def entry(self, *groups: Group) -> list[list[Answer]]:
         """Apply one entry of groups and return its answers."""
         self.index += 1
         stamp_us = self.skipped_us + self.index * 1_000
         self.last = self.table.apply(
-            self.index, stamp_us, self.skipped_us + wall(self.index), groups
+            self.index, stamp_us, self.skipped_us + wall(self.index), typed(groups)
         )
-        return self.last.answers
+        return [tuples(answers) for answers in self.last.answers]
 
     def open(self, *, nonce: int = 0, ttl_ms: int = 10_000, principal: str = "") -> int:
         """Open a session and return its id: 1 is the first."""
@@ -115,20 +134,21 @@ class Log:
         return self.do(Op.FORCE_RELEASE, resource, token, "stuck", now)
 
     def sweep(self, session: int) -> Answer:
-        """Hand on what an ended session left."""
+        """Hand over what an ended session left."""
         return self.do(Op.SWEEP_SESSION, session)
 
     @property
     def effects(self) -> dict[str, Any]:
         """Return what the last entry did beside its answers; grants as (resource, token, rev)."""
-        effects = {
-            "granted": [(g[0], g[1], g[2]) for g in (*self.last.made, *self.last.granted)],
+        grants = (*self.last.new_grants, *self.last.updated_grants)
+        effects: dict[str, list[Any]] = {
+            "granted": [(g.resource, g.token, g.rev) for g in grants],
             "ended": self.last.ended,
             "queued": self.last.queued,
-            "unqueued": self.last.unqueued,
-            "opened": self.last.opened,
+            "dequeued": self.last.dequeued,
+            "opened": self.last.sessions_opened,
             "sessions_ended": self.last.sessions_ended,
-            "events": self.last.events,
+            "events": tuples(self.last.events),
         }
         return {name: value for name, value in effects.items() if value}
 
