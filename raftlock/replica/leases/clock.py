@@ -1,12 +1,12 @@
-"""The lease clock (rule L7): the leader's monotonic clock without the turns that took too long.
+"""The lease clock (rule L7): the leader's monotonic clock, less the stalls of its event loop.
 
-It owns the reading that every deadline, receipt and stamp of a leader is made of. It does not know what they are for.
+Every deadline, receipt and stamp of a leader is a reading of this clock.
 """
 
 from raftlock_wire.invariant import check
 
 STALL_US = 50_000
-"""A gap between two readings longer than this is not counted: renewals may have lain unread in the sockets."""
+"""A longer gap between readings is not counted: renewals may have waited unread in the sockets."""
 
 
 class LeaseClock:
@@ -20,7 +20,7 @@ class LeaseClock:
         self.longest_gap_us = 0
 
     def read(self, now_us: int) -> int:
-        """Advance to the machine's monotonic time `now_us`, read after the last input of the turn. Return the stamp."""
+        """Advance to the monotonic time `now_us`, read after the turn's last input. Return the stamp."""
         if self.read_us is not None:
             gap_us = now_us - self.read_us
             check(gap_us >= 0, "the monotonic clock does not go back")
@@ -31,11 +31,11 @@ class LeaseClock:
         return self.stamp_us
 
     def continue_from(self, stamp_us: int) -> int:
-        """Go on from the highest stamp in a new leader's log. Return the stamp.
+        """Continue from the highest stamp in a new leader's log. Return the stamp.
 
-        Also when this node's own clock is ahead: it ran on since this node led last, while the cluster's stood still
-        over stalls and elections, and a lease of the logged class would end early by the difference (seed 0 of the
-        simulator: 62 ms).
+        This may set the clock back. It has kept running since this node last led, while the
+        cluster's stood still during stalls and elections. Leases of the logged class would end early
+        by the difference.
         """
         self.stamp_us = stamp_us
         return self.stamp_us

@@ -1,36 +1,34 @@
-"""How far a leader may run ahead of its followers in a mass expiry: a client's next entry waits behind all of it.
-
-It owns how many Expires were proposed lately; another one does so for WaitTimeouts. It must not know what they end.
-"""
+"""Flow control for a mass expiry, in which a client's next entry waits behind every Expire in flight."""
 
 from collections import deque
 
 WINDOW_EXPIRES = 1_500
-"""The most Expires in flight: enough to keep the followers busy. More would only delay clients' entries behind them."""
+"""The most Expires in flight during a mass expiry: enough to keep the followers busy."""
 PROMISED_EXPIRES = 20_000
 LATELY_US = 750_000
-"""Guarantee 4 is for so many leases within a second, each up to 250 ms late. More Expires than that in the rest of a second
-are beyond it, and only then is any held back."""
+"""Guarantee 4 covers PROMISED_EXPIRES leases a second, each up to 250 ms late. Expires are held
+back only if more than that were proposed within the rest of a second."""
 
 
 class DueWindow:
-    """Of one leadership, on its lease clock."""
+    """How many Expires, or how many timeouts, one leader has proposed recently."""
 
     def __init__(self) -> None:
-        self._lately: deque[tuple[int, int]] = deque()
-        """When some were proposed, and how many."""
+        self._recent: deque[tuple[int, int]] = deque()
+        """(time on the lease clock, count) of each proposal."""
         self._count = 0
 
     def has_room(self, in_flight: int) -> bool:
-        """Return whether more Expires may follow so many. Until then their leases stay due, and can be renewed."""
+        """Return whether more may be proposed. Until then their leases stay due, and renewable."""
         return self._count <= PROMISED_EXPIRES or in_flight < WINDOW_EXPIRES
 
     def tick(self, now_us: int) -> None:
-        """Learn the time."""
-        while self._lately and self._lately[0][0] + LATELY_US <= now_us:
-            self._count -= self._lately.popleft()[1]
+        """Forget the proposals that are no longer recent."""
+        while self._recent and self._recent[0][0] + LATELY_US <= now_us:
+            _, count = self._recent.popleft()
+            self._count -= count
 
     def proposed(self, count: int, now_us: int) -> None:
-        """Learn that the next entry takes so many."""
-        self._lately.append((now_us, count))
+        """Note that the next entry takes `count` more."""
+        self._recent.append((now_us, count))
         self._count += count

@@ -1,35 +1,31 @@
-"""Logged commands that the leader has accepted and not yet applied, and which renewals must wait for them (rule L3)."""
+"""Logged commands that are accepted but not applied yet, and which renewals wait for them (L3)."""
 
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable
-from typing import Any
 
 from raftlock.locks import LockTable
-from raftlock_wire.messages import Op
-
-_CHANGE_TTL, _RELEASE = int(Op.CHANGE_TTL), int(Op.RELEASE)
+from raftlock_wire.requests import ChangeTtl, LeaseRequest, Release
 
 
-def can_affect_lease(table: LockTable, principal: str, command: tuple[Any, ...]) -> bool:
-    """Return whether apply may still accept a command `[code, id, resource, token, ...]`.
+def can_affect_lease(table: LockTable, principal: str, command: LeaseRequest) -> bool:
+    """Return whether apply may still accept a command on a lease.
 
-    Tokens are consecutive and easy to guess, so a token alone ties no command to a lease. A grant's name and principal
-    never change, and its rev only moves to the index of a later entry: what is ruled out here stays ruled out.
+    Tokens are consecutive and easy to guess, so a token alone ties no command to a lease. A grant's
+    name and principal never change, and its rev only moves to the index of a later entry, so what is
+    ruled out here stays ruled out.
     """
-    code, _, resource, token, *rest = command
-    grant = table.lookup(resource)
-    if grant is None or grant.token != token:
+    grant = table.lookup(command.resource)
+    if grant is None or grant.token != command.token:
         return False
-    if code in (_CHANGE_TTL, _RELEASE) and grant.principal != principal:
+    if isinstance(command, ChangeTtl | Release) and grant.principal != principal:
         return False
-    if code != _CHANGE_TTL:
-        return True
-    rev: int = rest[1]
-    return rev == grant.rev or rev > table.applied_index
+    if isinstance(command, ChangeTtl):
+        return command.rev == grant.rev or command.rev > table.applied_index
+    return True
 
 
 class InFlight:
-    """Commands by key: the token of a lease, or minus the id of a session."""
+    """Commands by key: the token of a lease, or the negated id of a session."""
 
     def __init__(self) -> None:
         self._expires: dict[int, int] = {}
@@ -52,12 +48,12 @@ class InFlight:
         return found
 
     def holds_back(self, token: int, receipt_us: int) -> bool:
-        """Return whether a renewal received at `receipt_us` must wait: for an Expire, or a command received no later."""
+        """Return whether a renewal must wait: for an Expire, or for a command received no later."""
         receipts = self._receipts.get(token)
         return token in self._expires or (receipts is not None and receipts[0] <= receipt_us)
 
     def add(self, token: int, receipt_us: int) -> None:
-        """Note a change of ttl, a force-release or a logged renewal."""
+        """Note a change of TTL, a force-release or a logged renewal."""
         insort(self._receipts.setdefault(token, []), receipt_us)
 
     def remove(self, token: int, receipt_us: int) -> None:
@@ -79,8 +75,3 @@ class InFlight:
         for key in keys:
             if (count := expires.pop(key, 0)) > 1:
                 expires[key] = count - 1
-
-    def clear(self) -> None:
-        """Forget everything."""
-        self._expires.clear()
-        self._receipts.clear()

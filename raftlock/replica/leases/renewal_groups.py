@@ -1,213 +1,221 @@
-"""The deadlines of locks, of which those that were renewed together share one.
+"""The deadlines of locks, where leases that were renewed together share one timer.
 
-It owns who is in which cohort, and what the leader has read of each member in the table. Each grant that apply changes must
-be set apart here, and each that it ends disarmed, before the next renewal is looked at.
+A client that holds many leases sends the same renew request again and again. While no member has
+left its group, that request is one timer write and touches no member: a million per-lease records
+do not fit the CPU cache, so each would be a miss.
 
-A holder of many leases sends the same request again and again. While no member has left, that is one write to one timer, and
-nothing that the leader keeps of a single lease is touched: a million such records do not fit the CPU cache, so each would be a miss.
+A group caches what the table says of its members. So every grant that apply changes must be set
+apart, and every grant that it ends disarmed, before the next renewal is handled.
 """
 
-from collections.abc import Collection, Iterator, Sequence
-from itertools import repeat
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, NamedTuple, cast
 
 from raftlock.locks import OwnLease, Terms
-from raftlock.replica.leases.int_map import ShardedIntMap
-from raftlock.replica.leases.timers import Timers
+from raftlock.replica.leases.timers import NEVER_US, Drain, Timers
 
 REQUESTS_MAX = 32_768
-"""Requests that are kept: one dict of more would stall the loop when it grows."""
+"""How many requests are remembered. A larger dict would stall the event loop when it grows."""
 
 
 class KnownRequest(NamedTuple):
-    """A renew request that names all members of a cohort and nothing else, in columns."""
+    """A renew request that names all members of a group and nothing else, in columns."""
 
     encoded: bytes
-    """Its array of leases."""
+    """Its array of leases, as on the wire."""
     tokens: Sequence[int]
     terms: Sequence[Terms]
     runs: Sequence[tuple[Terms, int]]
-    """The same terms, each with how many neighbours share it."""
+    """The same terms, run-length encoded."""
     counted: Sequence[int]
     """The tokens whose renewals are counted for the audit."""
 
 
 class RenewalGroup:
-    """Leases of the class OWN and of one ttl, whose last renewal was the same request. Members leave, and none joins."""
+    """Leases of one TTL, last renewed by the same unlogged request. Members leave, but none joins."""
 
-    __slots__ = ("is_intact", "key", "members", "request", "room")
+    __slots__ = ("capacity", "is_intact", "key", "members", "request")
 
     def __init__(self, key: int, members: dict[int, OwnLease]) -> None:
         self.key = key
-        """Of its timer: below zero, where no token is."""
+        """The key of its timer, which is negative so that it is no token."""
         self.members = members
-        self.room = len(members)
-        """For how many members that dict was made."""
+        self.capacity = len(members)
+        """How many members that dict was built for."""
         self.is_intact = True
-        """Whether no member has left: then each is as it was when the cohort began."""
+        """Whether no member has left, so that each is as it was when the group was formed."""
         self.request: KnownRequest | None = None
-        """The one that made it, while it is intact."""
+        """The request that formed it, while it is intact."""
 
 
-class LockTimers(Timers[str]):
-    """Timers by token, with the resource as their item. A token is armed by itself or in one cohort, and fares alike in both."""
+class LockTimers:
+    """Deadlines by token. A lease behaves the same whether it is armed alone or in a group.
+
+    The item of a lease that is armed alone is its resource. The item of a member is its group, and
+    its own deadline is NEVER_US. Groups are timers of the same `Timers`, so that one schedule
+    orders them all.
+    """
 
     def __init__(self) -> None:
-        super().__init__()
-        self._of: ShardedIntMap[RenewalGroup] = ShardedIntMap()
-        """By the token of each member."""
-        self._cohorts: ShardedIntMap[RenewalGroup] = ShardedIntMap()
-        """By minus their keys, which grows as tokens do."""
-        self._cohort_count = 0
-        self._last_key = 0
-        self.requests: dict[bytes, RenewalGroup] = {}
-        """The cohorts that have a request, by its encoding."""
-
-    # cohorts
-
-    def gather(self, members: dict[int, OwnLease], deadline_us: int) -> RenewalGroup:
-        """Make one or more leases a cohort that is due at `deadline_us`, wherever they were armed before."""
-        self.disarm_all(members)
-        self._last_key -= 1
-        cohort = RenewalGroup(self._last_key, members)
-        self._cohorts.of(-cohort.key)[-cohort.key] = cohort
-        self._cohort_count += 1
-        self._of.update(dict.fromkeys(members, cohort))
-        super().arm(cohort.key, "", deadline_us)
-        return cohort
-
-    def remember(self, cohort: RenewalGroup, request: KnownRequest) -> None:
-        """Keep the request that has just made a cohort, if there is room."""
-        if len(self.requests) < REQUESTS_MAX:
-            cohort.request = request
-            self.requests[request.encoded] = cohort
-
-    def extend_cohort(self, cohort: RenewalGroup, deadline_us: int) -> None:
-        """Do as `extend` for each member."""
-        super().extend(cohort.key, deadline_us)
-
-    def _cohort_of(self, token: int) -> RenewalGroup | None:
-        return self._of.of(token).get(token)
-
-    def _cohorts_of(self, tokens: Collection[int]) -> list[RenewalGroup | None]:
-        return list(map(dict.get, self._of.of_all(tokens), tokens, repeat(None)))
-
-    def known(self, tokens: Sequence[int]) -> list[OwnLease | None]:
-        """Return resource and terms of each token that is in a cohort, and None for the others."""
-        pairs = zip(tokens, self._cohorts_of(tokens), strict=True)
-        return [None if cohort is None else cohort.members[token] for token, cohort in pairs]
-
-    def latest_us(self, tokens: Collection[int]) -> int:
-        """Return the latest deadline of these tokens; 0 if none is armed."""
-        pairs = zip(tokens, self._cohorts_of(tokens), strict=True)
-        keys = {token if cohort is None else cohort.key for token, cohort in pairs}
-        return max(filter(None, map(self.get, keys)), default=0)
-
-    def set_apart(self, tokens: Collection[int]) -> None:
-        """Take tokens out of their cohorts, and forget their terms. Each keeps its deadline."""
-        if not self._cohort_count:
-            return
-        for token in tokens:
-            cohort = self._cohort_of(token)
-            if cohort is not None:
-                resource, deadline_us = cohort.members[token][0], self._deadline_us(cohort)
-                self._leave((token,))
-                super().arm(token, resource, deadline_us)
-
-    def _leave(self, tokens: Collection[int]) -> Collection[int]:
-        """Take tokens out of their cohorts, and leave them without a deadline. Return those that were in none."""
-        cohorts = list(map(dict.pop, self._of.of_all(tokens), tokens, repeat(None)))
-        if not any(cohorts):
-            return tokens
-        others = []
-        for token, cohort in zip(tokens, cohorts, strict=True):
-            if cohort is None:
-                others.append(token)
-            else:
-                del cohort.members[token]
-        for cohort in dict.fromkeys(cohorts):
-            if cohort is not None:
-                self._shrink(cohort)
-        return others
-
-    def _shrink(self, cohort: RenewalGroup) -> None:
-        if cohort.request is not None:
-            del self.requests[cohort.request.encoded]
-        cohort.is_intact, cohort.request = False, None
-        # A dict keeps the room of all that it had: one lease that stays would hold on to that of a thousand.
-        if 2 * len(cohort.members) < cohort.room:
-            cohort.members = dict(cohort.members.items())
-            cohort.room = len(cohort.members)
-        if not cohort.members:
-            del self._cohorts.of(-cohort.key)[-cohort.key]
-            self._cohort_count -= 1
-            super().disarm_all((cohort.key,))
-
-    def _deadline_us(self, cohort: RenewalGroup) -> int:
-        deadline_us = super().get(cohort.key)
-        assert deadline_us is not None
-        return deadline_us
-
-    # timers
-
-    def __len__(self) -> int:
-        return super().__len__() - self._cohort_count + len(self._of)
-
-    def get(self, key: int) -> int | None:
-        """See Timers."""
-        cohort = self._cohort_of(key) if self._cohort_count else None
-        return super().get(key if cohort is None else cohort.key)
-
-    def items(self) -> Iterator[tuple[int, int]]:
-        """See Timers."""
-        alone = [(key, deadline_us) for key, deadline_us in super().items() if key >= 0]
-        return iter(alone + [(token, self._deadline_us(of)) for token, of in self._of.items()])
-
-    def arm(self, key: int, item: str, deadline_us: int) -> None:
-        """See Timers."""
-        self.set_apart((key,))
-        super().arm(key, item, deadline_us)
-
-    def extend(self, key: int, deadline_us: int) -> bool:
-        """See Timers."""
-        self.set_apart((key,))
-        return super().extend(key, deadline_us)
-
-    def disarm_all(self, keys: Collection[int]) -> None:
-        """See Timers."""
-        super().disarm_all(self._leave(keys) if self._cohort_count else keys)
-
-    def due(self, now_us: int, count_max: int) -> list[tuple[int, str]]:
-        """See Timers. A cohort that is due ends, and its members take its place in the order."""
-        found = super().due(now_us, count_max)
-        if not (self._cohort_count and found):
-            return found
-        leases: list[tuple[int, str]] = []
-        for key, item in found:
-            if key >= 0 or len(leases) >= count_max:
-                leases.append((key, item))
-                continue
-            members = self._cohorts.of(-key)[-key].members
-            leases += [(token, resource) for token, (resource, _) in members.items()]
-            self._leave(list(members))
-        if len(leases) > count_max:
-            self.put_back(leases[count_max:])
-        return leases[:count_max]
-
-    def tidy(self) -> None:
-        """See Timers."""
-        super().tidy()
-        self._of.balance()
-        self._cohorts.balance()
-
-    def parts(self) -> list[Any]:
-        """See Timers. What refers to the members comes last, and so is freed before them."""
-        members = [cohort.members for _, cohort in self._cohorts.items()]
-        return [*super().parts(), *members, self.requests, *self._cohorts.dicts, *self._of.dicts]
+        self.clear()
 
     def clear(self) -> None:
-        """See Timers."""
-        super().clear()
-        self._of, self._cohorts = ShardedIntMap(), ShardedIntMap()
-        self._cohort_count = self._last_key = 0
-        self.requests = {}
+        """Forget everything, without touching what `parts` returned."""
+        self._timers: Timers[str | RenewalGroup] = Timers()
+        self._group_count = 0
+        self._last_key = 0
+        self.requests: dict[bytes, RenewalGroup] = {}
+        """The groups whose request is remembered, by its encoding."""
+
+    # reading
+
+    def __len__(self) -> int:
+        return len(self._timers) - self._group_count
+
+    def __contains__(self, token: int) -> bool:
+        return token in self._timers
+
+    def get(self, token: int) -> int | None:
+        """Return the deadline of a lease, or None if it is not armed."""
+        return self._timers.get(self._key_of(token))
+
+    def items(self) -> Iterator[tuple[int, int]]:
+        """Iterate over the armed tokens and their deadlines, in no particular order."""
+        for key, deadline_us in self._timers.items():
+            if key < 0:
+                group = self._timers.item(key)
+                assert isinstance(group, RenewalGroup)
+                yield from dict.fromkeys(group.members, deadline_us).items()
+            elif deadline_us != NEVER_US:
+                yield key, deadline_us
+
+    def latest_us(self, tokens: Iterable[int]) -> int:
+        """Return the latest deadline of these tokens, or 0 if none is armed."""
+        keys = set(map(self._key_of, tokens))
+        return max(filter(None, map(self._timers.get, keys)), default=0)
+
+    def known(self, tokens: Sequence[int]) -> list[OwnLease | None]:
+        """Return the resource and terms of each token that is in a group, and None for the others."""
+        return [
+            item.members.get(token) if isinstance(item, RenewalGroup) else None
+            for token, item in zip(tokens, map(self._timers.item, tokens), strict=True)
+        ]
+
+    def _key_of(self, token: int) -> int:
+        """Return the key of the timer that holds a lease's deadline."""
+        item = self._timers.item(token) if self._group_count else None
+        return item.key if isinstance(item, RenewalGroup) else token
+
+    @property
+    def dead(self) -> int:
+        """Return how many tombstones the timers hold."""
+        return self._timers.dead
+
+    # single leases
+
+    def arm(self, token: int, resource: str, deadline_us: int) -> None:
+        """Give a lease a deadline of its own, whatever it had before."""
+        self._leave(token, self._timers.arm(token, resource, deadline_us))
+
+    def arm_new(
+        self, tokens: Sequence[int], resources: Sequence[str], deadlines: Sequence[int]
+    ) -> None:
+        """Arm ascending tokens that have just been granted."""
+        self._timers.arm_new(tokens, resources, deadlines)
+
+    def extend(self, token: int, deadline_us: int) -> bool:
+        """Move the deadline of a lease, but never backwards. Return whether it is armed."""
+        self.set_apart(token)
+        return self._timers.extend(token, deadline_us)
+
+    def set_apart(self, token: int) -> None:
+        """Take a lease out of its group, which forgets its terms. It keeps its deadline."""
+        group = self._timers.item(token) if self._group_count else None
+        if isinstance(group, RenewalGroup):
+            (resource, _), deadline_us = group.members[token], self._timers.get(group.key)
+            assert deadline_us is not None
+            self.arm(token, resource, deadline_us)
+
+    def disarm_all(self, tokens: Iterable[int]) -> None:
+        """Forget these leases, as far as they are armed."""
+        removed = self._timers.disarm_all(tokens)
+        if self._group_count:
+            for token, item in removed.items():
+                self._leave(token, item)
+
+    # groups
+
+    def gather(self, members: dict[int, OwnLease], deadline_us: int) -> RenewalGroup:
+        """Form a group of one or more leases, however they were armed before."""
+        self._last_key -= 1
+        self._group_count += 1
+        group = RenewalGroup(self._last_key, members)
+        self._timers.arm(group.key, group, deadline_us)
+        for token in members:
+            self._leave(token, self._timers.arm(token, group, NEVER_US))
+        return group
+
+    def remember(self, group: RenewalGroup, request: KnownRequest) -> None:
+        """Keep the request that has just formed a group, if there is room."""
+        if len(self.requests) < REQUESTS_MAX:
+            group.request = request
+            self.requests[request.encoded] = group
+
+    def extend_group(self, group: RenewalGroup, deadline_us: int) -> None:
+        """Extend every member, with one write."""
+        self._timers.extend(group.key, deadline_us)
+
+    def _leave(self, token: int, previous: str | RenewalGroup | None) -> None:
+        """Remove a token from the group that was its item until now, if it was in one."""
+        if isinstance(previous, RenewalGroup):
+            del previous.members[token]
+            self._shrink(previous)
+
+    def _shrink(self, group: RenewalGroup) -> None:
+        if group.request is not None:
+            del self.requests[group.request.encoded]
+        group.is_intact, group.request = False, None
+        # A dict never shrinks: one remaining member would keep the memory of a thousand.
+        if 2 * len(group.members) < group.capacity:
+            group.members = dict(group.members.items())
+            group.capacity = len(group.members)
+        if not group.members:
+            self._timers.disarm(group.key)
+            self._group_count -= 1
+
+    # expiry
+
+    def next_us(self) -> int | None:
+        """Return a time before which nothing is due, or None if nothing ever is."""
+        return self._timers.next_us()
+
+    @property
+    def behind(self) -> bool:
+        """Return whether the last `iter_due` ran out of its slice."""
+        return self._timers.behind
+
+    def iter_due(self, now_us: int) -> Iterator[dict[int, str]]:
+        """Iterate over batches of due tokens with their resources, as `Timers.iter_due` does."""
+        for due in self._timers.iter_due(now_us):
+            # A page holds either tokens or the negative keys of groups.
+            if next(iter(due)) >= 0:
+                yield cast("dict[int, str]", due)
+                continue
+            for group in cast("dict[int, RenewalGroup]", due).values():
+                yield {token: resource for token, (resource, _) in group.members.items()}
+
+    def parts(self) -> list[Any]:
+        """Return the contents for DeferredFree. Call `clear` before they are freed."""
+        schedule, items = self._timers.parts()
+        # The requests are last, so they go first, while the timers still keep their groups alive.
+        return [schedule, Drain(_pop_members(items.steps), 2 * len(items)), self.requests]
+
+
+def _pop_members(items: Iterable[object]) -> Iterator[object]:
+    """Step through the items, and empty each group on the way: it would free all members at once."""
+    for item in items:
+        if isinstance(item, RenewalGroup):
+            item.request = None
+            while item.members:
+                yield item.members.popitem()
+        yield item

@@ -1,48 +1,47 @@
 """Renewals on a leader, from their receipt to their answer (rules L3, L4, L6, L10).
 
-It owns the leases of renew requests that are not answered yet: those that wait for their turn, for a logged command on
-them, or for room in a turn after their round. It must not know how answers get to clients.
+A renewal may wait three times: for its turn, for a logged command on its lease, and, after its
+quorum check, for room in a turn to be answered.
 
-A lease goes its way alone (`_renew`, `_renewed`). The ordinary ones of a large request, which are held and renewed
-without the log, go the same way together, as a cohort, with one timer for them all. A property test holds the two together.
+`_renew` and `_renewed` handle one lease. The unlogged leases of a large request take the same steps
+together, as a group with one timer. A property test checks that both give the same results.
 """
 
 from bisect import insort
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import groupby
-from operator import attrgetter, itemgetter
-from typing import Any, NamedTuple
+from operator import attrgetter
+from typing import NamedTuple
 
-from raftlock.locks import Grant, LockTable, OwnLease, RenewalClass, Terms, own_leases
+from msgspec.structs import replace
+
+from raftlock.locks import Grant, LockTable, OwnLease, RenewalClass, Terms
+from raftlock.locks.queries import own_leases, renewal_answer, renewal_class
 from raftlock.replica.admission.connection import Origin
 from raftlock.replica.admission.fair_queue import FairQueue
 from raftlock.replica.leader.batcher import Batcher
 from raftlock.replica.leader.read_index import GroupRenewal, Reads, Renewal, RenewItem
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.leases.renewal_groups import KnownRequest
-from raftlock.replica.leases.repeats import Repeat
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
-from raftlock_wire.messages import Op
+from raftlock_wire.answers import Answer, Forbidden, LeaseAnswer, LeaseForbidden, LeaseState
 from raftlock_wire.own import pack_own
+from raftlock_wire.requests import LoggedRenew, Renew
 from raftlock_wire.status import Status
 
-type Answer = tuple[Any, ...]
-
 TOGETHER_MIN = 4
-"""Leases of one request and ttl from which on it pays to look at them together."""
+"""The fewest leases of one request and TTL that form a group."""
 TOGETHER_SHARE = 4
-"""So many leases that go together take as much of a turn as one that goes alone."""
-COHORT_LOOKS = 3
-"""And to make a cohort as much as so many that go alone: each few leases of a request may have another ttl."""
+"""This many leases in a group count as one single lease towards the work of a turn."""
+GROUP_WORK = 3
+"""Forming a group counts as this many single leases, since a request may form hundreds."""
 ENCODED_MIN = 64
-"""Leases from which on an answer is joined from encoded parts, and goes in a frame of its own."""
+"""An answer for at least this many leases is joined from encoded parts, and has its own frame."""
 _EXTENDING = (RenewalClass.OWN, RenewalClass.OFFER, RenewalClass.LOGGED)
-"""Renewals that let a lease last for longer. A tuple: an enum's hash is slower than three looks."""
+"""Renewals that extend their lease. A tuple, because hashing an enum is slower than comparing."""
 _OK = int(Status.OK)
-_token = _terms = itemgetter(1)
-"""Of a lease as it is asked for, and as it is known."""
 _receipt_us = attrgetter("receipt_us")
 
 
@@ -52,7 +51,7 @@ class _Later(NamedTuple):
     renewal: Renewal
     receipt_us: int
     handled_us: int
-    """What came up to this time was handled when it came: leases end only up to there while it waits (L3)."""
+    """All input up to this time was handled when it arrived. No later deadline passes it (L3)."""
 
 
 class Renewals:
@@ -68,9 +67,9 @@ class Renewals:
         forbidden: list[tuple[Origin, Answer]],
         done: Callable[[Renewal, bytes | None], None],
     ) -> None:
-        """`done` gets each request when all its leases have their answers, and these if they are encoded already.
+        """`done` gets each request once all its leases are answered, with the answer if it is encoded.
 
-        What is forbidden is added to `forbidden`.
+        Renewals of another principal's lock are added to `forbidden`, for the audit.
         """
         self.leases = leases
         self._reads = reads
@@ -82,21 +81,21 @@ class Renewals:
         self._blocked: dict[int, deque[RenewItem]] = {}
         """Renewals that wait for a logged command, by token, in the order of their receipt."""
         self._confirmed: deque[RenewItem | GroupRenewal] = deque()
-        """What a majority has confirmed, and no turn had room to answer yet."""
-        self._looks_left = self._answers_left = 0
+        """Renewals that have passed their quorum check, and that no turn had room to answer yet."""
+        self._work_left = self._answers_left = 0
         self._handled_us = 0
 
     # turns
 
     def go_on(self, table: LockTable, now_us: int) -> None:
-        """Go on with the leases that the turns before had no room for, and give this turn its own room."""
-        self._looks_left = self._answers_left = limits.TURN_RENEWALS_MAX
+        """Reset the budgets for a new turn, and continue with what earlier turns had no room for."""
+        self._work_left = self._answers_left = limits.TURN_RENEWALS_MAX
         if self._confirmed:
             self.answer_confirmed(table, now_us)
-        while self._later.count and self._looks_left > 0:
+        while self._later.count and self._work_left > 0:
             origin, later = self._later.take(limits.RENEW_ITEMS_MAX)
             self._later.charge(origin, len(later.renewal.items))
-            self._look_at(table, later.renewal, later.receipt_us)
+            self._start(table, later.renewal, later.receipt_us)
 
     @property
     def wants_turn(self) -> bool:
@@ -104,8 +103,9 @@ class Renewals:
         return bool(self._later.count or self._confirmed)
 
     def handled_until_us(self, frames_us: int) -> int:
-        """Learn until when all frames that came are handled. Return until when the renewals in them are (L3)."""
-        # What comes now came after this. Not after what waits: as long as anything did, nothing would ever be due.
+        """Given up to when all frames are handled, return up to when their renewals are (L3)."""
+        # A request that is deferred from now on records this time, not the result. Otherwise a queue
+        # that is never empty would keep every lease from expiring.
         self._handled_us = frames_us
         if not self._later.count:
             return frames_us
@@ -115,69 +115,65 @@ class Renewals:
 
     def admit(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:
         """Take a renew request. `receipt_us` was read after the last input of the turn (L4)."""
-        if self._looks_left > 0:
-            self._look_at(table, renewal, receipt_us)
+        if self._work_left > 0:
+            self._start(table, renewal, receipt_us)
         else:
             later = _Later(renewal, receipt_us, self._handled_us)
             self._later.add(renewal.origin, later, limits.RENEW_ITEMS_MAX)
 
-    def _look_at(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:
+    def _start(self, table: LockTable, renewal: Renewal, receipt_us: int) -> None:
         count = len(renewal.items)
         alone: Sequence[int] = range(count)
         if count >= TOGETHER_MIN:
             alone = self._renew_together(table, renewal, receipt_us)
-        self._looks_left -= len(alone) + (count - len(alone)) // TOGETHER_SHARE
+        self._work_left -= len(alone) + (count - len(alone)) // TOGETHER_SHARE
         for position in alone:
             self._renew(table, renewal.lease(position, receipt_us))
 
     def _renew_together(self, table: LockTable, renewal: Renewal, receipt_us: int) -> list[int]:
-        """Re-arm the ordinary leases of a request. Return the positions of the others."""
-        asked = renewal.request[2]
-        encoded = asked.encoded if isinstance(asked, Repeat) else pack_own(asked)
-        if self._renew_again(renewal, encoded, receipt_us):
+        """Extend the leases of a request that can form groups. Return the positions of the others."""
+        if self._renew_again(renewal, receipt_us):
             return []
-        alone = set(range(len(asked)))
-        tokens = list(map(_token, asked))
+        tokens = [token for _, token in renewal.request.leases]
+        alone = set(range(len(tokens)))
         for ttl_ms, own in self._ordinary(table, renewal, tokens).items():
             if len(own) < TOGETHER_MIN:
                 continue
-            self._looks_left -= COHORT_LOOKS
-            some = list(map(tokens.__getitem__, own))
+            self._work_left -= GROUP_WORK
+            some = [tokens[position] for position in own]
             members = dict(zip(some, own.values(), strict=True))
-            cohort = self.leases.renew_all(members, ttl_ms, receipt_us)
-            if cohort is None:
+            group = self.leases.renew_all(members, ttl_ms, receipt_us)
+            if group is None:
                 continue
-            terms = list(map(_terms, own.values()))
-            if len(own) == len(asked):
+            terms = [one for _, one in own.values()]
+            if len(own) == len(tokens):
                 counted = self.leases.counted_among(some)
-                request = KnownRequest(encoded, some, terms, _runs(terms), counted)
-                self.leases.locks.remember(cohort, request)
-            self._reads.add(GroupRenewal(renewal, receipt_us, list(own), some, terms, cohort))
+                known = KnownRequest(renewal.request.encoded, some, terms, _runs(terms), counted)
+                self.leases.locks.remember(group, known)
+            self._reads.add(GroupRenewal(renewal, receipt_us, list(own), some, terms, group))
             alone.difference_update(own)
         return sorted(alone)
 
-    def _renew_again(self, renewal: Renewal, encoded: bytes, receipt_us: int) -> bool:
-        """Re-arm a cohort, if this is the request that made it. Return whether it was done."""
-        cohort = self.leases.locks.requests.get(encoded)
-        if cohort is None or cohort.request is None:
+    def _renew_again(self, renewal: Renewal, receipt_us: int) -> bool:
+        """Extend a group, if this request repeats the one that formed it. Return whether it did."""
+        group = self.leases.locks.requests.get(renewal.request.encoded)
+        if group is None or group.request is None:
             return False
-        tokens, terms = cohort.request.tokens, cohort.request.terms
+        tokens, terms = group.request.tokens, group.request.terms
         is_theirs = terms[0].principal == renewal.origin.principal
-        if not is_theirs or self.leases.in_flight_among(cohort.members.keys()):
+        if not is_theirs or self.leases.in_flight_among(group.members.keys()):
             return False
-        self.leases.locks.extend_cohort(cohort, receipt_us + terms[0].ttl_ms * 1_000)
-        self._reads.add(
-            GroupRenewal(renewal, receipt_us, range(len(tokens)), tokens, terms, cohort)
-        )
+        self.leases.renew_group(group, terms[0].ttl_ms, receipt_us)
+        self._reads.add(GroupRenewal(renewal, receipt_us, range(len(tokens)), tokens, terms, group))
         return True
 
     def _ordinary(
         self, table: LockTable, renewal: Renewal, tokens: list[int]
     ) -> dict[int, dict[int, OwnLease]]:
-        """Return the leases of a request that may go together, by ttl and position."""
-        asked, principal = renewal.request[2], renewal.origin.principal
+        """Return the leases of a request that may join a group, by TTL and position."""
+        asked, principal = renewal.request.leases, renewal.origin.principal
         known, waiting = self.leases.locks.known(tokens), self.leases.in_flight_among(tokens)
-        # A name leads to any place in a large table, and a packed grant has to be decoded: only what is in no cohort is read.
+        # Reading a grant is a cache miss and a decoding, so only leases outside groups are read.
         new = [pair for pair, one in zip(asked, known, strict=True) if one is None]
         read = own_leases(table, new) if new else {}
         by_ttl: defaultdict[int, dict[int, OwnLease]] = defaultdict(dict)
@@ -191,9 +187,9 @@ class Renewals:
 
     def _renew(self, table: LockTable, item: RenewItem) -> None:
         grant = table.lookup(item.resource)
-        kind = table.renewal_class(grant, item.token)
+        kind = renewal_class(table, grant, item.token)
         rev = 0
-        # A renewal that extends nothing waits for no command: it would keep the lease's Expire from being proposed.
+        # A renewal that extends nothing must not wait: that would hold back the lease's Expire.
         if kind in _EXTENDING and not _is_foreign(grant, item):
             assert grant is not None
             if self.leases.holds_back(item.token, item.receipt_us):
@@ -201,7 +197,7 @@ class Renewals:
                 return
             if kind is not RenewalClass.OWN:
                 self.leases.command_begins(item.token, item.receipt_us)
-                self._batcher.command((int(Op.LOGGED_RENEW), 0, item.resource, item.token), item)
+                self._batcher.command(LoggedRenew(0, item.resource, item.token), item)
                 return
             self.leases.renew(grant, item.receipt_us)
             rev = grant.rev
@@ -210,19 +206,18 @@ class Renewals:
     def _forbid(self, item: RenewItem) -> None:
         why = "the lock is another principal's"
         renewal = item.renewal
-        answer = (renewal.request[1], int(Status.FORBIDDEN), True, why)
-        self._forbidden.append((renewal.origin, answer))
-        self._item_done(item, (int(Status.FORBIDDEN), why))
+        self._forbidden.append((renewal.origin, Forbidden(id=renewal.request.id, why=why)))
+        self._item_done(item, LeaseForbidden(why=why))
 
     # logged commands on a lease
 
-    def logged(self, table: LockTable, item: RenewItem, answer: Answer, now_us: int) -> None:
-        """Take what apply answered to a renewal that went through the log."""
+    def logged(self, table: LockTable, item: RenewItem, answer: LeaseAnswer, now_us: int) -> None:
+        """Answer a logged renewal with what apply returned."""
         self.command_ended(table, item.token, item.receipt_us)
         self._answer_item(item, answer, now_us)
 
     def command_ended(self, table: LockTable, token: int, receipt_us: int) -> None:
-        """Learn that the logged command on a lease that was received at `receipt_us` is applied."""
+        """Note that a logged command on a lease, received at `receipt_us`, has been applied."""
         self.leases.command_ends(token, receipt_us)
         self.unblock(table, (token,))
 
@@ -232,7 +227,7 @@ class Renewals:
         return self._blocked.keys()
 
     def unblock(self, table: LockTable, tokens: Iterable[int]) -> None:
-        """Let waiting renewals of these leases go on, by the new state, each with its own receipt (L3)."""
+        """Retry the waiting renewals of these leases on the new state, each from its receipt (L3)."""
         for token in filter(self._blocked.__contains__, tokens):
             blocked = self._blocked.pop(token)
             # Whatever holds one back also holds back all that were received after it.
@@ -241,14 +236,14 @@ class Renewals:
             if blocked:
                 self._blocked[token] = blocked
 
-    # answers by the state, after a confirmed round
+    # answers, after the quorum check
 
     def confirmed(self, waiting: RenewItem | GroupRenewal) -> None:
-        """Take what a majority has confirmed (L4), for `answer_confirmed`."""
+        """Queue a renewal that has passed its quorum check (L4), for `answer_confirmed`."""
         self._confirmed.append(waiting)
 
     def answer_confirmed(self, table: LockTable, now_us: int) -> None:
-        """Answer as much as a turn may. A later state is as good as that of the round: it holds all that came before."""
+        """Answer as many as one turn may. A state later than that of the quorum check is as good."""
         while self._confirmed and self._answers_left > 0:
             waiting = self._confirmed.popleft()
             if isinstance(waiting, GroupRenewal):
@@ -259,10 +254,10 @@ class Renewals:
                 self._renewed(table, waiting, now_us)
 
     def _renewed_together(self, table: LockTable, together: GroupRenewal, now_us: int) -> None:
-        if not together.cohort.is_intact:
-            # Those that were ended or changed in the log since the receipt have left it, and are looked at anew.
+        if not together.group.is_intact:
+            # Leases that an entry has ended or changed since the receipt are answered one by one.
             pairs = zip(self.leases.locks.known(together.tokens), together.terms, strict=True)
-            same = [lease is not None and lease[1] is terms for lease, terms in pairs]
+            same = [_has_terms(lease, terms) for lease, terms in pairs]
             for item in together.only([not one for one in same]).items():
                 self._renewed(table, item, now_us)
             together = together.only(same)
@@ -270,62 +265,60 @@ class Renewals:
             self._answer_together(together, now_us)
 
     def _answer_together(self, together: GroupRenewal, now_us: int) -> None:
-        renewal, receipt_us, positions, tokens, terms, cohort = together
-        known = cohort.request
+        renewal, tokens, known = together.renewal, together.tokens, together.group.request
         self.leases.renewed(tokens if known is None else known.counted)
-        runs = _runs(terms) if known is None else known.runs
+        runs = _runs(together.terms) if known is None else known.runs
         if self._counters is not None:
-            self._counters.operation(int(Op.RENEW), _OK, len(tokens))
-        items = {
-            one: (_OK, None, one.rev, one.ttl_ms, _left_ms(one.ttl_ms, receipt_us, now_us))
-            for one, _ in runs
-        }
+            self._counters.operation(Renew.code, _OK, len(tokens))
+        items = {terms: _extended(terms, together.receipt_us, now_us) for terms, _ in runs}
         if len(tokens) == len(renewal.items) >= ENCODED_MIN:
-            parts = [pack_own(items[one]) * count for one, count in runs]
+            parts = [pack_own(items[terms]) * count for terms, count in runs]
             self._done(renewal, renewal.encoded(parts))
-        elif renewal.answer_all(positions, list(map(items.__getitem__, terms))):
+        elif renewal.answer_all(together.positions, [items[terms] for terms in together.terms]):
             self._done(renewal, None)
 
     def _renewed(self, table: LockTable, item: RenewItem, now_us: int) -> None:
         grant = table.lookup(item.resource)
         if _is_foreign(grant, item):
-            # Only after the round, like NOT_HELD: a quicker answer would confirm a guessed token.
+            # Like NOT_HELD, this follows the quorum check: a quicker answer would confirm a guess.
             self._forbid(item)
             return
-        kind = table.renewal_class(grant, item.token)
+        kind = renewal_class(table, grant, item.token)
         if kind is RenewalClass.OWN or item.rev:
-            # The lease was changed in the log since the receipt, perhaps into the logged class, whose end an unlogged
-            # renewal does not move. Unless the change itself restarted the lease after the receipt, answering OK now
-            # would let the client count past the lease's end.
+            # An entry may have changed the lease since the receipt, perhaps into the logged class,
+            # whose end an unlogged renewal does not move. Unless that change restarted the lease
+            # after the receipt, an OK would let the client count past the lease's end.
             if grant is not None and grant.token == item.token and grant.rev != item.rev:
                 if item.rev and grant.stamp_us >= item.receipt_us:
-                    self._answer_item(item, table.renewal_answer(grant, item.token), now_us)
+                    self._answer_item(item, renewal_answer(table, grant, item.token), now_us)
                 else:
                     self._renew(table, item)
                 return
         elif kind in (RenewalClass.OFFER, RenewalClass.LOGGED):
             self._renew(table, item)
             return
-        answer = table.renewal_answer(grant, item.token)
-        if item.rev and answer[0] == Status.OK:
+        answer = renewal_answer(table, grant, item.token)
+        if item.rev and isinstance(answer, LeaseState) and answer.status == _OK:
             self.leases.renewed((item.token,))
-            self._item_done(item, (*answer[:4], _left_ms(answer[3], item.receipt_us, now_us)))
+            answer.expires_in_ms = _left_ms(answer.ttl_ms, item.receipt_us, now_us)
+            self._item_done(item, answer)
         else:
             self._answer_item(item, answer, now_us)
 
-    def _answer_item(self, item: RenewItem, answer: Answer, now_us: int) -> None:
-        if answer[0] in (Status.OK, Status.ENDING):
-            answer = (*answer[:4], self.leases.expires_in_ms(item.token, now_us))
+    def _answer_item(self, item: RenewItem, answer: LeaseAnswer, now_us: int) -> None:
+        if isinstance(answer, LeaseState):
+            # A copy, because the audit records the answer that apply returned.
+            answer = replace(answer, expires_in_ms=self.leases.expires_in_ms(item.token, now_us))
         self._item_done(item, answer)
 
-    def _item_done(self, item: RenewItem, answer: Answer) -> None:
-        """Take the answer to one item; the last one sends the whole."""
+    def _item_done(self, item: RenewItem, answer: LeaseAnswer) -> None:
+        """Record the answer for one lease. The request's last one sends them all."""
         if self._counters is not None:
-            self._counters.operation(int(Op.RENEW), answer[0])
+            self._counters.operation(Renew.code, answer.status)
         if item.renewal.answer(item.position, answer):
             self._done(item.renewal, None)
 
-    # the ends of leadership
+    # leadership
 
     def begin(self, elected_us: int) -> None:
         """Start a leadership."""
@@ -334,10 +327,10 @@ class Renewals:
     def give_up(self, waiting: RenewItem | GroupRenewal, status: Status) -> None:
         """Answer what this leadership cannot answer any more: NO_QUORUM or UNKNOWN (R4)."""
         for item in waiting.items() if isinstance(waiting, GroupRenewal) else [waiting]:
-            self._item_done(item, (int(status),))
+            self._item_done(item, LeaseAnswer(status=int(status)))
 
     def end(self) -> None:
-        """Answer all that waits here: UNKNOWN behind a command in the log (L3), "not taken" for the rest."""
+        """Answer all that waits: UNKNOWN behind a logged command (L3), and NO_QUORUM otherwise."""
         while self._confirmed:
             self.give_up(self._confirmed.popleft(), Status.NO_QUORUM)
         while self._later.count:
@@ -360,11 +353,27 @@ def _is_foreign(grant: Grant | None, item: RenewItem) -> bool:
     return grant is not None and grant.token == item.token and grant.principal != principal
 
 
+def _has_terms(lease: OwnLease | None, terms: Terms) -> bool:
+    """Return whether a lease is in a group, under exactly these terms."""
+    if lease is None:
+        return False
+    _, current = lease
+    return current is terms
+
+
+def _extended(terms: Terms, receipt_us: int, now_us: int) -> LeaseAnswer:
+    """Return the answer for the members of a group that have these terms."""
+    left_ms = _left_ms(terms.ttl_ms, receipt_us, now_us)
+    return LeaseState(
+        status=_OK, count=None, rev=terms.rev, ttl_ms=terms.ttl_ms, expires_in_ms=left_ms
+    )
+
+
 def _runs(terms: Iterable[Terms]) -> list[tuple[Terms, int]]:
-    """Return the terms, each with how many neighbours share it."""
+    """Return the terms, run-length encoded."""
     return [(one, len(list(run))) for one, run in groupby(terms)]
 
 
 def _left_ms(ttl_ms: int, receipt_us: int, now_us: int) -> int:
-    """Return what is left of the time that a renewal without the log gave its lease."""
+    """Return what is left of the time that an unlogged renewal gave its lease."""
     return max(0, ttl_ms + (receipt_us - now_us) // 1_000)

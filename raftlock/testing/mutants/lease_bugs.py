@@ -2,10 +2,17 @@
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
-_DRIVER = "raftlock.replica.replica:Replica"
+_REPLICA = "raftlock.replica.replica:Replica"
 _LEADING = "raftlock.replica.leader.leadership:Leadership"
 _RENEWING = "raftlock.replica.leases.renewals:Renewals"
 _LEASES = "raftlock.replica.leases.deadlines:Deadlines"
+_INHERITED = "raftlock.replica.leases.inherited:InheritedLeases"
+_TIMERS = "raftlock.replica.leases.timers:Timers"
+_LOCK_TIMERS = "raftlock.replica.leases.renewal_groups:LockTimers"
+_TIMERS_MODEL = "unit/replica/leases/test_timers.py::test_timers_agree_with_a_dict"
+_GROUPS_MODEL = (
+    "unit/replica/leases/test_renewal_groups.py::test_leases_in_groups_agree_with_a_dict"
+)
 _TOGETHER = "unit/replica/leases/test_renewals.py::test_leases_fare_together_as_they_do_alone"
 _FAIRNESS = "unit/replica/leases/test_renewal_fairness.py"
 _READS = "raftlock.replica.leader.read_index:Reads"
@@ -16,7 +23,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a new leader answers reads and renewals before applying an entry of its own term (L5)",
         edits=(
             Edit(
-                f"{_DRIVER}._elected",
+                f"{_REPLICA}._elected",
                 "    if not self.table.initialised:",
                 "    self.leadership.serving = self.table.initialised\n"
                 "    self.leadership.leases.start_arming(self.table)\n"
@@ -61,7 +68,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_RENEWING}._renewed_together",
-                "not together.cohort.is_intact:",
+                "not together.group.is_intact:",
                 "not together.tokens:",
             ),
         ),
@@ -69,21 +76,45 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a lease renewed by what the leader knew before its change",
-        breaks="a renewal succeeds with an outdated TTL, or after a force-release at expiry (L3)",
-        edits=(Edit(f"{_LEASES}.granted", "self.locks.set_apart(tokens)", "pass"),),
+        breaks="a renewal succeeds after a force-release at expiry (L3)",
+        edits=(Edit(f"{_LEASES}._let_run_out", "self.locks.set_apart(grant.token)", "pass"),),
         directed=_TOGETHER,
+    ),
+    Mutant(
+        name="a changed lease that stays in its group",
+        breaks="a renewal succeeds with an outdated TTL, and extends nothing (L3)",
+        edits=(
+            Edit(
+                f"{_LOCK_TIMERS}.arm",
+                "self._leave(token, self._timers.arm(token, resource, deadline_us))",
+                "self._timers.arm(token, resource, deadline_us)",
+            ),
+        ),
+        directed=_GROUPS_MODEL,
+    ),
+    Mutant(
+        name="a lease that stays in its old group too",
+        breaks="a renewed lease ends with the group that it has left (L4)",
+        edits=(
+            Edit(
+                f"{_LOCK_TIMERS}.gather",
+                "self._leave(token, self._timers.arm(token, group, NEVER_US))",
+                "self._timers.arm(token, group, NEVER_US)",
+            ),
+        ),
+        directed=_GROUPS_MODEL,
     ),
     Mutant(
         name="an Expire with the rev that a lease had before its change",
         breaks="every Expire names an outdated revision, so the lease never ends (L2, guarantee 4)",
-        edits=(Edit(f"{_LEASES}.granted", "self._revs.forget(tokens)", "pass"),),
-        directed="unit/replica/leases/test_first_revs.py::test_an_expire_names_the_rev_that_the_table_has",
-    ),
-    Mutant(
-        name="an Expire with a rev from an earlier leadership",
-        breaks="a lease that was changed under another leader never ends (L1, guarantee 4)",
-        edits=(Edit(f"{_LEASES}.end", "self._revs = FirstRevs()", "pass"),),
-        directed="unit/replica/leases/test_first_revs.py::test_an_expire_names_the_rev_that_the_table_has",
+        edits=(
+            Edit(
+                "raftlock.replica.leases.expiry:expire_locks",
+                "token, grant.rev)",
+                "token, grant.rev - 1)",
+            ),
+        ),
+        directed="unit/replica/leases/test_deadlines.py::test_what_is_due_is_proposed_once_with_the_rev_of_now",
     ),
     Mutant(
         name="leases renewed together, and none re-armed",
@@ -98,25 +129,25 @@ BUGS: tuple[Mutant, ...] = (
         directed=_TOGETHER,
     ),
     Mutant(
-        name="a cohort with the deadline of a renewal that was overtaken",
+        name="a group with the deadline of a renewal that was overtaken",
         breaks="leases that share a timer end before the TTL of their latest renewal has passed (L3)",
         edits=(Edit(f"{_LEASES}.renew_all", "latest_us(own) > deadline_us", "latest_us(own) < 0"),),
         directed="unit/replica/leases/test_renewals.py::test_a_renewal_that_was_overtaken_moves_no_deadline_back",
     ),
     Mutant(
-        name="a cohort renewed again, and not re-armed",
+        name="a group renewed again, and not re-armed",
         breaks="leases that share a timer are renewed, but keep the deadline of their first renewal (L4)",
-        edits=(Edit(f"{_RENEWING}._renew_again", "receipt_us + terms[0].ttl_ms * 1_000", "0"),),
+        edits=(Edit(f"{_LEASES}.renew_group", "self._renewed_until_us(ttl_ms, receipt_us)", "0"),),
         directed=_TOGETHER,
     ),
     Mutant(
-        name="a cohort renewed again while a command on a member is in flight",
+        name="a group renewed again while a command on a member is in flight",
         breaks="a repeated batched renewal succeeds, but a command in flight ends or shortens a lease (L3)",
-        edits=(Edit(f"{_RENEWING}._renew_again", "cohort.members.keys()", "()"),),
+        edits=(Edit(f"{_RENEWING}._renew_again", "group.members.keys()", "()"),),
         directed=_TOGETHER,
     ),
     Mutant(
-        name="a cohort renewed by whoever repeats its request",
+        name="a group renewed by whoever repeats its request",
         breaks="another principal can keep the locks alive by replaying a request (R8)",
         edits=(Edit(f"{_RENEWING}._renew_again", "== renewal.origin.principal", "is not None"),),
         directed=_TOGETHER,
@@ -136,7 +167,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a new leader's lease clock ignores later timestamps that it has not applied yet (L7)",
         edits=(
             Edit(
-                f"{_DRIVER}._elected",
+                f"{_REPLICA}._elected",
                 "self.leadership.begin(stamp_us)",
                 "self.leadership.begin(self.table.stamp_us)",
             ),
@@ -148,7 +179,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="leases count from the campaign, though the old leader may have confirmed renewals until the election (L5)",
         edits=(
             Edit(
-                f"{_DRIVER}._elected",
+                f"{_REPLICA}._elected",
                 "self.leadership.begin(stamp_us)",
                 "self.leadership.begin(stamp_us - 100_000)",
             ),
@@ -181,13 +212,15 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="deadlines kept when elected again",
         breaks="a re-elected leader keeps old deadlines, though other leaders have renewed those leases (L1)",
-        edits=(Edit(f"{_LEASES}.end", "timers.clear()", "self.waits.clear()"),),
+        edits=(Edit(f"{_LEASES}.begin", "timers.clear()", "self.waits.clear()"),),
         directed="unit/replica/leases/test_deadlines.py::test_nothing_of_an_earlier_leadership_is_left",
     ),
     Mutant(
         name="an offer's Expire proposed again for the lock that was taken up",
         breaks="a lock in a session ends early, at the deadline of its offer (L3, L10)",
-        edits=(Edit(f"{_LEASES}._leave_due", "and has_deadline(current)", ""),),
+        edits=(
+            Edit(f"{_LEASES}._leave_due", "lease_end_us(table, grant, now_us) is not None", "True"),
+        ),
         directed=(
             "unit/replica/leases/test_deadlines.py::"
             "test_an_expire_of_an_offer_that_met_its_first_renewal_leaves_no_deadline_of_the_offer"
@@ -196,29 +229,35 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a lease that counts from its grant after a failover",
         breaks="a new leader forgets unlogged renewals and ends leases early (L5)",
-        edits=(Edit(f"{_LEASES}._counts_from_us", "else self._elected_us", "else grant.stamp_us"),),
+        edits=(
+            Edit(
+                "raftlock.replica.leases.lease_end:lease_end_us",
+                "else since_us",
+                "else grant.stamp_us",
+            ),
+        ),
     ),
     Mutant(
         name="a renewal that re-arms nothing",
         breaks="a renewal succeeds, but the lease ends at its original deadline (L4)",
-        edits=(Edit(f"{_LEASES}.renew", "receipt_us + grant.ttl_ms * 1_000", "0"),),
+        edits=(Edit(f"{_LEASES}.renew", "grant.ttl_ms, receipt_us", "grant.ttl_ms, 0"),),
     ),
     Mutant(
         name="a keep-alive that re-arms nothing",
         breaks="a keep-alive succeeds, but the session ends at its original deadline (L4)",
-        edits=(Edit(f"{_LEASES}.keep_alive", "receipt_us + ttl_ms * 1_000", "0"),),
+        edits=(Edit(f"{_LEASES}.keep_alive", "_us(ttl_ms, receipt_us)", "_us(ttl_ms, 0)"),),
     ),
     Mutant(
         name="receipt taken from the start of a turn's wait",
         breaks="the clock is read before the input instead of after it, so a lease is too short (L4)",
         edits=(
             Edit(
-                f"{_DRIVER}.turn",
+                f"{_REPLICA}.turn",
                 "    stamp_us = self.clock.read(now_us)",
                 "    early_us = self.clock.stamp_us\n    stamp_us = self.clock.read(now_us)",
             ),
             Edit(
-                f"{_DRIVER}.turn",
+                f"{_REPLICA}.turn",
                 "self.admission.turn(applier.table, stamp_us, now_us)",
                 "self.admission.turn(applier.table, early_us, now_us)",
             ),
@@ -303,7 +342,7 @@ BUGS: tuple[Mutant, ...] = (
                 f"{_RENEWING}._renew",
                 "    rev = 0",
                 "    if kind is RenewalClass.NOT_HELD:\n"
-                "        self._item_done(item, table.renewal_answer(grant, item.token))\n"
+                "        self._item_done(item, renewal_answer(table, grant, item.token))\n"
                 "        return\n"
                 "    rev = 0",
             ),
@@ -330,7 +369,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="leases end before their TTL, which uses up the client's safety margin (guarantee 3)",
         edits=(
             Edit(
-                f"{_DRIVER}._propose",
+                f"{_REPLICA}._propose",
                 "self.leadership.propose_due(table, stamp_us, self.admission.handled_until_us(stamp_us))",
                 "self.leadership.propose_due(table, stamp_us + 50_000, stamp_us + 50_000)",
             ),
@@ -370,34 +409,22 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="leases of hours that a new leader forgets",
         breaks="a new leader never arms distant deadlines, so those leases never end (L5, guarantee 7)",
-        edits=(
-            Edit(
-                f"{_LEASES}._arm_locks",
-                "self._look_us = next_us - AHEAD_US",
-                "self._look_us = NEVER_US",
-            ),
-        ),
+        edits=(Edit(f"{_INHERITED}._arm_locks", "earliest_us - AHEAD_US", "NEVER_US"),),
         directed="unit/replica/leases/test_found_leases.py::test_a_lease_that_ends_much_later_is_armed_in_time",
     ),
     Mutant(
         name="a new leader that arms no sessions",
         breaks="after a failover, the sessions of dead clients hold their locks forever (L5, guarantee 7)",
-        edits=(
-            Edit(
-                f"{_LEASES}._arm",
-                "if session not in self.sessions and -session not in self._expiring:",
-                "if session < 0:",
-            ),
-        ),
+        edits=(Edit(f"{_INHERITED}._arm_all", "if not (session.ended or", "if not (key or"),),
     ),
     Mutant(
         name="what an entry has no room for goes to the end",
         breaks="in a mass expiry some leases end after all that were due later (guarantee 4)",
         edits=(
             Edit(
-                f"{_LEASES}._expire_locks",
-                "self.locks.put_back(locks[at:])",
-                "self.locks.arm_together(dict(locks[at:]), self.locks._seen_us)",
+                "raftlock.replica.leases.expiry:expire_locks",
+                "        if is_full:",
+                "        if is_full:\n            locks.arm(token, resource, now_us)",
             ),
         ),
         directed="unit/replica/leases/test_deadlines.py::test_leases_end_in_the_order_of_their_deadlines",
@@ -423,28 +450,34 @@ BUGS: tuple[Mutant, ...] = (
         directed="unit/replica/test_replica_bounds.py::test_nor_does_it_when_very_many_waits_end",
     ),
     Mutant(
-        name="a renewed lease ends from its old bucket",
+        name="a renewed lease ends at its page's old place in the schedule",
         breaks="in a mass expiry it ends before leases that were due earlier (guarantee 4)",
-        edits=(
-            Edit(
-                "raftlock.replica.leases.timers:Timers.due",
-                "self._take_due(entries, end_us)",
-                "self._take_due(entries, now_us + 1)",
-            ),
-        ),
+        edits=(Edit(f"{_TIMERS}.iter_due", "page.deadlines, end_us", "page.deadlines, now_us"),),
         directed="unit/replica/leases/test_timers.py::test_what_is_overdue_comes_in_the_order_of_its_deadlines",
     ),
     Mutant(
-        name="a wait that is over stays in an overflow",
+        name="a slot's next wait keeps the timer of the last",
         breaks="a stale timer is mistaken for the slot's next wait, which never times out (R5)",
-        edits=(
-            Edit(
-                "raftlock.replica.leases.timers:Timers._remove",
-                "(wide, narrow + overflow, wide + overflow)",
-                "(wide,)",
-            ),
-        ),
-        directed="unit/replica/leases/test_timers.py::test_what_was_never_extended_leaves_nothing_dead_in_an_overflow",
+        edits=(Edit(f"{_TIMERS}.arm", "= item, deadline_us", "= previous or item, deadline_us"),),
+        directed="unit/replica/leases/test_deadlines.py::test_a_wait_that_ended_before_a_new_leader_came_to_it_hides_no_later_one",
+    ),
+    Mutant(
+        name="a page that counts as sorted after a renewal",
+        breaks="a renewed lease ends early, or hides leases that are due (guarantees 3 and 4)",
+        edits=(Edit(f"{_TIMERS}.extend", "page.is_sorted = False", "pass"),),
+        directed=_TIMERS_MODEL,
+    ),
+    Mutant(
+        name="a page that keeps its place when it takes an earlier deadline",
+        breaks="a short lease lasts as long as the long lease before it (guarantee 4)",
+        edits=(Edit(f"{_TIMERS}._page_for", "elif tick < page.tick:", "elif tick < 0:"),),
+        directed=_TIMERS_MODEL,
+    ),
+    Mutant(
+        name="a page that is never compacted",
+        breaks="one long lease keeps the memory of 255 that were released",
+        edits=(Edit(f"{_TIMERS}.disarm_all", "self._rebuild(page)", "pass"),),
+        directed="unit/replica/leases/test_timers.py::test_memory_follows_the_keys_that_are_left_after_churn",
     ),
     Mutant(
         name="TIMEOUT said before it is applied",
@@ -485,7 +518,7 @@ BUGS: tuple[Mutant, ...] = (
         name="deadlines looked at by ticks alone",
         breaks="no lease ends while every tick coincides with a WAL write (guarantee 4)",
         edits=(
-            Edit(f"{_DRIVER}.turn", "self._may_be_due |= is_tick", "self._may_be_due = is_tick"),
+            Edit(f"{_REPLICA}.turn", "self._may_be_due |= is_tick", "self._may_be_due = is_tick"),
         ),
         directed="unit/replica/test_ticks.py::test_what_came_due_during_a_write_goes_with_the_next_entry",
     ),

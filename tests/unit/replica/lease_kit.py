@@ -1,5 +1,6 @@
 """A leader's leases beside a table, for tests of both."""
 
+from raftlock.locks import Applied, LockTable
 from raftlock.replica.leases.deadlines import Deadlines
 from tests.unit.locks.kit import Log
 
@@ -26,9 +27,13 @@ def elected(log: Log, *, armed: bool = True) -> Deadlines:
 
 
 def applied(leases: Deadlines, log: Log, now_us: int) -> None:
-    """Let a leader take in what the last entry did."""
-    if log.last.made:
-        leases.made(log.last.made)
-    leases.granted(log.table, log.last.granted, now_us)
-    leases.ended(log.last.ended)
-    leases.waits_changed(log.last.queued, log.last.unqueued, now_us)
+    """Update the deadlines by what the log's last entry did."""
+    take_in(leases, log.table, log.last, now_us)
+
+
+def take_in(leases: Deadlines, table: LockTable, entry: Applied, now_us: int) -> None:
+    """Update the deadlines by what an entry did."""
+    leases.made(table, entry.new_grants)
+    leases.granted(table, entry.updated_grants, now_us)
+    leases.ended(entry.ended)
+    leases.waits_changed(entry.queued, entry.dequeued, now_us)

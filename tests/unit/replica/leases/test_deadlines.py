@@ -1,6 +1,6 @@
 """A leader's memory of deadlines, beside the table that it arms from (L1 to L6, L10, R5)."""
 
-from collections.abc import Iterator
+import sys
 from typing import Any
 from unittest import mock
 
@@ -8,11 +8,13 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raftlock.locks import PlainGrant
-from raftlock.replica.leases import deadlines as module
-from raftlock.replica.leases.deadlines import Deadlines, wait_key
-from raftlock.replica.leases.timers import BUCKET_US
+from raftlock.replica.leases import expiry, inherited
+from raftlock.replica.leases.deadlines import Deadlines
+from raftlock.replica.leases.timers import PAGE_BITS, TICK_US
+from raftlock.replica.leases.waits import wait_key
+from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.messages import Op
+from raftlock_wire.requests import ExpireLock, ExpireSession, WaitTimeout
 from tests.unit.locks.kit import ADDRESS, Log
 from tests.unit.replica.lease_kit import ELECTED_US, S, applied, elected, table_with
 
@@ -36,6 +38,17 @@ def test_nothing_of_an_earlier_leadership_is_left() -> None:
         leases.arm_slice(log.table, ELECTED_US),
         leases.next_us(),
     ) == (0, 0, 0, False, False, None)
+
+
+def test_a_scan_that_is_abandoned_does_not_keep_the_table() -> None:
+    """A server seldom collects garbage, so a reference cycle would keep gigabytes."""
+    log, _ = table_with()
+    before = sys.getrefcount(log.table)
+    leases = elected(log, armed=False)
+
+    leases.end()
+
+    assert sys.getrefcount(log.table) == before
 
 
 def test_a_new_leader_arms_each_kind_from_where_it_counts() -> None:
@@ -68,8 +81,8 @@ def test_a_new_leader_arms_each_kind_from_where_it_counts() -> None:
 
 
 def test_arming_takes_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A turn arms a bounded number; what is not armed yet cannot expire (L5, decision 17)."""
-    monkeypatch.setattr(module, "ARM_SLICE", 3)
+    """A turn arms a bounded number; what is not armed yet cannot expire (L5)."""
+    monkeypatch.setattr(inherited, "ARM_SLICE", 3)
     log = Log()
     for _ in range(10):
         log.open(ttl_ms=1_000)
@@ -83,16 +96,16 @@ def test_arming_takes_slices(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_the_first_slices_are_small() -> None:
-    """Those who waited for the election need some turns more: with whole slices in them that took as long again."""
+    """Clients that waited for the election need several turns, which must be short."""
     log = Log()
-    for _ in range(3 * module.FIRST_SLICE):
+    for _ in range(3 * inherited.FIRST_SLICE):
         log.open(ttl_ms=1_000)
     leases, armed = elected(log, armed=False), []
-    for after_us in (module.FIRST_US - 1, module.FIRST_US):
+    for after_us in (inherited.FIRST_US - 1, inherited.FIRST_US):
         leases.arm_slice(log.table, ELECTED_US + after_us)
         armed.append(len(leases.sessions))
 
-    assert armed == [module.FIRST_SLICE, 3 * module.FIRST_SLICE]
+    assert armed == [inherited.FIRST_SLICE, 3 * inherited.FIRST_SLICE]
 
 
 def test_what_was_renewed_before_it_was_armed_keeps_the_later_deadline() -> None:
@@ -118,18 +131,8 @@ def test_what_was_renewed_before_it_was_armed_keeps_the_later_deadline() -> None
 # grants made at once
 
 
-class Passes(list[PlainGrant]):
-    """Grants that count how often somebody goes through them."""
-
-    count = 0
-
-    def __iter__(self) -> Iterator[PlainGrant]:
-        self.count += 1
-        return super().__iter__()
-
-
-def test_the_leases_of_an_entry_are_gone_through_once_whatever_their_ttls() -> None:
-    """A valid frame can hold 4,000 acquires with 4,000 different TTLs. One pass per TTL would stall the leader for a second."""
+def test_each_lease_of_an_entry_has_its_own_ttl() -> None:
+    """They are armed together, and count from the entry's stamp."""
     log = Log()
     session = log.open()
     requests = [
@@ -137,13 +140,12 @@ def test_the_leases_of_an_entry_are_gone_through_once_whatever_their_ttls() -> N
         for slot in range(50)
     ]
     log.entry(("", ADDRESS, *requests))
-    grants = Passes(log.last.made)
     leases = Deadlines()
-    leases.made(grants)
+    leases.made(log.table, log.last.new_grants)
 
     # The first lives in its session, and has no lease of its own.
     armed = {1_001 + slot: log.table.stamp_us + slot * 100_000 for slot in range(1, 50)}
-    assert (grants.count, dict(leases.locks.items())) == (1, armed)
+    assert dict(leases.locks.items()) == armed
 
 
 # renewals (L3, L4)
@@ -193,8 +195,8 @@ def test_expires_in_is_an_estimate_and_never_negative() -> None:
 
 
 def due(leases: Deadlines, log: Log, now_us: int) -> list[tuple[Any, ...]]:
-    """Return the commands for what is due."""
-    return leases.due(log.table, now_us)
+    """Return the commands for what is due, in their wire form."""
+    return [expire.fields() for expire in leases.due(log.table, now_us)]
 
 
 def test_what_is_due_is_proposed_once_with_the_rev_of_now() -> None:
@@ -237,8 +239,8 @@ def test_arming_leaves_out_what_is_about_to_end(kind: str) -> None:
 
 
 def test_an_entry_carries_a_bounded_number_of_expiries(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The rest is in the next one, both kinds counted (decision 9)."""
-    monkeypatch.setattr(module, "EXPIRIES_PER_ENTRY_MAX", 3)
+    """The rest is in the next one, both kinds counted."""
+    monkeypatch.setattr(expiry, "EXPIRIES_PER_ENTRY_MAX", 3)
     log = Log()
     session = log.open(ttl_ms=1_000)
     log.open(ttl_ms=1_000)
@@ -252,9 +254,9 @@ def test_an_entry_carries_a_bounded_number_of_expiries(monkeypatch: pytest.Monke
 
 
 def test_an_entry_ends_fewer_sessions_than_leases(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A session takes the long way, and leases that nobody waits for fill the entry."""
-    monkeypatch.setattr(module, "EXPIRIES_PER_ENTRY_MAX", 5)
-    monkeypatch.setattr(module, "DUE_STEPS_PER_ENTRY_MAX", 2)
+    """Ending a session is more work. Leases that nobody waits for fill the rest of the entry."""
+    monkeypatch.setattr(expiry, "EXPIRIES_PER_ENTRY_MAX", 5)
+    monkeypatch.setattr(expiry, "DUE_STEPS_PER_ENTRY_MAX", 2)
     log = Log()
     for number in range(4):
         log.acquire(log.open(ttl_ms=1_000), f"r{number}")
@@ -265,8 +267,8 @@ def test_an_entry_ends_fewer_sessions_than_leases(monkeypatch: pytest.MonkeyPatc
 
 
 def test_an_entry_carries_few_expiries_with_long_queues(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each may pass over as many dead waiters: 2,000 with 50 each stopped every node for half a second."""
-    monkeypatch.setattr(module, "DUE_STEPS_PER_ENTRY_MAX", 6)
+    """Each may skip as many dead waiters, and every node applies the entry in one turn."""
+    monkeypatch.setattr(expiry, "DUE_STEPS_PER_ENTRY_MAX", 6)
     log = Log()
     session, waiter = log.open(ttl_ms=60_000), log.open(ttl_ms=60_000)
     for slot in range(4):
@@ -295,8 +297,8 @@ def test_leases_end_in_the_order_of_their_deadlines(held: list[tuple[int, int]],
             log.queue(waiter, str(slot), slot=4 * slot + place)
     leases = elected(log)
 
-    with mock.patch.multiple(module, EXPIRIES_PER_ENTRY_MAX=2 * most, DUE_STEPS_PER_ENTRY_MAX=most):
-        entries = [leases.due(log.table, ELECTED_US + 9 * S + n * BUCKET_US) for n in range(12)]
+    with mock.patch.multiple(expiry, EXPIRIES_PER_ENTRY_MAX=2 * most, DUE_STEPS_PER_ENTRY_MAX=most):
+        entries = [due(leases, log, ELECTED_US + 9 * S + n * TICK_US) for n in range(12)]
 
     ttls_s = [held[int(one[2])][0] for entry in entries for one in entry]
     assert ttls_s == sorted(ttl_s for ttl_s, _ in held)
@@ -320,7 +322,7 @@ def test_an_expire_without_effect_leaves_the_lease_due(kind: str) -> None:
     leases = elected(log)
     now_us = ELECTED_US + (1_100_000 if kind == "lock" else 20 * S)
     code, what = (Op.EXPIRE_LOCK, "r") if kind == "lock" else (Op.EXPIRE_SESSION, session)
-    commands = [one for one in leases.due(log.table, now_us) if one[0] == code]
+    commands = [one for one in leases.due(log.table, now_us) if one.code == code]
 
     free = leases.expires_applied(log.table, commands, (), now_us)
     again = [c[:3] for c in due(leases, log, now_us + 20_000)]
@@ -347,7 +349,7 @@ def test_an_expire_of_an_offer_that_met_its_first_renewal_leaves_no_deadline_of_
     log.renew("r", 1_002)
     lease = log.table.stamp_us + ttl_ms * 1_000
     applied(leases, log, ELECTED_US)
-    log.expire(*command[2:])
+    log.expire(*command.fields()[2:])
     applied(leases, log, ELECTED_US)
     leases.expires_applied(log.table, [command], log.last.ended, ELECTED_US + 3 * S)
 
@@ -400,7 +402,10 @@ def test_a_due_item_names_its_lease() -> None:
     log, session = table_with()
     leases = elected(log)
 
-    assert [one[2] for one in leases.due(log.table, ELECTED_US + 20 * S)] == [session, "r"]
+    assert leases.due(log.table, ELECTED_US + 20 * S) == [
+        ExpireSession(0, session, 2),
+        ExpireLock(0, "r", 1_001, 3),
+    ]
 
 
 # at_expiry (L9)
@@ -478,6 +483,17 @@ def test_an_offer_has_its_time_and_a_lock_taken_up_its_own(ttl_ms: int, expected
 # waits (R5)
 
 
+def test_waits_share_pages_across_sessions_and_across_slots() -> None:
+    """Each slot has its own key, and neither kind of load needs a page for every wait."""
+    sessions = {wait_key(session, 0) for session in range(256)}
+    slots = {wait_key(1, slot) for slot in range(256)}
+    every = {wait_key(session, slot) for session in range(40) for slot in range(SLOTS_MAX)}
+
+    pages = [len({key >> PAGE_BITS for key in keys}) for keys in (sessions, slots)]
+
+    assert (pages, len(every)) == ([16, 16], 40 * SLOTS_MAX)
+
+
 def test_a_wait_is_armed_and_forgotten_by_its_key() -> None:
     """What an entry both began and ended is not armed; what took another's place is."""
     leases = Deadlines()
@@ -488,7 +504,7 @@ def test_a_wait_is_armed_and_forgotten_by_its_key() -> None:
 
     assert (armed, leases.waits_due(10 * S, 2_000)) == (
         {wait_key(1, 0): 900_000, wait_key(1, 1): 500_000},
-        [(Op.WAIT_TIMEOUT, 0, 1, 1, 1), (Op.WAIT_TIMEOUT, 0, 1, 0, 2)],
+        [WaitTimeout(0, 1, 1, 1), WaitTimeout(0, 1, 0, 2)],
     )
 
 
@@ -499,7 +515,7 @@ def test_a_wait_that_ended_before_a_new_leader_came_to_it_hides_no_later_one(
 
     The slot's next wait must replace that timer, or it never times out.
     """
-    monkeypatch.setattr(module, "ARM_SLICE", 1)
+    monkeypatch.setattr(inherited, "ARM_SLICE", 1)
     log, session = table_with()
     log.queue(session, "r", slot=1)
     log.queue(session, "r", slot=2)
@@ -513,7 +529,7 @@ def test_a_wait_that_ended_before_a_new_leader_came_to_it_hides_no_later_one(
     log.acquire(session, "r", slot=2, n=2, wait_ms=200)
     applied(leases, log, ELECTED_US)
 
-    assert leases.waits_due(ELECTED_US + 210_000, 9) == [(Op.WAIT_TIMEOUT, 0, session, 2, 2)]
+    assert leases.waits_due(ELECTED_US + 210_000, 9) == [WaitTimeout(0, session, 2, 2)]
 
 
 def test_the_next_wake_up_is_that_of_the_first_of_all() -> None:
@@ -522,6 +538,5 @@ def test_the_next_wake_up_is_that_of_the_first_of_all() -> None:
     leases = elected(log)
     before = leases.next_us()
     leases.waits_changed([(session, 0, 1, 500)], [], ELECTED_US)
-    leases.tidy(ELECTED_US)
 
     assert (before, leases.next_us()) == (ELECTED_US + 1_010_000, ELECTED_US + 510_000)

@@ -1,6 +1,6 @@
 """Leases that a new leader finds, and that end much later: the table remembers them meanwhile (L5, L6)."""
 
-from raftlock.replica.leases import deadlines as module
+from raftlock.replica.leases import inherited as module
 from tests.unit.locks.kit import Log
 from tests.unit.replica.lease_kit import ELECTED_US, S, applied, elected, table_with
 
@@ -19,8 +19,7 @@ def test_a_lease_that_ends_much_later_is_armed_in_time() -> None:
         wake_us = leases.next_us()
         assert wake_us is not None
         now_us = max(wake_us, ELECTED_US)
-        for timers in (leases.locks, leases.sessions):
-            timers.due(now_us, 9)
+        leases.due(log.table, now_us)
         while leases.arm_slice(log.table, now_us):
             pass
         looks += 1
@@ -55,7 +54,7 @@ def test_a_new_leader_looks_at_the_table_seldom_though_some_lease_ends_every_sec
             looks.append(second)
             while leases.arm_slice(log.table, now_us):
                 pass
-        leases.locks.due(now_us, 1_000)
+        leases.due(log.table, now_us)
 
     assert (len(leases.locks), len(looks) <= 4, looks[0] >= 59) == (0, True, True)
 
@@ -105,6 +104,6 @@ def test_a_lease_that_is_forced_while_its_end_is_in_flight_is_not_taken_for_a_fo
     log.force("r", 1_001, now=False)
     applied(leases, log, now_us)
     armed, again = dict(leases.locks.items()), leases.due(log.table, now_us)
-    log.expire(*command[2:])
+    log.expire(*command.fields()[2:])
 
     assert (armed, again, log.table.lookup("r")) == ({}, [], None)

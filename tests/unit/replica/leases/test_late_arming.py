@@ -7,10 +7,13 @@ from unittest.mock import patch
 import pytest
 
 from raftlock.locks import LockTable, RenewalClass
-from raftlock.replica.leases import deadlines as module
-from raftlock.replica.leases.deadlines import Command, Deadlines
+from raftlock.locks.queries import renewal_class
+from raftlock.replica.leases import inherited as module
+from raftlock.replica.leases.deadlines import Deadlines
+from raftlock.replica.leases.expiry import Expire
 from raftlock_wire.messages import Op
-from tests.unit.locks.kit import ADDRESS
+from tests.unit.locks.kit import ADDRESS, typed
+from tests.unit.replica.lease_kit import take_in
 
 MS, S = 1_000, 1_000_000
 SESSION_TTL_MS = 300_000
@@ -33,15 +36,13 @@ class Leader:
             self.apply((int(Op.OPEN_SESSION), 1, bytes([nonce]) * 16, SESSION_TTL_MS))
         self.elect()
 
-    def apply(self, *commands: tuple[Any, ...], due: tuple[Command, ...] = ()) -> None:
+    def apply(self, *commands: Any, due: tuple[Expire, ...] = ()) -> None:
         """Apply one entry, and keep the deadlines as it says."""
         index = self.table.applied_index + 1
-        applied = self.table.apply(index, self.now_us, self.now_us, (("", ADDRESS, *commands),))
-        if applied.made:
-            self.leases.made(applied.made)
-        self.leases.granted(self.table, applied.granted, self.now_us)
-        self.leases.ended(applied.ended)
-        self.leases.waits_changed(applied.queued, applied.unqueued, self.now_us)
+        applied = self.table.apply(
+            index, self.now_us, self.now_us, typed([("", ADDRESS, *commands)])
+        )
+        take_in(self.leases, self.table, applied, self.now_us)
         self.leases.expires_applied(self.table, due, applied.ended, self.now_us)
         self.ended.update(applied.ended)
 
@@ -81,7 +82,7 @@ def command(rng: random.Random, table: LockTable, n: int) -> tuple[Any, ...]:
         wait_ms = rng.choice((0, 0, 5_000, 600_000))
         return (int(Op.ACQUIRE), 1, rng.randint(1, 3), rng.randrange(6), n, name, "me", ttl_ms, wait_ms, None)  # fmt: skip
     if kind < 0.7:
-        own = table.renewal_class(grant, grant.token) is RenewalClass.OWN
+        own = renewal_class(table, grant, grant.token) is RenewalClass.OWN
         return (int(Op.RENEW if own else Op.LOGGED_RENEW), 0, name, grant.token)
     if kind < 0.8:
         return (int(Op.CHANGE_TTL), 1, name, grant.token, ttl_ms or 1_000, grant.rev)

@@ -15,7 +15,7 @@ RENEWAL_ID = 5
 def connect_as(nodes: Nodes, principal: str) -> int:
     """Open a connection to the leader under a principal; the holder's is the empty one."""
     conn = nodes.connect(nodes.leader())
-    nodes.drivers[nodes.leader()].clients.local[conn].name(principal)
+    nodes.replicas[nodes.leader()].clients.local[conn].name(principal)
     return conn
 
 
@@ -33,14 +33,14 @@ def renewal_statuses(nodes: Nodes, conn: int) -> list[int]:
 
 def resume_disks(nodes: Nodes) -> None:
     """Finish the writes that were held back."""
-    for node in nodes.drivers:
+    for node in nodes.replicas:
         nodes.disk_goes_on(node)
 
 
 def stall_commits(nodes: Nodes) -> None:
     """Let the leader go on proposing and confirming reads while nothing commits."""
     nodes.run(30)
-    nodes.slow_disks = set(nodes.drivers) - {nodes.leader()}
+    nodes.slow_disks = set(nodes.replicas) - {nodes.leader()}
 
 
 @pytest.mark.parametrize(
@@ -88,10 +88,10 @@ def test_commands_that_come_after_a_renewal_do_not_hold_it_back(*, succeed: bool
 def test_a_change_after_the_receipt_costs_a_renewal_no_second_round() -> None:
     """The change restarted the lease later than the renewal would have: the answer has its rev and ttl."""
     nodes, leader, conn, token = with_lock()
-    replica = nodes.drivers[leader]
+    replica = nodes.replicas[leader]
     nodes.run(5)
     rounds = replica.raft.state.round
-    nodes.frozen = set(nodes.drivers) - {leader}
+    nodes.frozen = set(nodes.replicas) - {leader}
     nodes.send(conn, renew(RENEWAL_ID, ("r", token)))
     nodes.run(2)
     nodes.send(conn, (CHANGE_TTL, 4, "r", token, 2_000, rev_of(nodes)))

@@ -1,30 +1,24 @@
-"""Locks that share a deadline fare as if each had its own: against the twin of `test_timers`."""
+"""Leases that share a timer behave as if each had its own."""
 
 import sys
-from collections.abc import Iterable
-from typing import Any
-from unittest.mock import patch
+from collections.abc import Callable, Iterable
+from itertools import islice
 
-from hypothesis import example, given, settings
-from hypothesis import strategies as st
-from hypothesis.stateful import invariant, precondition, rule
+import pytest
 
 from raftlock.locks import OwnLease, Terms
-from raftlock.replica import deferred_free as deferred_free
-from raftlock.replica.deferred_free import DeferredFree
-from raftlock.replica.leases import renewal_groups as cohorts
+from raftlock.replica import deferred_free
+from raftlock.replica.leases import renewal_groups as module
 from raftlock.replica.leases.renewal_groups import KnownRequest, LockTimers, RenewalGroup
-from raftlock.replica.leases.timers import BUCKET_US
-from tests.properties import examples
-from tests.unit.replica.leases import test_timers
-from tests.unit.replica.leases.test_timers import keys, spans
+from raftlock.replica.leases.timers import TICK_US
+from tests.unit.replica.leases.test_timers import Model, each_due, freed_per_slice
 
 TERMS = Terms(1, 1_000, "")
 
 
-def leases(tokens: Iterable[int]) -> dict[int, OwnLease]:
+def leases(tokens: Iterable[int], name: Callable[[int], str] = str) -> dict[int, OwnLease]:
     """Return leases whose resource is their token as text."""
-    return {token: (str(token), TERMS) for token in tokens}
+    return {token: (name(token), TERMS) for token in tokens}
 
 
 def request(encoded: bytes) -> KnownRequest:
@@ -32,132 +26,98 @@ def request(encoded: bytes) -> KnownRequest:
     return KnownRequest(encoded, (), (), (), ())
 
 
-class InCohorts(test_timers.AgainstTwin):
-    """All that happens to timers, and cohorts. The twin of those is who is in each, and who was at first."""
+class GroupModel(Model):
+    """Adds groups to the model: each with the members that it was formed of."""
 
-    timers: LockTimers
+    def __init__(self, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+        super().__init__(seed, monkeypatch, LockTimers())
+        self.groups: list[tuple[RenewalGroup, set[int]]] = []
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.timers = LockTimers()
-        self.made: list[tuple[RenewalGroup, set[int]]] = []
+    def gather(self) -> None:
+        """Form a group of keys that are armed in any way, or not at all."""
+        tokens, deadline_us = (
+            {self.key() for _ in range(self.rng.randint(1, 6))},
+            self.deadline_us(),
+        )
+        assert self.timers.latest_us(tokens) == max(self.deadlines.get(key, 0) for key in tokens)
+        group = self.timers.gather(leases(tokens), deadline_us)
+        self.timers.remember(group, request(b"%d" % len(self.groups)))
+        assert self.timers.known(list(tokens)) == list(leases(tokens).values())
+        self.deadlines.update(dict.fromkeys(tokens, deadline_us))
+        self.groups.append((group, tokens))
 
-    @rule(some=st.sets(keys, min_size=1), span=spans)
-    def gather(self, some: set[int], span: int) -> None:
-        """Make a cohort, of keys that are armed in any way or not at all."""
-        assert self.timers.latest_us(some) == max(self.twin.get(key, 0) for key in some)
-        cohort = self.timers.gather(leases(some), self.now_us + span)
-        self.timers.remember(cohort, request(bytes(sorted(some))))
-        self.twin.update(dict.fromkeys(some, self.now_us + span))
-        self.made.append((cohort, some))
+    def extend_group(self) -> None:
+        """Repeat a known request, which extends all that it names."""
+        if self.timers.requests:
+            encoded = self.rng.choice(list(self.timers.requests))
+            deadline_us = self.deadline_us()
+            self.timers.extend_group(self.timers.requests[encoded], deadline_us)
+            for token in self.groups[int(encoded)][1]:
+                self.deadlines[token] = max(self.deadlines[token], deadline_us)
 
-    @precondition(lambda self: self.timers.requests)
-    @rule(span=spans, data=st.data())
-    def extend_cohort(self, span: int, data: st.DataObject) -> None:
-        """All that a known request names are extended."""
-        encoded = data.draw(st.sampled_from(sorted(self.timers.requests)))
-        self.timers.extend_cohort(self.timers.requests[encoded], self.now_us + span)
-        self.twin.update({key: max(self.twin[key], self.now_us + span) for key in encoded})
+    def set_apart(self) -> None:
+        """Set a lease apart: it keeps its deadline, and its terms are forgotten."""
+        token = self.key()
+        self.timers.set_apart(token)
+        assert self.timers.known([token]) == [None]
 
-    @rule(some=st.sets(keys))
-    def set_apart(self, some: set[int]) -> None:
-        """They keep their deadlines, and nothing else is known of them."""
-        self.timers.set_apart(some)
-        assert not any(self.timers.known(list(some)))
-
-    @invariant()
-    def a_cohort_is_intact_until_a_member_leaves(self) -> None:
-        """And only so long is its request kept. Nothing stays of one without members."""
-        whole = [cohort for cohort, first in self.made if set(cohort.members) == first]
-        assert [cohort for cohort, _ in self.made if cohort.is_intact] == whole
+    def check(self) -> None:
+        """Also check that a group is intact, and its request known, until a member leaves."""
+        super().check()
+        whole = [group for group, first in self.groups if set(group.members) == first]
+        assert [group for group, _ in self.groups if group.is_intact] == whole
         assert list(self.timers.requests.values()) == whole
-        assert len(self.timers._cohorts) == sum(bool(cohort.members) for cohort, _ in self.made)
 
 
-class SettlingCohorts(InCohorts, test_timers.Settling):
-    """The same where their timers are moved into columns."""
+@pytest.mark.parametrize("seed", range(40))
+def test_leases_in_groups_agree_with_a_dict(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Groups and single leases come due in one order (guarantee 4)."""
+    model = GroupModel(seed, monkeypatch)
+    model.run([*model.common(), model.gather, model.extend_group, model.set_apart])
 
 
-TestInCohorts: Any = InCohorts.TestCase
-TestInCohorts.settings = settings(max_examples=examples(100), stateful_step_count=40)
-TestSettlingCohorts: Any = SettlingCohorts.TestCase
-TestSettlingCohorts.settings = settings(max_examples=examples(50), stateful_step_count=40)
-
-
-@given(st.lists(st.tuples(st.integers(0, 4), spans), max_size=6), st.integers(1, 5))
-@example([(3, 0), (0, BUCKET_US), (2, 2 * BUCKET_US)], 2)
-def test_what_is_overdue_comes_in_the_order_of_its_deadlines(
-    armed: list[tuple[int, int]], count_max: int
-) -> None:
-    """Cohorts of so many, and locks by themselves, a few at a time (guarantee 4)."""
-    overdue, ticks = LockTimers(), list[int]()
-    for size, deadline_us in armed:
-        if size:
-            overdue.gather(leases(range(len(ticks), len(ticks) + size)), deadline_us)
-        else:
-            overdue.arm(len(ticks), "", deadline_us)
-        ticks += [deadline_us // BUCKET_US] * (size or 1)
-
-    ended = []
-    while found := overdue.due(100 * BUCKET_US, count_max):
-        ended += [ticks[token] for token, _ in found]
-
-    assert ended == sorted(ticks)
-
-
-def test_a_turn_ends_no_more_cohorts_than_its_entry_needs() -> None:
+def test_a_turn_ends_no_more_groups_than_its_entry_needs() -> None:
     """A thousand of them may be due, with a million members."""
-    overdue = LockTimers()
-    made = [overdue.gather(leases(range(first, first + 4)), 0) for first in range(0, 40, 4)]
+    timers = LockTimers()
+    groups = [timers.gather(leases(range(first, first + 4)), 0) for first in range(0, 40, 4)]
 
-    overdue.due(BUCKET_US, 5)
+    for token, _ in islice(each_due(timers, TICK_US), 5):
+        timers.disarm_all((token,))
 
-    assert sum(not cohort.is_intact for cohort in made) == 2
-
-
-def test_one_member_does_not_keep_the_room_of_a_thousand() -> None:
-    """Else requests that have all leases but one in common would each leave that much behind."""
-    armed = LockTimers()
-    cohort = armed.gather(leases(range(1_000)), 0)
-
-    armed.gather(leases(range(1, 1_000)), 0)
-
-    assert sys.getsizeof(cohort.members) == sys.getsizeof(leases([0]))
+    assert sum(not group.is_intact for group in groups) == 2
 
 
-def test_requests_are_kept_up_to_a_bound() -> None:
-    """Who comes after that is a cohort all the same."""
-    armed = LockTimers()
-    with patch.object(cohorts, "REQUESTS_MAX", 2):
-        for token in range(3):
-            armed.remember(armed.gather(leases([token]), 0), request(bytes([token])))
+def test_one_member_does_not_keep_the_memory_of_a_thousand() -> None:
+    """Otherwise requests that share all leases but one would each leave that much behind."""
+    timers = LockTimers()
+    group = timers.gather(leases(range(1_000)), 0)
 
-    assert (list(armed.requests), all(armed.known(range(3)))) == ([b"\0", b"\1"], True)
+    timers.gather(leases(range(1, 1_000)), 0)
+
+    assert sys.getsizeof(group.members) == sys.getsizeof(leases([0]))
 
 
-def test_the_members_of_a_leadership_that_is_over_are_freed_in_slices() -> None:
-    """Not with the cohort that refers to them: a slice may have thousands of those."""
-    alive: set[str] = set()
+def test_requests_are_kept_up_to_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Later requests still form groups."""
+    monkeypatch.setattr(module, "REQUESTS_MAX", 2)
+    timers = LockTimers()
+    for token in range(3):
+        timers.remember(timers.gather(leases([token]), 0), request(bytes([token])))
 
-    class Name(str):
-        __slots__ = ()
+    assert (list(timers.requests), all(timers.known(range(3)))) == ([b"\0", b"\1"], True)
 
-        def __del__(self) -> None:
-            alive.remove(self)
 
-    armed, left = LockTimers(), DeferredFree()
-    for first in range(0, 50, 10):
-        members: dict[int, OwnLease] = {n: (Name(n), TERMS) for n in range(first, first + 10)}
-        alive.update(map(str, members))
-        armed.remember(armed.gather(members, 0), request(bytes([first])))
-    del members
-    left.add(armed.parts())
-    armed.clear()
+def test_the_members_of_a_former_leader_are_freed_in_slices(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """They do not go all at once with their group."""
+    monkeypatch.setattr(deferred_free, "FREE_SLICE", 10)
 
-    freed = [50 - len(alive)]
-    with patch.object(deferred_free, "FREE_SLICE", 10):
-        while left.parts:
-            left.free()
-            freed.append(50 - len(alive) - sum(freed))
+    def fill(name: Callable[[int], str]) -> LockTimers:
+        timers = LockTimers()
+        for first in range(5):
+            group = timers.gather(leases(range(first, 250, 5), name), 0)
+            timers.remember(group, request(bytes([first])))
+        return timers
 
-    assert (max(freed), alive) == (10, set())
+    assert freed_per_slice(fill) == (10, 0)

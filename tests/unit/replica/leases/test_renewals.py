@@ -7,15 +7,12 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raftlock.locks import LockTable, own_leases
-from raftlock.locks.store import nursery, packing
-from raftlock.replica.admission import classify as door
-from raftlock.replica.leases import int_map as key_ranges
+from raftlock.locks.queries import own_leases
 from raftlock.replica.leases import renewals as renewing
-from raftlock.replica.leases import repeats
 from raftlock.replica.leases.renewal_groups import LockTimers
 from raftlock_wire import limits
 from raftlock_wire.messages import Op
+from raftlock_wire.requests import Renew
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import RELEASE, Nodes, renew
 
@@ -46,7 +43,7 @@ class Story:
         self.nodes = nodes = Nodes()
         self.leader = nodes.lead()
         self.conn, self.stranger = nodes.connect(self.leader), nodes.connect(self.leader)
-        nodes.drivers[self.leader].clients.local[self.stranger].name("eve")
+        nodes.replicas[self.leader].clients.local[self.stranger].name("eve")
         session = nodes.open(self.conn, ttl_ms=60_000)
         self.grants = [
             (f"r{n}", *nodes.acquire(self.conn, session, f"r{n}", slot=n, ttl_ms=ttl_ms)[4:])
@@ -60,9 +57,9 @@ class Story:
             for _ in range(value):
                 nodes.step()
         elif what == "slow disks":
-            nodes.slow_disks = set(nodes.drivers) if value else set()
+            nodes.slow_disks = set(nodes.replicas) if value else set()
         elif what == "cut off":
-            nodes.cut = {(other, self.leader) for other in nodes.drivers if value}
+            nodes.cut = {(other, self.leader) for other in nodes.replicas if value}
         elif what.startswith("renew"):
             asked = [(f"r{n}", self.grants[n][1] + what.endswith("tokens")) for n in value]
             conn = self.stranger if what.endswith("stranger") else self.conn
@@ -79,7 +76,7 @@ class Story:
 
     def seen(self) -> tuple[Any, ...]:
         """Return the answers since the last call, and what the leader remembers."""
-        leadership = self.nodes.drivers[self.leader].leadership
+        leadership = self.nodes.replicas[self.leader].leadership
         answers = self.nodes.took(self.conn) + self.nodes.took(self.stranger)
         leases = leadership.leases
         return (
@@ -90,15 +87,12 @@ class Story:
         )
 
 
-def told(story: list[Step], *, together_min: int, young_max: int) -> list[tuple[Any, ...]]:
+def told(story: list[Step], *, together_min: int) -> list[tuple[Any, ...]]:
     """Return what is seen after each step, and when all is well again."""
     end: list[Step] = [("slow disks", False), ("cut off", False), ("wait", 80)]
     with (
         patch.object(renewing, "TOGETHER_MIN", together_min),
         patch.object(renewing, "ENCODED_MIN", 2),
-        patch.object(repeats, "REQUEST_SIZE_MIN", 1),
-        patch.object(nursery, "NURSERY_MAX", young_max),
-        patch.object(packing, "YOUNG_MAX", young_max),
     ):
         world, seen = Story(), []
         for number, step in enumerate([*story, *end], 10):
@@ -107,36 +101,34 @@ def told(story: list[Step], *, together_min: int, young_max: int) -> list[tuple[
     return seen
 
 
-@given(story=st.lists(steps, max_size=10), young_max=st.sampled_from([0, 3, 100]))
-@example([("slow disks", True), ("shorten", 3), ("renew", EVERY[:4]), ("wait", 60)], 0)
-@example([("renew", EVERY), ("release", 3)], 0)
-@example([("cut off", True), ("renew", EVERY), ("wait", 400)], 100)
-@example([("renew as a stranger", EVERY), ("renew by other tokens", EVERY)], 3)
-@example([("let run out", 3), ("wait", 10), ("renew", EVERY)], 3)
-@example([("renew", EVERY), ("wait", 10), ("let run out", 3), ("wait", 10), ("renew", EVERY)], 0)
-@example([("renew", EVERY), ("wait", 10), ("shorten", 3), ("wait", 10), ("renew", EVERY)], 0)
-@example([("renew", EVERY), ("renew as a stranger", EVERY), ("renew by other tokens", EVERY)], 0)
-@example([("renew", ALIKE), ("wait", 130), ("renew", ALIKE), ("wait", 500)], 0)
-@example([("renew", ALIKE), ("wait", 10), ("renew as a stranger", ALIKE)], 0)
-@example([("renew", ALIKE), ("wait", 10), ("renew", ALIKE), ("release", 6), ("renew", ALIKE)], 0)
-@example([("renew", ALIKE), ("wait", 10), ("let run out", 6), ("wait", 10), ("renew", ALIKE)], 0)
-@example(
-    [("renew", ALIKE), ("slow disks", True), ("shorten", 6), ("renew", ALIKE), ("wait", 60)], 0
-)
-@example([("renew", ALIKE), ("wait", 60), ("renew", (6,)), ("wait", 60), ("renew", ALIKE)], 0)
+@given(story=st.lists(steps, max_size=10))
+@example([("slow disks", True), ("shorten", 3), ("renew", EVERY[:4]), ("wait", 60)])
+@example([("renew", EVERY), ("release", 3)])
+@example([("cut off", True), ("renew", EVERY), ("wait", 400)])
+@example([("renew as a stranger", EVERY), ("renew by other tokens", EVERY)])
+@example([("let run out", 3), ("wait", 10), ("renew", EVERY)])
+@example([("renew", EVERY), ("wait", 10), ("let run out", 3), ("wait", 10), ("renew", EVERY)])
+@example([("renew", EVERY), ("wait", 10), ("shorten", 3), ("wait", 10), ("renew", EVERY)])
+@example([("renew", EVERY), ("renew as a stranger", EVERY), ("renew by other tokens", EVERY)])
+@example([("renew", ALIKE), ("wait", 130), ("renew", ALIKE), ("wait", 500)])
+@example([("renew", ALIKE), ("wait", 10), ("renew as a stranger", ALIKE)])
+@example([("renew", ALIKE), ("wait", 10), ("renew", ALIKE), ("release", 6), ("renew", ALIKE)])
+@example([("renew", ALIKE), ("wait", 10), ("let run out", 6), ("wait", 10), ("renew", ALIKE)])
+@example([("renew", ALIKE), ("slow disks", True), ("shorten", 6), ("renew", ALIKE), ("wait", 60)])
+@example([("renew", ALIKE), ("wait", 60), ("renew", (6,)), ("wait", 60), ("renew", ALIKE)])
 @pytest.mark.slow
-def test_leases_fare_together_as_they_do_alone(story: list[Step], young_max: int) -> None:
+def test_leases_fare_together_as_they_do_alone(story: list[Step]) -> None:
     """The same answers at the same time, the same deadlines, and the same counts for the audit (L3, L4, L6, R8)."""
-    together = told(story, together_min=1, young_max=young_max)
+    together = told(story, together_min=1)
 
-    assert together == told(story, together_min=NEVER_TOGETHER, young_max=young_max)
+    assert together == told(story, together_min=NEVER_TOGETHER)
 
 
 def test_each_lease_of_a_large_request_has_its_own_answer() -> None:
     """Those that go together and those that go alone stand in the order of the request."""
     story: list[Step] = [("release", 1), ("let run out", 2), ("wait", 10), ("renew", EVERY)]
 
-    answers = told(story, together_min=1, young_max=0)[-1][0]
+    answers = told(story, together_min=1)[-1][0]
 
     assert [item[0] for item in answers[13][3]] == [
         Status.OK,
@@ -152,24 +144,24 @@ def test_a_lease_is_read_in_the_table_once_and_forgotten_at_its_end() -> None:
     world = Story()
     world.do(10, "renew", EVERY[:4])
     world.do(11, "wait", 10)
-    known = world.nodes.drivers[world.leader].leadership.leases.locks._of
-    with patch.object(LockTable, "stored_all", side_effect=AssertionError):
-        world.do(12, "renew", EVERY[:4])
+    locks = world.nodes.replicas[world.leader].leadership.leases.locks
+    tokens = [token for _, token, _ in world.grants]
+    with patch.object(renewing, "own_leases", side_effect=AssertionError):
+        world.do(12, "renew", EVERY[3::-1])
         world.do(13, "wait", 10)
-    renewed = [item[0] for item in world.seen()[0][12][3]], len(known)
+    renewed = [item[0] for item in world.seen()[0][12][3]], sum(map(bool, locks.known(tokens)))
     world.do(14, "wait", 500)
 
-    assert (renewed, len(known)) == (([Status.OK] * 4, 4), 1)
+    assert (renewed, sum(map(bool, locks.known(tokens)))) == (([Status.OK] * 4, 4), 1)
 
 
 def test_a_request_that_comes_again_touches_no_single_lease() -> None:
-    """The door checks no lease of it, none is decoded, and its cohort stays as it is."""
+    """None of its leases is decoded or validated, and its group stays as it is."""
     world, many = Story(), ALIKE * 40
     world.do(10, "renew", many)
     world.do(11, "wait", 10)
     with (
-        patch.object(door, "check_request", side_effect=AssertionError),
-        patch.object(repeats.Repeat, "_leases", PropertyMock(side_effect=AssertionError)),
+        patch.object(Renew, "leases", PropertyMock(side_effect=AssertionError)),
         patch.object(LockTimers, "gather", side_effect=AssertionError),
     ):
         world.do(12, "renew", many)
@@ -178,13 +170,13 @@ def test_a_request_that_comes_again_touches_no_single_lease() -> None:
     assert [item[0] for item in world.seen()[0][12][3]] == [Status.OK] * 80
 
 
-def test_cohorts_are_work_of_a_turn_however_small() -> None:
+def test_groups_are_work_of_a_turn_however_small() -> None:
     """Each few leases of a request may have another ttl. Too few of one go alone."""
     world = Story()
-    leases = world.nodes.drivers[world.leader].leadership.leases
+    leases = world.nodes.replicas[world.leader].leadership.leases
     with (
         patch.object(renewing, "TOGETHER_MIN", 2),
-        patch.object(limits, "TURN_RENEWALS_MAX", 2 * renewing.COHORT_LOOKS),
+        patch.object(limits, "TURN_RENEWALS_MAX", 2 * renewing.GROUP_WORK),
     ):
         world.do(10, "renew", (0, 1, 3, *ALIKE))
         world.do(11, "renew", (3, 3))
@@ -197,26 +189,12 @@ def test_cohorts_are_work_of_a_turn_however_small() -> None:
 def test_a_renewal_that_was_overtaken_moves_no_deadline_back() -> None:
     """It waited for its turn while a later one of the same lease went first (L3)."""
     world = Story()
-    leases = world.nodes.drivers[world.leader].leadership.leases
+    leases = world.nodes.replicas[world.leader].leadership.leases
     asked = [world.grants[n][:2] for n in ALIKE]
-    own = own_leases(world.nodes.drivers[world.leader].table, asked)
-    late_us = world.nodes.drivers[world.leader].clock.stamp_us + 1_000
+    own = own_leases(world.nodes.replicas[world.leader].table, asked)
+    late_us = world.nodes.replicas[world.leader].clock.stamp_us + 1_000
     leases.renew_all(dict(own), 400, late_us)
 
     leases.renew_all(dict(own), 400, late_us - 1)
 
     assert [leases.locks.get(token) for _, token in asked] == [late_us + 400_000] * 2
-
-
-@patch.object(renewing, "TOGETHER_MIN", 1)
-def test_no_dict_of_a_leader_grows_with_its_leases() -> None:
-    """Turns split them: one with a million tokens stalled the loop whenever it was made anew."""
-    with patch.object(key_ranges, "RANGE_MAX", 2):
-        world = Story()
-        world.do(10, "renew", EVERY)
-        world.do(11, "wait", 100)
-    leases = world.nodes.drivers[world.leader].leadership.leases
-
-    sizes = [len(one) for one in (*leases.locks._of.dicts, *leases.locks._near.dicts)]
-
-    assert (max(sizes), sum(sizes)) == (1, 5 + 4)

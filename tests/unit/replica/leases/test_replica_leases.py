@@ -47,14 +47,14 @@ def test_a_renewal_counts_from_its_receipt() -> None:
 def test_input_of_a_turn_comes_before_what_is_due_in_it() -> None:
     """A renewal that lies unread when its lease comes due is read first: no Expire is proposed (L3)."""
     nodes, leader, conn, token = with_lock(ttl_ms=1_000)
-    index = nodes.drivers[leader].raft.last_index
+    index = nodes.replicas[leader].raft.last_index
     # The renewal and the deadline fall into one turn, which is not long enough to be a stall.
     nodes.run(975)
     nodes.send(conn, renew(5, ("r", token)))
     nodes.step(49 * MS)
     nodes.run(20)
 
-    assert (held(nodes), nodes.drivers[leader].raft.last_index) == (True, index)
+    assert (held(nodes), nodes.replicas[leader].raft.last_index) == (True, index)
 
 
 def test_a_renewal_that_waits_for_its_turn_comes_before_what_came_due_after_it(
@@ -62,7 +62,7 @@ def test_a_renewal_that_waits_for_its_turn_comes_before_what_came_due_after_it(
 ) -> None:
     """It came in time, behind so much else that its turn is after the deadline: no Expire is proposed (L3)."""
     nodes, leader, conn, token = with_lock(ttl_ms=1_000)
-    index = nodes.drivers[leader].raft.last_index
+    index = nodes.replicas[leader].raft.last_index
     nodes.run(900)
     monkeypatch.setattr(limits, "TURN_WORK_MAX", 10)
     monkeypatch.setattr(limits, "TURN_FRAMES_FEW", 0)
@@ -75,7 +75,7 @@ def test_a_renewal_that_waits_for_its_turn_comes_before_what_came_due_after_it(
     answers = [m for m in nodes.took(conn) if m[0] == 5]
 
     assert (late, answers[0][3][0][0], held(nodes)) == (0, Status.OK, True)
-    assert nodes.drivers[leader].raft.last_index == index
+    assert nodes.replicas[leader].raft.last_index == index
 
 
 # commands in flight (L3)
@@ -85,13 +85,13 @@ def test_a_renewal_waits_for_the_expire_in_flight() -> None:
     """It is not answered while the Expire is in the log without a quorum, and then NOT_HELD by the state after it."""
     nodes, leader, conn, token = with_lock(ttl_ms=1_000)
     nodes.run(900)
-    nodes.slow_disks = set(nodes.drivers)
+    nodes.slow_disks = set(nodes.replicas)
     nodes.run(130)
-    expiring = nodes.drivers[leader].leadership.leases.in_flight(token)
+    expiring = nodes.replicas[leader].leadership.leases.in_flight(token)
     nodes.send(conn, renew(5, ("r", token)))
     nodes.run(15)
     waiting = nodes.took(conn)
-    for i in nodes.drivers:
+    for i in nodes.replicas:
         nodes.disk_goes_on(i)
     nodes.run(10)
 
@@ -106,19 +106,19 @@ def test_a_renewal_waits_for_the_change_of_ttl_in_flight_and_keeps_its_receipt()
     """It goes on by the new ttl from when it was read, not from when the change was applied (L3)."""
     nodes, leader, conn, token = with_lock(ttl_ms=1_000)
     rev = nodes.table().lookup("r").rev  # type: ignore[union-attr]
-    nodes.slow_disks = set(nodes.drivers)
+    nodes.slow_disks = set(nodes.replicas)
     nodes.send(conn, (int(Op.CHANGE_TTL), 4, "r", token, 2_000, rev))
     nodes.run(5)
     nodes.send(conn, renew(5, ("r", token)))
     nodes.run(2)
-    receipt_us = nodes.drivers[leader].clock.stamp_us
+    receipt_us = nodes.replicas[leader].clock.stamp_us
     nodes.run(60)
     waiting = nodes.took(conn)
-    for i in nodes.drivers:
+    for i in nodes.replicas:
         nodes.disk_goes_on(i)
     nodes.run(10)
     answers = {m[0]: m for m in nodes.took(conn)}
-    deadline_us = nodes.drivers[leader].leadership.leases.locks.get(token)
+    deadline_us = nodes.replicas[leader].leadership.leases.locks.get(token)
 
     assert (waiting, answers[4][1], answers[5][3][0][0], answers[5][3][0][3]) == (
         [],
@@ -135,14 +135,14 @@ def test_a_renewal_that_waits_is_unknown_when_leadership_ends(when: str) -> None
     nodes, leader, conn, token = with_lock(ttl_ms=1_000)
     if when == "expire":
         nodes.run(900)
-    nodes.slow_disks = set(nodes.drivers)
+    nodes.slow_disks = set(nodes.replicas)
     if when == "force":
         nodes.send(conn, (int(Op.FORCE_RELEASE), 4, "r", token, "why", True))
     nodes.run(130 if when == "expire" else 5)
     nodes.send(conn, renew(5, ("r", token)))
     nodes.run(5)
     nodes.isolate(leader)
-    nodes.until(lambda: not nodes.drivers[leader].is_leader)
+    nodes.until(lambda: not nodes.replicas[leader].is_leader)
     answers = {m[0]: m for m in nodes.took(conn)}
 
     assert answers[5] == (5, Status.OK, False, ((Status.UNKNOWN,),))
@@ -155,12 +155,12 @@ def test_a_keep_alive_waits_for_the_expire_of_its_session() -> None:
     conn = nodes.connect(leader)
     session = nodes.open(conn, ttl_ms=1_000)
     nodes.run(900)
-    nodes.slow_disks = set(nodes.drivers)
+    nodes.slow_disks = set(nodes.replicas)
     nodes.run(130)
     nodes.send(conn, keep_alive(5, session))
     nodes.run(10)
     waiting = nodes.took(conn)
-    for i in nodes.drivers:
+    for i in nodes.replicas:
         nodes.disk_goes_on(i)
     nodes.run(10)
 
@@ -175,17 +175,17 @@ def test_an_expire_that_met_a_change_leaves_the_lease_with_its_new_deadline() ->
     nodes, leader, conn, token = with_lock(ttl_ms=1_000)
     rev = nodes.table().lookup("r").rev  # type: ignore[union-attr]
     nodes.run(900)
-    nodes.slow_disks = set(nodes.drivers)
+    nodes.slow_disks = set(nodes.replicas)
     nodes.send(conn, (int(Op.CHANGE_TTL), 4, "r", token, 1_500, rev))
     nodes.run(130)
-    for i in nodes.drivers:
+    for i in nodes.replicas:
         nodes.disk_goes_on(i)
     nodes.run(40)
     after = held(nodes)
     passed = nodes.until(lambda: not held(nodes))
 
     assert (after, nodes.took(conn)[0][:2], passed < 1_500) == (True, (4, Status.OK), True)
-    assert nodes.drivers[leader].leadership.leases.in_flight(token) is False
+    assert nodes.replicas[leader].leadership.leases.in_flight(token) is False
 
 
 # quorum rounds (L4)
@@ -200,7 +200,7 @@ def test_a_renewal_is_answered_by_a_quorum_only() -> None:
     nodes.send(conn, (int(Op.GET), 7, "r", False))
     nodes.run(60)
     silent = nodes.took(conn)
-    nodes.until(lambda: not nodes.drivers[leader].is_leader)
+    nodes.until(lambda: not nodes.replicas[leader].is_leader)
     answers = {m[0]: m for m in nodes.took(conn)}
 
     assert (silent, answers[5], answers[6][1:3], answers[7][1:3]) == (
@@ -233,7 +233,7 @@ def test_a_deposed_leader_that_does_not_know_it_confirms_nothing() -> None:
 def test_one_round_serves_all_that_came_before_it() -> None:
     """Renewals of one turn cost one round, and no entry in the log (L4)."""
     nodes, leader, conn, token = with_lock()
-    replica = nodes.drivers[leader]
+    replica = nodes.replicas[leader]
     nodes.run(5)
     before = (replica.raft.state.round, replica.raft.last_index)
     nodes.send(conn, *[renew(i, ("r", token)) for i in range(1, 60)])
@@ -340,10 +340,12 @@ def test_a_new_leader_goes_on_with_sweeps_that_are_open() -> None:
     nodes, leader, conn, _ = with_lock(ttl_ms=60_000)
     session = nodes.open(conn)
     nodes.acquire(conn, session, "s", ttl_ms=0)
-    nodes.until(lambda: all(d.applied_index == d.raft.last_index for d in nodes.drivers.values()))
+    nodes.until(lambda: all(d.applied_index == d.raft.last_index for d in nodes.replicas.values()))
     nodes.send(conn, (int(Op.CLOSE_SESSION), 4, session))
     # The session is closed everywhere, and the Sweep that follows reaches nobody.
-    nodes.until(lambda: any(d.table.ending for i, d in nodes.drivers.items() if i == leader), ms=50)
+    nodes.until(
+        lambda: any(d.table.ending for i, d in nodes.replicas.items() if i == leader), ms=50
+    )
     nodes.isolate(leader)
     nodes.frozen.add(leader)
     nodes.lead()
