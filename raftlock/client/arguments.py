@@ -14,9 +14,10 @@ from typing import Any, cast
 
 from raftlock.transport.threads import unpatched
 from raftlock_wire import limits
+from raftlock_wire.checks import check_metadata, check_owner, check_request, check_resource
 from raftlock_wire.codec import pack
 from raftlock_wire.errors import BadField
-from raftlock_wire.messages import Op, check_metadata, check_owner, check_request, check_resource
+from raftlock_wire.messages import Op
 
 DEFAULT_ENDPOINTS = ("127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403")
 _BOM = "\N{BYTE ORDER MARK}"

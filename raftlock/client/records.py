@@ -8,7 +8,8 @@ from typing import Any
 from raftlock.client import arguments
 from raftlock.client.errors import RaftlockError
 from raftlock_wire import limits
-from raftlock_wire.messages import Op, check_request
+from raftlock_wire.checks import check_request
+from raftlock_wire.messages import Op
 
 type Record = dict[str, Any]
 

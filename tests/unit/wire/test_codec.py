@@ -1,11 +1,10 @@
-"""The strict msgpack dialect: one decoder for clients and for the log (decision 6)."""
+"""The strict msgpack dialect: one decoder for clients and for the log."""
 
 import msgpack
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.locks.model import Waiter
 from raftlock_wire.codec import (
     array_body_offset,
     array_count,
@@ -14,7 +13,9 @@ from raftlock_wire.codec import (
     split_array,
     unpack,
 )
+from raftlock_wire.entry import HardState
 from raftlock_wire.errors import BadFrame
+from raftlock_wire.ids import NodeId, Term
 from raftlock_wire.messages import GrantState, Op
 from raftlock_wire.own import pack_own
 
@@ -91,7 +92,7 @@ def test_no_input_raises_anything_else(data: bytes) -> None:
 
 @given(st.lists(values, max_size=40))
 def test_an_array_is_split_into_the_bytes_that_it_was_made_of(items: list[object]) -> None:
-    """Elements keep their bytes, and a header with them makes the same array again (decision 2)."""
+    """Elements keep their bytes, and a header with them makes the same array again."""
     data = pack(items)
 
     parts = split_array(data)
@@ -126,9 +127,7 @@ def test_headers_of_every_size(count: int) -> None:
     )
 
 
-@given(
-    values | st.floats() | st.sampled_from([*Op, *GrantState, Waiter(*range(len(Waiter._fields)))])
-)
+@given(values | st.floats() | st.sampled_from([*Op, *GrantState, HardState(Term(1), NodeId(2))]))
 def test_both_encoders_give_the_same_bytes(value: object) -> None:
     """Nodes of two builds hash the same audit."""
     assert pack_own([value]) == pack([value])

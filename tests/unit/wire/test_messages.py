@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock_wire import limits
+from raftlock_wire.checks import FIELDS, check_request
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadField, BadFrame, FrameTooLarge
 from raftlock_wire.invariant import InvariantViolation, check
@@ -17,7 +18,7 @@ from raftlock_wire.membership import (
     decode_membership,
     membership,
 )
-from raftlock_wire.messages import CHECKS, Op, check_request, reason_of
+from raftlock_wire.messages import Op
 
 GOOD: dict[Op, tuple[Any, ...]] = {
     Op.HELLO: (1, 1, 1, 1, None, None, "test"),
@@ -113,7 +114,7 @@ def test_a_good_request_passes_also_over_the_wire(op: Op) -> None:
     check_request(GOOD[op])
     check_request(unpack(pack(GOOD[op])))
 
-    assert set(GOOD) == set(CHECKS)
+    assert set(GOOD) == set(FIELDS)
 
 
 @pytest.mark.parametrize(("op", "position", "value", "field"), BAD)
@@ -134,8 +135,6 @@ def test_a_change_of_the_members_may_end_in_a_reason(op: Op) -> None:
     """One text more, of a bounded size; no other request has room for one."""
     check_request((*GOOD[op], "its disk is dying"))
 
-    assert reason_of((*GOOD[op], "its disk is dying")) == ("its disk is dying",)
-    assert reason_of(GOOD[op]) == ()
     for bad in ("", "x" * 1_025, 5):
         with pytest.raises(BadField, match="reason"):
             check_request((*GOOD[op], bad))
@@ -173,7 +172,7 @@ def test_small_metadata_passes(metadata: dict[str, str]) -> None:
 
 
 def test_membership_survives_and_names_its_cluster() -> None:
-    """Members are kept in order, and the cluster id is a hash of ids and incarnations only (decision 13)."""
+    """Members are kept in order, and the cluster id is a hash of ids and incarnations only."""
     first = membership([Member(2, "b", "h:2", "c:2"), Member(1, "a", "h:1", "c:1", True)])  # type: ignore[arg-type]
     moved = membership([m._replace(peer_address="elsewhere:1") for m in first.members])
     other = membership([m._replace(incarnation="z") for m in first.members])

@@ -1,0 +1,240 @@
+"""The fields of each client request and their ranges, as one table.
+
+Clients and servers share this module, so it does not use msgspec. It words every BAD_REQUEST: a
+server comes here for whatever its typed decoder (`requests`) refuses or cannot express.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from raftlock_wire import limits
+from raftlock_wire.codec import pack
+from raftlock_wire.errors import BadField
+from raftlock_wire.messages import ListBy, Op
+
+type Rule = Callable[[str, Any, Any], None]
+"""Takes a field's name, its value and the value of the field before it. Raises BadField."""
+
+_VERSION_MAX = 65_535
+
+
+def _integer(low: int, high: int = limits.NUMBER_MAX) -> Rule:
+    def rule(field: str, value: Any, _previous: Any) -> None:
+        if type(value) is not int or not low <= value <= high:
+            raise BadField(field, f"{_show(value)} is not an integer from {low} to {high}")
+
+    return rule
+
+
+def _text(low: int, high: int) -> Rule:
+    """Return the rule for text of `low` (0 or 1) to `high` bytes."""
+    # A character takes at most four bytes, so text of this length need not be encoded to fit.
+    short = high // 4
+
+    def rule(field: str, value: Any, _previous: Any) -> None:
+        if type(value) is not str:
+            raise BadField(field, f"{_show(value)} is not text of {low} to {high} bytes of UTF-8")
+        if not low <= len(value) <= short and not low <= (size := len(value.encode())) <= high:
+            raise BadField(field, f"{size} bytes of UTF-8, but must be {low} to {high}")
+
+    return rule
+
+
+def _or_nil(inner: Rule) -> Rule:
+    def rule(field: str, value: Any, previous: Any) -> None:
+        if value is not None:
+            inner(field, value, previous)
+
+    return rule
+
+
+_number = _integer(1)
+_resource = _text(1, limits.RESOURCE_SIZE_MAX)
+_owner = _text(1, limits.OWNER_SIZE_MAX)
+_reason = _text(1, limits.REASON_SIZE_MAX)
+_ttl = _integer(limits.TTL_MS_MIN, limits.TTL_MS_MAX)
+
+
+def _boolean(field: str, value: Any, _previous: Any) -> None:
+    if type(value) is not bool:
+        raise BadField(field, f"{_show(value)} is not true or false")
+
+
+def _nonce(field: str, value: Any, _previous: Any) -> None:
+    if type(value) is not bytes or len(value) != limits.NONCE_SIZE:
+        raise BadField(field, f"{_show(value)} is not {limits.NONCE_SIZE} bytes")
+
+
+def _ttl_or_zero(field: str, value: Any, _previous: Any) -> None:
+    if value != 0 or type(value) is not int:
+        _ttl(field, value, None)
+
+
+def _version_max(field: str, value: Any, version_min: int) -> None:
+    _integer(version_min, _VERSION_MAX)(field, value, None)
+
+
+def _auth(field: str, value: Any, _previous: Any) -> None:
+    if type(value) is not str:
+        # The value is not quoted: errors end up in logs, and a key sent as bytes is still secret.
+        raise BadField(field, "it is not text")
+    _text(1, limits.AUTH_SIZE_MAX)(field, value, None)
+
+
+def _what(field: str, value: Any, by: int) -> None:
+    rule = _number if by == ListBy.SESSION else _text(0, limits.RESOURCE_SIZE_MAX)
+    rule(field, value, None)
+
+
+def _leases(field: str, value: Any, _previous: Any) -> None:
+    if type(value) is not tuple or not 1 <= len(value) <= limits.RENEW_ITEMS_MAX:
+        raise BadField(
+            field, f"not a list of 1 to {limits.RENEW_ITEMS_MAX} pairs of resource and token"
+        )
+    for lease in value:
+        if type(lease) is not tuple or len(lease) != 2:
+            raise BadField(field, f"{_show(lease)} is not a pair of resource and token")
+        resource, token = lease
+        _resource("resource", resource, None)
+        _number("token", token, None)
+
+
+def _metadata(field: str, value: Any, _previous: Any) -> None:
+    if value is None:
+        return
+    if type(value) is not dict:
+        raise BadField(field, f"{_show(value)} is not a map of text to text")
+    # Only a client gets here: a node does not decode a larger map, and closes the connection.
+    if len(value) > limits.METADATA_KEYS_MAX:
+        raise BadField(field, f"{len(value)} pairs exceed the limit of {limits.METADATA_KEYS_MAX}")
+    for key, item in value.items():
+        if type(key) is not str or type(item) is not str:
+            raise BadField(field, f"keys and values must be text, not {_show(key)}: {_show(item)}")
+    if (size := len(pack(value))) > limits.METADATA_SIZE_MAX:
+        raise BadField(
+            field,
+            f"its encoded size of {size} bytes exceeds the limit of {limits.METADATA_SIZE_MAX}",
+        )
+
+
+_ACQUIRE_KEY = {"session": _number, "slot": _integer(0, limits.SLOTS_MAX - 1), "n": _number}
+_GRANT = {"resource": _resource, "token": _number}
+_MEMBER = {
+    "node_id": _integer(1, limits.NODE_ID_MAX),
+    "incarnation": _text(1, limits.INCARNATION_SIZE_MAX),
+}
+
+FIELDS: dict[int, dict[str, Rule]] = {
+    Op.HELLO: {
+        "version_min": _integer(1, _VERSION_MAX),
+        "version_max": _version_max,
+        "cluster_id": _or_nil(_text(1, 64)),
+        "auth": _or_nil(_auth),
+        "client_name": _text(0, 256),
+    },
+    Op.OPEN_SESSION: {
+        "nonce": _nonce,
+        "ttl_ms": _integer(limits.SESSION_TTL_MS_MIN, limits.SESSION_TTL_MS_MAX),
+    },
+    Op.ATTACH: {"session": _number, "nonce": _nonce},
+    Op.KEEP_ALIVE: {"session": _number},
+    Op.CLOSE_SESSION: {"session": _number},
+    Op.ACQUIRE: {
+        **_ACQUIRE_KEY,
+        "resource": _resource,
+        "owner": _owner,
+        "ttl_ms": _ttl_or_zero,
+        "wait_ms": _integer(0, limits.WAIT_MS_MAX),
+        "metadata": _metadata,
+    },
+    Op.CANCEL: _ACQUIRE_KEY,
+    Op.RENEW: {"leases": _leases},
+    Op.CHANGE_TTL: {**_GRANT, "ttl_ms": _ttl, "rev": _number},
+    Op.RELEASE: _GRANT,
+    Op.CHECK: _GRANT,
+    Op.GET: {"resource": _resource, "stale": _boolean},
+    Op.LIST: {
+        "by": _integer(0, len(ListBy) - 1),
+        "what": _what,
+        "cursor": _text(0, limits.CURSOR_SIZE_MAX),
+        "limit": _integer(1, limits.LIST_PAGE_MAX),
+        "stale": _boolean,
+    },
+    Op.FORCE_RELEASE: {**_GRANT, "reason": _reason, "now": _boolean},
+    Op.NODE_STATUS: {},
+    Op.MEMBERS: {},
+    Op.ADD_MEMBER: {
+        **_MEMBER,
+        "peer_address": _text(1, limits.ADDRESS_SIZE_MAX),
+        "client_address": _text(1, limits.ADDRESS_SIZE_MAX),
+    },
+    Op.PROMOTE_MEMBER: _MEMBER,
+    Op.REMOVE_MEMBER: _MEMBER,
+    Op.AUDIT_READ: {
+        "from_index": _number,
+        "from_position": _integer(0),
+        "resource": _or_nil(_resource),
+        "prefix": _or_nil(_resource),
+        "owner": _or_nil(_owner),
+        "token": _or_nil(_number),
+        "operation": _or_nil(_text(1, limits.OPERATION_SIZE_MAX)),
+        "since_us": _or_nil(_integer(0)),
+        "until_us": _or_nil(_integer(0)),
+        "limit": _integer(1, limits.AUDIT_PAGE_MAX),
+    },
+    Op.SETTINGS: {},
+    Op.CHANGE_SETTING: {
+        "setting": _text(1, limits.SETTING_SIZE_MAX),
+        "value": _text(1, limits.SETTING_SIZE_MAX),
+        "reason": _reason,
+    },
+    Op.SHORTEN_RECOVERY_WAIT: {"remaining_ms": _integer(0, limits.TTL_MS_MAX), "reason": _reason},
+}
+"""For each request that a client may send: the fields after its code and id, in order."""
+
+OPTIONAL_REASON = frozenset({Op.ADD_MEMBER, Op.PROMOTE_MEMBER, Op.REMOVE_MEMBER})
+"""The requests that may end in one more field, a reason for the audit."""
+
+
+def check_request(request: Any) -> None:
+    """Raise BadField unless `request` is a well-formed client request of a known code."""
+    if type(request) is not tuple or len(request) < 2:
+        raise BadField("request", "not an array of at least a code and a request id")
+    code, request_id, *values = request
+    _number("request_id", request_id, None)
+    fields = FIELDS.get(code) if type(code) is int else None
+    if fields is None:
+        raise BadField("code", f"{_show(code)} is not a known request")
+    if len(values) != len(fields):
+        if code not in OPTIONAL_REASON or len(values) != len(fields) + 1:
+            count = len(fields) + 2
+            raise BadField("request", f"{Op(code).name} has {count} elements, not {len(request)}")
+        _reason("reason", values.pop(), None)
+    previous = None
+    for (field, rule), value in zip(fields.items(), values):  # noqa: B905 (equal; strict is slow)
+        rule(field, value, previous)
+        previous = value
+
+
+def check_resource(value: Any) -> None:
+    """Raise BadField unless `value` is a resource name: 1 to 512 bytes of UTF-8."""
+    _resource("resource", value, None)
+
+
+def check_owner(value: Any) -> None:
+    """Raise BadField unless `value` is an owner: 1 to 256 bytes of UTF-8."""
+    _owner("owner", value, None)
+
+
+def check_metadata(value: Any) -> None:
+    """Raise BadField unless `value` is nil, or a map of text to text within its limits."""
+    _metadata("metadata", value, None)
+
+
+def _show(value: Any) -> str:
+    try:
+        text = repr(value)
+    except RecursionError:
+        # msgpack decodes deeper nesting than repr can print.
+        return f"a {type(value).__name__} that is nested too deeply"
+    return text if len(text) <= 60 else text[:57] + "..."
