@@ -34,7 +34,7 @@ class Commands:
     def __init__(self, handlers: Mapping[type[Request], Handler]) -> None:
         self.handlers = handlers
         element: Any = Union[str, *handlers]
-        group: Any = Annotated[tuple[element, ...], _ARRAY_MAX]
+        group: Any = Annotated[tuple[element, ...], Meta(min_length=2), _ARRAY_MAX]
         self.decode = Decoder(Annotated[list[group], _ARRAY_MAX]).decode
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Commands:
@@ -83,7 +83,9 @@ class LockTable(State):
             for request in requests:
                 handler = handlers.get(type(request))
                 if handler is None:
-                    raise self._unknown(f"command {request.code} at index {index}")
+                    # The decoder lets text through anywhere in a group.
+                    code = request.code if isinstance(request, Request) else repr(request)
+                    raise self._unknown(f"command {code} at index {index}")
                 answers.append(handler(self, request, context))
             applied.compact.append(_compact(answers, token_before, self.token))
         self.index.bound()
