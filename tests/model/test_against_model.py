@@ -6,11 +6,13 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from raftlock.locks import VERSIONS, LockTable
+from raftlock.locks import VERSIONS, LockTable, open_sweeps
 from raftlock.testing.checks.model import ModelChecks
 from raftlock_wire.messages import ListBy, Op
+from raftlock_wire.requests import from_fields
 from tests.model.logs import FIRST_TOKEN, NAMES
 from tests.properties import examples
+from tests.unit.locks.kit import list_page
 
 names = st.sampled_from(NAMES[:2])
 sessions = st.integers(1, 4)
@@ -42,7 +44,7 @@ class Tables(RuleBasedStateMachine):
 
     def _apply(self, op: int, *fields: Any, caller: tuple[str, str] = ("", "host")) -> None:
         index = self.table.applied_index + 1
-        groups = ((*caller, (int(op), 7, *fields)),)
+        groups = ((*caller, from_fields((op, 7, *fields))),)
         applied = self.table.apply(index, index * 1_000, index * 2_000, groups)
         self.checks.applied(self.table, groups, applied)
 
@@ -68,8 +70,9 @@ class Tables(RuleBasedStateMachine):
     @rule()
     def sweep(self) -> None:
         """Apply the Sweeps that the state asks for."""
-        while sweeps := self.table.open_sweeps():
-            self._apply(sweeps[0][0], sweeps[0][2])
+        while sweeps := open_sweeps(self.table):
+            code, _, what = sweeps[0].fields()
+            self._apply(code, what)
 
     @rule(
         session=sessions, slot=slots, n=ns, name=names, ttl=ttls, wait=st.sampled_from([0, 5_000])
@@ -151,8 +154,8 @@ class Tables(RuleBasedStateMachine):
         for session_id, expected in state.sessions.items():
             found = self.table.session(session_id)
             assert found is not None
-            page, _ = self.table.list_page(ListBy.SESSION, session_id, "", 100)
-            assert (found.count, page) == (
+            page, _ = list_page(self.table, ListBy.SESSION, session_id, "", 100)
+            assert (found.event_count, page) == (
                 expected.events,
                 state.listing(ListBy.SESSION, session_id),
             )

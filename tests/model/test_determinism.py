@@ -1,15 +1,16 @@
-"""Apply is a function of (state, entry): hash seeds, grouping, snapshots and copies change nothing (decision 6, 14)."""
+"""Apply is a function of (state, entry): hash seeds, grouping, snapshots and copies change nothing."""
 
 import os
-import random
 import subprocess
 import sys
+from itertools import chain
 
 import pytest
 
-from raftlock.locks import VERSIONS, LockTable
-from raftlock_wire.messages import ListBy, Op
-from tests.model.logs import NAMES, LongWay, apply, fresh, genesis, random_log
+from raftlock.locks import VERSIONS, Applied, Grant, LockTable, open_sweeps
+from raftlock_wire.own import pack_own
+from raftlock_wire.requests import CloseSession
+from tests.model.logs import apply, fresh, genesis, random_log
 
 DIGEST = """
 from tests.model.logs import fresh, random_log
@@ -23,6 +24,17 @@ def load(chunks: list[bytes]) -> LockTable:
     for chunk in chunks:
         loader.feed(chunk)
     return loader.finish()
+
+
+def results(applied: Applied) -> dict[str, object]:
+    """Return everything that an entry did."""
+    return {name: getattr(applied, name) for name in Applied.__slots__}
+
+
+def grants_of(table: LockTable) -> list[Grant]:
+    """Return all grants."""
+    buckets = enumerate(table.grants.buckets)
+    return [grant for n, bucket in buckets if bucket for grant in table.grants.in_bucket(n)]
 
 
 def test_the_hash_seed_changes_nothing() -> None:
@@ -47,15 +59,17 @@ def test_the_hash_seed_changes_nothing() -> None:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_a_random_log_reaches_every_command(seed: int) -> None:
-    """The logs of these tests are not empty talk: over a few hundred entries every kind of command takes effect."""
+    """Over a few hundred entries every kind of command takes effect."""
     table = fresh()
     statuses: set[tuple[int, int]] = set()
     events: set[int] = set()
     for entry in random_log(seed, 600):
         applied = apply(table, entry)
         for group, answers in zip(entry[3], applied.answers, strict=True):
-            statuses |= {(r[0], a[1]) for r, a in zip(group[2:], answers, strict=True) if r[0] < 32}
-        events |= {event[1] for event in applied.events}
+            statuses |= {
+                (r.code, a.status) for r, a in zip(group[2:], answers, strict=True) if r.code < 32
+            }
+        events |= {event.code for event in applied.events}
 
     assert (len(statuses) > 18, events) == (True, {1, 2, 3, 4})
 
@@ -91,62 +105,47 @@ def test_a_snapshot_at_every_index_is_the_state_there(seed: int) -> None:
     assert found == [(digests[begun - 1], digests[-1]) for begun in range(1, len(log))]
 
 
-@pytest.mark.parametrize("seed", range(8))
-@pytest.mark.parametrize(("version", "logged_ttl_ms"), [(1, 5_000), (max(VERSIONS), 0)])
-def test_the_hot_path_and_the_long_way_are_one(seed: int, version: int, logged_ttl_ms: int) -> None:
-    """The fast paths of acquire and release give the same responses, effects and state as the general path.
-
-    A node takes the general path while it saves a snapshot. Any difference, such as ignoring a lowered `slots_max`,
-    makes replicas of one log diverge.
-    """
-    log = [genesis(logged_renewal_ttl_ms=logged_ttl_ms), *random_log(seed, 400)[1:]]
-    fast, slow = LockTable(), LongWay()
-    fast.set_version(version)
-    slow.set_version(version)
-    seen = []
-    for entry in log:
-        one, other = apply(fast, entry), apply(slow, entry)
-        seen.append([getattr(one, name) == getattr(other, name) for name in type(one).__slots__])
-        # A digest empties the nursery: in half of the logs a grant may stay there for some entries.
-        if seed % 2 or entry[0] % 8 == 0:
-            seen.append([fast.digest() == slow.digest()])
-
-    assert [row for row in seen if not all(row)] == []
-
-
-def derived(table: LockTable) -> tuple[object, ...]:
-    """Return what a digest may leave out: counts, and the names that the index has heard of since the last call."""
-    touched = set(table.index.delta)
-    table.list_page(ListBy.PREFIX, "", "", 100)
-    return table.lock_count, table.logged_count, table.size, touched
-
-
-@pytest.mark.parametrize("packed", [False, True])
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.slow
-def test_leases_end_together_as_they_do_alone(seed: int, packed: bool) -> None:
-    """Runs of Expire commands, with wrong ones and the same lease twice, between the commands of any log."""
-    rng, fast, slow = random.Random(seed), fresh(), LongWay()
-    slow.set_version(fast.version)
-    differ, ended = [], 0
-    for index, stamp_us, wall_us, groups in random_log(seed, 300):
-        grants = [grant for name in NAMES if (grant := slow.grant(name))]
-        run = [
-            (int(Op.EXPIRE_LOCK), 0, g.resource, g.token - (rng.random() < 0.2), g.rev - (rng.random() < 0.2))
-            for g in rng.choices(grants, k=4 if grants and index % 3 == 0 else 0)
-        ]  # fmt: skip
-        at = rng.randint(2, len(groups[0]))
-        entry = (index, stamp_us, wall_us, ((*groups[0][:at], *run, *groups[0][at:]), *groups[1:]))
-        if packed:
-            fast = load(list(iter(fast.begin_snapshot().next_chunk, None)))
-            derived(fast)
-        one, other = apply(fast, entry), apply(slow, entry)
-        differ += [(index, n) for n in type(one).__slots__ if getattr(one, n) != getattr(other, n)]
-        differ += [(index, "state")] * (fast.digest() != slow.digest())
-        differ += [(index, "derived")] * (derived(fast) != derived(slow))
-        ended += len(one.ended) * bool(run)
+@pytest.mark.parametrize("version", sorted(VERSIONS))
+@pytest.mark.parametrize("logged_ttl_ms", [0, 5_000])
+def test_a_snapshot_in_progress_changes_no_result(
+    seed: int, version: int, logged_ttl_ms: int
+) -> None:
+    """Nodes take snapshots at different times, so any difference would make them diverge."""
+    log = [genesis(logged_renewal_ttl_ms=logged_ttl_ms), *random_log(seed, 300)[1:]]
+    idle, saving = fresh(version=version), fresh(version=version)
+    for entry in log:
+        (saving.stream or saving.begin_snapshot()).next_chunk()
 
-    assert (differ, ended > 20) == ([], True)
+        assert results(apply(saving, entry)) == results(apply(idle, entry))
+
+    assert saving.digest() == idle.digest()
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_grouping_changes_no_answer(seed: int) -> None:
+    """Commands give the same answers, events and state in one group as in a group each."""
+    together, apart = fresh(), fresh()
+    for index, stamp_us, wall_us, groups in random_log(seed, 300):
+        split = [(*group[:2], request) for group in groups for request in group[2:]]
+
+        one = together.apply(index, stamp_us, wall_us, groups)
+        other = apart.apply(index, stamp_us, wall_us, split)
+
+        assert list(chain(*one.answers)) == list(chain(*other.answers))
+        assert (one.events, one.ended, one.owners) == (other.events, other.ended, other.owners)
+
+    assert together.digest() == apart.digest()
+
+
+@pytest.mark.parametrize("version", sorted(VERSIONS))
+def test_a_decoded_entry_is_applied_as_its_commands_are(version: int) -> None:
+    """Encoding loses nothing, for any command of a random log."""
+    direct, decoding = fresh(version=version), fresh(version=version)
+    for index, stamp_us, wall_us, groups in random_log(2, 300):
+        decoded = decoding.apply(index, stamp_us, wall_us, decoding.decode(pack_own(groups)))
+
+        assert results(decoded) == results(direct.apply(index, stamp_us, wall_us, groups))
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -169,16 +168,17 @@ def test_counts_are_those_of_the_content() -> None:
     for entry in random_log(3, 800):
         apply(table, entry)
         counted = (
-            sum(map(len, table.buckets)) + len(table.nursery),
-            sum(map(len, table.queues.values())),
-            sum(not s.ended for bucket in table.sessions for s in bucket.values()),
-            sum(
-                table.is_logged_class(g)
-                for n in range(table.bucket_count)
-                for g in table.iter_grants(n)
-            ),
+            len(grants_of(table)),
+            sum(1 for _ in table.iter_waiters()),
+            sum(not session.ended for session in table.sessions),
+            sum(map(table.grants.is_logged, grants_of(table))),
         )
-        kept = (table.lock_count, table.waiter_count, table.session_count, table.logged_count)
+        kept = (
+            table.lock_count,
+            table.waiter_count,
+            table.session_count,
+            table.grants.logged_count,
+        )
         if counted != kept:
             wrong.append((entry[0], counted, kept))
 
@@ -190,16 +190,14 @@ def test_sweeps_end_what_ended_sessions_left() -> None:
     log = random_log(11, 500)
     table = fresh(log)
     index = len(log)
-    for session, _ in list(table.iter_sessions()):
+    for session in list(table.sessions.by_nonce.values()):
         index += 1
-        request = (int(Op.CLOSE_SESSION), 1, session)
+        request = CloseSession(1, session)
         apply(table, (index, index * 1_000, index * 2_000, (("", "", request),)))
-    while sweeps := table.open_sweeps():
+    while sweeps := open_sweeps(table):
         index += 1
         apply(table, (index, index * 1_000, index * 2_000, (("", "", *sweeps),)))
-    in_session = [
-        g for n in range(table.bucket_count) for g in table.iter_grants(n) if not g.ttl_ms
-    ]
-    left = [s for bucket in table.sessions for s in bucket.values()]
+    in_session = [grant for grant in grants_of(table) if not grant.ttl_ms]
+    left = list(table.sessions)
 
-    assert (in_session, table.waiter_count, left, table.ending) == ([], 0, [], {})
+    assert (in_session, table.waiter_count, left, table.sessions.ending) == ([], 0, [], {})

@@ -9,11 +9,11 @@ from typing import Any
 
 from msgspec.structs import astuple
 
-from raftlock.locks import VERSIONS, Applied, LockTable, Versions
+from raftlock.locks import VERSIONS, Applied, LockTable, Versions, queries
 from raftlock.locks.state_machine import Group
 from raftlock_wire.answers import Record
 from raftlock_wire.messages import Op
-from raftlock_wire.requests import Request, from_fields
+from raftlock_wire.requests import Check, Request, from_fields
 
 ID = 7
 """The id of every request."""
@@ -39,6 +39,30 @@ def typed(groups: Iterable[Group]) -> list[Group]:
         (principal, address, *(r if isinstance(r, Request) else from_fields(r) for r in requests))
         for principal, address, *requests in groups
     ]
+
+
+def check(table: LockTable, resource: str, token: int) -> Answer:
+    """Return the answer to a check."""
+    return astuple(queries.check(table, Check(ID, resource, token)))
+
+
+def get(table: LockTable, resource: str) -> Answer | None:
+    """Return what a get shows."""
+    info = queries.get(table, resource)
+    return None if info is None else astuple(info)
+
+
+def renewal(table: LockTable, resource: str, token: int) -> Answer:
+    """Return the answer to a renewal that is not logged."""
+    return astuple(queries.renewal_answer(table, table.lookup(resource), token))
+
+
+def list_page(
+    table: LockTable, by: int, what: str | int, cursor: str, limit: int
+) -> tuple[list[Answer], str]:
+    """Return one page of a list, and the cursor of the next."""
+    page, cursor = queries.list_page(table, by, what, cursor, limit)
+    return tuples(page), cursor
 
 
 def reloaded(table: LockTable) -> LockTable:

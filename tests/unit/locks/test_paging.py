@@ -10,8 +10,9 @@ from raftlock.locks import LockTable
 from raftlock.locks import queries as reads
 from raftlock.locks.snapshot import writer as snapshot
 from raftlock.locks.store import index, name_index
+from raftlock.locks.store.grants import Grants
 from raftlock_wire.messages import ListBy, Op
-from tests.unit.locks.kit import ID, Log, reloaded
+from tests.unit.locks.kit import ID, Log, list_page, reloaded
 
 
 @pytest.fixture
@@ -48,17 +49,22 @@ def pages(table: LockTable, by: ListBy, what: Any, limit: int = 1_000) -> Iterat
     """Yield the names on each page of a list, with a turn of the node between two pages."""
     cursor = ""
     for _ in range(5_000):
-        page, cursor = table.list_page(by, what, cursor, limit)
+        page, cursor = list_page(table, by, what, cursor, limit)
         yield [info[0] for info in page]
         if not cursor:
             return
-        table.settle()
+        table.index.maintain()
     raise AssertionError("the list does not end")
 
 
 def listed(table: LockTable, by: ListBy, what: Any) -> list[str]:
     """Return the names on all pages."""
     return [name for page in pages(table, by, what) for name in page]
+
+
+def is_indexed(table: LockTable) -> bool:
+    """Return whether acquires note their names for an index."""
+    return table.grants.new_names is not None
 
 
 def entries(table: LockTable) -> int:
@@ -135,11 +141,18 @@ def test_locks_that_changed_owner_do_not_disorder_the_index(
 def count_lookups(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
     """Count the names that are looked up in the table. Return what reads and resets the count."""
     counts: list[int] = []
-    stored_all, stored = LockTable.stored_all, LockTable.stored
-    monkeypatch.setattr(
-        LockTable, "stored_all", lambda t, names: counts.append(len(names)) or stored_all(t, names)
-    )
-    monkeypatch.setattr(LockTable, "stored", lambda t, name: counts.append(1) or stored(t, name))
+    stored, one = Grants.stored, Grants.get
+
+    def count_stored(grants: Grants, names: list[str]) -> Any:
+        counts.append(len(names))
+        return stored(grants, names)
+
+    def count_one(grants: Grants, name: str) -> Any:
+        counts.append(1)
+        return one(grants, name)
+
+    monkeypatch.setattr(Grants, "stored", count_stored)
+    monkeypatch.setattr(Grants, "get", count_one)
 
     def take() -> int:
         total = sum(counts)
@@ -185,7 +198,7 @@ def test_a_few_lists_index_only_their_locks_and_many_lists_all(by: ListBy) -> No
     kept = entries(table)
     counts += [len(listed(table, by, letter)) for letter in letters[1:-1]]
     for _ in range(300):
-        table.settle()
+        table.index.maintain()
     unasked = next(pages(table, by, "h"))
 
     assert (counts, kept, entries(table), unasked[:2]) == ([50] * 7, 50, 400, ["h0", "h1"])
@@ -240,9 +253,9 @@ def test_a_table_that_nobody_lists_has_no_index() -> None:
     """No name is noted for it."""
     log = Log()
     hold(log, log.open(), "abc")
-    log.table.settle()
+    log.table.index.maintain()
 
-    assert (log.table.index.exists, entries(log.table)) == (False, 0)
+    assert (is_indexed(log.table), entries(log.table)) == (False, 0)
 
 
 @pytest.mark.usefixtures("small_bounds")
@@ -254,9 +267,9 @@ def test_an_index_lets_go_of_released_names() -> None:
     listed(log.table, ListBy.PREFIX, "")
     free(log, names[:-5])
     for _ in range(20):
-        log.table.settle()
+        log.table.index.maintain()
 
-    assert (log.table.index.exists, 5 <= entries(log.table) <= 10) == (True, True)
+    assert (is_indexed(log.table), 5 <= entries(log.table) <= 10) == (True, True)
 
 
 @pytest.mark.usefixtures("small_bounds")
@@ -267,14 +280,14 @@ def test_an_unused_index_is_dropped_and_freed_in_slices(monkeypatch: pytest.Monk
     session = log.open()
     listed(log.table, ListBy.PREFIX, "")
     granted = 0
-    while log.table.index.exists and granted < 1_000:
+    while is_indexed(log.table) and granted < 1_000:
         hold(log, session, [f"r{granted}"])
-        log.table.settle()
+        log.table.index.maintain()
         granted += 1
 
     turns = 0
     while entries(log.table) and turns < 1_000:
-        log.table.settle()
+        log.table.index.maintain()
         turns += 1
 
     assert (granted, 5 < turns < 20) == (200, True)

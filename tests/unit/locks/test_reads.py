@@ -10,7 +10,7 @@ from raftlock.locks import LockTable
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
 from tests.properties import examples
-from tests.unit.locks.kit import ADDRESS, ID, Log, wall
+from tests.unit.locks.kit import ADDRESS, ID, Log, check, get, list_page, renewal, wall
 
 type Info = tuple[Any, ...]
 RESOURCE, STATE, TOKEN, SLOT = 0, 1, 2, 6
@@ -21,7 +21,7 @@ def pages(table: LockTable, by: ListBy, what: Any, limit: int) -> list[Info]:
     """Return all pages of a list, one after the other."""
     found, cursor = [], ""
     for _ in range(1_000):
-        page, cursor = table.list_page(int(by), what, cursor, limit)
+        page, cursor = list_page(table, int(by), what, cursor, limit)
         assert len(page) <= limit
         found += page
         if not cursor:
@@ -35,13 +35,13 @@ def pages(table: LockTable, by: ListBy, what: Any, limit: int) -> list[Info]:
 def test_a_check_says_whether_a_token_is_the_current_grant(log: Log) -> None:
     """OK or OFFERED with the lease's rev; NOT_HELD with the token that is current, 0 if none."""
     holder, waiter = log.open(), log.open()
-    free = log.table.check(ID, "r", 1_001)
+    free = check(log.table, "r", 1_001)
     log.acquire(holder, "r")
     log.queue(waiter, "r")
-    held, other = log.table.check(ID, "r", 1_001), log.table.check(ID, "r", 1_000)
+    held, other = check(log.table, "r", 1_001), check(log.table, "r", 1_000)
     log.release("r", 1_001)
 
-    assert (free, held, other, log.table.check(ID, "r", 1_002)) == (
+    assert (free, held, other, check(log.table, "r", 1_002)) == (
         (ID, Status.NOT_HELD, True, 0),
         (ID, Status.OK, True, 4),
         (ID, Status.NOT_HELD, True, 1_001),
@@ -55,7 +55,7 @@ def test_a_get_shows_everything_of_a_grant(log: Log) -> None:
     log.acquire(session, "r", slot=5, n=8, metadata={"job": "7"}, principal="ops")
     log.queue(waiter, "r")
 
-    assert (log.table.get_info("r"), log.table.get_info("q")) == (
+    assert (get(log.table, "r"), get(log.table, "q")) == (
         (
             "r",
             GrantState.HELD,
@@ -85,13 +85,10 @@ def test_a_renewals_answer_names_the_session_count_of_an_in_session_lock_only(lo
     log.acquire(session, "t", slot=2)
     log.force("t", 1_003, now=True)
 
-    answers = [
-        log.table.renewal_answer(log.table.lookup(name), token)
-        for name, token in (("r", 1_001), ("s", 1_002))
-    ]
+    answers = [renewal(log.table, name, token) for name, token in (("r", 1_001), ("s", 1_002))]
     over = [
-        log.table.renewal_answer(log.table.lookup("t"), 1_003),
-        log.table.renewal_answer(log.table.lookup("r"), 1_000),
+        renewal(log.table, "t", 1_003),
+        renewal(log.table, "r", 1_000),
     ]
 
     assert (answers, over) == (
@@ -101,16 +98,16 @@ def test_a_renewals_answer_names_the_session_count_of_an_in_session_lock_only(lo
 
 
 def test_a_lock_of_an_ended_session_is_shown_to_nobody(log: Log) -> None:
-    """From the end of its session on it is nobody's, swept or not (decision 9)."""
+    """From the end of its session on it is nobody's, swept or not."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)
     log.close(session)
 
     assert (
-        log.table.get_info("r"),
-        log.table.list_page(ListBy.PREFIX, "", "", 9),
-        log.table.list_page(ListBy.SESSION, session, "", 9),
-        log.table.check(ID, "r", 1_001),
+        get(log.table, "r"),
+        list_page(log.table, ListBy.PREFIX, "", "", 9),
+        list_page(log.table, ListBy.SESSION, session, "", 9),
+        check(log.table, "r", 1_001),
     ) == (None, ([], ""), ([], ""), (ID, Status.NOT_HELD, True, 0))
 
 
@@ -141,7 +138,7 @@ def test_lists_are_those_of_a_twin_that_sorts_everything(
             log.release(name, held.pop(name)[0])
         elif what == "list":
             # In between, so that the index is merged at other moments than at the end.
-            log.table.list_page(ListBy.PREFIX, name, "", limit)
+            list_page(log.table, ListBy.PREFIX, name, "", limit)
 
     by_prefix = [info[RESOURCE] for info in pages(log.table, ListBy.PREFIX, prefix, limit)]
     by_owner = [info[RESOURCE] for info in pages(log.table, ListBy.OWNER, owner, limit)]
@@ -157,13 +154,13 @@ def test_a_lock_that_is_there_all_the_time_is_listed_whatever_else_changes(log: 
     session = log.open()
     for slot, name in enumerate("bdf"):
         log.acquire(session, name, slot=slot)
-    first, cursor = log.table.list_page(ListBy.PREFIX, "", "", 2)
+    first, cursor = list_page(log.table, ListBy.PREFIX, "", "", 2)
     log.release("b", 1_001)
     log.release("d", 1_002)
     for slot, name in enumerate("ace", 3):
         log.acquire(session, name, slot=slot)
 
-    second, end = log.table.list_page(ListBy.PREFIX, "", cursor, 2)
+    second, end = list_page(log.table, ListBy.PREFIX, "", cursor, 2)
 
     assert ([i[RESOURCE] for i in first], [i[RESOURCE] for i in second], end) == (
         ["b", "d"],
@@ -215,7 +212,7 @@ def test_a_waiting_acquire_is_shown_with_its_key(log: Log) -> None:
     log.acquire(holder, "r")
     log.queue(waiter, "r", slot=4)
 
-    assert log.table.list_page(ListBy.SESSION, waiter, "", 9) == (
+    assert list_page(log.table, ListBy.SESSION, waiter, "", 9) == (
         [
             (
                 "r",
@@ -247,6 +244,6 @@ def test_a_cursor_that_is_none_is_harmless(log: Log, cursor: str) -> None:
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)
 
-    page, following = log.table.list_page(ListBy.SESSION, session, cursor, 9)
+    page, following = list_page(log.table, ListBy.SESSION, session, cursor, 9)
 
     assert (len(page) <= 1, following) == (True, "")

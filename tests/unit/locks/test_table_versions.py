@@ -1,24 +1,16 @@
-"""The version of the state machine in the table: raised by the log, from the next entry on, and never guessed (decision 7)."""
+"""The version of the state machine in the table: raised by the log, from the next entry on, and never guessed."""
 
 import pytest
 
 from raftlock.locks import VERSIONS, LockTable, SnapshotLoader, UnknownCommand, UnknownVersion
-from raftlock.testing.sim.next_version import NEXT, PASS_OVER, WITH_NEXT
+from raftlock.testing.sim.next_version import NEXT, PASS_OVER, WITH_NEXT, PassOver
 from raftlock_wire.messages import Event, Op
 from tests.unit.locks.kit import ADDRESS, Log
 
 
-def log_of(table: LockTable) -> Log:
-    """Return a log with its genesis in a table that knows the next version too, or not."""
-    log = Log()
-    log.table, log.index = table, 0
-    log.do(Op.GENESIS, 1_000, 60_000)
-    return log
-
-
 def upgraded() -> Log:
     """Return a log whose node knows the next version, and has not switched."""
-    return log_of(LockTable(WITH_NEXT))
+    return Log(version=1, versions=WITH_NEXT)
 
 
 def snapshot_of(table: LockTable) -> list[bytes]:
@@ -30,7 +22,7 @@ def snapshot_of(table: LockTable) -> list[bytes]:
     return chunks
 
 
-def loaded(chunks: list[bytes], loader: SnapshotLoader) -> LockTable:
+def loaded(chunks: list[bytes], loader: SnapshotLoader[LockTable]) -> LockTable:
     """Return the table that a node makes of a snapshot."""
     for chunk in chunks:
         loader.feed(chunk)
@@ -53,7 +45,7 @@ def test_a_command_of_a_later_version_stops_a_node_that_could_carry_it_out() -> 
         UnknownCommand,
         match=f"command {PASS_OVER} at index 2 is not defined in state machine version 1",
     ):
-        upgraded().entry(("", "", (PASS_OVER, 0)))
+        upgraded().entry(("", "", PassOver(0)))
 
 
 def test_a_version_is_in_force_from_the_next_entry_on() -> None:
@@ -71,12 +63,12 @@ def test_a_version_is_in_force_from_the_next_entry_on() -> None:
 
 @pytest.mark.parametrize(
     ("version", "address", "told"),
-    [(2, "other:1", []), (3, ADDRESS, []), (3, "other:1", [(Event.LOST, 1, 1, "r", 1_001)])],
+    [(1, "other:1", []), (6, ADDRESS, []), (6, "other:1", [(Event.LOST, 1, 1, "r", 1_001)])],
 )
 def test_a_session_hears_of_a_lock_that_another_connection_released(
     version: int, address: str, told: list[tuple[object, ...]]
 ) -> None:
-    """From version 3, a session is told when one of its locks is released by token from elsewhere (L9).
+    """From version 6, a session is told when one of its locks is released by token from elsewhere (L9).
 
     Otherwise its holder believes that it holds the lock, alongside the next holder, for as long as the session lives.
     """
@@ -88,7 +80,7 @@ def test_a_session_hears_of_a_lock_that_another_connection_released(
 
     found = log.table.session(session)
     assert found is not None
-    assert ([e[1:] for e in log.effects.get("events", [])], found.count) == (told, len(told))
+    assert ([e[1:] for e in log.effects.get("events", [])], found.event_count) == (told, len(told))
 
 
 @pytest.mark.parametrize("version", [1, NEXT])
@@ -140,6 +132,6 @@ def test_a_node_that_loads_a_snapshot_goes_on_by_its_version() -> None:
     other.index = log.index
     for one in (log, other):
         one.open(nonce=9)
-        one.entry(("", "", (PASS_OVER, 0)))
+        one.entry(("", "", PassOver(0)))
 
     assert (other.table.version, other.table.digest()) == (NEXT, log.table.digest())

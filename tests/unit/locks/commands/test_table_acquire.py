@@ -1,6 +1,7 @@
 """Acquire: granted, refused, queued, and repeated (R1, R2)."""
 
 import pytest
+from msgspec.structs import asdict
 
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
@@ -28,7 +29,7 @@ def test_a_grant_keeps_all_that_was_asked(log: Log) -> None:
     grant = log.table.lookup("r")
 
     assert grant is not None
-    assert grant._asdict() == {
+    assert asdict(grant) == {
         "resource": "r",
         "token": 1_001,
         "rev": 3,
@@ -45,7 +46,7 @@ def test_a_grant_keeps_all_that_was_asked(log: Log) -> None:
         "granted_wall_us": wall(3),
         "stamp_us": 3_000,
         "offer": False,
-        "cut": False,
+        "detached": False,
     }
 
 
@@ -111,7 +112,7 @@ def test_waiters_are_served_in_the_order_of_the_log(log: Log) -> None:
     served = []
     for token in range(1_001, 1_004):
         log.release("r", token)
-        served.append(log.last.events[0][2])
+        served.append(log.last.events[0].session)
 
     assert served == sessions[1:]
 
@@ -132,10 +133,8 @@ def test_waiters_of_a_resource_are_bounded(log: Log) -> None:
     ]
 
 
-@pytest.mark.parametrize("long_way", [False, True])
-def test_slots_are_bounded(long_way: bool) -> None:
-    """A slot beyond slots_max is refused, on the hot path and off it, also of a resource that nobody holds."""
-    log = Log(long_way=long_way)
+def test_slots_are_bounded(log: Log) -> None:
+    """A slot beyond slots_max is refused, also of a resource that nobody holds."""
     log.do(Op.SET_SETTINGS, {"slots_max": 2})
     session = log.open()
 
@@ -305,7 +304,7 @@ def test_a_larger_n_takes_the_waiter_before_out(log: Log) -> None:
 
     assert (answer, log.effects, log.counts) == (
         (ID, Status.OK, True, 0, 1_002, 6),
-        {"granted": [("q", 1_002, 6)], "unqueued": [(other, 0, 1)]},
+        {"granted": [("q", 1_002, 6)], "dequeued": [(other, 0, 1)]},
         (2, 0, 2),
     )
 
@@ -320,10 +319,10 @@ def test_a_larger_n_for_the_same_resource_queues_at_the_end(log: Log) -> None:
     answer = log.acquire(first, "r", n=2, wait_ms=9_000)
     log.release("r", 1_001)
 
-    assert (answer, log.last.events[0][2]) == ((ID, Status.QUEUED, False, 0, 2), second)
+    assert (answer, log.last.events[0].session) == ((ID, Status.QUEUED, False, 0, 2), second)
 
 
-# locks of sessions that ended (decision 9)
+# locks of sessions that ended
 
 
 def test_an_acquire_takes_over_what_an_ended_session_held(log: Log) -> None:
@@ -354,7 +353,7 @@ def test_an_acquire_meets_a_dead_lock_with_a_waiter(log: Log) -> None:
         {
             "granted": [("r", 1_002, 8)],
             "ended": [1_001],
-            "unqueued": [(waiter, 0, 1)],
+            "dequeued": [(waiter, 0, 1)],
             "events": [(0, Event.OFFERED, waiter, 1, 0, 1, "r", 1_002, 8)],
         },
     )
@@ -392,7 +391,7 @@ def test_an_entry_of_several_groups_is_answered_in_its_shape(log: Log) -> None:
         ("eve", ADDRESS, (int(Op.ACQUIRE), 7, one, 2, 1, "a", "eve", 90_000, 0, None)),
     )
 
-    assert (answers, log.effects, log.counts, log.table.logged_count) == (
+    assert (answers, log.effects, log.counts, log.table.grants.logged_count) == (
         [
             [
                 (1, Status.OK, True, 0, 1_001, 4),

@@ -3,7 +3,7 @@
 import pytest
 
 from raftlock.locks import SIZE_SINCE
-from raftlock.locks.commands.locks import GRANT, NOTHING, WAITER
+from raftlock.locks.commands.acquire import GRANT, NOTHING, WAITER
 from raftlock.locks.store.size import SESSION_SIZE, SLOT_SIZE
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
@@ -55,7 +55,7 @@ def test_a_cancel_releases_a_grant(log: Log) -> None:
 
 
 def test_a_cancelled_grant_goes_to_the_next_waiter(log: Log) -> None:
-    """A cancel hands on as a release does, in the same step."""
+    """A cancel hands over as a release does, in the same step."""
     holder, waiter = log.open(), log.open()
     log.acquire(holder, "r")
     log.queue(waiter, "r")
@@ -79,7 +79,7 @@ def test_a_cancel_takes_a_waiter_out_of_its_queue(log: Log) -> None:
 
     assert (answer, effects, log.counts) == (
         (ID, Status.CANCELLED, True, 0, WAITER, 0),
-        {"unqueued": [(waiter, 0, 1)]},
+        {"dequeued": [(waiter, 0, 1)]},
         (0, 0, 2),
     )
 
@@ -130,7 +130,7 @@ def test_a_cancel_of_a_larger_n_takes_the_waiter_before_out(log: Log) -> None:
 
     assert (answer, log.effects, log.table.waiter_count) == (
         (ID, Status.CANCELLED, True, 0, NOTHING, 0),
-        {"unqueued": [(waiter, 0, 1)]},
+        {"dequeued": [(waiter, 0, 1)]},
         0,
     )
 
@@ -174,7 +174,7 @@ def test_a_wait_times_out(log: Log) -> None:
 
     assert (effects, log.queue(waiter, "r"), log.table.waiter_count) == (
         {
-            "unqueued": [(waiter, 0, 1)],
+            "dequeued": [(waiter, 0, 1)],
             "events": [(0, Event.TIMEOUT, waiter, 1, 0, 1)],
         },
         (ID, Status.TIMEOUT, True, 1),

@@ -3,9 +3,10 @@
 import pytest
 
 from raftlock.locks import RenewalClass
+from raftlock.locks.queries import renewal_class
 from raftlock_wire.messages import Event, GrantState
 from raftlock_wire.status import Status
-from tests.unit.locks.kit import ID, Log
+from tests.unit.locks.kit import ID, Log, renewal
 
 
 @pytest.mark.parametrize("ttl_ms", [0, 1_000])
@@ -45,7 +46,7 @@ def test_now_ends_a_lease_that_is_ending(log: Log) -> None:
 
     found = log.table.session(session)
     assert found is not None
-    assert (log.token("r"), found.cut, found.locks) == (0, {}, {})
+    assert (log.token("r"), found.detached, found.locks) == (0, {}, {})
 
 
 @pytest.mark.parametrize("now", [False, True])
@@ -69,14 +70,14 @@ def test_at_expiry_refuses_renewals_of_an_own_lease(log: Log) -> None:
 
     grant = log.table.lookup("r")
     assert grant is not None
-    assert (answer, grant.state, grant.rev, grant.ttl_ms, grant.cut) == (
+    assert (answer, grant.state, grant.rev, grant.ttl_ms, grant.detached) == (
         (ID, Status.OK, True, False),
         GrantState.ENDING,
         3,
         1_000,
         False,
     )
-    assert (log.effects, log.table.renewal_class(log.table.lookup("r"), 1_001)) == (
+    assert (log.effects, renewal_class(log.table, log.table.lookup("r"), 1_001)) == (
         {"granted": [("r", 1_001, 3)]},
         RenewalClass.ENDING,
     )
@@ -92,7 +93,7 @@ def test_at_expiry_cuts_a_lock_out_of_its_session(log: Log) -> None:
     grant, found = log.table.lookup("r"), log.table.session(session)
     assert grant is not None
     assert found is not None
-    assert (grant.ttl_ms, grant.cut, found.locks, found.cut, found.count) == (
+    assert (grant.ttl_ms, grant.detached, found.locks, found.detached, found.event_count) == (
         120_000,
         True,
         {},
@@ -102,7 +103,7 @@ def test_at_expiry_cuts_a_lock_out_of_its_session(log: Log) -> None:
     assert (
         log.effects["events"],
         log.table.needs_clock,
-        log.table.renewal_answer(log.table.lookup("r"), 1_001),
+        renewal(log.table, "r", 1_001),
     ) == (
         [(0, Event.CUT, session, 1, "r", 1_001)],
         False,
@@ -133,7 +134,7 @@ def test_a_cut_lock_that_expires_counts_as_lost(log: Log) -> None:
 
     found = log.table.session(session)
     assert found is not None
-    assert (log.effects["events"], found.cut) == (
+    assert (log.effects["events"], found.detached) == (
         [(0, Event.LOST, session, 2, "r", 1_001)],
         {},
     )
@@ -152,7 +153,7 @@ def test_at_expiry_on_an_offer_only_refuses_to_let_it_be_taken_up(log: Log, ttl_
 
     grant = log.table.lookup("r")
     assert grant is not None
-    assert (answer[0], grant.state, grant.offer, grant.cut, grant.ttl_ms) == (
+    assert (answer[0], grant.state, grant.offer, grant.detached, grant.ttl_ms) == (
         Status.ENDING,
         GrantState.ENDING,
         True,
@@ -173,7 +174,7 @@ def test_at_expiry_twice_is_once(log: Log) -> None:
 
 
 def test_a_lock_of_an_ended_session_is_nobodys_to_force(log: Log) -> None:
-    """From the end of its session on it is not held, and waits for its sweep (decision 9)."""
+    """From the end of its session on it is not held, and waits for its sweep."""
     session = log.open()
     log.acquire(session, "r", ttl_ms=0)
     log.close(session)

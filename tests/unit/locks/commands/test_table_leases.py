@@ -3,6 +3,7 @@
 import pytest
 
 from raftlock.locks import RenewalClass
+from raftlock.locks.queries import renewal_class
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
 from tests.unit.locks.kit import ID, Log
@@ -89,7 +90,7 @@ def test_an_offer_that_expires_counts_as_lost(log: Log) -> None:
 def test_the_first_renewal_takes_an_offer_up(log: Log, ttl_ms: int, kind: RenewalClass) -> None:
     """A renewal through the log makes an offer a lock, in-session ones too, with a new rev (L10)."""
     waiter = offered(log, ttl_ms=ttl_ms)
-    before = log.table.renewal_class(log.table.lookup("r"), 1_002)
+    before = renewal_class(log.table, log.table.lookup("r"), 1_002)
 
     answer = log.renew("r", 1_002)
 
@@ -103,7 +104,7 @@ def test_the_first_renewal_takes_an_offer_up(log: Log, ttl_ms: int, kind: Renewa
         log.index,
         log.index * 1_000,
     )
-    assert (log.table.renewal_class(log.table.lookup("r"), 1_002), waiter) == (kind, 2)
+    assert (renewal_class(log.table, log.table.lookup("r"), 1_002), waiter) == (kind, 2)
 
 
 def test_an_offer_is_released_like_a_lock(log: Log) -> None:
@@ -178,7 +179,7 @@ def test_which_leases_are_of_the_logged_class(
     log = Log(logged_renewal_ttl_ms=logged_ttl_ms)
     log.acquire(log.open(), "r", ttl_ms=ttl_ms)
 
-    assert (log.table.renewal_class(log.table.lookup("r"), 1_001), log.table.needs_clock) == (
+    assert (renewal_class(log.table, log.table.lookup("r"), 1_001), log.table.needs_clock) == (
         expected,
         expected is RenewalClass.LOGGED,
     )
@@ -188,12 +189,12 @@ def test_a_renewal_of_another_token_is_of_no_lease(log: Log) -> None:
     """A token that is not the current one is NOT_HELD; one that runs out is ENDING."""
     log.acquire(log.open(), "r")
     classes = [
-        log.table.renewal_class(log.table.lookup("r"), 1_000),
-        log.table.renewal_class(log.table.lookup("q"), 1_001),
+        renewal_class(log.table, log.table.lookup("r"), 1_000),
+        renewal_class(log.table, log.table.lookup("q"), 1_001),
     ]
     log.force("r", 1_001, now=False)
 
-    assert [*classes, log.table.renewal_class(log.table.lookup("r"), 1_001)] == [
+    assert [*classes, renewal_class(log.table, log.table.lookup("r"), 1_001)] == [
         RenewalClass.NOT_HELD,
         RenewalClass.NOT_HELD,
         RenewalClass.ENDING,

@@ -1,12 +1,13 @@
-"""A cluster's life: genesis, a restore, settings, and what ends the process (T1, T2, decisions 6 and 7)."""
+"""A cluster's life: genesis, a restore, settings, and what ends the process (T1, T2)."""
 
 import pytest
 
-from raftlock.locks import SETTINGS_SINCE, LockTable, UnknownCommand, setting_problem
+from raftlock.locks import SETTINGS_SINCE, LockTable, UnknownCommand, open_sweeps, setting_problem
 from raftlock_wire.invariant import InvariantViolation
 from raftlock_wire.messages import Op
+from raftlock_wire.requests import KeepAlive, OpenSession
 from raftlock_wire.status import Status
-from tests.unit.locks.kit import ID, Log, wall
+from tests.unit.locks.kit import ID, Log, list_page, typed, wall
 
 
 def test_tokens_start_where_genesis_says_and_grow_by_one(log: Log) -> None:
@@ -31,7 +32,7 @@ def test_what_genesis_chooses_counts_in_its_own_entry() -> None:
     genesis = (int(Op.GENESIS), 0, 1_000, 5_000)
     opening = (int(Op.OPEN_SESSION), 1, b"n" * 16, 10_000)
     acquire = (int(Op.ACQUIRE), 2, 1, 0, 1, "r", "me", 6_000, 0, None)
-    table.apply(1, 0, 0, (("", "", genesis), ("", "", opening, acquire)))
+    table.apply(1, 0, 0, typed([("", "", genesis), ("", "", opening, acquire)]))
 
     assert (table.lock_count, table.needs_clock) == (1, True)
 
@@ -41,17 +42,16 @@ def test_nothing_comes_before_genesis() -> None:
     table = LockTable()
 
     with pytest.raises(InvariantViolation, match="genesis"):
-        table.apply(1, 0, 0, [("", "", (int(Op.OPEN_SESSION), ID, b"n" * 16, 10_000))])
+        table.apply(1, 0, 0, [("", "", OpenSession(ID, b"n" * 16, 10_000))])
 
 
-@pytest.mark.parametrize("code", [max(map(int, Op)) + 1, int(Op.KEEP_ALIVE)])
-def test_an_unknown_command_stops_the_node(log: Log, code: int) -> None:
-    """What this version does not define is never skipped (decision 7)."""
+def test_an_unknown_command_stops_the_node(log: Log) -> None:
+    """What this version does not define is never skipped."""
     with pytest.raises(
         UnknownCommand,
-        match=f"command {code} at index 2 is not defined in state machine version {log.table.version}",
+        match=f"command {KeepAlive.code} at index 2 is not defined in state machine version {log.table.version}",
     ):
-        log.entry(("", "", (code, 0, 1)))
+        log.entry(("", "", KeepAlive(ID, 1)))
 
 
 @pytest.mark.parametrize(
@@ -92,8 +92,8 @@ def test_a_new_life_ends_everything_in_one_step() -> None:
         log.counts,
         log.token("r"),
         log.close(session),
-        log.table.open_sweeps(),
-        log.table.list_page(0, "", "", 10),
+        open_sweeps(log.table),
+        list_page(log.table, 0, "", "", 10),
         log.table.needs_clock,
     ) == ((0, 0, 0), 0, (ID, Status.SESSION_EXPIRED, True), [], ([], ""), False)
 
@@ -149,7 +149,7 @@ def test_acquires_are_refused_until_the_lease_clock_shows_the_time() -> None:
 
 
 def test_a_new_life_under_a_snapshot_leaves_the_snapshot_as_it_is() -> None:
-    """A snapshot that is being made shows the life before, whole (decision 14)."""
+    """A snapshot that is being made shows the life before, whole."""
     log = Log()
     log.acquire(log.open(), "r")
     before = log.table.digest()

@@ -1,5 +1,6 @@
 """Sessions: opening with a nonce, closing, running out (R1, L2, R8)."""
 
+from raftlock.locks import open_sweeps
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.locks.kit import ADDRESS, ID, Log
@@ -99,7 +100,7 @@ def test_a_session_is_closed(log: Log) -> None:
         log.effects,
         log.counts,
         log.table.session(session),
-        log.table.open_sweeps(),
+        open_sweeps(log.table),
     ) == (
         (ID, Status.OK, True),
         {"sessions_ended": [1]},

@@ -1,12 +1,13 @@
-"""Bounded work: Sweeps in steps of 500, resources that are handed on, and what is not there to sweep (decision 9)."""
+"""Bounded work: Sweeps in steps of 500, resources that are handed over, and what is not there to sweep."""
 
 from typing import Any
 
 import pytest
 
-from raftlock.locks.model import Session
+from raftlock.locks import open_sweeps
 from raftlock_wire.limits import STEPS_PER_COMMAND_MAX
 from raftlock_wire.messages import Event, Op
+from raftlock_wire.requests import SweepResource, SweepSession
 from raftlock_wire.status import Status
 from tests.unit.locks.kit import ID, Log
 
@@ -40,16 +41,16 @@ def test_a_sweep_hands_on_500_locks_in_the_order_of_their_tokens(log: Log) -> No
     session = with_locks(log, STEPS + 1)
     log.close(session)
     log.sweep(session)
-    first, asked = log.effects["ended"], log.table.open_sweeps()
+    first, asked = log.effects["ended"], open_sweeps(log.table)
 
     log.sweep(session)
 
     assert (first, asked, log.effects["ended"]) == (
         list(range(1_001, 1_001 + STEPS)),
-        [(Op.SWEEP_SESSION, 0, session)],
+        [SweepSession(0, session)],
         [1_001 + STEPS],
     )
-    assert (log.table.open_sweeps(), log.table.session(session), log.counts) == (
+    assert (open_sweeps(log.table), log.table.session(session), log.counts) == (
         [],
         None,
         (0, 0, 0),
@@ -61,9 +62,9 @@ class Counted(dict[int, str]):
 
     looks = 0
 
-    def items(self) -> Any:
+    def values(self) -> Any:
         self.looks += 1
-        return super().items()
+        return super().values()
 
 
 def test_a_sweep_looks_once_for_where_the_locks_begin(log: Log) -> None:
@@ -93,7 +94,7 @@ def test_a_sweep_takes_500_waiters_out_of_their_queues(log: Log) -> None:
         log.sweep(session)
         left.append(log.table.waiter_count)
 
-    assert (left, log.table.open_sweeps(), log.token("r")) == ([1, 0], [], 1_001)
+    assert (left, open_sweeps(log.table), log.token("r")) == ([1, 0], [], 1_001)
 
 
 def test_locks_and_waiters_share_the_steps_of_a_sweep(log: Log) -> None:
@@ -106,7 +107,7 @@ def test_locks_and_waiters_share_the_steps_of_a_sweep(log: Log) -> None:
 
     log.sweep(session)
 
-    assert (len(log.effects["ended"]), log.effects["unqueued"]) == (
+    assert (len(log.effects["ended"]), log.effects["dequeued"]) == (
         STEPS - 1,
         [(session, 1_000, 1)],
     )
@@ -129,7 +130,7 @@ def test_a_swept_lock_goes_to_its_next_waiter(log: Log) -> None:
 
 
 def test_a_release_passes_over_499_dead_waiters_and_a_sweep_goes_on(log: Log) -> None:
-    """Ending the grant is one step: 499 dead waiters later the resource is handing on, and new acquires queue behind."""
+    """Ending the grant is one step: 499 dead waiters later its handoff is pending, and new acquires queue behind."""
     log.acquire(log.open(), "r")
     dead = with_waiters(log, STEPS)
     living, late = log.open(), log.open()
@@ -137,13 +138,13 @@ def test_a_release_passes_over_499_dead_waiters_and_a_sweep_goes_on(log: Log) ->
     log.close(dead)
 
     log.release("r", 1_001)
-    between = (log.token("r"), log.table.open_sweeps(), log.queue(late, "r")[1])
+    between = (log.token("r"), open_sweeps(log.table), log.queue(late, "r")[1])
     log.do(Op.SWEEP_RESOURCE, "r")
 
-    assert (between, log.effects["events"], log.table.handing_on) == (
+    assert (between, log.effects["events"], log.table.queues.pending_handoff) == (
         (
             0,
-            [(Op.SWEEP_SESSION, 0, dead), (Op.SWEEP_RESOURCE, 0, "r")],
+            [SweepSession(0, dead), SweepResource(0, "r")],
             Status.QUEUED,
         ),
         [(0, Event.OFFERED, living, 1, 0, 1, "r", 1_002, log.index)],
@@ -174,7 +175,7 @@ def test_a_queue_of_dead_waiters_ends_in_a_free_resource(log: Log) -> None:
             log.do(Op.SWEEP_RESOURCE, "r")
         log.sweep(dead)
 
-        assert (log.token("r"), log.table.open_sweeps(), log.table.queues) == (0, [], {})
+        assert (log.token("r"), open_sweeps(log.table), log.table.queues.by_resource) == (0, [], {})
 
 
 def test_a_sweep_of_what_needs_none_does_nothing(log: Log) -> None:
@@ -209,25 +210,33 @@ def test_sweeps_are_asked_for_as_far_as_one_entry_may_work(
     log: Log, locks: int, together: int
 ) -> None:
     """Sessions in the order in which they ended: many small ones, or few large ones."""
-    count = together + 1
-    for session_id in range(1, count + 1):
-        session = Session(
-            session_id=session_id, nonce=b"", ttl_ms=1, rev=1, principal="", address=""
-        )
-        session.ended = True
-        session.locks = dict.fromkeys(range(locks), "r")
-        log.table.sessions[session_id & 255][session_id] = session
-        log.table.ending[session_id] = None
+    sessions = [log.open() for _ in range(together + 1)]
+    for session in sessions:
+        for n in range(1, locks + 1):
+            log.acquire(session, f"{session}/{n}", n=n, ttl_ms=0)
+    sessions.reverse()
+    for session in sessions:
+        log.close(session)
 
-    assert log.table.open_sweeps() == [
-        (Op.SWEEP_SESSION, 0, session_id) for session_id in range(1, count)
-    ]
+    assert open_sweeps(log.table) == [SweepSession(0, session) for session in sessions[:-1]]
 
 
 def test_resources_that_are_handing_on_wait_for_their_turn(log: Log) -> None:
-    """The bound is over both kinds of Sweep; all waiters of each may be dead."""
-    names = [f"h{i}" for i in range(9)]
-    log.table.handing_on.update(dict.fromkeys(names))
-    log.table.queues.update({name: dict.fromkeys(range(200)) for name in names})  # type: ignore[misc]
+    """The bound covers both kinds of sweep, and counts each waiter, since all may be dead."""
+    names, holder = "abcd", log.open()
+    dead = log.open()
+    for number, name in enumerate(names):
+        log.acquire(holder, name, slot=number)
+        for slot in range(STEPS):
+            log.queue(dead, name, slot=number * STEPS + slot)
+        for slot in range(199):
+            log.queue(holder, name, slot=(number + 1) * STEPS + slot)
+    log.close(dead)
+    for name in names:
+        log.release(name, log.token(name))
 
-    assert log.table.open_sweeps() == [(Op.SWEEP_RESOURCE, 0, name) for name in names[:3]]
+    # The dead session has four waiters left, and each queue 200.
+    assert open_sweeps(log.table) == [
+        SweepSession(0, dead),
+        *(SweepResource(0, name) for name in names[:3]),
+    ]

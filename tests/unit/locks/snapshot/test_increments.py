@@ -1,4 +1,4 @@
-"""Increments: a snapshot and the changes since are the state, and cost what has changed (decision 14)."""
+"""Increments: a snapshot and the changes since are the state, and cost what has changed."""
 
 import random
 import tracemalloc
@@ -8,13 +8,12 @@ from unittest.mock import patch
 
 import pytest
 
-from raftlock.locks import LockTable, handover
+from raftlock.locks import LockTable
 from raftlock.locks.snapshot import dirty as changes
-from raftlock.locks.snapshot import writer as snapshot
+from raftlock.locks.snapshot.chunks import CHANGED, NO_SESSION, QUEUE, SESSION
 from raftlock.locks.snapshot.dirty import PAGE_NAMES, increment_pays
-from raftlock.locks.snapshot.writer import CHANGED, NO_SESSION, QUEUE, SESSION
-from raftlock.locks.store import name_filter, nursery
 from raftlock.locks.versions import INCREMENTS_SINCE
+from raftlock_wire import limits
 from raftlock_wire.codec import unpack
 from raftlock_wire.invariant import InvariantViolation
 from raftlock_wire.messages import Op
@@ -38,35 +37,31 @@ def increment_of(table: LockTable) -> list[bytes]:
 
 def state_of(table: LockTable) -> tuple[Any, ...]:
     """Return the digest, and what a loader must count or index itself."""
-    counts = table.lock_count, table.waiter_count, table.session_count, table.logged_count
-    return table.digest(), counts, dict(table.nonces)
+    counts = table.lock_count, table.waiter_count, table.session_count, table.grants.logged_count
+    return table.digest(), counts, dict(table.sessions.by_nonce)
 
 
 def holding(count: int) -> Log:
-    """Return a log whose session 1 has taken so many locks, named by their numbers, which have left the nursery."""
+    """Return a log whose session 1 has taken so many locks, named by their numbers."""
     log = Log()
     log.table.set_version(INCREMENTS_SINCE)
     session = log.open()
     for number in range(count):
         log.acquire(session, f"{number}", n=number + 1)
-    log.table.empty_nursery()
     return log
 
 
 @pytest.mark.parametrize("seed", range(24))
 def test_a_snapshot_and_its_increments_are_the_state(seed: int) -> None:
-    """However commands, packing and the stream's steps interleave, and also on a table that was loaded in between."""
+    """However commands and the stream's steps interleave, and also on a table that was loaded in between."""
     rng = random.Random(seed)
     with (
         patch.object(logs, "NAMES", (*NEIGHBOURS, *"abcdefg")[: rng.choice((3, 10))]),
-        patch.object(nursery, "NURSERY_MAX", rng.choice((0, 2, 100))),
         patch.object(changes, "PAGE_NAMES", rng.choice((1, 3, 100))),
-        patch.object(changes, "MANY", rng.choice((1, 64))),
-        patch.object(snapshot, "STEP_WORK", rng.choice((2, 500))),
-        patch.object(handover, "STEPS_PER_COMMAND_MAX", rng.choice((2, 500))),
-        patch.multiple(name_filter, ROOM_MIN=1, BUILD_SLICE=1),
+        patch("raftlock.locks.snapshot.chunks.STEP_WORK", rng.choice((2, 500))),
+        patch.object(limits, "STEPS_PER_COMMAND_MAX", rng.choice((2, 500))),
     ):
-        # The twin is the one that is looked at: a digest empties the nursery.
+        # The twin takes no snapshots, and is never replaced by a loaded table.
         table, twin = LockTable(), LockTable()
         for one in (table, twin):
             one.set_version(INCREMENTS_SINCE)
@@ -75,7 +70,6 @@ def test_a_snapshot_and_its_increments_are_the_state(seed: int) -> None:
         for entry in random_log(seed, 200):
             apply(twin, entry)
             apply(table, entry)
-            table.settle()
             if table.stream is None and rng.random() < 0.4:
                 chunks = chunks if rng.random() < 0.9 else []
                 table.begin_snapshot(increment=bool(chunks))
@@ -94,14 +88,12 @@ def test_a_snapshot_and_its_increments_are_the_state(seed: int) -> None:
 
 
 def test_an_increment_holds_only_what_has_changed() -> None:
-    """Nothing that is idle, and no lock that came and went on the hot path."""
+    """It has no idle lock or session."""
     log = holding(100)
     busy, gone = log.open(), log.open()
     chunks_of(log.table)
     log.release("7", log.token("7"))
     log.acquire(busy, "new")
-    log.acquire(busy, "brief", slot=1)
-    log.release("brief", log.token("brief"))
     log.close(gone)
 
     _, _, (kind, names, stored), *sessions, _, _ = map(unpack, increment_of(log.table))
@@ -113,8 +105,8 @@ def test_an_increment_holds_only_what_has_changed() -> None:
     )
 
 
-def test_a_lock_that_was_saved_in_the_nursery_and_released_there_is_gone() -> None:
-    """The hot path notes no name, so all that a snapshot found in the nursery counts as changed."""
+def test_a_lock_that_was_saved_and_then_released_is_gone() -> None:
+    """The increment names it, without a grant."""
     log = holding(0)
     log.acquire(1, "young")
     whole = chunks_of(log.table)
@@ -123,13 +115,13 @@ def test_a_lock_that_was_saved_in_the_nursery_and_released_there_is_gone() -> No
     assert load(whole + increment_of(log.table)).lock_count == 0
 
 
-@pytest.mark.parametrize("when", ["after the snapshot", "within it", "with one in the nursery"])
+@pytest.mark.parametrize("when", ["after the snapshot", "within it"])
+@patch.object(changes, "PAGE_NAMES", 10)
 def test_many_leases_that_end_together_end_in_the_increment(when: str) -> None:
-    """And not in the snapshot before it."""
-    log = holding(changes.MANY)
-    log.acquire(1, "young", slot=1)
-    names = [*map(str, range(changes.MANY)), *["young"] * (when == "with one in the nursery")]
-    grants = filter(None, map(log.table.grant, names))
+    """They fill several pages of the journal, and are still held in the snapshot before it."""
+    log = holding(64)
+    log.acquire(1, "kept", slot=1)
+    grants = filter(None, (log.table.lookup(f"{number}") for number in range(64)))
     ends = [(int(Op.EXPIRE_LOCK), 0, g.resource, g.token, g.rev) for g in grants]
     rest = iter(log.table.begin_snapshot().next_chunk, None)
     whole = [] if when == "within it" else list(rest)
@@ -138,7 +130,7 @@ def test_many_leases_that_end_together_end_in_the_increment(when: str) -> None:
 
     counts = load(whole).lock_count, load(whole + increment_of(log.table)).lock_count
 
-    assert counts == (changes.MANY + 1, int("young" not in names))
+    assert counts == (65, 1)
 
 
 def test_a_nonce_names_its_latest_session_whichever_is_loaded_first() -> None:
@@ -149,7 +141,7 @@ def test_a_nonce_names_its_latest_session_whichever_is_loaded_first() -> None:
     log.table.session_counter = 255
     log.open(nonce=1)
 
-    assert list(load(whole + increment_of(log.table)).nonces.values()) == [256]
+    assert list(load(whole + increment_of(log.table)).sessions.by_nonce.values()) == [256]
 
 
 def test_an_increment_to_another_snapshot_is_refused() -> None:
@@ -165,12 +157,11 @@ def test_an_increment_to_another_snapshot_is_refused() -> None:
 
 
 def test_a_large_increment_takes_a_turn_for_each_page() -> None:
-    """No turn encodes all of it (decision 17)."""
+    """No turn encodes all of it."""
     log = holding(0)
     chunks_of(log.table)
     for number in range(2 * PAGE_NAMES):
         log.acquire(1, f"{number}", n=number + 1)
-    log.table.empty_nursery()
 
     steps = list(iter(log.table.begin_snapshot(increment=True).next_step, None))
 
@@ -201,7 +192,6 @@ def test_a_file_may_be_half_as_large_again_as_the_table_needs(
         log.release(f"{number - 1}", log.token(f"{number - 1}"))
     for number in range(100, count):
         log.acquire(1, f"{number}", n=number)
-    log.table.empty_nursery()
     chunks = whole + increment_of(log.table)
     table = load(chunks) if restarted else log.table
     size = sum(map(len, whole)) * file_percent // 100
@@ -224,7 +214,7 @@ def test_an_increment_names_half_of_the_table_at_most(released: int, *, pays: bo
 def test_some_tables_are_saved_whole(why: str) -> None:
     """A member of an older build could not load an increment, and a new life names none of the locks that it ends."""
     log = holding(10)
-    log.table.set_version(INCREMENTS_SINCE - (why == "older version"))
+    log.table.set_version(1 if why == "older version" else INCREMENTS_SINCE)
     with patch.object(changes, "LARGE_FROM", 11 + (why == "small")):
         chunks_of(log.table)
     if why == "new life":
@@ -240,7 +230,7 @@ def test_the_journal_takes_less_memory_than_the_text_of_its_names() -> None:
     tracemalloc.start()
     try:
         for name in names:
-            journal.note(name)
+            journal.before_resource(name)
         size, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()

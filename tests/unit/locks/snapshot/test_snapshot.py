@@ -1,4 +1,4 @@
-"""Snapshots: the state at one index whatever goes on meanwhile, and a loader that takes nothing else (decision 14)."""
+"""Snapshots: the state at one index whatever goes on meanwhile, and a loader that takes nothing else."""
 
 from typing import Any
 from unittest.mock import patch
@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftlock.locks import SETTINGS_SINCE, LockTable, UnknownVersion
+from raftlock.locks import SETTINGS_SINCE, LockTable, UnknownVersion, open_sweeps
 from raftlock.locks.snapshot import writer as snapshot
-from raftlock.locks.snapshot.writer import (
+from raftlock.locks.snapshot.chunks import (
     CHANGED,
     END,
     HEAD,
@@ -22,7 +22,7 @@ from raftlock.locks.snapshot.writer import (
     SESSION,
     STEP_WORK,
 )
-from raftlock.locks.versions import PACKED_SINCE
+from raftlock.locks.versions import INCREMENTS_SINCE
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.invariant import InvariantViolation
@@ -30,10 +30,10 @@ from raftlock_wire.messages import Op
 from tests.model import logs
 from tests.model.logs import apply, fresh, random_log
 from tests.properties import examples
-from tests.unit.locks.kit import Log
+from tests.unit.locks.kit import Log, list_page
 
-VERSIONS = st.sampled_from([PACKED_SINCE - 1, PACKED_SINCE])
-"""Snapshots have another form from one version of the state machine on."""
+VERSIONS = st.sampled_from(sorted(LockTable().versions))
+"""Each has a snapshot format of its own."""
 NEIGHBOURS = ("n8", "n982", "n1150")
 """Names that lie in one bucket, which is one chunk."""
 
@@ -67,7 +67,7 @@ def content_of(chunks: list[bytes]) -> list[Any]:
     return found
 
 
-def full_table(version: int = PACKED_SINCE) -> LockTable:
+def full_table(version: int = INCREMENTS_SINCE) -> LockTable:
     """Return a table that holds at least one of everything a snapshot can hold."""
     log = Log(logged_renewal_ttl_ms=5_000)
     first, second, third, dead = (log.open() for _ in range(4))
@@ -89,7 +89,7 @@ def full_table(version: int = PACKED_SINCE) -> LockTable:
     log.queue(dead, "tied", slot=1)
     log.close(dead)
     log.do(Op.SET_SETTINGS, {"sessions_max": 77})
-    log.table.handing_on["tied"] = None
+    log.table.queues.pending_handoff["tied"] = None
     log.table.set_version(version)
     return log.table
 
@@ -141,20 +141,20 @@ def test_a_loaded_table_counts_and_goes_on_as_the_one_it_was_made_of(
         one, other = apply(table, entry), apply(loaded, entry)
         differ += [n for n in type(one).__slots__ if getattr(one, n) != getattr(other, n)]
     counts = [
-        (t.lock_count, t.waiter_count, t.session_count, t.logged_count, t.open_sweeps())
+        (t.lock_count, t.waiter_count, t.session_count, t.grants.logged_count, open_sweeps(t))
         for t in (table, loaded)
     ]
 
-    assert (differ, counts[0], table.list_page(0, "", "", 99)) == (
+    assert (differ, counts[0], list_page(table, 0, "", "", 99)) == (
         [],
         counts[1],
-        loaded.list_page(0, "", "", 99),
+        list_page(loaded, 0, "", "", 99),
     )
 
 
-@pytest.mark.parametrize(("version", "grants"), [(PACKED_SINCE - 1, LOCKS), (PACKED_SINCE, PACKED)])
+@pytest.mark.parametrize(("version", "grants"), [(1, LOCKS), (INCREMENTS_SINCE, PACKED)])
 def test_a_snapshot_holds_one_of_everything(version: int, grants: int) -> None:
-    """Locks of each kind, queues, sessions with all outcomes, order and settings survive it (decision 14)."""
+    """Locks of each kind, queues, sessions with all outcomes, order and settings survive it."""
     table = full_table(version)
     chunks = chunks_of(table)
 
@@ -169,16 +169,35 @@ def test_a_snapshot_holds_one_of_everything(version: int, grants: int) -> None:
     )
 
 
-def test_a_loaded_outcome_shares_its_grant_with_the_table() -> None:
-    """A repeated acquire costs no second copy of the grant after a restart either (R2)."""
+def test_a_retry_after_a_restart_gets_the_same_grant() -> None:
+    """The slot's outcome is in the snapshot (R2)."""
     log = Log()
-    log.acquire(log.open(), "r")
+    session = log.open()
+    granted = log.acquire(session, "r")
 
-    loaded = load(chunks_of(log.table))
+    log.table = load(chunks_of(log.table))
 
-    session = loaded.session(1)
-    assert session is not None
-    assert session.slots[0] is loaded.bucket("r")["r"]
+    assert (log.acquire(session, "r"), log.effects) == (granted, {})
+
+
+@pytest.mark.parametrize("version", sorted(LockTable().versions))
+def test_locks_that_change_meanwhile_are_saved_as_they_were(version: int) -> None:
+    """Released, renewed, waited for, granted again or new: none of it shows in the snapshot."""
+    log = Log(version=version)
+    session = log.open()
+    for slot, name in enumerate(("released", "renewed", "waited for", "granted again")):
+        log.acquire(session, name, slot=slot)
+    expected = chunks_of(log.table)
+    stream = log.table.begin_snapshot()
+
+    for name in ("released", "granted again"):
+        log.release(name, log.token(name))
+    log.renew("renewed", log.token("renewed"))
+    log.queue(session, "waited for", slot=4)
+    log.acquire(session, "granted again", slot=5)
+    log.acquire(log.open(), "new")
+
+    assert list(iter(stream.next_chunk, None)) == expected
 
 
 def test_one_snapshot_at_a_time() -> None:
@@ -191,7 +210,7 @@ def test_one_snapshot_at_a_time() -> None:
 
 
 def test_the_next_snapshot_may_begin_when_one_is_complete() -> None:
-    """The end of the stream frees the table for it, and turns the short way of apply on again."""
+    """The end of the stream frees the table for it."""
     table = fresh(random_log(1, 20))
 
     assert chunks_of(table) == chunks_of(table)
@@ -250,6 +269,14 @@ def test_a_chunk_that_is_none_is_refused(chunk: bytes) -> None:
         loader.feed(chunk)
 
 
+def test_a_stored_grant_that_is_malformed_is_refused_when_the_size_is_measured() -> None:
+    """A snapshot of version 6 does not state its size, so its grants are decoded at the end."""
+    head, *rest = chunks_of(full_table())
+
+    with pytest.raises(BadFrame, match="invalid snapshot record"):
+        load([head, pack((PACKED, ["r"], [b"\x01"])), *rest])
+
+
 def test_a_chosen_setting_comes_back_and_one_that_is_not_is_left_out() -> None:
     """A build from before `audit_full` can load the snapshot until somebody chooses it."""
     log = Log()
@@ -271,7 +298,7 @@ def test_a_snapshot_of_another_format_is_refused() -> None:
 
 
 def test_a_later_builds_snapshot_is_refused_for_its_version() -> None:
-    """Its format may be a later one too, and the error about the version says which build to start (decision 7)."""
+    """Its format may be a later one too, and the error about the version says which build to start."""
     _, _, *rest = unpack(chunks_of(full_table())[0])
     rest[3] = max(LockTable().versions) + 1
 
@@ -347,14 +374,13 @@ def test_a_session_with_many_locks_is_made_in_several_turns_and_as_it_was(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It may hold a million of them: encoded at once, they held a node up for 750 ms."""
-    monkeypatch.setattr(snapshot, "STEP_WORK", 10)
+    monkeypatch.setattr("raftlock.locks.snapshot.chunks.STEP_WORK", 10)
     monkeypatch.setattr(snapshot, "_BUCKET_WORK", 0)
     log, count = Log(), 320
     session = log.open()
     for n in range(count):
         log.acquire(session, f"r{n}", n=n + 1, ttl_ms=0)
     other = log.table.clone()
-    log.table.empty_nursery()
     stream = log.table.begin_snapshot()
     chunks = []
     turns = 0
@@ -393,7 +419,7 @@ def test_the_digest_does_not_depend_on_how_locks_lie_in_a_bucket(
         log.acquire(session, name, slot=slot)
     log.table.set_version(version)
     expected = log.table.digest()
-    bucket = log.table.bucket(order[0])
+    bucket = log.table.grants.buckets[log.table.grants.number_of(order[0])]
     for name in order:
         bucket[name] = bucket.pop(name)
 
@@ -408,6 +434,6 @@ def test_a_snapshot_begins_without_a_look_at_every_queue() -> None:
         def __iter__(self) -> Any:
             raise AssertionError("all queues are looked at")
 
-    log.table.queues = Queues(log.table.queues)
+    log.table.queues.by_resource = Queues(log.table.queues.by_resource)
 
     assert log.table.begin_snapshot().next_chunk() is not None

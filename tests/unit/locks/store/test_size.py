@@ -3,7 +3,7 @@
 import pytest
 
 from raftlock.locks import SIZE_SINCE, VERSIONS, LockTable
-from raftlock.locks.store.size import measure
+from raftlock.locks.snapshot.reader import measure
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.model.logs import apply, random_log
@@ -73,7 +73,7 @@ def test_a_full_table_takes_no_session_and_no_acquire(log: Log) -> None:
 
 
 def test_holders_and_waiters_go_on_in_a_full_table(log: Log) -> None:
-    """Leases are renewed, changed, released and handed on, and none of that grows the table."""
+    """Leases are renewed, changed, released and handed over, and none of that grows the table."""
     session = log.open()
     log.acquire(session, "r")
     log.acquire(session, "r", slot=1, wait_ms=9_000, metadata={"k": "v" * 900})

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from raftlock.locks import LockTable
 from raftlock.locks.snapshot import dirty as changes
 from raftlock.locks.snapshot import writer as snapshot
-from raftlock.locks.snapshot.overlay import Overlay
+from raftlock.locks.store.overlay import Overlay
 from raftlock.locks.versions import INCREMENTS_SINCE
 from raftlock_wire.messages import Op
 from tests.model.logs import apply, random_log
@@ -68,13 +68,15 @@ def test_what_has_gone_from_the_front_is_passed_over_once() -> None:
 
 def mappings_of(table: LockTable) -> list[MutableMapping[int, Any]]:
     """Return those of all sessions."""
-    sessions = [session for bucket in table.sessions for session in bucket.values()]
-    return [part for one in sessions for part in (one.slots, one.locks, one.cut, one.waiting)]
+    return [
+        part for one in table.sessions for part in (one.slots, one.locks, one.detached, one.waiting)
+    ]
 
 
 @pytest.mark.parametrize("seed", range(12))
 @patch.object(changes, "LARGE_FROM", 0)
-@patch.multiple(snapshot, COPIED_MAX=0, FEW=0, STEP_WORK=2)
+@patch.multiple(snapshot, COPIED_MAX=0, FEW=0)
+@patch("raftlock.locks.snapshot.chunks.STEP_WORK", 2)
 def test_a_table_with_overlays_goes_on_as_one_without(seed: int) -> None:
     """The same answers and orders; each snapshot or increment is the state at its index, and leaves only dicts."""
     rng, table, twin = random.Random(seed), LockTable(), LockTable()

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.locks import wait_queue
 from raftlock.locks.model import Waiter
-from raftlock.locks.wait_queue import WaitQueue
+from raftlock.locks.store import wait_queue
+from raftlock.locks.store.wait_queue import WaitQueue
 from tests.unit.instructions import counted
 
 LONG = 50_000
