@@ -1,10 +1,10 @@
-"""Planted bugs of the state machine's version: who may raise it, when it is in force, and who must stop (decision 7)."""
+"""Planted bugs of the state machine's version: who may raise it, when it is in force, and who must stop."""
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
 _SAID = "raftlock.replica.leader.upgrade:MemberVersions"
 _TABLE = "raftlock.locks.state_machine:LockTable"
-_VERSIONS = "raftlock.locks.versions"
+_SET_VERSION = "raftlock.locks.commands.cluster:set_version"
 
 BUGS = (
     Mutant(
@@ -28,33 +28,21 @@ BUGS = (
     Mutant(
         name="an unknown version skipped",
         breaks="a node on an older release keeps applying obsolete rules",
-        edits=(
-            Edit(
-                f"{_VERSIONS}:set_version",
-                "    if version > table.next_version:",
-                "    if version > table.next_version and version in table.versions:",
-            ),
-        ),
+        edits=(Edit(_SET_VERSION, "request.version", "min(request.version, max(state.versions))"),),
         directed="unit/locks/test_table_versions.py"
         "::test_a_node_that_does_not_know_the_version_stops_and_says_what_to_do",
     ),
     Mutant(
         name="a snapshot of an unknown version loaded",
         breaks="a node on an older release loads a state whose rules it does not know",
-        edits=(
-            Edit(
-                f"{_TABLE}.set_version",
-                "    self._commands = known(self.versions, version, index=self.applied_index)",
-                "    self._commands = self.versions.get(version, self._commands)",
-            ),
-        ),
+        edits=(Edit(f"{_TABLE}.set_version", "version not in self.versions", "False"),),
         directed="unit/locks/test_table_versions.py::test_a_snapshot_of_an_unknown_version_is_not_loaded",
     ),
     Mutant(
         name="a new rule applied before the switch on an upgraded node",
         breaks="upgraded nodes diverge from the others before the version switch",
         edits=(
-            Edit(f"{_TABLE}.set_version", "known(self.versions, version,", "known(self.versions, max(self.versions),"),
+            Edit(f"{_TABLE}.apply", "self.versions[self.version]", "self.versions[max(self.versions)]"),
         ),
         profiles=("versions",),
     ),
@@ -64,8 +52,9 @@ BUGS = (
         edits=(
             Edit(
                 "raftlock.locks.snapshot.reader:SnapshotLoader._take_head",
-                "    table.set_version(version)",
-                "    table.version = table.next_version = version",
+                "self._set_version(version)",
+                "self._set_version(version)\n"
+                "    table.versions = {**table.versions, version: table.versions[1]}",
             ),
         ),
         profiles=("versions",),
@@ -74,11 +63,7 @@ BUGS = (
         name="a version in force in the middle of an entry",
         breaks="two versions interpret one entry, but the audit log records only one",
         edits=(
-            Edit(
-                f"{_VERSIONS}:set_version",
-                "        table.next_version = version",
-                "        table.set_version(version)",
-            ),
+            Edit(f"{_TABLE}.apply", "handlers.get(", "self.versions[self.next_version].handlers.get("),
         ),
         directed="unit/locks/test_table_versions.py::test_a_version_is_in_force_from_the_next_entry_on",
     ),

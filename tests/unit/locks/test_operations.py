@@ -7,6 +7,7 @@ import pytest
 from raftlock.locks import VERSIONS, UnknownCommand
 from raftlock.locks.operations import OPERATIONS, Route
 from raftlock_wire.codec import pack
+from raftlock_wire.limits import NUMBER_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.requests import TYPES, Acquire, ChangeSetting, Release, ShortenRecoveryWait
 from tests.unit.locks.kit import ID, Log
@@ -84,6 +85,17 @@ def test_a_command_is_decoded_only_from_its_version_on(
     log.do(Op.SET_VERSION, since)
 
     assert list(log.table.decode(data)) == [("", "", command)]
+
+
+def test_a_lease_expires_even_if_its_token_is_beyond_the_protocols_range(log: Log) -> None:
+    """`recover --token-floor` may set the counter to the maximum. The expiry must not stop the nodes."""
+    log.do(Op.NEW_LIFE, NUMBER_MAX, 0)
+    log.acquire(log.open(), "r")
+    expiry = (Op.EXPIRE_LOCK, 0, "r", NUMBER_MAX + 1, log.index)
+
+    log.entry(*log.table.decode(pack([("", "", expiry)])))
+
+    assert log.effects == {"ended": [NUMBER_MAX + 1]}
 
 
 @pytest.mark.parametrize(

@@ -108,11 +108,13 @@ def test_an_increment_holds_only_what_has_changed() -> None:
 def test_a_lock_that_was_saved_and_then_released_is_gone() -> None:
     """The increment names it, without a grant."""
     log = holding(0)
-    log.acquire(1, "young")
+    log.acquire(1, "r")
     whole = chunks_of(log.table)
-    log.release("young", log.token("young"))
+    log.release("r", log.token("r"))
 
-    assert load(whole + increment_of(log.table)).lock_count == 0
+    loaded = load(whole + increment_of(log.table))
+
+    assert (loaded.lock_count, loaded.lookup("r")) == (0, None)
 
 
 @pytest.mark.parametrize("when", ["after the snapshot", "within it"])
