@@ -5,10 +5,10 @@ grant or waiter removed. What a command leaves undone, the leader continues with
 """
 
 from raftlock.locks.context import Applied
-from raftlock.locks.model import Grant, Waiter
+from raftlock.locks.model import Grant, Outcome, Waiter
 from raftlock.locks.state import State
 from raftlock.locks.store.session import Session
-from raftlock.locks.store.sessions import outcome
+from raftlock.locks.store.size import SLOT_SIZE
 from raftlock_wire import limits
 from raftlock_wire.answers import OfferedEvent
 from raftlock_wire.effects import Effect
@@ -51,8 +51,8 @@ def issue(
         offer,
         False,
     )
-    state.grants.add(grant)
-    state.sessions.record(session, asked.slot, outcome(asked.n, status, grant))
+    slot_size = SLOT_SIZE + state.grants.add(grant)
+    state.sessions.record(session, asked.slot, Outcome(asked.n, status, grant, (), slot_size))
     if not grant.ttl_ms:
         session.locks[grant.token] = grant.resource
     return grant

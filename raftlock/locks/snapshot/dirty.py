@@ -5,11 +5,13 @@ This is not part of the replicated state. It may name more than has changed, but
 
 from collections import defaultdict
 from collections.abc import Iterator
+from itertools import batched
 from typing import NamedTuple
 
 import lz4.block
 
 from raftlock.locks.state import State
+from raftlock.locks.store.ledger import ADDED, REMOVED, Change
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.sessions import SESSION_BUCKETS
 from raftlock.locks.versions import INCREMENTS_SINCE
@@ -23,6 +25,8 @@ INCREMENTS_PERCENT = 50
 snapshot would be, since a start loads all of it."""
 PAGE_NAMES = 2_048
 """Names that are compressed together, and later make one chunk."""
+RECENT_MAX = 8_192
+"""Names that stay off the pages: more than a busy cluster grants before it gets their releases."""
 GROWTH_MAX = 4
 """The size of a full snapshot is extrapolated from the last one, up to this many times its size."""
 
@@ -47,21 +51,27 @@ class Changes:
         """Their ids, by bucket."""
         # A journal, in which a name may be on several pages. One set of millions of names would
         # miss the CPU cache on every change, and keep each name's object alive.
-        self._page: dict[str, None] = {}
         self._pages: list[bytes] = []
         self._paged_count = 0
+        self._recent: dict[str, bool] = {}
+        """Names that are on no page yet, and whether getting a grant is all that happened to each."""
 
     @property
     def count(self) -> int:
         """Return about how many records an increment would have."""
-        return self._paged_count + len(self._page) + sum(map(len, self.sessions.values()))
+        return self._paged_count + len(self._recent) + sum(map(len, self.sessions.values()))
 
-    def before_resource(self, resource: str) -> None:
-        self._page[resource] = None
-        if len(self._page) >= PAGE_NAMES:
-            self._pages.append(lz4.block.compress(pack_own(list(self._page))))
-            self._paged_count += len(self._page)
-            self._page.clear()
+    def before_resource(self, resource: str, change: Change, /) -> None:
+        recent = self._recent
+        if change is REMOVED and recent.get(resource):
+            # It is as it was, so short-lived locks do not make the increment larger.
+            del recent[resource]
+            return
+        recent[resource] = change is ADDED and resource not in recent
+        if len(recent) >= RECENT_MAX:
+            self._pages += (lz4.block.compress(pack_own(page)) for page in self._recent_pages())
+            self._paged_count += len(recent)
+            recent.clear()
 
     def before_session(self, session_id: int, _session: Session | None, /) -> None:
         self.sessions[session_id % SESSION_BUCKETS][session_id] = None
@@ -70,8 +80,10 @@ class Changes:
         """Yield the resources, a page at a time."""
         for page in self._pages:
             yield unpack_own(lz4.block.decompress(page))
-        if self._page:
-            yield tuple(self._page)
+        yield from self._recent_pages()
+
+    def _recent_pages(self) -> Iterator[tuple[str, ...]]:
+        return batched(self._recent, PAGE_NAMES, strict=False)
 
 
 def tracked(state: State) -> Changes | None:

@@ -12,6 +12,7 @@ from raftlock.locks.snapshot import chunks
 from raftlock.locks.snapshot.dirty import Changes, FullSnapshot, item_count, start_tracking
 from raftlock.locks.state import State
 from raftlock.locks.store.encoding import Stored
+from raftlock.locks.store.ledger import Change
 from raftlock.locks.store.overlay import Overlay
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.sessions import SESSION_BUCKETS
@@ -82,7 +83,7 @@ class SnapshotStream:
 
     # Observing
 
-    def before_resource(self, resource: str) -> None:
+    def before_resource(self, resource: str, _change: Change, /) -> None:
         number = self._grants.number_of(resource)
         kept = self._old_grants[number]
         if number >= self._buckets_done and resource not in kept:

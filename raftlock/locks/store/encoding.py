@@ -16,6 +16,7 @@ type Stored = bytes
 
 _encode = Encoder().encode
 _HEADER = array_header(len(Grant.__struct_fields__))
+_HEADER_SIZE = len(_HEADER)
 _UNNAMED = _HEADER + _encode("")
 """Put before a stored grant, it gives the encoding of a Grant with an empty resource."""
 
@@ -37,7 +38,7 @@ _decode_owners = Decoder(list[_UpToOwner]).decode
 
 def encode(grant: Grant) -> Stored:
     """Return the stored form of a grant."""
-    return _encode(grant)[len(_HEADER) + len(_encode(grant.resource)) :]
+    return _encode(grant)[_HEADER_SIZE + len(_encode(grant.resource)) :]
 
 
 def decode(resource: str, stored: Stored) -> Grant:

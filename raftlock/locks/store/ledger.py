@@ -1,14 +1,29 @@
 """What the stores of grants, queues and sessions share: the table's size, and its observers."""
 
+from enum import Enum, auto
 from typing import Protocol
 
 from raftlock.locks.store.session import Session
 
 
+class Change(Enum):
+    """What happens to a resource."""
+
+    ADDED = auto()
+    """It gets a grant."""
+    REMOVED = auto()
+    """It loses its grant."""
+    MODIFIED = auto()
+    """Its grant or its queue changes."""
+
+
+ADDED, REMOVED, MODIFIED = Change
+
+
 class Observer(Protocol):
     """Hears of each change before it is made. Snapshots are built on this."""
 
-    def before_resource(self, resource: str) -> None:
+    def before_resource(self, resource: str, change: Change, /) -> None:
         """The grant or the queue of a resource is about to change."""
 
     def before_session(self, session_id: int, session: Session | None, /) -> None:

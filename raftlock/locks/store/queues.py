@@ -1,7 +1,7 @@
 """The waiters of each resource that has any."""
 
 from raftlock.locks.model import Waiter
-from raftlock.locks.store.ledger import Ledger
+from raftlock.locks.store.ledger import MODIFIED, Ledger
 from raftlock.locks.store.size import WAITER_SIZE, extra_size
 from raftlock.locks.store.wait_queue import WaitQueue
 
@@ -59,4 +59,4 @@ class Queues:
 
     def _notify(self, resource: str) -> None:
         for observer in self._ledger.observers:
-            observer.before_resource(resource)
+            observer.before_resource(resource, MODIFIED)
