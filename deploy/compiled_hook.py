@@ -39,6 +39,8 @@ _PLAIN = {
     "raft.peer_view",
     "replica.admission.authorization",
     "replica.admission.concealing",
+    "replica.admission.decode",
+    "replica.admission.relay",
     "replica.admission.tracing",
     "replica.audit.jobs",
     "replica.audit.query_jobs",
@@ -49,7 +51,6 @@ _PLAIN = {
     "replica.leader.membership",
     "replica.leader.table_limit",
     "replica.leader.upgrade",
-    "replica.leases.repeats",
     "replica.status",
 }
 _FOUND = {

@@ -1,7 +1,7 @@
 """The table of operations: everything that a node must know about each kind of request."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
@@ -10,6 +10,7 @@ from raftlock.locks.context import Context, Result
 from raftlock.locks.state import State
 from raftlock.locks.versions import RECOVERY_WAIT_SINCE, SETTINGS_SINCE
 from raftlock_wire import requests as r
+from raftlock_wire.invariant import check
 
 type Handler = Callable[[State, Any, Context], Result]
 
@@ -68,6 +69,21 @@ class Operation:
     """Whether its session must be attached to the connection."""
     since: int = 1
     """The first version of the state machine that has the command."""
+    acquires: bool = False
+    """Whether it asks for a lock. That keeps its session alive (L4), and a full audit refuses it."""
+    attaches: bool = False
+    """Whether its success attaches a session to the connection (R6)."""
+    holds_renewals: bool = False
+    """Whether later renewals of the lease that it names wait until it is applied (L3)."""
+    plain: bool = field(init=False)
+    """Whether a client that may take any lock needs no further check, and the leader only logs it."""
+
+    def __post_init__(self) -> None:
+        logged = self.route is Route.LOG
+        check(not logged or self.since == 1, "a command that some versions lack is routed as ADMIN")
+        of_holder = self.permission in (Permission.LOCK, Permission.HOLDER)
+        plain = logged and of_holder and not (self.attaches or self.holds_renewals)
+        object.__setattr__(self, "plain", plain)
 
 
 LOG, ADMIN, READ, RENEW, MEMBERS, LOCAL, INTERNAL = Route
@@ -76,18 +92,21 @@ P = Permission
 # fmt: off
 OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.Hello:         Operation(LOCAL, P.NONE),
-    r.OpenSession:   Operation(LOG, P.ANY_LOCK, sessions.open_session, "ttl_ms", sheddable=True),
-    r.Attach:        Operation(READ, P.NONE),
+    r.OpenSession:   Operation(LOG, P.ANY_LOCK, sessions.open_session, "ttl_ms",
+                               sheddable=True, attaches=True),
+    r.Attach:        Operation(READ, P.NONE, attaches=True),
     r.KeepAlive:     Operation(READ, P.NONE, in_session=True),
     r.CloseSession:  Operation(LOG, P.NONE, sessions.close_session, "session", in_session=True),
     r.Acquire:       Operation(LOG, P.LOCK, acquire.acquire,
                                "resource owner session slot n ttl_ms wait_ms metadata",
-                               sheddable=True, in_session=True),
+                               sheddable=True, in_session=True, acquires=True),
     r.Cancel:        Operation(LOG, P.NONE, acquire.cancel, "session slot n", in_session=True),
     r.Renew:         Operation(RENEW, P.HOLDER),
-    r.ChangeTtl:     Operation(LOG, P.HOLDER, leases.change_ttl, "resource token ttl_ms"),
+    r.ChangeTtl:     Operation(LOG, P.HOLDER, leases.change_ttl, "resource token ttl_ms",
+                               holds_renewals=True),
     r.Release:       Operation(LOG, P.HOLDER, leases.release, "resource token"),
-    r.ForceRelease:  Operation(LOG, P.FORCE, leases.force_release, "resource token reason"),
+    r.ForceRelease:  Operation(LOG, P.FORCE, leases.force_release, "resource token reason",
+                               holds_renewals=True),
 
     r.Check:         Operation(READ, P.READ),
     r.Get:           Operation(READ, P.READ, sheddable=True),

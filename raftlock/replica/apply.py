@@ -4,9 +4,10 @@ It owns the table and how far it is. It must not know how entries get committed,
 """
 
 from collections import deque
-from typing import Any
+from collections.abc import Sequence
 
 from raftlock.locks import LockTable
+from raftlock.locks.state_machine import Group
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.deferred_free import DeferredFree
 from raftlock.replica.disk.log_writer import LogWriter
@@ -16,7 +17,6 @@ from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.membership import Members
 from raftlock.replica.leader.proposer import Proposer
 from raftlock.telemetry.counters import Counters
-from raftlock_wire.codec import unpack
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index
 from raftlock_wire.invariant import check
@@ -165,9 +165,9 @@ class Applier:
         """Return whether more could be applied, or freed, at once."""
         return (bool(self.entries) and self._may_apply) or bool(self.deferred_free.parts)
 
-    def settle(self) -> None:
-        """Do a slice of what tables need beside commands: pack the one in use, free the one before it."""
-        self.table.settle()
+    def maintain(self) -> None:
+        """Do a slice of the work on the table's name index, and of freeing replaced containers."""
+        self.table.index.maintain()
         if self.deferred_free.parts:
             self.deferred_free.free()
 
@@ -185,9 +185,9 @@ class Applier:
             check(entry.index == self.applied_index + 1, "entries are applied in order, each once")
             batch = self._proposer.applied(entry.index)
             if batch is not None:
-                groups: tuple[Any, ...] = tuple([group.requests for group in batch.groups])
+                groups: Sequence[Group] = [group.content for group in batch.groups]
             elif entry.kind is EntryKind.BATCH:
-                groups = unpack(entry.data, array_count_max=1 << 24)
+                groups = self.table.decode(entry.data)
             else:
                 groups = ()
             version = self.table.version

@@ -1,9 +1,8 @@
-"""Scheduling of incremental background work: lease timers, packing of grants, and snapshots.
+"""Scheduling of incremental background work: arming inherited leases, indexing, and snapshots.
 
-Normally these tasks have little to do, and all run at the end of every tick. While the table is
-growing fast, each can take as long as applying the entry that caused the work. They then run one
-per turn with apply paused, so that the entry's answers go out first, and peers and reads are served
-in between.
+Normally all three run at the end of every tick. When a part of a snapshot is due in a turn that has
+applied many commands, they run one per turn with apply paused. The entry's answers then go out
+first, and peers and reads are served in between.
 """
 
 from collections import deque
@@ -67,18 +66,16 @@ class Maintenance:
         applier.paused = bool(self._deferred)
 
     def _should_defer(self, now_us: int) -> bool:
-        """Return whether this turn would include two of: a long apply, packing, a snapshot part."""
-        part_us, table = self._snapshots.wake_us, self._applier.table
-        count = int(self.follow_long_apply) + int(part_us is not None and part_us <= now_us)
-        return count == 2 or (count == 1 and table.tenuring.has_due(table.stamp_us))
+        """Return whether this turn would include both a long apply and a part of a snapshot."""
+        part_us = self._snapshots.wake_us
+        return self.follow_long_apply and part_us is not None and part_us <= now_us
 
     def _maintain_timers(self, _now_us: int) -> None:
         if self._leadership.serving:
             self._leadership.leases.arm_slice(self._applier.table, self._clock.stamp_us)
-            self._leadership.leases.tidy(self._clock.stamp_us)
 
     def _maintain_table(self, _now_us: int) -> None:
-        self._applier.settle()
+        self._applier.maintain()
 
     def _save_snapshot_part(self, now_us: int) -> None:
         job = self._snapshots.next_part(self._applier.table, self._applier.applied_index, now_us)

@@ -36,6 +36,7 @@ from raftlock.replica.disk.jobs import Job, NoteCommitJob, ReadChunkJob, StoreCh
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.disk.snapshot_policy import Snapshots
 from raftlock.replica.effects import Effects, PeerFrame
+from raftlock.replica.leader.due_commands import has_sweeps
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.membership import Members
 from raftlock.replica.leader.proposer import Proposer
@@ -52,7 +53,7 @@ from raftlock.telemetry.counters import Counters
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import NO_NODE, Index, NodeId
 from raftlock_wire.membership import Membership
-from raftlock_wire.messages import Op
+from raftlock_wire.requests import Genesis, SetSettings, SetVersion
 
 CLOSED_AT_ONCE = 1_000
 """Connections closed per turn after an access file revokes their keys.
@@ -129,7 +130,7 @@ class Replica:
             effects=self._effects,
             counters=counters,
         )
-        self.standing = ReplicaStatus(self)
+        self.status = self.standing = ReplicaStatus(self)
         self.admission = Admission(
             node_id=config.node_id,
             raft=raft,
@@ -141,7 +142,7 @@ class Replica:
             counters=counters,
             refusals=self.refusals,
             recorder=self.recorder,
-            status=self.standing.status,
+            status=self.status.report,
             applier=self.applier,
             trace=config.trace,
         )
@@ -294,7 +295,7 @@ class Replica:
         """
         if self.raft.waits_for_own_disk or self.log_writer.is_waited_for or self.leadership.batcher:
             return True
-        if self.table.ending or self.table.handing_on:
+        if has_sweeps(self.table):
             # Pending sweeps go into the next entry, and waiters may be blocked on them.
             return True
         return self._may_be_due and self.leadership.leases.has_due(self.clock.stamp_us)
@@ -361,7 +362,7 @@ class Replica:
         if self._audit_jobs_done:
             self._take_audit_jobs()
         has_peer_input = bool(self._peer_input or self._link_made)
-        if self._completions.came:
+        if self._completions.pending:
             self._completions.turn(now_us)
         if has_peer_input:
             self._take_peers(now_us)
@@ -377,8 +378,8 @@ class Replica:
         leader_id = self.clients.leader_id = self.leader_id
         leads = self.leadership.serves_from is not None
         if leads:
-            self.leadership.go_on(applier.table, stamp_us)
-        self.admission.turn(applier.table, stamp_us, now_us)
+            self.leadership.begin_turn(applier.table, stamp_us)
+        self.admission.turn(stamp_us, now_us)
         self.refusals.turn(now_us, wall_us)
         is_tick = now_us >= self.ticks.due_us
         if leads:
@@ -402,16 +403,16 @@ class Replica:
 
     def _propose(self, table: LockTable, stamp_us: int, wall_us: int) -> None:
         """Add the leader's own commands to the clients' batch, and propose it."""
-        has_own = self._may_be_due or bool(table.ending or table.handing_on)
+        has_own = self._may_be_due or has_sweeps(table)
         if has_own and self.leadership.serving and self.proposer.allowed:
             # Collect expiries only when they can be proposed at once. A lease that falls due during
             # a log write can then still be renewed.
-            self.leadership.propose_due(table, stamp_us, self.admission.handled_until_us(stamp_us))
+            self.leadership.due.propose(table, stamp_us, self.admission.handled_until_us(stamp_us))
             self._may_be_due = self.leadership.leases.has_due(stamp_us)
             if self.versions.version_max > table.version:
                 self._raise_version()
             self._limit_table(table)
-        if self.leadership.of_members:
+        if self.leadership.member_requests:
             self.members.turn(stamp_us=stamp_us, wall_us=wall_us)
         self.proposer.propose(table, stamp_us=stamp_us, wall_us=wall_us)
 
@@ -482,7 +483,7 @@ class Replica:
         )
         if not self.table.initialised:
             ttl_ms = self.config.logged_renewal_ttl_ms
-            self.leadership.batcher.command((int(Op.GENESIS), 0, wall_us, ttl_ms))
+            self.leadership.batcher.command(Genesis(0, wall_us, ttl_ms))
             if self.config.first_version > self.table.version:
                 self._propose_version(self.config.first_version)
         self._effects.notice("elected", term=self.raft.term)
@@ -496,7 +497,7 @@ class Replica:
 
     def _propose_version(self, version: int) -> None:
         self.versions.proposed = version
-        self.leadership.batcher.command((int(Op.SET_VERSION), 0, version))
+        self.leadership.batcher.command(SetVersion(0, version))
         self._effects.notice("version_proposed", version=version)
 
     def _limit_table(self, table: LockTable) -> None:
@@ -504,9 +505,7 @@ class Replica:
         members = self.raft.membership.members
         sizes = [self._memory_sizes.get(member.node_id, 0) for member in members]
         if size := self._table_limit.to_propose(table, sizes):
-            self.leadership.batcher.command(
-                (int(Op.SET_SETTINGS), 0, {"table_size_max_auto": size})
-            )
+            self.leadership.batcher.command(SetSettings(0, {"table_size_max_auto": size}))
             self._effects.notice("table_limit_proposed", size=size)
 
     def _stepped_down(self) -> None:

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from raftlock.raft import Raft, Role
 from raftlock.replica.admission.admission import Admission
-from raftlock.replica.admission.classify import AUDIT_FULL
+from raftlock.replica.admission.classify import AUDIT_FULL, DISK_FULL
 from raftlock.replica.apply import Applier
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.config import ReplicaConfig
@@ -48,7 +48,7 @@ class ReplicaStatus:
         self.reload_failed: list[str] = []
         """Which of `access` and `tls` changed on disk but failed to load."""
 
-    def status(self) -> dict[str, int | str | bool]:
+    def report(self) -> dict[str, int | str | bool]:
         """Return the answer to NODE_STATUS."""
         replica = self._replica
         raft, table, config = replica.raft, replica.applier.table, replica.config
@@ -87,7 +87,7 @@ class ReplicaStatus:
     def _full(self) -> str:
         """Return what is out of space, or "". A leader refuses acquires with this reason."""
         if not self._replica.log_writer.room:
-            return "disk"
+            return DISK_FULL
         return AUDIT_FULL if self._replica.recorder.full else ""
 
     def _voters_up(self) -> int:

@@ -11,16 +11,19 @@ from typing import Protocol
 
 from raftlock.raft import Raft
 from raftlock.replica.admission.admission import Admission
-from raftlock.replica.admission.singles import KEEP_ALIVE_HEAD
 from raftlock.replica.apply import Applier
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leases.clock import LeaseClock
+from raftlock_wire.codec import array_header, pack
+from raftlock_wire.requests import KeepAlive
 
 TURN_EVERY_US = 30_000
 """A leader never sleeps longer than this, so a longer gap on the lease clock means a stall (L7)."""
 PUT_OFF_SIZE = 16 << 10
 """Once this many bytes of frames are queued, they get a turn even if all are keep-alives."""
+_KEEP_ALIVE_HEAD = array_header(1) + array_header(3) + pack(KeepAlive.code)
+"""The first bytes of a frame that holds nothing but one keep-alive."""
 
 
 class Timed(Protocol):
@@ -74,9 +77,9 @@ class Ticks:
         before it checks deadlines (L3).
         """
         return not (
-            payload.startswith(KEEP_ALIVE_HEAD)
+            payload.startswith(_KEEP_ALIVE_HEAD)
             and self._proposer.had_round_lately(self._clock.stamp_us)
-            and self._admission.waiting_size < PUT_OFF_SIZE
+            and self._admission.inbox.size < PUT_OFF_SIZE
         )
 
     def after_tick(self, now_us: int) -> int:

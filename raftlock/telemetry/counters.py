@@ -5,10 +5,11 @@ per log entry.
 """
 
 from collections.abc import Sequence
-from typing import Any
 
 from raftlock.telemetry.histogram import COUNT, DURATION_US, SIZE, Histogram
+from raftlock_wire.answers import Answer, Overloaded
 from raftlock_wire.messages import Event, Op
+from raftlock_wire.requests import Request
 from raftlock_wire.status import Status
 
 OPERATIONS = {int(op): op.name.lower() for op in Op if Op.OPEN_SESSION <= op < Op.EXPIRE_LOCK}
@@ -66,18 +67,18 @@ class Counters:
         self.operations[_ACQUIRE * _WIDTH] += acquires
         self.operations[_RELEASE * _WIDTH] += releases
 
-    def group(self, group: Sequence[Any], answers: Sequence[tuple[Any, ...]]) -> None:
-        """Count the responses to a group, which is (principal, address, *requests)."""
+    def group(self, requests: Sequence[Request], answers: Sequence[Answer]) -> None:
+        """Count the responses to these requests."""
         operations = self.operations
-        for position, answer in enumerate(answers, 2):
-            operations[group[position][0] * _WIDTH + answer[1]] += 1
+        for request, answer in zip(requests, answers, strict=True):
+            operations[request.code * _WIDTH + answer.status] += 1
 
-    def refused(self, answers: Sequence[tuple[Any, ...]]) -> None:
+    def refused(self, answers: Sequence[Answer]) -> None:
         """Count the requests that admission refused, by reason."""
         for answer in answers:
-            status = answer[1]
-            if status == Status.OVERLOADED:
-                reason = str(answer[4])
+            status = answer.status
+            if isinstance(answer, Overloaded):
+                reason = answer.reason
             elif status == Status.NO_QUORUM:
                 reason = "no_leader"
             elif status in (Status.FORBIDDEN, Status.UNAUTHENTICATED):
@@ -97,7 +98,7 @@ class Counters:
 
     # Latency. The replica reports the batches, and the server reports when the turn ends.
 
-    def request_came(self) -> None:
+    def request_arrived(self) -> None:
         """Start timing the current batch, if this is its first request."""
         if self._batch_since_us is None:
             self._batch_since_us = self.now_us

@@ -6,7 +6,9 @@ Only servers import this module, because it needs msgspec.
 than members of an enum.
 """
 
-from msgspec import Struct
+from collections.abc import Mapping, Sequence
+
+from msgspec import Raw, Struct
 
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
@@ -70,6 +72,27 @@ class Refused(Answer, kw_only=True):
     status: int = int(Status.REFUSED)
     cause: str
     why: str
+
+
+# Connections
+
+
+class Welcome(Answer, kw_only=True):
+    """The hello was accepted."""
+
+    version: int
+    cluster_id: str
+    node_id: int
+    nodes: Sequence[tuple[int, str]]
+    """(node id, client address) of each member."""
+    limits: Mapping[str, int]
+
+
+class UnsupportedVersion(Answer, kw_only=True):
+    status: int = int(Status.UNSUPPORTED_VERSION)
+    final: bool = False
+    version_min: int
+    version_max: int
 
 
 # Sessions
@@ -174,11 +197,11 @@ class RecoveryWait(Answer, kw_only=True):
     remaining_ms: int
 
 
-# The items of the answer to a renew
+# Renewals
 
 
 class LeaseAnswer(Record, kw_only=True):
-    """By itself: UNKNOWN or NO_QUORUM."""
+    """One item of the answer to a renew. By itself: UNKNOWN or NO_QUORUM."""
 
     status: int
 
@@ -204,6 +227,12 @@ class LeaseForbidden(LeaseAnswer, kw_only=True):
     why: str
 
 
+class Renewed(Answer, kw_only=True):
+    """It is final if the outcome of every lease is known."""
+
+    items: Sequence[LeaseAnswer]
+
+
 # Reads
 
 
@@ -227,7 +256,76 @@ class LockInfo(Record, kw_only=True):
     expires_in_ms: int | None = None
 
 
+class LockFound(Answer, kw_only=True):
+    """The answer to a get."""
+
+    age_ms: int
+    """How far a stale read may lag behind the leader."""
+    lock: LockInfo | None
+
+
+class LockPage(Answer, kw_only=True):
+    """The answer to a list."""
+
+    age_ms: int
+    locks: Sequence[LockInfo]
+    cursor: str
+
+
+class AuditPage(Answer, kw_only=True):
+    applied_index: int
+    spans: Sequence[Sequence[object]]
+    next_index: int
+    next_position: int
+    complete: bool
+    rows: Sequence[Raw]
+
+
+# Administration
+
+
+class NamedValues(Answer, kw_only=True):
+    """A node's status, or the cluster's settings."""
+
+    values: Mapping[str, int | str | bool]
+
+
+class MemberInfo(Record, kw_only=True):
+    node_id: int
+    incarnation: str
+    peer_address: str
+    client_address: str
+    voter: bool
+    behind: int
+    """Entries that it lacks of the leader's log."""
+    heard_ms: int | None
+    """How long ago it last answered this leader. None: never."""
+
+
+class MemberList(Answer, kw_only=True):
+    cluster_id: str
+    settled: bool
+    """Whether the last change of the members is committed."""
+    members: Sequence[MemberInfo]
+
+
 # Events
+
+
+class RoutesLost(Record, kw_only=True):
+    """The leader no longer knows where to send this connection's events (R6)."""
+
+    id: int = 0
+    code: int = int(Event.ROUTES_LOST)
+
+
+class Goodbye(Record, kw_only=True):
+    """The server is closing the connection."""
+
+    id: int = 0
+    code: int = int(Event.GOODBYE)
+    cause: str
+    text: str
 
 
 class SessionEvent(Record, kw_only=True):
@@ -252,6 +350,11 @@ class TimeoutEvent(SessionEvent, kw_only=True):
     code: int = int(Event.TIMEOUT)
     slot: int
     n: int
+
+
+class SessionEndedEvent(SessionEvent, kw_only=True):
+    code: int = int(Event.SESSION_ENDED)
+    count: int = 0
 
 
 class LockEvent(SessionEvent, kw_only=True):

@@ -4,7 +4,7 @@ Only servers import this module, because it needs msgspec. wire/PROTOCOL.md desc
 
 Decoding checks the shape and the types, and `Request.check` the rest. The frequent requests state
 their ranges in their types, so that the decoder checks nearly everything. The others leave that to
-`messages.check_request`, which clients share and which words every error.
+`checks.check_request`, which clients share and which words every error.
 """
 
 from collections.abc import Sequence
@@ -16,7 +16,9 @@ from msgspec.msgpack import Decoder, encode
 from msgspec.structs import astuple
 
 from raftlock_wire import limits
-from raftlock_wire.messages import Op, check_request
+from raftlock_wire.checks import check_request
+from raftlock_wire.codec import array_count
+from raftlock_wire.messages import Op
 
 type Number = Annotated[int, Meta(ge=1, le=limits.NUMBER_MAX)]
 type Name = Annotated[str, Meta(min_length=1)]
@@ -149,6 +151,11 @@ class Renew(Request, tag=int(Op.RENEW), gc=True, dict=True):
         return bytes(self.raw_leases)
 
     @cached_property
+    def lease_count(self) -> int:
+        """Return the number of leases, without decoding them."""
+        return array_count(self.encoded)
+
+    @cached_property
     def leases(self) -> Sequence[tuple[str, int]]:
         """Return (resource, token) of each lease. Raise msgspec.DecodeError if they are malformed."""
         leases: Sequence[tuple[str, int]] = _decode_leases(self.encoded)
@@ -213,8 +220,7 @@ class MemberRequest(Request):
     incarnation: str
 
     def fields(self) -> tuple[Any, ...]:
-        *required, reason = super().fields()
-        return (*required, reason) if reason else tuple(required)
+        return _without_empty_reason(super().fields())
 
 
 class AddMember(MemberRequest, tag=int(Op.ADD_MEMBER)):
@@ -250,6 +256,8 @@ class ShortenRecoveryWait(Request, tag=int(Op.SHORTEN_RECOVERY_WAIT)):
 
 
 class ExpireLock(LeaseRequest, tag=int(Op.EXPIRE_LOCK)):
+    token: int
+    """After a recovery with the largest floor, tokens exceed what clients can name."""
     rev: int
 
 
@@ -326,7 +334,15 @@ class MemberChange(Request, tag=int(Op.MEMBER_CHANGE)):
     principal: str
     address: str
     reason: str = ""
-    """Empty or absent if none was given."""
+    """It is left out of the wire form if it is empty."""
+
+    def fields(self) -> tuple[Any, ...]:
+        return _without_empty_reason(super().fields())
+
+
+def _without_empty_reason(fields: tuple[Any, ...]) -> tuple[Any, ...]:
+    *required, reason = fields
+    return fields if reason else tuple(required)
 
 
 def _tagged(base: type[Request]) -> dict[int, type[Request]]:

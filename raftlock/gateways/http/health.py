@@ -79,7 +79,7 @@ class NodeHandlers:
             "healthy": False,
         }
         if replica is not None:
-            shown |= replica.standing.status()
+            shown |= replica.status.report()
             shown["members"] = [
                 {
                     "id": m.node_id,

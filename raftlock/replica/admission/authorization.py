@@ -1,15 +1,14 @@
-"""Who may do what: whose an access key is, and what the rules say of a client's request.
-
-It owns the rights and the words of a refusal. It must not know connections, nor files.
-"""
+"""Authorization: whose an access key is, and which requests the access file's rules allow."""
 
 import hashlib
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from raftlock_wire.messages import ListBy, Op
-
-type Request = tuple[Any, ...]
+from raftlock.locks.operations import OPERATIONS, Permission
+from raftlock_wire.answers import Answer, Forbidden
+from raftlock_wire.messages import ListBy
+from raftlock_wire.requests import AuditRead, List, Renew, Request
+from raftlock_wire.status import Status
 
 EVERYBODY = "*"
 """In a rule: whoever is let in, also without a name."""
@@ -85,125 +84,90 @@ def digest_of(key: str) -> str:
     return hashlib.sha256(key.encode()).hexdigest()
 
 
-# what is refused
+# Checking requests
+
+
+def names_only(request: Any, prefixes: tuple[str, ...]) -> bool:
+    """Return whether every lock that a request names has one of these prefixes."""
+    if type(request) is Renew:
+        return all(resource.startswith(prefixes) for resource, _ in request.leases)
+    return bool(request.resource.startswith(prefixes))
+
+
+def _may_list(request: List, rights: Rights, attached: Collection[int]) -> bool:
+    if request.by == ListBy.PREFIX:
+        return str(request.what).startswith(rights.read)
+    return "" in rights.read or (request.by == ListBy.SESSION and request.what in attached)
+
+
+def _may_audit(request: AuditRead, rights: Rights, _: Collection[int]) -> bool:
+    # A record must match both filters, so it is enough that one of them is readable.
+    return any((name or "").startswith(rights.read) for name in (request.resource, request.prefix))
+
+
+type _Check = Callable[[Any, Rights, Collection[int]], bool]
+
+_LOCKS: tuple[_Check, str] = (
+    lambda request, rights, _: names_only(request, rights.lock),
+    "acquire this lock",
+)
+_CHECKS: Mapping[Permission, tuple[_Check, str]] = {
+    Permission.NONE: (lambda _, __, ___: True, ""),
+    Permission.HOLDER: _LOCKS,
+    Permission.ANY_LOCK: (lambda _, rights, __: bool(rights.lock), "acquire any lock"),
+    Permission.LOCK: _LOCKS,
+    Permission.READ: (
+        lambda request, rights, _: names_only(request, rights.read),
+        "read this lock",
+    ),
+    Permission.LIST: (_may_list, "read all of these locks"),
+    Permission.AUDIT: (_may_audit, "read all of these locks"),
+    Permission.FORCE: (
+        lambda request, rights, _: names_only(request, rights.force),
+        "force-release this lock",
+    ),
+    Permission.MEMBERS: (lambda _, rights, __: rights.members, "change the members"),
+    Permission.SETTINGS: (lambda _, rights, __: rights.members, "change the settings"),
+    Permission.RECOVERY: (
+        lambda _, rights, __: rights.members,
+        "shorten the wait after a recovery",
+    ),
+}
+"""The check of each permission, and the action that its refusal names."""
 
 
 def denied(
     request: Request, rights: Rights, attached: Collection[int], *, named: bool = True
 ) -> str:
-    """Return why a well-formed request is not allowed, in one of few texts, or empty text. `attached`: its own sessions.
+    """Return why a valid request is not allowed, or "". `attached` are the client's sessions.
 
-    What a lock's holder does with it is not asked for here: that is for whoever acquired it, whatever the file says by
-    then (rule R8). That tells names apart: who is not `named` needs the rule for it.
+    A holder may use its lock whatever the file says by now, since apply checks the principal (R8).
+    Clients that are not `named` all share one principal, so they still need the rule.
     """
-    checks = _DENIED if named else _DENIED_UNNAMED
-    return checks.get(request[0], _unlisted)(request, rights, attached)
+    operation = OPERATIONS.get(type(request))
+    permission = operation.permission if operation else None
+    if permission is None or permission not in _CHECKS:
+        return "no access rule covers this operation"
+    allows, action = _CHECKS[permission]
+    if (named and permission is Permission.HOLDER) or allows(request, rights, attached):
+        return ""
+    return f"the access file does not allow this client to {action}"
 
 
-_NO_SUCH_LOCK = "the access file does not allow this client to acquire this lock"
-
-
-def _unlisted(_: Request, __: Rights, ___: Collection[int]) -> str:
-    return "no access rule covers this operation"
-
-
-def _anybody(_: Request, __: Rights, ___: Collection[int]) -> str:
-    return ""
-
-
-def _open_session(_: Request, rights: Rights, __: Collection[int]) -> str:
-    return "" if rights.lock else "the access file does not allow this client to acquire any lock"
-
-
-def _acquire(request: Request, rights: Rights, _: Collection[int]) -> str:
-    return "" if request[5].startswith(rights.lock) else _NO_SUCH_LOCK
-
-
-def _of_holder(request: Request, rights: Rights, _: Collection[int]) -> str:
-    return "" if request[2].startswith(rights.lock) else _NO_SUCH_LOCK
-
-
-def _renew(request: Request, rights: Rights, _: Collection[int]) -> str:
-    fine = all(resource.startswith(rights.lock) for resource, _ in request[2])
-    return "" if fine else _NO_SUCH_LOCK
-
-
-def _read(request: Request, rights: Rights, _: Collection[int]) -> str:
-    fine = request[2].startswith(rights.read)
-    return "" if fine else "the access file does not allow this client to read this lock"
-
-
-def _list(request: Request, rights: Rights, attached: Collection[int]) -> str:
-    _, _, by, what, *_ = request
-    if by == ListBy.PREFIX:
-        fine = what.startswith(rights.read)
-    else:
-        fine = "" in rights.read or (by == ListBy.SESSION and what in attached)
-    return "" if fine else "the access file does not allow this client to read all of these locks"
-
-
-def _audit_read(request: Request, rights: Rights, _: Collection[int]) -> str:
-    _, _, _, _, resource, prefix, *_ = request
-    # A record fits only if it fits both.
-    fine = any((asked or "").startswith(rights.read) for asked in (resource, prefix))
-    return "" if fine else "the access file does not allow this client to read all of these locks"
-
-
-def _force_release(request: Request, rights: Rights, _: Collection[int]) -> str:
-    fine = request[2].startswith(rights.force)
-    return "" if fine else "the access file does not allow this client to force-release this lock"
-
-
-def _members(_: Request, rights: Rights, __: Collection[int]) -> str:
-    return (
-        "" if rights.members else "the access file does not allow this client to change the members"
-    )
-
-
-def _settings(_: Request, rights: Rights, __: Collection[int]) -> str:
-    return (
-        ""
-        if rights.members
-        else "the access file does not allow this client to change the settings"
-    )
-
-
-def _recovery_wait(_: Request, rights: Rights, __: Collection[int]) -> str:
-    why = "the access file does not allow this client to shorten the wait after a recovery"
-    return "" if rights.members else why
-
-
-_DENIED: dict[int, Callable[[Request, Rights, Collection[int]], str]] = {
-    # These say nothing about any lock.
-    int(Op.HELLO): _anybody,
-    int(Op.NODE_STATUS): _anybody,
-    int(Op.MEMBERS): _anybody,
-    int(Op.SETTINGS): _anybody,
-    # These act only on the client's own sessions and locks (rule R8).
-    int(Op.ATTACH): _anybody,
-    int(Op.KEEP_ALIVE): _anybody,
-    int(Op.CLOSE_SESSION): _anybody,
-    int(Op.CANCEL): _anybody,
-    int(Op.RENEW): _anybody,
-    int(Op.CHANGE_TTL): _anybody,
-    int(Op.RELEASE): _anybody,
-    # These need a rule.
-    int(Op.OPEN_SESSION): _open_session,
-    int(Op.ACQUIRE): _acquire,
-    int(Op.CHECK): _read,
-    int(Op.GET): _read,
-    int(Op.LIST): _list,
-    int(Op.AUDIT_READ): _audit_read,
-    int(Op.FORCE_RELEASE): _force_release,
-    int(Op.ADD_MEMBER): _members,
-    int(Op.PROMOTE_MEMBER): _members,
-    int(Op.REMOVE_MEMBER): _members,
-    int(Op.CHANGE_SETTING): _settings,
-    int(Op.SHORTEN_RECOVERY_WAIT): _recovery_wait,
-}
-"""The check of every operation. One that is missing here is denied to everybody."""
-_DENIED_UNNAMED = _DENIED | {
-    int(Op.RENEW): _renew,
-    int(Op.CHANGE_TTL): _of_holder,
-    int(Op.RELEASE): _of_holder,
-}
+def refusals_by_rights(
+    requests: Sequence[Request], rights: Rights, attached: Collection[int], *, named: bool
+) -> list[Answer]:
+    """Return the answers to the requests that are not allowed."""
+    why: dict[int, str] = {}
+    for request in requests:
+        # Requests are removed from their frame by id, so two that share one are both refused.
+        if request.id not in why and (text := denied(request, rights, attached, named=named)):
+            why[request.id] = text
+    if not why:
+        return []
+    status = int(Status.FORBIDDEN if named else Status.UNAUTHENTICATED)
+    return [
+        Forbidden(id=request.id, status=status, final=False, why=why[request.id])
+        for request in requests
+        if request.id in why
+    ]

@@ -1,19 +1,26 @@
-"""Where requests come from, and so where their answers go: a connection of this node, or one behind a follower."""
+"""The state of one client connection."""
+
+from collections.abc import Iterable
 
 from raftlock.locks import LockTable
+from raftlock.locks.operations import OPERATIONS
 from raftlock.replica.admission.authorization import Rights
+from raftlock_wire import limits
+from raftlock_wire.answers import Answer, QuotaExceeded
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.limits import CLIENT_WAITING_SIZE_MAX, REQUESTS_PER_CONNECTION_MAX
+from raftlock_wire.requests import Request
 
 
-class Origin:
-    """One client connection, as the node sees it that answers for it.
+class ClientConnection:
+    """Where requests come from, and where their answers go.
 
-    A connection that a follower serves has an Origin there, and another at the leader with the follower's `node`.
+    A connection to a follower has one of these there, and another on the leader.
     """
 
     __slots__ = (
+        "_checked_index",
         "address",
         "attached",
         "client_name",
@@ -23,14 +30,13 @@ class Origin:
         "greeted",
         "in_flight",
         "key",
+        "leases_in_flight",
         "local",
-        "looked_index",
         "node",
         "number",
         "opening",
         "outstanding",
         "principal",
-        "renewing",
         "rights",
         "routed",
         "waiting_size",
@@ -38,63 +44,81 @@ class Origin:
 
     def __init__(self, *, node: NodeId, conn_id: int, principal: str, address: str) -> None:
         self.node = node
-        """The follower that serves the connection; NO_NODE: it is our own."""
+        """The follower that serves the connection, or NO_NODE if this node does."""
         self.local = node == NO_NODE
-        """Whether the connection is one of this node."""
         self.conn_id = conn_id
         self.number = conn_id
-        """Under which the leader knows it, where another node leads (`Clients.leader_lost`)."""
+        """The id under which its requests are forwarded. It changes when the leader is lost."""
         self.address = address
         self.name(principal)
         self.key = ""
-        """The hash of the access key that was shown; empty: none was, or nobody looks."""
+        """The hash of its access key. Empty if it sent none, or there is no access file."""
         self.rights: Rights | None = None
-        """What it may do. None: everything, or the node that serves the connection has looked."""
+        """None if everything is allowed, or if a follower does the checking."""
         self.concealed: set[int] = set()
-        """Ids of requests about locks that it may not read. They are kept until none of its requests is unanswered: a client
-        that reuses an id must not clear it with the answer to another request."""
+        """The ids of requests about locks that it may not read. They are kept until all requests
+        are answered, so that reusing an id for another request cannot clear it."""
         self.client_name = ""
         self.greeted = False
-        """Whether the hello was answered."""
+        """Whether its hello was accepted."""
         self.attached: set[int] = set()
-        """Sessions that this connection may name (R6: memory of the node that serves the connection)."""
+        """The sessions that it may name. Only the node that serves it knows them (R6)."""
         self.routed: set[int] = set()
-        """Sessions whose events this leader sends here."""
-        self.opening: dict[int, int] = {}
-        """Requests of open_session and attach that are not answered yet: request id to code."""
+        """On the leader: the sessions whose events are sent here."""
+        self.opening: set[int] = set()
+        """The ids of unanswered requests that attach a session if they succeed."""
         self.outstanding: dict[int, None] = {}
-        """Forwarded requests without an answer (R7): the ids, in order."""
+        """The ids of unanswered forwarded requests, in order (R7)."""
         self.in_flight = 0
-        """Requests without an answer."""
-        self.renewing = 0
-        """On the leader: leases in its renew requests that have no answer yet."""
+        """Unanswered requests."""
+        self.leases_in_flight = 0
+        """On the leader: the leases in its unanswered renew requests."""
         self.waiting_size = 0
-        """Bytes of frames that came and are not looked at yet."""
-        self.looked_index = 0
-        """Up to which entry `forget_ended` has looked."""
+        """Bytes of its frames that have not been handled yet."""
+        self._checked_index = 0
+        """The applied index at which ended sessions were last detached."""
 
     def name(self, principal: str) -> None:
-        """Set who it is."""
+        """Set the principal."""
         self.principal = principal
         self.envelope = pack(principal) + pack(self.address)
         """The first two elements of this connection's groups in a batch."""
 
-    def forget_ended(self, table: LockTable) -> None:
-        """Detach the sessions that are over, as far as this node's table knows."""
-        if self.looked_index == table.applied_index:
+    def reserve_sessions(self, requests: Iterable[Request], table: LockTable) -> list[Answer]:
+        """Record the requests that will attach a session, and refuse those beyond the limit."""
+        refused: list[Answer] = []
+        most, quota = limits.SESSIONS_PER_CONNECTION_MAX, "sessions_per_connection"
+        for request in requests:
+            if OPERATIONS[type(request)].attaches:
+                if len(self.attached) + len(self.opening) >= most:
+                    # A node that had lost the leader has missed the events of ended sessions.
+                    self._detach_ended(table)
+                if len(self.attached) + len(self.opening) < most:
+                    self.opening.add(request.id)
+                else:
+                    refusal = QuotaExceeded(id=request.id, final=False, quota=quota, limit=most)
+                    refused.append(refusal)
+        return refused
+
+    def _detach_ended(self, table: LockTable) -> None:
+        if self._checked_index == table.applied_index:
             return
-        self.looked_index = table.applied_index
+        self._checked_index = table.applied_index
         for session in list(self.attached):
             view = table.session(session)
-            # Ids only grow: a session that this node has not applied yet is above the counter, and may live.
+            # An id above the counter is of a session that this node has not applied yet.
             if view.ended if view is not None else session <= table.session_counter:
                 self.attached.discard(session)
 
     @property
     def wants_input(self) -> bool:
-        """Return whether more is welcome: false while too much waits or is without an answer."""
+        """Return False while too much of its input is queued or unanswered."""
         return (
             self.in_flight < REQUESTS_PER_CONNECTION_MAX
             and len(self.concealed) < REQUESTS_PER_CONNECTION_MAX
             and self.waiting_size < CLIENT_WAITING_SIZE_MAX
         )
+
+
+Origin = ClientConnection
+"""The name that leases/renewals.py still imports."""

@@ -4,7 +4,7 @@ It owns the order of the two: a client's end comes after its last request. It mu
 """
 
 from raftlock.replica import peer_messages
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.leader.leadership import Leadership
 from raftlock_wire import limits
@@ -19,16 +19,16 @@ class Forwarder:
         self._leadership = leadership
         self._effects = effects
         self._frames: list[tuple[int, str, str, bytes]] = []
-        self._gone: list[Origin] = []
+        self._gone: list[ClientConnection] = []
         """Connections that closed, until the last frame of theirs is handled."""
         self._untold: list[int] = []
         """Numbers of connections that are over, and the leader does not know it yet."""
 
-    def frame(self, origin: Origin, payload: bytes) -> None:
+    def frame(self, origin: ClientConnection, payload: bytes) -> None:
         """Take requests of a client of this node."""
         self._frames.append((origin.number, origin.principal, origin.address, payload))
 
-    def closed(self, origin: Origin | None) -> None:
+    def closed(self, origin: ClientConnection | None) -> None:
         """Learn that a connection is gone, if it was one. What it sent before is handled yet."""
         if origin is not None:
             self._gone.append(origin)

@@ -1,65 +1,59 @@
-"""What this node's clients ask while it knows no leader: it goes to the next one, if there soon is one.
+"""Requests that arrive while no leader is known, kept briefly for the next one.
 
-An election takes less time than most pauses between two attempts of a client. It owns what is kept, and until when. It
-must not know what becomes of it.
+An election usually takes less time than a client's pause between two attempts.
 """
 
 from collections import OrderedDict, deque
 
 from raftlock.replica.admission.classify import ClassifiedFrame
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock_wire.limits import LEADERLESS_MS
 
 
 class PendingForLeader:
-    """Requests that need a leader, in order, each of a connection of this node."""
+    """Frames of this node's own connections, in order."""
 
     def __init__(self) -> None:
-        self._kept: OrderedDict[int, tuple[Origin, ClassifiedFrame]] = OrderedDict()
-        """By number, in order."""
-        self._numbers: dict[Origin, deque[int]] = {}
-        """What is kept of each connection: thousands may go at the same time, and each forgets only its own."""
+        self._frames: OrderedDict[int, tuple[ClientConnection, ClassifiedFrame]] = OrderedDict()
+        """By sequence number."""
+        self.origins: dict[ClientConnection, deque[int]] = {}
+        """The numbers of each connection's frames, so that dropping a connection needs no scan."""
         self._last = 0
         self._known_us = 0
-        """When a leader was known last, or the time of the first turn."""
-        self.hopes = False
-        """Whether there may soon be a leader, so that requests are kept."""
+        """When a leader was last known, or the time of the first turn."""
+        self.expects_leader = False
+        """Whether the leader has been missing so briefly that requests are kept."""
 
     def __len__(self) -> int:
-        return len(self._kept)
+        return len(self._frames)
 
-    def look(self, now_us: int, *, leader_known: bool) -> None:
-        """Learn whether a leader is known now."""
+    def update(self, now_us: int, *, leader_known: bool) -> None:
+        """Record whether a leader is known now."""
         if leader_known or not self._known_us:
             self._known_us = now_us
-        self.hopes = not leader_known and now_us < self._known_us + LEADERLESS_MS * 1_000
+        self.expects_leader = not leader_known and now_us < self._known_us + LEADERLESS_MS * 1_000
 
     @property
     def wake_us(self) -> int | None:
-        """Return when it is over with hoping, while somebody waits for that, or None."""
-        return self._known_us + LEADERLESS_MS * 1_000 if self._kept else None
+        """Return when the frames time out, or None if there are none."""
+        return self._known_us + LEADERLESS_MS * 1_000 if self._frames else None
 
-    def keep(self, origin: Origin, sorted_: ClassifiedFrame) -> int:
-        """Keep the requests of a frame. Return their size."""
+    def keep(self, origin: ClientConnection, frame: ClassifiedFrame) -> None:
+        """Append a frame."""
         self._last += 1
-        self._kept[self._last] = (origin, sorted_)
-        self._numbers.setdefault(origin, deque()).append(self._last)
-        return len(sorted_.passed)
+        self._frames[self._last] = (origin, frame)
+        self.origins.setdefault(origin, deque()).append(self._last)
 
-    def __contains__(self, origin: Origin) -> bool:
-        """Return whether something of a connection is kept: what it asks now comes after that."""
-        return origin in self._numbers
-
-    def take(self) -> tuple[Origin, ClassifiedFrame]:
+    def take(self) -> tuple[ClientConnection, ClassifiedFrame]:
         """Remove and return the first frame."""
-        _, (origin, sorted_) = self._kept.popitem(last=False)
-        numbers = self._numbers[origin]
+        _, (origin, frame) = self._frames.popitem(last=False)
+        numbers = self.origins[origin]
         numbers.popleft()
         if not numbers:
-            del self._numbers[origin]
-        return origin, sorted_
+            del self.origins[origin]
+        return origin, frame
 
-    def drop(self, origin: Origin) -> int:
-        """Forget what a connection asked. Return its size."""
-        dropped = [self._kept.pop(number) for number in self._numbers.pop(origin, ())]
-        return sum(len(sorted_.passed) for _, sorted_ in dropped)
+    def drop(self, origin: ClientConnection) -> int:
+        """Discard a connection's frames, and return their size in bytes."""
+        dropped = [self._frames.pop(number) for number in self.origins.pop(origin, ())]
+        return sum(len(frame.payload) for _, frame in dropped)

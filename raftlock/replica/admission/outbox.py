@@ -1,58 +1,57 @@
-"""Answers and events of one turn, gathered so that each connection gets one write (decision 1).
+"""Collects the answers and events of one turn, so that each connection gets one write.
 
-It owns the way from an Origin to a frame: straight to a connection of this node, or through the follower that serves
-it. It must not know why an answer is what it is.
+They go directly to this node's own connections, and through the follower to any other.
 """
 
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Any
 
 from raftlock.replica.admission.concealing import conceal
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.peer_messages import encode_forward_result
+from raftlock_wire.answers import Answer, SessionEndedEvent, SessionOpened
 from raftlock_wire.codec import array_body_offset, array_header
 from raftlock_wire.ids import NodeId
-from raftlock_wire.limits import FRAME_MESSAGES_MAX, SESSION_TTL_MS_MAX
-from raftlock_wire.messages import Event, Op
+from raftlock_wire.limits import FRAME_MESSAGES_MAX
 from raftlock_wire.own import pack_own
-from raftlock_wire.status import Status
-
-type Answer = tuple[Any, ...]
 
 
 class Outbox:
-    """What goes out to clients at the end of the turn."""
+    """What is sent to clients at the end of the turn."""
 
     def __init__(self) -> None:
-        self._messages: defaultdict[Origin, list[Answer]] = defaultdict(list)
-        self._pages: list[tuple[Origin, bytes]] = []
+        self._messages: defaultdict[ClientConnection, list[object]] = defaultdict(list)
+        self._pages: list[tuple[ClientConnection, bytes]] = []
 
-    def answers(self, origin: Origin, answers: Sequence[Answer]) -> None:
+    def answers(self, origin: ClientConnection, answers: Sequence[Answer]) -> None:
         """Add answers, each of which ends the attempt with its request id."""
+        if origin.opening or origin.concealed:
+            answers = [screen(origin, answer) for answer in answers]
+        self.screened_answers(origin, answers)
+
+    def screened_answers(self, origin: ClientConnection, answers: Sequence[object]) -> None:
+        """Add answers that have passed through `screen`, or have no need to."""
         origin.in_flight -= len(answers)
-        if origin.opening:
-            note_attached(origin, answers)
-        if origin.concealed:
-            answers = [conceal(one) if one[0] in origin.concealed else one for one in answers]
-            _forget_concealed(origin)
+        if origin.concealed and not origin.in_flight:
+            origin.concealed.clear()
         self._messages[origin] += answers
 
-    def page(self, origin: Origin, encoded: bytes) -> None:
-        """Add one answer that is encoded already, as an array that holds nothing else. It must have nothing to conceal."""
+    def page(self, origin: ClientConnection, encoded: bytes) -> None:
+        """Add an encoded array of one large answer, which must have nothing to conceal."""
         origin.in_flight -= 1
-        _forget_concealed(origin)
+        if not origin.in_flight:
+            origin.concealed.clear()
         self._pages.append((origin, encoded))
 
-    def event(self, origin: Origin, event: Answer) -> None:
+    def event(self, origin: ClientConnection, event: object) -> None:
         """Add a pushed event."""
-        if event[1] == Event.SESSION_ENDED:
-            origin.attached.discard(event[2])
+        if type(event) is SessionEndedEvent:
+            origin.attached.discard(event.session)
         self._messages[origin].append(event)
 
     def flush(self, leader_id: NodeId, effects: Effects) -> None:
-        """Move everything into the effects: one payload a connection, or more where one would hold too many messages."""
+        """Move everything into the effects, in as few frames per connection as the limit allows."""
         if not (self._messages or self._pages):
             return
         forwarded: dict[NodeId, list[tuple[int, bytes]]] = {}
@@ -75,30 +74,10 @@ class Outbox:
             effects.peer_frames.append(PeerFrame(node, encode_forward_result(results)))
 
 
-def _forget_concealed(origin: Origin) -> None:
-    if not origin.in_flight:
-        origin.concealed.clear()
-
-
-def note_attached(origin: Origin, answers: Sequence[Answer]) -> None:
-    """Attach the sessions whose open_session or attach was just answered OK (R6)."""
-    for answer in answers:
-        code = origin.opening.pop(answer[0], None)
-        opens = code in (Op.OPEN_SESSION, Op.ATTACH) and answer[1] == Status.OK
-        if opens and _names_session(answer):
-            origin.attached.add(answer[3])
-
-
-def _names_session(answer: Answer) -> bool:
-    """Return whether an OK is that of an open_session or attach: [id, OK, true, session, ttl_ms, count].
-
-    A client that uses one id for two requests must not attach a session by the answer to the other: it could name
-    any session without its nonce. The answer to an acquire has the same shape, but a token where this has a ttl, and
-    tokens begin far above the longest ttl of a session (T1).
-    """
-    return (
-        len(answer) == 6
-        and type(answer[3]) is int
-        and type(answer[4]) is int
-        and answer[4] <= SESSION_TTL_MS_MAX
-    )
+def screen(origin: ClientConnection, answer: Answer) -> Answer:
+    """Return an answer as the client may see it, and attach the session that it opens (R6)."""
+    if answer.id in origin.opening:
+        origin.opening.remove(answer.id)
+        if type(answer) is SessionOpened:
+            origin.attached.add(answer.session)
+    return conceal(answer) if answer.id in origin.concealed else answer

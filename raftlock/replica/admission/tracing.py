@@ -1,16 +1,21 @@
-"""What a log at debug level says of a frame: which requests came from where, and which way they go."""
+"""The debug log's line for a frame: its requests, where they are from, and where they go."""
 
-from typing import Any
+from collections.abc import Sequence
 
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.admission.decode import Message
 from raftlock.replica.effects import Notice
+from raftlock_wire.ids import NodeId
 
 TRACED_MAX = 16
-"""A frame's line names so many of its requests."""
+"""Request ids per line."""
 
 
-def way_of(origin: Origin, requests: tuple[Any, ...], *, goes: str) -> Notice:
-    """Return the line: a connection has the same id on the follower and on the leader."""
-    ids = ",".join(str(request[1]) for request in requests[:TRACED_MAX])
-    came = "client" if origin.local else f"node-{origin.node}"
-    return Notice("request", {"conn": origin.conn_id, "ids": ids, "came": came, "goes": goes})
+def trace_notice(
+    origin: ClientConnection, messages: Sequence[Message], leader_id: NodeId, serving: bool
+) -> Notice:
+    """Return the line. A connection has the same id on the follower and on the leader."""
+    ids = ",".join(str(message.id) for message in messages[:TRACED_MAX])
+    source = "client" if origin.local else f"node-{origin.node}"
+    target = "log" if serving else f"node-{leader_id or 'none'}"
+    return Notice("request", {"conn": origin.conn_id, "ids": ids, "came": source, "goes": target})

@@ -4,20 +4,17 @@ One page is read at a time. The queue is bounded, both in total and per connecti
 """
 
 from collections import deque
-from typing import Any
 
 from raftlock.replica.admission.classify import overloaded
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.connections import Clients
 from raftlock.replica.admission.outbox import Outbox
 from raftlock.replica.audit.query_jobs import RecordsJob, RecordsRead
 from raftlock.replica.effects import Effects
 from raftlock.telemetry.counters import Counters
+from raftlock_wire.answers import Answer
 from raftlock_wire.limits import AUDIT_READS_MAX, AUDIT_READS_PER_CONNECTION_MAX
-from raftlock_wire.messages import Op
-
-type Request = tuple[Any, ...]
-type Answer = tuple[Any, ...]
+from raftlock_wire.requests import AuditRead
 
 
 class AuditQueries:
@@ -30,10 +27,10 @@ class AuditQueries:
         self._outbox = outbox
         self._effects = effects
         self._counters = counters
-        self._queue: deque[tuple[Origin, Request]] = deque()
-        self._waiting: dict[Origin, int] = {}
+        self._queue: deque[tuple[ClientConnection, AuditRead]] = deque()
+        self._waiting: dict[ClientConnection, int] = {}
         """The number of queued requests per connection."""
-        self._in_flight: tuple[Origin, Request] | None = None
+        self._in_flight: tuple[ClientConnection, AuditRead] | None = None
         self._read: RecordsRead | None = None
         self.records = 0
         """Records sent since the process started."""
@@ -43,11 +40,11 @@ class AuditQueries:
     def __len__(self) -> int:
         return len(self._queue) + (self._in_flight is not None)
 
-    def ask(self, origin: Origin, request: Request) -> Answer | None:
+    def ask(self, origin: ClientConnection, request: AuditRead) -> Answer | None:
         """Queue a request. Return an OVERLOADED answer if the queue is full."""
         own = self._waiting.get(origin, 0)
         if len(self._queue) >= AUDIT_READS_MAX or own >= AUDIT_READS_PER_CONNECTION_MAX:
-            return overloaded(request, "queue")
+            return overloaded(request.id)
         self._waiting[origin] = own + 1
         self._queue.append((origin, request))
         return None
@@ -65,7 +62,7 @@ class AuditQueries:
             self.records += read.records
             self.scanned += read.scanned
             if self._counters is not None:
-                self._counters.operation(int(Op.AUDIT_READ), read.status)
+                self._counters.operation(request.code, read.status)
             self._outbox.page(origin, read.encoded)
         while self._queue and self._in_flight is None:
             origin, request = self._queue.popleft()

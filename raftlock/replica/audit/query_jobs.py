@@ -6,14 +6,18 @@ works in slices, and returns encoded answers that the loop only has to send.
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+from msgspec import Raw
 
 from raftlock.audit import AuditDamaged
 from raftlock.audit.query.filter import Question
 from raftlock.audit.query.pages import Bounds, Files, PageReader, Place
 from raftlock.audit.segments.backfill import Part, read_part
-from raftlock_wire.codec import array_header, pack
+from raftlock_wire.answers import AuditPage, Refused
 from raftlock_wire.errors import BadFrame
+from raftlock_wire.own import pack_own
+from raftlock_wire.requests import AuditRead
 from raftlock_wire.status import Status
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -24,8 +28,7 @@ _LATEST_US = 253_402_300_799_999_999
 class RecordsJob(NamedTuple):
     """Read a page. Result: a RecordsRead."""
 
-    request: tuple[Any, ...]
-    """A validated AUDIT_READ request."""
+    request: AuditRead
     applied_index: int
 
 
@@ -77,46 +80,43 @@ class RecordsRunner:
 
         A read error becomes a refusal: it must not stop a node that serves locks.
         """
-        _, request_id, index, position, *_, limit = job.request
+        request = job.request
         if self._reader is None:
-            return refused(request_id, "no_audit", "this node keeps no audit")
-        bounds = Bounds(records=limit, goes_on=self._pace())
+            return refused(request.id, "no_audit", "this node keeps no audit")
+        bounds = Bounds(records=request.limit, goes_on=self._pace())
+        start = Place(request.from_index, request.from_position)
         try:
-            page = self._reader.read(question_of(job.request), Place(index, position), bounds)
+            page = self._reader.read(question_of(request), start, bounds)
         except (AuditDamaged, BadFrame, OSError) as error:
-            return refused(request_id, "unreadable", str(error))
-        head = (
-            request_id, int(Status.OK), True, job.applied_index, page.spans, *page.next, page.complete,
-        )  # fmt: skip
-        encoded = b"".join(
-            (
-                array_header(1),
-                array_header(len(head) + 1),
-                *map(pack, head),
-                array_header(len(page.rows)),
-                *page.rows,
-            )
+            return refused(request.id, "unreadable", str(error))
+        next_index, next_position = page.next
+        answer = AuditPage(
+            id=request.id,
+            applied_index=job.applied_index,
+            spans=page.spans,
+            next_index=next_index,
+            next_position=next_position,
+            complete=page.complete,
+            rows=[Raw(row) for row in page.rows],
         )
-        return RecordsRead(Status.OK, encoded, len(page.rows), page.scanned)
+        return RecordsRead(Status.OK, pack_own([answer]), len(page.rows), page.scanned)
 
 
 def refused(request_id: int, cause: str, why: str) -> RecordsRead:
     """Return a REFUSED answer to a query."""
-    answer = (request_id, int(Status.REFUSED), True, cause, why)
-    return RecordsRead(Status.REFUSED, pack([answer]))
+    return RecordsRead(Status.REFUSED, pack_own([Refused(id=request_id, cause=cause, why=why)]))
 
 
-def question_of(request: tuple[Any, ...]) -> Question:
-    """Return the filter that an AUDIT_READ request describes."""
-    _, _, _, _, resource, prefix, owner, token, operation, since_us, until_us, _ = request
+def question_of(request: AuditRead) -> Question:
+    """Return the filter that a request describes."""
     return Question(
-        resource=resource,
-        prefix=prefix,
-        owner=owner,
-        token=token,
-        operation=operation,
-        since=_to_datetime(since_us),
-        until=_to_datetime(until_us),
+        resource=request.resource,
+        prefix=request.prefix,
+        owner=request.owner,
+        token=request.token,
+        operation=request.operation,
+        since=_to_datetime(request.since_us),
+        until=_to_datetime(request.until_us),
     )
 
 

@@ -6,19 +6,18 @@ is not resent. Nothing is counted twice, and the logged counts are lower bounds.
 """
 
 from collections.abc import Sequence
-from typing import Any
 
 from raftlock.raft import Raft, Role
 from raftlock.replica import peer_messages
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.peer_messages import Refused
 from raftlock_wire import limits
+from raftlock_wire.answers import Answer, BadRequest, Forbidden, Overloaded, QuotaExceeded
 from raftlock_wire.ids import NO_NODE, NodeId
-from raftlock_wire.messages import Op
-from raftlock_wire.status import Status
+from raftlock_wire.requests import Refusals
 
 EVERY_US = limits.REFUSALS_EVERY_MS * 1_000
 RETRY_US = 1_000_000
@@ -29,8 +28,6 @@ Counting continues.
 OTHERS = "other"
 """The placeholder for all hosts and principals beyond those reported by name."""
 
-_OVERLOADED, _QUOTA_EXCEEDED = int(Status.OVERLOADED), int(Status.QUOTA_EXCEEDED)
-_NO_QUORUM = int(Status.NO_QUORUM)
 _Key = tuple[int, str, str, str]
 
 
@@ -62,18 +59,22 @@ class RefusalCounts:
 
     # Counting
 
-    def refused(self, origin: Origin, answers: Sequence[tuple[Any, ...]]) -> None:
+    def refused(self, origin: ClientConnection, answers: Sequence[Answer]) -> None:
         """Count requests that this node answered without logging them.
 
         NO_QUORUM is not counted: it reports that the cluster is unavailable, not a refusal.
         """
         for answer in answers:
-            status = answer[1]
-            if status != _NO_QUORUM:
-                # OVERLOADED has its reason after the retry delay. Other answers have it first.
-                self.count(origin, status, str(answer[4 if status == _OVERLOADED else 3]))
+            match answer:
+                case (
+                    Overloaded(reason=reason)
+                    | BadRequest(field=reason)
+                    | Forbidden(why=reason)
+                    | QuotaExceeded(quota=reason)
+                ):
+                    self.count(origin, answer.status, reason)
 
-    def count(self, origin: Origin, status: int, reason: str) -> None:
+    def count(self, origin: ClientConnection, status: int, reason: str) -> None:
         """Count one refusal. `reason` must come from a small set."""
         host = origin.address.rpartition(":")[0] or origin.address
         length_max = limits.REFUSAL_NAME_MAX
@@ -121,7 +122,7 @@ class RefusalCounts:
             self.wake_us = now_us + RETRY_US
 
     def _log(self, node: NodeId, since_us: int, items: Sequence[Refused]) -> None:
-        self._leadership.batcher.command((int(Op.REFUSALS), 0, int(node), since_us, items))
+        self._leadership.batcher.command(Refusals(0, node, since_us, items))
 
     def _take(self) -> list[Refused]:
         """Return the largest counts, with the rest summed per status and reason, and reset them."""

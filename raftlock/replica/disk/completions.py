@@ -42,7 +42,7 @@ class Completions:
         self._recorder = recorder
         self._snapshots = snapshots
         self._effects = effects
-        self.came: list[tuple[Job, Any]] = []
+        self.pending: list[tuple[Job, Any]] = []
         self._wanted: dict[NodeId, ReadChunkJob] = {}
         """The most recently requested chunk of each peer that has a read in flight."""
 
@@ -57,12 +57,12 @@ class Completions:
 
     def add(self, job: Job, result: Any) -> None:
         """Queue a completed job."""
-        self.came.append((job, result))
+        self.pending.append((job, result))
 
     def turn(self, now_us: int) -> None:
         """Handle all queued results."""
-        came, self.came = self.came, []
-        for job, result in came:
+        pending, self.pending = self.pending, []
+        for job, result in pending:
             match job:
                 case WriteJob():
                     self._raft.durable(result.number)

@@ -12,15 +12,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.fair_queue import FairQueue
 from raftlock_wire.codec import array_header
 from raftlock_wire.limits import LIGHT_REQUESTS_MAX
-from raftlock_wire.messages import Op
 from raftlock_wire.own import pack_own
+from raftlock_wire.requests import LeaseRequest, MemberChange, RenewalCounts, Request
 
-type Request = tuple[Any, ...]
-type Affects = Callable[[str, Request], bool]
+type Affects = Callable[[str, LeaseRequest], bool]
 """Whether a principal's command can affect the lease whose token it names."""
 
 BATCH_SIZE_MAX = 1 << 20
@@ -37,24 +36,18 @@ answer, while others ask too: their requests come after no more of them than tha
 ENTRIES_ALONE = 32
 """After so many entries without a request of anybody else, they may have as much as a write takes."""
 
-_RENEWALS = int(Op.RENEWALS)
-_NAMES_TOKEN = frozenset(
-    map(int, (Op.RELEASE, Op.CHANGE_TTL, Op.FORCE_RELEASE, Op.EXPIRE_LOCK, Op.LOGGED_RENEW))
-)
-"""Commands on one lease: its token is their fourth element."""
-
 
 @dataclass(slots=True)
 class Group:
-    """Requests of one origin that travel together. (A class with slots: a named tuple takes half as long again to make.)"""
+    """Requests of one sender that are logged together."""
 
-    origin: Origin | None
-    """None: the leader's own commands."""
-    requests: tuple[Any, ...]
-    """As apply takes them: (principal, address, *requests)."""
+    origin: ClientConnection | None
+    """None for the leader's own commands."""
+    requests: Sequence[Request]
+    content: tuple[Any, ...]
+    """The form that apply takes: (principal, address, *requests)."""
     encoded: bytes
-    ordinary: int
-    plain: bool
+    sheddable: int
     hooks: tuple[Any, ...]
     """What the leader does once the group is applied. Its own commands have one each."""
 
@@ -72,12 +65,12 @@ class Batcher:
     """The requests that wait for the next entry, in order."""
 
     def __init__(self) -> None:
-        self._came: list[Group] = []
+        self._arrived: list[Group] = []
         self._size = self._commands = 0
         """Of what came."""
-        self._left: FairQueue[Origin, Group] = FairQueue()
+        self._backlog: FairQueue[ClientConnection, Group] = FairQueue()
         """What did not fit into the entries before."""
-        self._heavy: FairQueue[Origin, Group] = FairQueue()
+        self._heavy: FairQueue[ClientConnection, Group] = FairQueue()
         """What connections asked for that ask for much at a time."""
         self._heavy_in_log = 0
         self._alone = 0
@@ -88,11 +81,11 @@ class Batcher:
 
     def __bool__(self) -> bool:
         """Return whether the next entry would hold anything."""
-        waits = self._came or self._own or self._left.count
+        waits = self._arrived or self._own or self._backlog.count
         return bool(waits or (self._heavy.count and self._takes_heavy))
 
     def __len__(self) -> int:
-        return len(self._came) + self._left.count + self._heavy.count + bool(self._own)
+        return len(self._arrived) + self._backlog.count + self._heavy.count + bool(self._own)
 
     @property
     def _takes_heavy(self) -> bool:
@@ -102,23 +95,22 @@ class Batcher:
 
     def add(
         self,
-        origin: Origin,
-        requests: tuple[Request, ...],
+        origin: ClientConnection,
+        requests: Sequence[Request],
         body: bytes,
         *,
-        ordinary: int,
-        plain: bool,
+        sheddable: int,
         hooks: tuple[Any, ...] = (),
     ) -> None:
         """Add requests of a client, with their own bytes (decision 2)."""
         encoded = array_header(2 + len(requests)) + origin.envelope + body
         content = (origin.principal, origin.address, *requests)
-        group = Group(origin, content, encoded, ordinary, plain, hooks)
+        group = Group(origin, requests, content, encoded, sheddable, hooks)
         # One whose earlier requests still wait there must not overtake itself.
         if origin.in_flight > LIGHT_REQUESTS_MAX or (self._heavy.count and origin in self._heavy):
             self._heavy.add(origin, group, BATCH_SHARE)
             return
-        self._came.append(group)
+        self._arrived.append(group)
         self._size += len(encoded)
         self._commands += len(requests)
 
@@ -142,32 +134,32 @@ class Batcher:
         groups: list[Group] = []
         size = commands = 0
         # Up to half of an entry is for clients while they wait: logged renewals are the leader's own commands too.
-        wanted = BATCH_COMMANDS_MAX if self._left.count or self._heavy.count else self._commands
+        wanted = BATCH_COMMANDS_MAX if self._backlog.count or self._heavy.count else self._commands
         most = max(BATCH_COMMANDS_MAX // 2, BATCH_COMMANDS_MAX - wanted)
         own, hooks = self._own[:most], self._hooks[:most]
         if own:
             del self._own[:most], self._hooks[:most]
             groups.append(_own_group(own, hooks))
             size, commands = len(groups[0].encoded), len(own)
-        self._alone = 0 if self._came or self._left else self._alone + 1
+        self._alone = 0 if self._arrived or self._backlog else self._alone + 1
         heavy = 0
         while self._takes_heavy and size < BATCH_SIZE_MAX // 2 and heavy < BATCH_COMMANDS_MAX:
             group = self._take_share(self._heavy, groups)
             size += len(group.encoded)
-            heavy += len(group.requests) - 2
-            self._heavy_in_log += len(group.requests) - 2
+            heavy += len(group.requests)
+            self._heavy_in_log += len(group.requests)
         commands += heavy
         fits = (
             size + self._size <= BATCH_SIZE_MAX and commands + self._commands <= BATCH_COMMANDS_MAX
         )
-        if fits and not self._left.count:
+        if fits and not self._backlog.count:
             groups += self._take_all()
         else:
             self._take_shares(groups, size, commands)
         if renewals:
             counts = _counts_of(groups, renewals, affects)
             if counts:
-                groups[: bool(own)] = [_own_group([(_RENEWALS, 0, counts), *own], [None, *hooks])]
+                groups[: bool(own)] = [_own_group([RenewalCounts(0, counts), *own], [None, *hooks])]
         data = array_header(len(groups)) + b"".join([group.encoded for group in groups])
         return Batch(data, tuple(groups), heavy)
 
@@ -176,25 +168,25 @@ class Batcher:
         self._heavy_in_log -= batch.heavy
 
     def _take_all(self) -> list[Group]:
-        came, self._came = self._came, []
+        arrived, self._arrived = self._arrived, []
         self._size = self._commands = 0
-        return came
+        return arrived
 
     def _take_shares(self, groups: list[Group], size: int, commands: int) -> None:
         """Fill an entry that has so much already, each connection in its turn."""
-        left = self._left
+        backlog = self._backlog
         for group in self._take_all():
             assert group.origin is not None
-            left.add(group.origin, group, BATCH_SHARE)
-        while left and size < BATCH_SIZE_MAX and commands < BATCH_COMMANDS_MAX:
-            group = self._take_share(left, groups)
+            backlog.add(group.origin, group, BATCH_SHARE)
+        while backlog and size < BATCH_SIZE_MAX and commands < BATCH_COMMANDS_MAX:
+            group = self._take_share(backlog, groups)
             size += len(group.encoded)
-            commands += len(group.requests) - 2
+            commands += len(group.requests)
 
     @staticmethod
-    def _take_share(waiting: FairQueue[Origin, Group], groups: list[Group]) -> Group:
+    def _take_share(waiting: FairQueue[ClientConnection, Group], groups: list[Group]) -> Group:
         origin, group = waiting.take(BATCH_SHARE)
-        waiting.charge(origin, len(group.requests) - 2)
+        waiting.charge(origin, len(group.requests))
         groups.append(group)
         return group
 
@@ -202,7 +194,7 @@ class Batcher:
         """Remove everything and return it: leadership is lost, none of it was appended."""
         groups = [
             waiting.take(BATCH_SHARE)[1]
-            for waiting in (self._heavy, self._left)
+            for waiting in (self._heavy, self._backlog)
             for _ in range(len(waiting))
         ]
         self._heavy_in_log = 0
@@ -220,17 +212,23 @@ def alone(request: Request) -> bytes:
 
 def _own_group(requests: list[Request], hooks: list[Any]) -> Group:
     content = ("", "", *requests)
-    return Group(None, content, pack_own(content), 0, False, tuple(hooks))
+    # msgspec always writes the optional last field of a MemberChange, which the log leaves out.
+    has_optional = MemberChange in map(type, requests)
+    wire = ("", "", *[request.fields() for request in requests]) if has_optional else content
+    return Group(None, requests, content, pack_own(wire), 0, tuple(hooks))
 
 
 def _counts_of(
     groups: list[Group], renewals: dict[int, int], affects: Affects
 ) -> list[tuple[int, int]]:
-    """Remove and return the counts of the tokens that commands name which end or change a lease."""
+    """Remove and return the renewal counts of the leases that these commands end or change."""
     tokens: dict[int, None] = {}
     for group in groups:
-        # One look a command, in a comprehension: 0.03 us.
-        for command in [r for r in group.requests[2:] if r[0] in _NAMES_TOKEN and r[3] in renewals]:
-            if group.origin is None or affects(group.requests[0], command):
-                tokens[command[3]] = None
+        for command in group.requests:
+            if (
+                isinstance(command, LeaseRequest)
+                and command.token in renewals
+                and (group.origin is None or affects(group.origin.principal, command))
+            ):
+                tokens[command.token] = None
     return [(token, renewals.pop(token)) for token in tokens]

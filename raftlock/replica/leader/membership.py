@@ -1,26 +1,20 @@
-"""The members of the cluster: who asks for them, who asks to change them, and which changes are refused (thesis 4).
+"""Requests that list or change the members, and the rules for refusing a change (Raft thesis, 4)."""
 
-It owns the change that this leader has in the log, and who waits for it. It must not know links, nor how a change is
-carried out: consensus does that.
-"""
-
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from raftlock.raft import MembershipBusy, NotLeader, PeerView, Raft
-from raftlock.replica.admission.classify import no_quorum, overloaded, unknown
+from raftlock.replica.admission.classify import overloaded
 from raftlock.replica.effects import Effects
 from raftlock.replica.leader.batcher import alone
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.read_index import Read
 from raftlock_wire import limits
+from raftlock_wire.answers import Answer, MemberInfo, MemberList, NoQuorum, Refused, Unknown
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, NodeId
 from raftlock_wire.membership import Member, Membership, decode_membership
-from raftlock_wire.messages import Op, reason_of
+from raftlock_wire.requests import AddMember, MemberChange, MemberRequest, PromoteMember
 from raftlock_wire.status import Status
-
-type Request = tuple[Any, ...]
-type Answer = tuple[Any, ...]
 
 
 class Refusal(NamedTuple):
@@ -44,18 +38,18 @@ class Seen(NamedTuple):
         )
 
 
-def planned(now: Membership, request: Request, seen: Seen) -> Membership | Refusal | None:
+def planned(now: Membership, request: MemberRequest, seen: Seen) -> Membership | Refusal | None:
     """Return the membership that a change leads to, or why it is not made; None: it is so already.
 
     A change names the incarnation, so that one that comes late, or twice, never means the directory after it.
     """
-    match request[0]:
-        case Op.ADD_MEMBER:
-            return _added(now, Member(*request[2:6])._replace(learner=True))
-        case Op.PROMOTE_MEMBER:
-            return _promoted(now, request[2], request[3], seen)
-        case _:
-            return _removed(now, request[2], request[3], seen)
+    node_id, incarnation = NodeId(request.node_id), request.incarnation
+    if isinstance(request, AddMember):
+        new = Member(node_id, incarnation, request.peer_address, request.client_address)
+        return _added(now, new._replace(learner=True))
+    if isinstance(request, PromoteMember):
+        return _promoted(now, node_id, incarnation, seen)
+    return _removed(now, node_id, incarnation, seen)
 
 
 def _added(now: Membership, new: Member) -> Membership | Refusal | None:
@@ -131,11 +125,18 @@ def _with_majority(new: Membership, seen: Seen) -> Membership | Refusal:
     return new
 
 
-def _record(read: Read, status: Status, why: str) -> Request:
-    """Return what the log says of who asked for a change, and what became of it: the members alone do not (the audit)."""
-    op, _, node_id = read.request[:3]
-    asked_by = (read.origin.principal, read.origin.address, *reason_of(read.request))
-    return (int(Op.MEMBER_CHANGE), 0, op, int(node_id), int(status), why, *asked_by)
+def _record(read: Read, request: MemberRequest, status: Status, why: str) -> MemberChange:
+    """Return the audit's record of who asked for a change, and how it was answered."""
+    return MemberChange(
+        id=0,
+        asked=request.code,
+        node_id=request.node_id,
+        status=int(status),
+        why=why,
+        principal=read.origin.principal,
+        address=read.origin.address,
+        reason=request.reason,
+    )
 
 
 class Members:
@@ -158,17 +159,17 @@ class Members:
         self._leadership = leadership
         self._effects = effects
         self._pending: tuple[Index, Read] | None = None
-        self._told_behind: tuple[Any, ...] | None = None
+        self._told_behind: tuple[str, str, int, str] | None = None
         """Who was refused last because a learner is behind, and which learner."""
 
     def turn(self, *, stamp_us: int, wall_us: int) -> None:
         """Answer or propose what was confirmed: this node led when it came, and leads now."""
-        reads, self._leadership.of_members = self._leadership.of_members, []
+        reads, self._leadership.member_requests = self._leadership.member_requests, []
         for read in reads:
-            if read.request[0] == Op.MEMBERS:
-                self._leadership.finish(read, self._listed(read.request[1]))
-                continue
-            answer = self._change(read, stamp_us=stamp_us, wall_us=wall_us)
+            if isinstance(read.request, MemberRequest):
+                answer = self._change(read, read.request, stamp_us=stamp_us, wall_us=wall_us)
+            else:
+                answer = self._listed(read.request.id)
             if answer is not None:
                 self._leadership.finish(read, answer)
 
@@ -184,45 +185,58 @@ class Members:
                 behind, heard_ms = raft.last_index, None
             else:
                 behind, heard_ms = view.behind, view.heard_us // 1_000
-            of = (m.node_id, m.incarnation, m.peer_address, m.client_address, not m.learner)
-            shown.append((*of, behind, heard_ms))
+            shown.append(
+                MemberInfo(
+                    node_id=m.node_id,
+                    incarnation=m.incarnation,
+                    peer_address=m.peer_address,
+                    client_address=m.client_address,
+                    voter=not m.learner,
+                    behind=behind,
+                    heard_ms=heard_ms,
+                )
+            )
         settled = raft.membership_settled
-        return (request_id, int(Status.OK), True, self._cluster_id, settled, shown)
+        return MemberList(
+            id=request_id, cluster_id=self._cluster_id, settled=settled, members=shown
+        )
 
-    def _change(self, read: Read, *, stamp_us: int, wall_us: int) -> Answer | None:
+    def _change(
+        self, read: Read, request: MemberRequest, *, stamp_us: int, wall_us: int
+    ) -> Answer | None:
         """Begin a change, which is answered when it is applied (None), or return the answer."""
-        raft, request = self._raft, read.request
+        raft = self._raft
         # First of all: what the change before it comes to is not known yet, and so neither is what this one means.
         if self._pending is not None or not raft.membership_settled:
-            return overloaded(request, "members", limits.MEMBERS_RETRY_MS)
+            return overloaded(request.id, "members", limits.MEMBERS_RETRY_MS)
         seen = Seen(self._node_id, {view.node_id: view for view in raft.peer_views()})
         new = planned(raft.membership, request, seen)
         if new is None:
-            return (request[1], int(Status.OK), True)
+            return Answer(id=request.id)
         if isinstance(new, Refusal):
-            self._note_refusal(read, new)
-            return (request[1], int(Status.REFUSED), True, new.cause, new.why)
+            self._note_refusal(read, request, new)
+            return Refused(id=request.id, cause=new.cause, why=new.why)
         wall_us = max(wall_us, raft.last_wall_us)
         try:
             index = raft.change_membership(new, stamp_us=stamp_us, wall_us=wall_us)
         except MembershipBusy:
-            return overloaded(request, "members", limits.MEMBERS_RETRY_MS)
+            return overloaded(request.id, "members", limits.MEMBERS_RETRY_MS)
         except NotLeader:
-            return no_quorum(request, "leadership is being handed over")
+            return NoQuorum(id=request.id, why="leadership is being handed over")
         self._pending = (index, read)
         # Behind the change in the log: there is no record of one that is not there. And not with the next batch, which
         # waits for the disk: a leader that removes itself has handed over by then.
-        data = alone(_record(read, Status.OK, ""))
+        data = alone(_record(read, request, Status.OK, ""))
         raft.propose(EntryKind.BATCH, data, stamp_us=stamp_us, wall_us=wall_us)
         return None
 
-    def _note_refusal(self, read: Read, refusal: Refusal) -> None:
+    def _note_refusal(self, read: Read, request: MemberRequest, refusal: Refusal) -> None:
         """Let the log say who was refused, but not again who waits for a learner, and asks five times a second."""
-        asked = (read.origin.principal, read.origin.address, *read.request[2:4])
+        asked = (read.origin.principal, read.origin.address, request.node_id, request.incarnation)
         if refusal.cause == "behind" and asked == self._told_behind:
             return
         self._told_behind = asked if refusal.cause == "behind" else None
-        record = _record(read, Status.REFUSED, f"{refusal.cause}: {refusal.why}")
+        record = _record(read, request, Status.REFUSED, f"{refusal.cause}: {refusal.why}")
         self._leadership.batcher.command(record)
 
     def applied(self, entry: Entry) -> None:
@@ -239,11 +253,11 @@ class Members:
         if self._pending is not None and self._pending[0] == entry.index:
             read = self._pending[1]
             self._pending = None
-            self._leadership.finish(read, (read.request[1], int(Status.OK), True))
+            self._leadership.finish(read, Answer(id=read.request.id))
 
     def end(self) -> None:
         """Answer UNKNOWN for a change that was appended: leadership is lost (R4)."""
         if self._pending is not None:
             read = self._pending[1]
             self._pending = None
-            self._leadership.finish(read, unknown(read.request[1]))
+            self._leadership.finish(read, Unknown(id=read.request.id))

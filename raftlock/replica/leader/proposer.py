@@ -116,7 +116,7 @@ class Proposer:
             index = self._append(batch.data, stamp_us, wall_us)
             self._batches[index] = batch
             if self._counters is not None:
-                requests = sum([len(group.requests) - 2 for group in batch.groups])
+                requests = sum([len(group.requests) for group in batch.groups])
                 self._counters.proposed(index, requests, len(batch.data))
             size += len(batch.data)
             if size >= BATCH_SIZE_MAX or not leadership.batcher:

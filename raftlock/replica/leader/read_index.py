@@ -1,70 +1,63 @@
-"""Requests that go to no log: they wait for a quorum round and are answered by the state then (rule L4).
-
-It owns which requests wait for which round, and renewals that are put together from several answers. It must not
-know how rounds are made.
-"""
+"""Unlogged requests, which wait for a ReadIndex round and are answered from the state then (L4)."""
 
 from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import compress
 from typing import Any, NamedTuple
 
-from raftlock.locks import AUTO, SIZE_SINCE, LockTable, Terms, setting_problem
-from raftlock.replica.admission.classify import overloaded
-from raftlock.replica.admission.connection import Origin
-from raftlock.replica.leases.deadlines import Deadlines
+from msgspec import Raw
+
+from raftlock.locks import Terms
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.leases.renewal_groups import RenewalGroup
-from raftlock_wire.codec import array_header, pack
-from raftlock_wire.messages import Op
+from raftlock_wire.answers import LeaseAnswer, Renewed
+from raftlock_wire.codec import array_header
+from raftlock_wire.own import pack_own
+from raftlock_wire.requests import Renew, Request
 from raftlock_wire.status import Status
 
-type Request = tuple[Any, ...]
-type Item = tuple[Any, ...]
-
-ADMIN_COMMANDS = frozenset({int(Op.CHANGE_SETTING), int(Op.SHORTEN_RECOVERY_WAIT)})
-"""Requests that the leader logs only if the version in force defines them. A refusal waits for a round, like a read."""
-_OPEN = frozenset({int(Status.UNKNOWN), int(Status.NO_QUORUM)})
+_UNDECIDED = frozenset({int(Status.UNKNOWN), int(Status.NO_QUORUM)})
+_UNANSWERED = LeaseAnswer(status=int(Status.UNKNOWN))
 
 
 class Renewal:
-    """One renew request, whose leases are answered one by one."""
+    """A renew request, whose leases are answered one by one."""
 
     __slots__ = ("items", "missing", "origin", "request")
 
-    def __init__(self, origin: Origin, request: Request) -> None:
+    def __init__(self, origin: ClientConnection, request: Renew) -> None:
         self.origin = origin
         self.request = request
-        self.items: list[Item] = [()] * len(request[2])
+        self.items = [_UNANSWERED] * request.lease_count
         self.missing = len(self.items)
 
     def lease(self, position: int, receipt_us: int, *, rev: int = 0) -> RenewItem:
         """Return one lease, to be renewed from `receipt_us`."""
-        resource, token = self.request[2][position]
+        resource, token = self.request.leases[position]
         return RenewItem(self, position, resource, token, receipt_us, rev)
 
-    def answer(self, position: int, item: Item) -> bool:
+    def answer(self, position: int, item: LeaseAnswer) -> bool:
         """Set the answer of one lease. Return whether it was the last one missing."""
         self.items[position] = item
         self.missing -= 1
         return self.missing == 0
 
-    def answer_all(self, positions: Sequence[int], items: list[Item]) -> bool:
+    def answer_all(self, positions: Sequence[int], items: Sequence[LeaseAnswer]) -> bool:
         """Set the answers of several leases. Return whether they were the last ones missing."""
         for position, item in zip(positions, items, strict=True):
             self.items[position] = item
         self.missing -= len(items)
         return self.missing == 0
 
-    def result(self) -> tuple[Any, ...]:
-        """Return the whole answer: final when each lease's is."""
-        final = _OPEN.isdisjoint([item[0] for item in self.items])
-        return (self.request[1], int(Status.OK), final, self.items)
+    def result(self) -> Renewed:
+        """Return the whole answer."""
+        final = _UNDECIDED.isdisjoint([item.status for item in self.items])
+        return Renewed(id=self.request.id, final=final, items=self.items)
 
     def encoded(self, items: Iterable[bytes]) -> bytes:
-        """Return the encoding of an array that holds the whole answer, from those of the leases', all of them final."""
-        fields = pack((self.request[1], int(Status.OK), True))[1:]
-        head = array_header(1) + array_header(4) + fields + array_header(len(self.items))
-        return head + b"".join(items)
+        """Return an encoded array of the whole answer, given the encodings of final items."""
+        array: Any = Raw(array_header(len(self.items)) + b"".join(items))
+        return pack_own([Renewed(id=self.request.id, items=array)])
 
 
 class RenewItem(NamedTuple):
@@ -89,7 +82,7 @@ class GroupRenewal(NamedTuple):
     tokens: Sequence[int]
     terms: Sequence[Terms]
     """As they were at the receipt."""
-    cohort: RenewalGroup
+    group: RenewalGroup
     """What they were re-armed in."""
 
     def only(self, wanted: Sequence[object]) -> GroupRenewal:
@@ -113,7 +106,7 @@ class GroupRenewal(NamedTuple):
 class Read(NamedTuple):
     """A request that is answered by the state when its round is confirmed."""
 
-    origin: Origin
+    origin: ClientConnection
     request: Request
     receipt_us: int
 
@@ -166,63 +159,3 @@ class Reads:
         self._asked.clear()
         self._fresh, self.is_pressing = [], False
         return everything
-
-
-def session_answer(table: LockTable, read: Read) -> tuple[Any, ...]:
-    """Answer a keep-alive, or who wants to attach a session: that takes its nonce, and its principal (R8)."""
-    code, request_id, session, *nonce = read.request
-    view = table.session(session)
-    if view is None or view.ended:
-        return (request_id, int(Status.SESSION_EXPIRED), True)
-    if code == Op.KEEP_ALIVE:
-        return (request_id, int(Status.OK), True, view.count)
-    if view.nonce != nonce[0]:
-        return (request_id, int(Status.FORBIDDEN), True, "the nonce is not this session's")
-    if view.principal != read.origin.principal:
-        return (request_id, int(Status.FORBIDDEN), True, "the session is another principal's")
-    return (request_id, int(Status.OK), True, session, view.ttl_ms, view.count)
-
-
-def admin_refusal(table: LockTable, request: Request) -> tuple[Any, ...] | None:
-    """Return the refusal of one of the ADMIN_COMMANDS, or None if it may go into the log."""
-    code, request_id = request[:2]
-    is_known = code in table.versions[table.version]
-    if code == Op.CHANGE_SETTING:
-        problem = setting_problem(request[2], request[3])
-        if problem is not None:
-            return (request_id, int(Status.BAD_REQUEST), True, *problem)
-        if request[2] == "table_size_max":
-            is_known = table.version >= SIZE_SINCE
-    if not is_known:
-        # A member that does not know a command would stop at it (decision 7).
-        why = "a member runs a build that does not support this, or was upgraded only just now"
-        return (request_id, int(Status.REFUSED), True, "version", why)
-    return None
-
-
-def admin_answer(table: LockTable, request: Request, *, audit_full: str) -> tuple[Any, ...]:
-    """Answer SETTINGS, or an admin command that was refused. `audit_full`: what was chosen at the bootstrap."""
-    if request[0] in ADMIN_COMMANDS:
-        # Between the request and now the version may have been raised: then it is soon enough to ask again.
-        return admin_refusal(table, request) or overloaded(request, "queue")
-    values = {"audit_full": audit_full, **table.settings.by_name}
-    if table.version >= SIZE_SINCE:
-        values["table_size_max"] = table.settings.table_size_max or AUTO
-    return (request[1], int(Status.OK), True, values)
-
-
-def read_answer(
-    table: LockTable, request: Request, *, age_ms: int, leases: Deadlines | None, now_us: int
-) -> tuple[Any, ...]:
-    """Answer a get or a list from the table. Only a leader has `leases` to say when something expires."""
-
-    def fill(info: tuple[Any, ...]) -> tuple[Any, ...]:
-        left_ms = None if leases is None else leases.shown_ms(table, info[0], info[2], now_us)
-        return (*info[:14], left_ms)
-
-    if request[0] == Op.GET:
-        info = table.get_info(request[2])
-        return (request[1], int(Status.OK), True, age_ms, None if info is None else fill(info))
-    _, request_id, by, what, cursor, limit, _ = request
-    infos, following = table.list_page(by, what, cursor, limit)
-    return (request_id, int(Status.OK), True, age_ms, [fill(info) for info in infos], following)

@@ -5,24 +5,24 @@ A hint, in memory only. It must not know what an event says.
 
 from collections.abc import Iterator
 
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
 
 
 class Routes:
     """Sessions and their connections, each findable from the other."""
 
     def __init__(self) -> None:
-        self._origins: dict[int, Origin] = {}
+        self._origins: dict[int, ClientConnection] = {}
 
     def __iter__(self) -> Iterator[int]:
         """Yield the sessions that have a route."""
         return iter(self._origins)
 
-    def of(self, session: int) -> Origin | None:
+    def of(self, session: int) -> ClientConnection | None:
         """Return where a session's events go; None: nobody is known to wait for them."""
         return self._origins.get(session)
 
-    def lead(self, session: int, origin: Origin) -> None:
+    def lead(self, session: int, origin: ClientConnection) -> None:
         """Send the events of a living session to this connection from now on."""
         before = self._origins.get(session)
         if before is not origin:
@@ -37,7 +37,7 @@ class Routes:
         if origin is not None:
             origin.routed.discard(session)
 
-    def forget(self, origin: Origin) -> None:
+    def forget(self, origin: ClientConnection) -> None:
         """Forget the routes to a connection that is gone."""
         for session in origin.routed:
             del self._origins[session]

@@ -1,0 +1,98 @@
+"""Overload control: how many requests a connection may add, and what a frame costs a turn."""
+
+from collections import Counter
+from collections.abc import Sequence
+
+from raftlock.replica.admission.classify import AUDIT_FULL, DISK_FULL, QUEUE_FULL, overloaded
+from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.audit.recorder import AuditRecorder
+from raftlock.replica.disk.log_writer import LogWriter
+from raftlock.replica.leader.leadership import Leadership
+from raftlock_wire import limits
+from raftlock_wire.answers import Answer
+from raftlock_wire.requests import List, Renew, Request
+
+REQUESTS_MAX = limits.ORDINARY_REQUESTS_MAX + limits.RESERVED_REQUESTS_MAX
+
+# Work is counted in units of about a microsecond.
+FRAME_WORK = 16
+REQUEST_WORK = 2
+_UNLOGGED_WORK = 12
+_PAGE_WORK = 500
+_LEASES_PER_UNIT = 4
+"""A renewal counts an eighth of an acquire: it is that much cheaper, and delaying it loses a lock."""
+
+
+def unlogged_work(requests: Sequence[Request]) -> int:
+    """Return what these unlogged requests cost, in addition to REQUEST_WORK each."""
+    work = _UNLOGGED_WORK * len(requests)
+    for request in requests:
+        if type(request) is Renew:
+            work += request.lease_count // _LEASES_PER_UNIT
+        elif type(request) is List:
+            work += _PAGE_WORK
+    return work
+
+
+class Budget:
+    """Shares the leader's capacity among the connections."""
+
+    def __init__(
+        self, *, leadership: Leadership, log_writer: LogWriter, recorder: AuditRecorder
+    ) -> None:
+        self._leadership = leadership
+        self._log_writer = log_writer
+        self._recorder = recorder
+        self.shortage = QUEUE_FULL
+        """The reason for which requests are shed in this turn."""
+        self._pages_left = 0
+        self._pages: Counter[ClientConnection] = Counter()
+        """Pages of lists accepted in this turn, by connection."""
+
+    def begin_turn(self) -> None:
+        """Renew the limits that apply to each turn."""
+        serving = self._leadership.serving
+        if serving and not self._log_writer.room:
+            self.shortage = DISK_FULL
+        else:
+            self.shortage = AUDIT_FULL if serving and self._recorder.full else QUEUE_FULL
+        # Pages of earlier turns that await a ReadIndex round may all be answered in this one.
+        self._pages_left = max(0, limits.PAGES_PER_TURN_MAX - self._leadership.pages)
+        self._pages.clear()
+
+    def exceeds_share(self, origin: ClientConnection, leases: int = 0) -> bool:
+        """Return whether a connection, with `leases` more to renew, would hold more than is free.
+
+        One flooding connection thus gets half of the capacity, and n of them leave 1 / (n + 1) to
+        the others (dynamic thresholds: Choudhury and Hahne, 1998).
+        """
+        held = origin.in_flight + origin.leases_in_flight + leases
+        return held > REQUESTS_MAX - self._leadership.requests
+
+    def room(self, origin: ClientConnection) -> int:
+        """Return how many sheddable requests are accepted. The last quarter is for light clients."""
+        if self.shortage == DISK_FULL:
+            return 0
+        most = limits.ORDINARY_REQUESTS_MAX
+        if origin.in_flight > limits.LIGHT_REQUESTS_MAX:
+            most -= most // 4
+        return most - self._leadership.sheddable
+
+    def shed_pages(self, origin: ClientConnection, requests: Sequence[Request]) -> list[Answer]:
+        """Refuse the lists beyond what one turn may answer: 20 bytes can ask for a megabyte."""
+        refused: list[Answer] = []
+        for request in requests:
+            if type(request) is List:
+                if self._pages_left and self._pages[origin] < limits.PAGES_PER_CONNECTION_MAX:
+                    self._pages_left -= 1
+                    self._pages[origin] += 1
+                else:
+                    refused.append(overloaded(request.id))
+        return refused
+
+    def shed_renewals(self, origin: ClientConnection, requests: Sequence[Request]) -> list[Answer]:
+        """Refuse all renews of a frame if their leases exceed the connection's share."""
+        renews = [request for request in requests if type(request) is Renew]
+        if renews and self.exceeds_share(origin, sum([renew.lease_count for renew in renews])):
+            return [overloaded(renew.id) for renew in renews]
+        return []

@@ -1,0 +1,102 @@
+"""Decodes a client's frame into typed requests, and validates them.
+
+msgspec decodes and checks nearly every frame. If it finds any fault, the strict decoder reads the
+frame again, because that one words the errors and tells a bad frame from a bad request.
+"""
+
+from collections.abc import Container, Sequence
+from operator import attrgetter
+from typing import Annotated, Any, NamedTuple, Union
+
+from msgspec import DecodeError, Meta
+from msgspec.msgpack import Decoder, encode
+
+from raftlock.locks.operations import OPERATIONS, Route
+from raftlock_wire import limits
+from raftlock_wire.checks import check_request
+from raftlock_wire.codec import unpack
+from raftlock_wire.errors import BadField, BadFrame
+from raftlock_wire.requests import Renew, Request, from_fields
+
+
+class Malformed(NamedTuple):
+    """A message that gets BAD_REQUEST. Its code and id are 0 if they could not be read."""
+
+    code: int
+    id: int
+    field: str
+    problem: str
+
+
+type Message = Request | Malformed
+
+_FROM_CLIENTS = [kind for kind, op in OPERATIONS.items() if op.route is not Route.INTERNAL]
+_AnyRequest: Any = Union[*_FROM_CLIENTS]
+# msgspec checks an array's length before it allocates, so a header cannot ask for much memory.
+_decode = Decoder(
+    Annotated[tuple[_AnyRequest, ...], Meta(min_length=1, max_length=limits.FRAME_MESSAGES_MAX)]
+).decode
+_PLAIN_CODES = frozenset(kind.code for kind, op in OPERATIONS.items() if op.plain)
+_code = attrgetter("code")
+
+
+def decode_frame(payload: bytes, known: Container[bytes] = ()) -> Sequence[Message]:
+    """Return the messages of a frame. Raise BadFrame unless it is an array of them.
+
+    `known` holds encoded arrays of leases that were validated before. A renew that repeats one is
+    not decoded.
+    """
+    messages: Sequence[Message]
+    try:
+        messages = requests = _decode(payload)
+        has_map = False
+        for request in requests:
+            if type(request) is not Renew or request.encoded not in known:
+                request.check()
+                if getattr(request, "metadata", None):
+                    has_map = True
+        # msgspec accepts a map that has a key twice. Such a frame cannot encode to the same bytes.
+        if has_map and encode(requests) != payload:
+            messages = _decode_strictly(payload)
+    except DecodeError, UnicodeDecodeError, RecursionError, BadField:
+        messages = _decode_strictly(payload)
+    if len(messages) > 1 and not _PLAIN_CODES.issuperset(map(_code, messages)):
+        return _with_unique_ids(messages)
+    return messages
+
+
+def _decode_strictly(payload: bytes) -> list[Message]:
+    values = unpack(payload)
+    if type(values) is not tuple or not 1 <= len(values) <= limits.FRAME_MESSAGES_MAX:
+        raise BadFrame(f"not an array of 1 to {limits.FRAME_MESSAGES_MAX} messages")
+    return [_validated(value) for value in values]
+
+
+def _validated(value: Any) -> Message:
+    try:
+        check_request(value)
+    except BadField as error:
+        code, request_id, *_ = (*value, 0, 0) if type(value) is tuple else (0, 0)
+        return Malformed(_number(code), _number(request_id), error.field, error.problem)
+    return from_fields(value)
+
+
+def _number(value: Any) -> int:
+    return value if type(value) is int and 0 < value <= limits.NUMBER_MAX else 0
+
+
+def _with_unique_ids(messages: Sequence[Message]) -> list[Message]:
+    """Refuse each request that has the id of an earlier one.
+
+    Requests that this node answers itself are removed from their frame by id, which would take the
+    other one out unanswered.
+    """
+    seen: set[int] = set()
+    unique = list(messages)
+    for position, message in enumerate(messages):
+        if type(message) is not Malformed:
+            if message.id in seen:
+                problem = f"{message.id} is already the id of another request in this frame"
+                unique[position] = Malformed(message.code, message.id, "request_id", problem)
+            seen.add(message.id)
+    return unique

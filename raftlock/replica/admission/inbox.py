@@ -1,0 +1,116 @@
+"""Client frames that have arrived and are not decoded yet.
+
+A turn handles a bounded amount of them, and each connection gets a fair share of it. A client that
+floods the node therefore delays itself, and hardly anybody else.
+"""
+
+from collections.abc import Callable
+
+from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.admission.fair_queue import FairQueue
+from raftlock_wire import limits
+
+type Frame = tuple[bytes, int]
+"""A payload, and the lease clock of the last turn before it arrived."""
+type Handler = Callable[[ClientConnection, bytes], int]
+"""Handles a payload, and returns the work that it took."""
+
+
+class Inbox:
+    """A bounded queue of frames, in order for each connection."""
+
+    def __init__(self) -> None:
+        self.size = 0
+        """Bytes of all frames that wait, including those that wait for a leader."""
+        self.overflow: list[tuple[ClientConnection, bytes]] = []
+        """Frames that arrived while the inbox was full, and must be refused."""
+        self.held_back: list[tuple[ClientConnection, Frame]] = []
+        """Frames that wait until this node, a new leader, serves."""
+        self.backlog: FairQueue[ClientConnection, Frame] = FairQueue()
+        """Frames that did not fit into earlier turns."""
+        self._arrived: list[tuple[ClientConnection, Frame]] = []
+        self._dropped: set[ClientConnection] = set()
+        """Connections whose frames are ignored until the end of the turn."""
+        self._turned_us = 0
+
+    def add(self, origin: ClientConnection, payload: bytes) -> None:
+        """Queue a frame."""
+        size = len(payload) + limits.FRAME_KEPT_SIZE
+        if self.size + size > limits.WAITING_SIZE_MAX:
+            self.overflow.append((origin, payload))
+            return
+        self.size += size
+        origin.waiting_size += size
+        self._arrived.append((origin, (payload, self._turned_us)))
+
+    def charge(self, origin: ClientConnection, size: int) -> None:
+        """Count bytes of a connection as waiting, or with a negative size, as waiting no longer."""
+        self.size += size
+        origin.waiting_size += size
+
+    def drop(self, origin: ClientConnection) -> None:
+        """Discard the frames of a connection that can no longer be answered."""
+        self._dropped.add(origin)
+        frames = self.backlog.drop(origin)
+        self.charge(origin, -sum(len(payload) + limits.FRAME_KEPT_SIZE for payload, _ in frames))
+
+    def release_held_back(self) -> None:
+        """Queue the frames that were held back, ahead of those that arrived after them."""
+        later = [self.backlog.take(limits.TURN_SHARE) for _ in range(len(self.backlog))]
+        self._arrived[:0] = [*self.held_back, *later]
+        self.held_back = []
+
+    def elected(self, stamp_us: int) -> None:
+        """Date all frames to the election: they precede every deadline of the new leader (L7)."""
+        self.release_held_back()
+        self._arrived = [(origin, (payload, stamp_us)) for origin, (payload, _) in self._arrived]
+        self._turned_us = stamp_us
+
+    def handled_until_us(self, stamp_us: int) -> int:
+        """Return the time up to which every frame has been handled."""
+        if not self.backlog.count:
+            return stamp_us
+        return min(arrived_us for _, arrived_us in self.backlog.heads())
+
+    def drain(self, handler: Handler, *, holds_back: bool) -> None:
+        """Handle one turn's worth of frames. With `holds_back`, handle nothing but hellos."""
+        arrived, self._arrived = self._arrived, []
+        backlog = self.backlog
+        if not backlog.count and self._fits_turn(arrived):
+            for origin, frame in arrived:
+                self._handle(origin, frame, handler, holds_back)
+            return
+        for origin, frame in arrived:
+            backlog.add(origin, frame, limits.TURN_SHARE)
+        work_left = limits.TURN_WORK_MAX
+        while backlog.count and work_left > 0:
+            origin, frame = backlog.take(limits.TURN_SHARE)
+            work = self._handle(origin, frame, handler, holds_back)
+            backlog.charge(origin, work)
+            work_left -= work
+
+    def _fits_turn(self, arrived: list[tuple[ClientConnection, Frame]]) -> bool:
+        """Return whether the frames are so few, and so evenly spread, that order does not matter."""
+        count = len(arrived)
+        if count > limits.TURN_FRAMES_FEW or self.size > limits.TURN_SIZE_FEW:
+            return False
+        if count <= limits.TURN_FRAMES_OF_ANYONE:
+            return True
+        return 2 * len({origin for origin, _ in arrived}) > count
+
+    def _handle(
+        self, origin: ClientConnection, frame: Frame, handler: Handler, holds_back: bool
+    ) -> int:
+        if holds_back and (origin.greeted or not origin.local):
+            self.held_back.append((origin, frame))
+            return 0
+        payload, _ = frame
+        size = len(payload) + limits.FRAME_KEPT_SIZE
+        self.size -= size
+        origin.waiting_size -= size
+        return 0 if origin in self._dropped else handler(origin, payload)
+
+    def end_turn(self, stamp_us: int) -> None:
+        """Record that whatever arrives from now on arrives after `stamp_us`."""
+        self._dropped.clear()
+        self._turned_us = stamp_us

@@ -1,0 +1,80 @@
+"""Requests that any node answers without the leader: its status, stale reads and audit queries."""
+
+from collections.abc import Callable, Mapping, Sequence
+
+from raftlock.replica.admission.classify import bad_request
+from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.apply import Applier
+from raftlock.replica.audit.queries import AuditQueries
+from raftlock.replica.audit.refusal_counts import RefusalCounts
+from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.leader.queries import read_answer
+from raftlock.telemetry.counters import Counters
+from raftlock_wire.answers import Answer, NamedValues
+from raftlock_wire.requests import AuditRead, Get, Hello, List, NodeStatus, Request
+
+type StatusReport = Mapping[str, int | str | bool]
+
+
+class LocalRequests:
+    """Answers from this node's own state."""
+
+    def __init__(
+        self,
+        *,
+        applier: Applier,
+        leadership: Leadership,
+        audit_queries: AuditQueries,
+        status: Callable[[], StatusReport],
+        outbox: Outbox,
+        refusals: RefusalCounts,
+        counters: Counters | None,
+    ) -> None:
+        self._applier = applier
+        self._leadership = leadership
+        self._audit_queries = audit_queries
+        self._status = status
+        self._outbox = outbox
+        self._refusals = refusals
+        self._counters = counters
+        self._report: StatusReport | None = None
+        """The status is computed at most once per turn."""
+        self._now_us = 0
+
+    def begin_turn(self, now_us: int) -> None:
+        """Start a turn at this monotonic time."""
+        self._report, self._now_us = None, now_us
+
+    def handle(self, origin: ClientConnection, requests: Sequence[Request]) -> set[int]:
+        """Answer or queue the requests that need no leader, and return their ids."""
+        handled: set[int] = set()
+        answers: list[Answer] = []
+        for request in requests:
+            answer: Answer | None
+            if type(request) is Hello:
+                answer = bad_request(request.id, "request", "HELLO was answered already")
+                self._refusals.refused(origin, [answer])
+            elif type(request) is NodeStatus:
+                self._report = self._report or self._status()
+                answer = NamedValues(id=request.id, values=self._report)
+            elif (type(request) is Get or type(request) is List) and request.stale:
+                answer = self._read_stale(request)
+            elif type(request) is AuditRead:
+                answer = self._audit_queries.ask(origin, request)
+                self._refusals.refused(origin, [answer] if answer else [])
+            else:
+                continue
+            handled.add(request.id)
+            if answer is not None:
+                answers.append(answer)
+                if self._counters is not None and type(request) is not Hello:
+                    self._counters.operation(request.code, answer.status)
+        if answers:
+            self._outbox.answers(origin, answers)
+        return handled
+
+    def _read_stale(self, request: Get | List) -> Answer:
+        applier, now_us = self._applier, self._now_us
+        age_ms = 0 if self._leadership.serving else max(0, (now_us - applier.fresh_us) // 1_000)
+        return read_answer(applier.table, request, age_ms=age_ms, leases=None, now_us=now_us)

@@ -1,0 +1,77 @@
+"""Answers from the lock table to requests that are not logged."""
+
+from raftlock.locks import AUTO, SIZE_SINCE, LockTable, queries, setting_problem
+from raftlock.replica.leases.deadlines import Deadlines
+from raftlock_wire.answers import (
+    Answer,
+    BadRequest,
+    Forbidden,
+    LockFound,
+    LockPage,
+    NamedValues,
+    Refused,
+    SessionAlive,
+    SessionExpired,
+    SessionOpened,
+)
+from raftlock_wire.requests import Attach, ChangeSetting, Get, KeepAlive, List, Request
+
+
+def session_answer(table: LockTable, request: KeepAlive | Attach, principal: str) -> Answer:
+    """Answer a keep-alive or an attach. The latter needs the session's nonce and principal (R8)."""
+    session = table.session(request.session)
+    if session is None or session.ended:
+        return SessionExpired(id=request.id)
+    if isinstance(request, KeepAlive):
+        return SessionAlive(id=request.id, count=session.event_count)
+    if session.nonce != request.nonce:
+        return Forbidden(id=request.id, why="the nonce is not this session's")
+    if session.principal != principal:
+        return Forbidden(id=request.id, why="the session is another principal's")
+    return SessionOpened(
+        id=request.id, session=request.session, ttl_ms=session.ttl_ms, count=session.event_count
+    )
+
+
+def admin_refusal(table: LockTable, request: Request) -> Answer | None:
+    """Return the refusal of a request of the ADMIN route, or None if it may be logged."""
+    is_known = type(request) in table.versions[table.version].handlers
+    if isinstance(request, ChangeSetting):
+        if found := setting_problem(request.setting, request.value):
+            field, problem = found
+            return BadRequest(id=request.id, field=field, problem=problem)
+        if request.setting == "table_size_max":
+            is_known = table.version >= SIZE_SINCE
+    if is_known:
+        return None
+    # A member that does not know a command would stop when it applies it.
+    why = "a member runs a build that does not support this, or was upgraded only just now"
+    return Refused(id=request.id, cause="version", why=why)
+
+
+def settings_answer(table: LockTable, request_id: int, *, audit_full: str) -> Answer:
+    """Return the cluster's settings. `audit_full` is the policy that was chosen at bootstrap."""
+    values = {"audit_full": audit_full, **table.settings.by_name}
+    if table.version >= SIZE_SINCE:
+        values["table_size_max"] = table.settings.table_size_max or AUTO
+    return NamedValues(id=request_id, values=values)
+
+
+def read_answer(
+    table: LockTable, request: Get | List, *, age_ms: int, leases: Deadlines | None, now_us: int
+) -> Answer:
+    """Answer a get or a list. Only a leader has the `leases` that say when a lock expires."""
+    answer: Answer
+    if isinstance(request, Get):
+        lock = queries.get(table, request.resource)
+        locks = [] if lock is None else [lock]
+        answer = LockFound(id=request.id, age_ms=age_ms, lock=lock)
+    else:
+        locks, cursor = queries.list_page(
+            table, request.by, request.what, request.cursor, request.limit
+        )
+        answer = LockPage(id=request.id, age_ms=age_ms, locks=locks, cursor=cursor)
+    if leases is not None:
+        for info in locks:
+            info.expires_in_ms = leases.shown_ms(table, info.resource, info.token, now_us)
+    return answer
