@@ -15,6 +15,7 @@ from raftlock.testing.disks.simulated import Kept, SimDisk
 from raftlock_wire.entry import Entry, EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.messages import Op
+from raftlock_wire.requests import Acquire, Genesis, OpenSession
 from raftlock_wire.status import Status
 from tests.unit.client.scripted import SECOND, SESSION, SESSION_TTL_US, Scripted, info
 from tests.unit.raft.kit import append, entry, node, settle
@@ -26,16 +27,9 @@ NAMES = [f"r{i}" for i in range(8)]
 def granted(*names: str) -> LockTable:
     """Return a table in which one session holds these names."""
     table = LockTable()
-    opening = (
-        "",
-        "",
-        (int(Op.GENESIS), 0, 1_000, 60_000),
-        (int(Op.OPEN_SESSION), 1, bytes(16), 10_000),
-    )
-    table.apply(1, 1, 1, [opening])
+    table.apply(1, 1, 1, [("", "", Genesis(0, 1_000, 60_000), OpenSession(1, bytes(16), 10_000))])
     acquires = [
-        (int(Op.ACQUIRE), 2, 1, slot, 1, name, "o", 1_000, 0, None)
-        for slot, name in enumerate(names)
+        Acquire(2, 1, slot, 1, name, "o", 1_000, 0, None) for slot, name in enumerate(names)
     ]
     table.apply(2, 2, 2, [("", "", *acquires)])
     return table
@@ -44,9 +38,8 @@ def granted(*names: str) -> LockTable:
 def test_a_bucket_is_that_of_the_bytes() -> None:
     """A resource lies in the bucket of its bytes' CRC-32 on every node, whatever the process's hash seed (decision 6)."""
     table = granted(*NAMES)
-    table.empty_nursery()
 
-    found = {name: number for number, bucket in enumerate(table.buckets) for name in bucket}
+    found = {name: number for number, bucket in enumerate(table.grants.buckets) for name in bucket}
 
     assert found == {name: crc32(name.encode()) % 4_096 for name in NAMES}
 
@@ -102,11 +95,11 @@ def test_a_leader_that_hears_nobody_refuses_nobody() -> None:
     nodes.run(5)
     nodes.isolate(leader)
     nodes.send(conn, renew(5, ("r", 99)))
-    nodes.drivers[leader].clients.local[conn].attached.add(session + 1)
+    nodes.replicas[leader].clients.local[conn].attached.add(session + 1)
     nodes.send(conn, keep_alive(6, session + 1))
     nodes.run(60)
     silent = nodes.took(conn)
-    nodes.until(lambda: not nodes.drivers[leader].is_leader)
+    nodes.until(lambda: not nodes.replicas[leader].is_leader)
 
     answers = {answer[0]: answer[1:3] for answer in nodes.took(conn)}
 
@@ -126,7 +119,7 @@ def test_an_answer_after_the_sessions_deadline_makes_no_handle() -> None:
 
 
 def test_what_is_not_final_is_not_reported() -> None:
-    """After UNKNOWN the acquire may be granted, also when its second attempt is refused at the door (R4)."""
+    """After UNKNOWN the acquire may be granted, also when its second attempt is refused at admission (R4)."""
     client = Scripted()
     wanted = client.want()
     client.open()

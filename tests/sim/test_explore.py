@@ -8,20 +8,23 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
-from raftlock.client.core import leases as client_leases
 from raftlock.client.core.acquire import Acquire
+from raftlock.client.core.leases import Leases
 from raftlock.client.core.retry import Asking
 from raftlock.client.core.session import Sessions
-from raftlock.locks import Grant, LockTable
-from raftlock.locks.commands import locks as commands
+from raftlock.locks import VERSIONS, Grant, queries
+from raftlock.locks.commands.acquire import NOTHING, cancel
+from raftlock.locks.commands.leases import expire_lock
+from raftlock.locks.context import Context
+from raftlock.locks.operations import Handler
 from raftlock.locks.queries import RenewalClass
-from raftlock.locks.versions import COMMANDS
 from raftlock.raft import core, election, replication
 from raftlock.raft.quorum import quorum_value
 from raftlock.raft.state import RaftState, Role
 from raftlock.replica.leader.read_index import Reads
-from raftlock.replica.leases import deadlines
+from raftlock.replica.leases import deadlines, renewals
 from raftlock.replica.leases.renewals import Renewals
 from raftlock.replica.replica import Replica
 from raftlock.testing.checks.invariants import Violation
@@ -34,11 +37,11 @@ from raftlock.testing.explore.parts import Parts
 from raftlock.testing.explore.raft_world import RaftBounds, RaftWorld, members
 from raftlock.testing.explore.search import Choice, Searched, State, World, search
 from raftlock.testing.explore.worlds import SESSION_STEP_US, STEP_US, WORLDS, world
+from raftlock_wire.answers import Answer, Cancelled
 from raftlock_wire.entry import EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.invariant import check
-from raftlock_wire.messages import Op
-from raftlock_wire.status import Status
+from raftlock_wire.requests import Cancel, ExpireLock, Request
 
 OWN = Act("acquire", "r", 100)
 WAIT = Act("acquire", "r", 100, 60_000)
@@ -75,31 +78,34 @@ def _renewed_without_quorum(
         inner(self, table, item)
         return
     self.leases.renew(grant, item.receipt_us)
-    self._answer_item(item, table.renewal_answer(grant, item.token), item.receipt_us)
+    self._answer_item(item, queries.renewal_answer(table, grant, item.token), item.receipt_us)
 
 
-def _elected_long_ago(self: deadlines.Deadlines, elected_us: int) -> None:
-    self.end()
-    self._elected_us = elected_us - 80_000
+def _elected_long_ago(
+    self: deadlines.Deadlines,
+    elected_us: int,
+    inner: Callable[..., None] = deadlines.Deadlines.begin,
+) -> None:
+    inner(self, elected_us - 80_000)
 
 
-def _cancelled_only_what_came(
-    table: Any, request: Any, principal: str, address: str, applied: Any
-) -> Any:
-    session = table.live_session(request[2])
-    outcome = session.outcome(request[3]) if session is not None else None
-    if session is not None and (outcome is None or outcome.n < request[4]):
-        return (request[1], int(Status.CANCELLED), True, session.count, commands.NOTHING, 0)
-    return commands.cancel(table, request, principal, address, applied)
+def _handled_by(kind: type[Request], handler: Handler) -> list[AbstractContextManager[Any]]:
+    return [patch.dict(commands.handlers, {kind: handler}) for commands in VERSIONS.values()]
 
 
-def _expired_without_rev(
-    table: Any, request: Any, principal: str, address: str, applied: Any
-) -> Any:
-    current = table.lookup(request[2])
-    if current is not None and current.token == request[3]:
-        request = (*request[:4], current.rev)
-    return commands.expire_lock(table, request, principal, address, applied)
+def _cancelled_only_what_came(table: Any, request: Cancel, context: Context) -> Answer:
+    session = table.sessions.live(request.session)
+    outcome = session.slots.get(request.slot) if session is not None else None
+    if session is not None and (outcome is None or outcome.n < request.n):
+        return Cancelled(id=request.id, count=session.event_count, withdrawn=NOTHING, token=0)
+    return cancel(table, request, context)
+
+
+def _expired_without_rev(table: Any, request: ExpireLock, context: Context) -> Answer:
+    current = table.lookup(request.resource)
+    if current is not None and current.token == request.token:
+        request = replace(request, rev=current.rev)
+    return expire_lock(table, request, context)
 
 
 def _added_to_a_round_under_way(self: Reads, waiting: Any) -> None:
@@ -113,13 +119,8 @@ def _served_at_once(
     self.leadership.serving = True
 
 
-def _offers_are_in_session(
-    self: LockTable,
-    grant: Grant | None,
-    token: int,
-    inner: Callable[..., Any] = LockTable.renewal_class,
-) -> Any:
-    kind = inner(self, grant, token)
+def _offers_are_in_session(table: Any, grant: Grant | None, token: int) -> RenewalClass:
+    kind = queries.renewal_class(table, grant, token)
     return RenewalClass.SESSION if kind is RenewalClass.OFFER else kind
 
 
@@ -206,12 +207,12 @@ PLANTED: dict[str, Planted] = {
         "never early",
     ),
     "a cancel that forgets an acquire on its way": Planted(
-        lambda: [patch.dict(COMMANDS, {Op.CANCEL: _cancelled_only_what_came})],
+        lambda: _handled_by(Cancel, _cancelled_only_what_came),
         _leases([[OWN, Act("give_up")]], steps=1, moves=1),
         "no orphans",
     ),
     "an Expire that looks at no rev": Planted(
-        lambda: [patch.dict(COMMANDS, {Op.EXPIRE_LOCK: _expired_without_rev})],
+        lambda: _handled_by(ExpireLock, _expired_without_rev),
         _leases([[OWN, Act("release")], [WAIT]], step_us=60_000, steps=2, slow=2),
         "never early",
     ),
@@ -226,7 +227,7 @@ PLANTED: dict[str, Planted] = {
         "never early",
     ),
     "an offer that is taken up outside the log": Planted(
-        lambda: [patch.object(LockTable, "renewal_class", _offers_are_in_session)],
+        lambda: [patch.object(renewals, "renewal_class", _offers_are_in_session)],
         # An offer of 3 s is over after 2 s if it is not taken up: the log must know that it was.
         _leases([[LONG, Act("release")], [WAIT_LONG]], step_us=1_050_000, steps=2),
         "never early",
@@ -247,7 +248,7 @@ PLANTED: dict[str, Planted] = {
         "never early",
     ),
     "a lock that is cut goes on with its session": Planted(
-        lambda: [patch.object(client_leases.Leases, "freeze", lambda *_: None)],
+        lambda: [patch.object(Leases, "freeze", lambda *_: None)],
         _leases([[IN_SESSION, END_SOFTLY]], step_us=SESSION_STEP_US, steps=3, session_ttl_ms=1_000),
         "never early",
     ),

@@ -8,8 +8,8 @@ import pytest
 
 from raftlock.client import AsyncClient, LockLost, NotAcquired
 from raftlock.client.core.core import ClientSession
-from raftlock.locks import LockTable
-from raftlock.locks.snapshot.writer import encode_state
+from raftlock.locks import LockTable, queries
+from raftlock.locks.snapshot import chunks
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Event, ListBy, Op
 from raftlock_wire.status import Status
@@ -54,7 +54,7 @@ def test_a_deposed_leader_that_was_stalled_ends_no_live_lease() -> None:
     conn = nodes.connect(nodes.lead())
     renewed = [nodes.ask(conn, renew(10, ("r", token)))[3][0][0]]
     nodes.frozen.discard(old)
-    log = nodes.drivers[old].raft
+    log = nodes.replicas[old].raft
     before = log.last_index
     nodes.until(lambda: log.last_index > before)
     expires = unpack(log.entry(log.last_index).data)[0][2]
@@ -64,7 +64,7 @@ def test_a_deposed_leader_that_was_stalled_ends_no_live_lease() -> None:
         renewed.append(nodes.ask(conn, renew(20 + number, ("r", token)))[3][0][0])
     nodes.run(100)
 
-    held = [replica.table.lookup("r") for replica in nodes.drivers.values()]
+    held = [replica.table.lookup("r") for replica in nodes.replicas.values()]
     assert (expires[:4], set(renewed), [grant and grant.token for grant in held]) == (
         (Op.EXPIRE_LOCK, 0, "r", token),
         {Status.OK},
@@ -125,16 +125,16 @@ def test_released_locks_leave_nothing() -> None:
     log.acquire(session, "first", n=1)
     log.release("first", log.token("first"))
     before = size(log.table)
-    log.table.list_page(ListBy.PREFIX, "", "", 1)
+    queries.list_page(log.table, ListBy.PREFIX, "", "", 1)
     for n in range(2, 10_002):
         token = log.acquire(session, f"name:{n}", n=n)[4]
-        log.table.settle()
+        log.table.index.maintain()
         log.release(f"name:{n}", token)
-        log.table.settle()
+        log.table.index.maintain()
 
     leftover = (
-        sum(map(len, [*log.table.buckets, log.table.nursery])),
-        len(log.table.queues),
+        sum(map(len, log.table.grants.buckets)),
+        len(log.table.queues.by_resource),
         sum(map(len, log.table.index.parts())),
     )
     assert (size(log.table) - before < 64, leftover) == (True, (0, 0, 0))
@@ -142,7 +142,7 @@ def test_released_locks_leave_nothing() -> None:
 
 def size(table: LockTable) -> int:
     """Return the bytes of the whole state."""
-    return sum(map(len, encode_state(table)))
+    return sum(map(len, chunks.canonical(table)))
 
 
 def test_a_released_lock_is_renewed_no_more() -> None:

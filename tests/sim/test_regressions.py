@@ -19,7 +19,7 @@ from raftlock.locks import LockTable
 from raftlock.raft import Raft, RaftConfig
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.disk.jobs import WriteDone, WriteJob
-from raftlock.replica.leases import deadlines as leases
+from raftlock.replica.leases import inherited
 from raftlock.replica.replica import Replica
 from raftlock.testing.checks.audit import check_audit
 from raftlock.testing.checks.invariants import Violation
@@ -129,7 +129,7 @@ def test_an_idle_leader_arms_its_leases_without_a_pause(monkeypatch: pytest.Monk
     An idle leader wakes every 30 ms. At one slice per wake-up, the locks of dead holders would outlive a failover by
     minutes in a table of ten million.
     """
-    monkeypatch.setattr(leases, "ARM_SLICE", 100)
+    monkeypatch.setattr(inherited, "ARM_SLICE", 100)
     node = alone()
     now_us = 300_000
     effects = node.turn(now_us, 0)
@@ -212,7 +212,7 @@ def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
     nodes.slow_disks.add(leader)
     nodes.send(conn, (int(Op.OPEN_SESSION), 4, bytes(16), 60_000))
     nodes.run(100 + 2 * LATE_MS)
-    replica = nodes.drivers[leader]
+    replica = nodes.replicas[leader]
     look = looker(leader, replica)
 
     look()
@@ -225,11 +225,11 @@ def test_a_lease_that_came_due_while_the_log_was_written_is_not_late() -> None:
 def test_nor_is_it_late_as_soon_as_that_write_is_over() -> None:
     """The next entry may not fit every Expire, so the check subtracts the duration of the slow write, and no more."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
-    replica = nodes.drivers[leader]
+    replica = nodes.replicas[leader]
     check = looker(leader, replica)
 
     def look(due_us: int) -> None:
-        replica.leadership.leases.locks.shorten(token, "r", due_us)
+        replica.leadership.leases.locks.arm(token, "r", due_us)
         check()
 
     nodes.run(2 * LATE_MS)
@@ -250,32 +250,17 @@ def test_nor_is_it_late_as_soon_as_that_write_is_over() -> None:
 def test_a_lease_is_not_late_before_its_entry_is_applied() -> None:
     """After a slow commit a lease can be over when the leader first learns of it. Lateness counts from then."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000, count=1)
-    replica = nodes.drivers[leader]
+    replica = nodes.replicas[leader]
     look = looker(leader, replica)
 
     look()
     nodes.run(4 * LATE_MS)
     nodes.send(conn, (int(Op.RENEW), 4, (("r", token),)))
     nodes.run(10)
-    replica.leadership.leases.locks.shorten(token, "r", replica.clock.stamp_us - 2 * LATE_MS * MS)
+    replica.leadership.leases.locks.arm(token, "r", replica.clock.stamp_us - 2 * LATE_MS * MS)
     look()
     replica.clock.stamp_us += (LATE_MS + 1) * MS
     with pytest.raises(Violation, match=f"has not ended lease {token}, 251000 us"):
-        look()
-
-
-def test_a_lease_that_waits_for_the_next_entry_is_not_late_at_once() -> None:
-    """A lease that did not fit into an entry is re-armed at time 0. It is late only if it stays there."""
-    nodes, leader, _, token = with_lock(ttl_ms=60_000, count=1)
-    replica = nodes.drivers[leader]
-    look = looker(leader, replica)
-
-    look()
-    nodes.run(2 * LATE_MS)
-    replica.leadership.leases.locks.put_back([(token + 1, "other")])
-    look()
-    replica.clock.stamp_us += (LATE_MS + 1) * MS
-    with pytest.raises(Violation, match=f"has not ended lease {token + 1}, 251000 us"):
         look()
 
 

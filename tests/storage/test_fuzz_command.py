@@ -38,9 +38,9 @@ from raftlock.testing.fuzz.mutator import SIZE_MAX, Mutator
 from raftlock.testing.fuzz.wire import MEMBERS
 from raftlock.transport.frames import FramedProtocol
 from raftlock_wire import codec
+from raftlock_wire.checks import check_request
 from raftlock_wire.errors import BadField, BadFrame
 from raftlock_wire.membership import decode_membership
-from raftlock_wire.messages import check_request
 
 KEPT = Corpus(Path(__file__).parent / "corpus")
 

@@ -3,12 +3,12 @@
 Unlike any real participant, these checks can read all clocks at once.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from raftlock.client.core.handles import Handle
 from raftlock.locks import Grant, LockTable
-from raftlock.replica.leases import deadlines as server_leases
+from raftlock.replica.leases import inherited
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.replica import Replica
 from raftlock.testing.checks.invariants import Violation
@@ -54,13 +54,10 @@ class LeaseChecks:
         self._turns = 0
         self._serving_since_us: dict[tuple[int, int, int], int] = {}
         """By tenure (node, life, term): the lease clock when the leader was first seen serving."""
-        self._requeued: dict[tuple[tuple[int, int, int], int], int] = {}
-        """By tenure and key: since when an overdue lease has been requeued for the next entry."""
         self._slow_writes: dict[tuple[int, int, int], dict[int, tuple[int, int]]] = {}
         """By tenure and a write's start: the interval of the lease clock in which it was in flight."""
         self._applied_us: dict[tuple[tuple[int, int, int], int], int] = {}
         """By tenure and log index: the lease clock when the leader applied the entry."""
-        self._tellers: dict[int, tuple[int, int]] = {}
         self.looked_at = 0
         """The number of comparisons between a client's deadline and the leader's."""
 
@@ -203,11 +200,7 @@ class LeaseChecks:
         table, leases, stamp_us = replica.table, replica.leadership.leases, replica.clock.stamp_us
         # An unproposed batch may contain expiries, so a full or slow disk or a leadership transfer
         # excuses lateness.
-        excused = (
-            bool(replica.leadership.batcher)
-            or replica.raft.transferring
-            or leases._arming is not None
-        )
+        excused = bool(replica.leadership.batcher) or replica.raft.transferring or leases.wants_turn
         # Nothing is proposed during a log write, so the time of the current write does not count.
         latest_us = stamp_us - _writing_us(replica) - LATE_US
         # A new leader that needed time to apply its log may inherit leases that are already
@@ -218,11 +211,7 @@ class LeaseChecks:
         )
         for timers, what in ((leases.locks, "lease"), (leases.sessions, "session")):
             for key, due_us in timers.items():
-                # An expiry that did not fit into an entry is re-armed at time 0, which is not a
-                # real deadline.
-                if due_us:
-                    self._requeued.pop((tenure, key), None)
-                since_us = due_us or self._requeued.setdefault((tenure, key), stamp_us)
+                since_us = due_us
                 if since_us < latest_us and timers is leases.locks:
                     since_us = max(since_us, self._rev_applied_us(node, key))
                 if since_us + self._write_delay_us(node, since_us) < latest_us and not excused:
@@ -231,22 +220,10 @@ class LeaseChecks:
                         f"node {node.node_id} has not ended {what} {key}, "
                         f"{stamp_us - since_us} us after its deadline",
                     )
-        if leases._arming is not None or self._current_leader() is not node:
+        if leases.wants_turn or self._current_leader() is not node:
             return
-        for grant in all_grants(table):
-            ends = grant.ttl_ms or grant.state is not GrantState.HELD
-            known = grant.token in leases.locks or leases.in_flight(grant.token)
-            known = known or is_looked_at_again(leases, table, grant)
-            if ends and not known and table.lookup(grant.resource) is not None:
-                raise Violation(
-                    "no orphans",
-                    f"node {node.node_id} has no timer for {grant.resource} {grant.token}",
-                )
-        for session, _ in table.iter_sessions():
-            if session not in leases.sessions and not leases.in_flight(-session):
-                raise Violation(
-                    "no orphans", f"node {node.node_id} has no timer for session {session}"
-                )
+        for orphan in without_timer(leases, table):
+            raise Violation("no orphans", f"node {node.node_id} has no timer for {orphan}")
 
     def _check_bounds(self, node: SimNode) -> None:
         """Check that every queue, window and budget is within its limit."""
@@ -254,16 +231,16 @@ class LeaseChecks:
         replica, leadership = node.replica, node.replica.leadership
         config = replica.raft.state.config
         bounds = [
-            ("ordinary requests", leadership.ordinary, limits.ORDINARY_REQUESTS_MAX),
+            ("sheddable requests", leadership.sheddable, limits.ORDINARY_REQUESTS_MAX),
             (
                 "requests",
                 leadership.requests,
                 limits.ORDINARY_REQUESTS_MAX + limits.RESERVED_REQUESTS_MAX,
             ),
-            ("waiting bytes", replica.admission.waiting_size, limits.WAITING_SIZE_MAX),
+            ("waiting bytes", replica.admission.inbox.size, limits.WAITING_SIZE_MAX),
             (
                 "waiters",
-                max(map(len, replica.table.queues.values()), default=0),
+                max(map(len, replica.table.queues.by_resource.values()), default=0),
                 limits.WAITERS_PER_RESOURCE_MAX,
             ),
         ]
@@ -288,9 +265,9 @@ class LeaseChecks:
         leadership = node.replica.leadership
         left = {
             "requests": leadership.requests,
-            "ordinary": leadership.ordinary,
+            "sheddable": leadership.sheddable,
             "blocked": leadership.queue_lengths()["renewals_blocked"],
-            "commands in flight": len(leadership.leases._in_flight),
+            "commands in flight": leadership.leases.commands_in_flight,
         }
         for origin in (*node.replica.clients.local.values(), *node.replica.clients.remote.values()):
             left["in flight"] = left.get("in flight", 0) + abs(origin.in_flight)
@@ -298,10 +275,24 @@ class LeaseChecks:
             raise Violation("budgets return", f"node {node.node_id} still counts {left}")
 
 
+def without_timer(leases: Deadlines, table: LockTable) -> Iterator[str]:
+    """Describe each lease and session that has neither a timer nor a command in flight."""
+    for grant in all_grants(table):
+        ends = grant.ttl_ms or grant.state is not GrantState.HELD
+        known = grant.token in leases.locks or leases.in_flight(grant.token)
+        known = known or is_looked_at_again(leases, table, grant)
+        if ends and not known and table.lookup(grant.resource) is not None:
+            yield f"{grant.resource} {grant.token}"
+    for session in table.sessions:
+        key = session.session_id
+        if not session.ended and key not in leases.sessions and not leases.in_flight(-key):
+            yield f"session {key}"
+
+
 def is_looked_at_again(leases: Deadlines, table: LockTable, grant: Grant) -> bool:
     """Return whether an inherited lease has no timer yet, but will get one before it is due."""
-    deadline_us = leases._found_us(table, grant) if grant.token <= leases._token_found else 0
-    return deadline_us >= leases._look_us + server_leases.AHEAD_US
+    end_us = leases.inherited.deferred_end_us(table, grant)
+    return end_us is not None and end_us >= leases.inherited.next_scan_us + inherited.AHEAD_US
 
 
 def _tenure(node: SimNode) -> tuple[int, int, int]:

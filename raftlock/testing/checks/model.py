@@ -3,11 +3,15 @@
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from raftlock.locks import Applied, LockTable, handover
+from msgspec.structs import astuple
+
+from raftlock.locks import Applied, LockTable, queries
+from raftlock.locks.state_machine import Group
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.model import Answer, Model, Request, State
+from raftlock_wire import limits
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
@@ -25,8 +29,7 @@ class ModelChecks:
     """The model at the newest applied index, and all of its earlier states."""
 
     def __init__(self) -> None:
-        # The run may have patched this bound, so read it where the table does.
-        self.model = Model(steps_max=vars(handover)["STEPS_PER_COMMAND_MAX"])
+        self.model = Model(steps_max=limits.STEPS_PER_COMMAND_MAX)
         self.index = 0
         self.events: set[Answer] = set()
         self.renewals: defaultdict[tuple[str, int], list[tuple[int, Answer]]] = defaultdict(list)
@@ -37,15 +40,14 @@ class ModelChecks:
         self._indexes = [0]
         self._states = [State()]
 
-    def applied(
-        self, table: LockTable, groups: Sequence[tuple[Any, ...]], applied: Applied
-    ) -> list[Command]:
+    def applied(self, table: LockTable, groups: Sequence[Group], applied: Applied) -> list[Command]:
         """Apply the next entry to the model, and compare answers, events and holders with the table's."""
         model, self.index = self.model, table.applied_index
         model.begin_entry(self.index, table.stamp_us, table.wall_us)
         commands = []
         for (principal, address, *requests), answers in zip(groups, applied.answers, strict=True):
-            for request, answer in zip(requests, answers, strict=True):
+            for typed_request, typed_answer in zip(requests, answers, strict=True):
+                request, answer = typed_request.fields(), astuple(typed_answer)
                 expected = model.command(request, principal, address)
                 if request[0] == Op.LOGGED_RENEW:
                     self.renewals[request[2], request[3]].append((self.index, expected))
@@ -55,7 +57,7 @@ class ModelChecks:
                 if request[0] == Op.OPEN_SESSION and expected[0] == Status.OK:
                     self.session_principals[expected[2]] = principal
                 commands.append(Command(principal, address, request, expected))
-        self._compare("events", applied.events, model.events)
+        self._compare("events", list(map(astuple, applied.events)), model.events)
         self.events.update(model.events)
         if commands:
             self._compare_state(table)
@@ -74,7 +76,8 @@ class ModelChecks:
         )
         self._compare("size", table.size, self.model.size)
         for resource in state.grants:
-            self._compare(resource, table.get_info(resource), state.get(resource))
+            info = queries.get(table, resource)
+            self._compare(resource, info and astuple(info), state.get(resource))
 
     def _compare(self, what: object, found: object, expected: object) -> None:
         if expected != found:

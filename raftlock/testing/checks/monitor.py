@@ -2,10 +2,11 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from raftlock.client.core.handles import Handle
 from raftlock.locks import Applied, LockTable
+from raftlock.locks.state_machine import Group
 from raftlock.replica.effects import Effects
 from raftlock.testing.checks.answers import AnswerChecks
 from raftlock.testing.checks.expiry import ExpiryChecks
@@ -75,7 +76,7 @@ class Monitor:
         self.leases.after_turn(node)
         self.expiries.after_turn(node)
 
-    def _applied_first(self, table: LockTable, groups: Sequence[Any], applied: Applied) -> None:
+    def _applied_first(self, table: LockTable, groups: Sequence[Group], applied: Applied) -> None:
         commands = self.models.applied(table, groups, applied)
         for command in commands:
             self.answers.logged(command)

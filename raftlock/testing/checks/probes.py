@@ -5,23 +5,26 @@ A probe observes arguments and results, and never changes behaviour.
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
+from msgspec import convert
+
 from raftlock.client.core.acquire import Acquire
-from raftlock.client.core.leases import Leases as ClientLeases
+from raftlock.client.core.leases import Leases
 from raftlock.client.core.session import Sessions
 from raftlock.locks import LockTable
 from raftlock.locks.snapshot.reader import SnapshotLoader
 from raftlock.raft import Role, replication, snapshots, transfer
 from raftlock.raft.log import Log
 from raftlock.raft.state import RaftState
-from raftlock.replica.admission import classify as door
+from raftlock.replica.admission import classify
 from raftlock.replica.admission.admission import Admission
 from raftlock.replica.admission.connections import Clients
 from raftlock.replica.audit.refusal_counts import RefusalCounts
 from raftlock.replica.disk.log_writer import LogWriter
-from raftlock.replica.leader import slow_disk as disk_guard
+from raftlock.replica.leader import slow_disk
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.proposer import Proposer
 from raftlock.replica.leader.read_index import GroupRenewal, Renewal
@@ -29,13 +32,14 @@ from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.leases.renewal_groups import LockTimers, RenewalGroup
 from raftlock.replica.leases.renewals import Renewals
-from raftlock.replica.leases.repeats import Repeat
 from raftlock.storage.wal import Wal
 from raftlock.testing.checks.promises import PromiseChecks
 from raftlock.testing.checks.rounds import RoundChecks
 from raftlock.testing.checks.table import all_grants
+from raftlock.testing.sim.next_version import WITH_NEXT
 from raftlock.testing.sim.world.world import World
 from raftlock.testing.sources import is_compiled
+from raftlock_wire.answers import LeaseAnswer, LeaseState
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import GrantState
 from raftlock_wire.status import Status
@@ -63,7 +67,9 @@ def watching(cluster: SimCluster) -> Iterator[None]:
         if cluster.mixed is not None:
             checks.mixed = cluster.mixed.applied
         around(LockTable, "apply", checks.apply)
-        around(LockTable, "command", checks.command)
+        for commands in WITH_NEXT.values():
+            checked = {kind: partial(checks.command, h) for kind, h in commands.handlers.items()}
+            stack.enter_context(patch.object(commands, "handlers", checked))
         for owner, name, check in _promises(cluster.monitor.promises):
             around(owner, name, check)
         around(LockTable, "begin_snapshot", checks.begin_snapshot)
@@ -72,35 +78,33 @@ def watching(cluster: SimCluster) -> Iterator[None]:
         around(replication, "on_append_entries", rounds.hears)
         around(replication, "confirmed_round", rounds.confirmed)
 
-        def finish(inner: Callable[..., LockTable], loader: SnapshotLoader) -> LockTable:
+        def finish(inner: Callable[..., LockTable], loader: SnapshotLoader[LockTable]) -> LockTable:
             table = inner(loader)
             checks.loaded(table)
             return table
 
         around(SnapshotLoader, "finish", finish)
-        saw = cluster.world.saw
-        _before(stack, SnapshotLoader, "_begin_increment", lambda *_: saw("an increment is loaded"))
 
         def count(refusals: RefusalCounts, _: Any, status: int, __: str) -> None:
             checks.not_reported[refusals._node_id, status] += 1
 
         _before(stack, RefusalCounts, "count", count)
 
-        def answered(renewing: Renewals, item: Any, answer: tuple[Any, ...]) -> None:
-            checks.not_counted[item.token] += bool(item.rev) and answer[0] == Status.OK
-            cluster.monitor.promises.renewed(renewing.leases, item, answer)
+        def answered(renewals: Renewals, item: Any, answer: LeaseAnswer) -> None:
+            checks.not_counted[item.token] += bool(item.rev) and answer.status == Status.OK
+            cluster.monitor.promises.renewed(renewals.leases, item, answer)
 
         def all_answered(
-            inner: Callable[..., None], renewing: Renewals, together: GroupRenewal, now_us: int
+            inner: Callable[..., None], renewals: Renewals, together: GroupRenewal, now_us: int
         ) -> None:
-            inner(renewing, together, now_us)
+            inner(renewals, together, now_us)
             for item in together.items():
-                answered(renewing, item, item.renewal.items[item.position])
+                answered(renewals, item, item.renewal.items[item.position])
 
         def encoded(inner: Callable[..., bytes], renewal: Renewal, items: Any) -> bytes:
             data = inner(renewal, items)
             # Check the encoded bytes, which are what the client will read.
-            renewal.items = list(unpack(data)[0][3])
+            renewal.items = [*convert(unpack(data)[0][3], list[LeaseState])]
             return data
 
         # Probes cannot see these answers in the compiled build. Equal trace hashes show that it
@@ -126,11 +130,6 @@ def _promises(promises: PromiseChecks) -> list[tuple[Any, str, Callable[..., Any
         promises.kept_alive(leadership.leases, table, read, answer)
         return answer
 
-    def command(inner: Callable[..., Any], table: LockTable, request: Any, *rest: Any) -> Any:
-        answer = inner(table, request, *rest)
-        promises.changed(table, request, answer)
-        return answer
-
     def apply(inner: Callable[..., Any], table: LockTable, *entry: Any) -> Any:
         applied = inner(table, *entry)
         promises.applied(table, entry[3], applied)
@@ -138,7 +137,6 @@ def _promises(promises: PromiseChecks) -> list[tuple[Any, str, Callable[..., Any
 
     return [
         (Leadership, "_answer", answered),
-        (LockTable, "command", command),
         (LockTable, "apply", apply),
     ]
 
@@ -156,7 +154,7 @@ def _before(stack: ExitStack, owner: Any, name: str, note: Note) -> None:
 
 def _notes(world: World) -> list[tuple[Any, str, Note]]:
     """Return the probes that count rare situations, as (owner, attribute, callback)."""
-    parts = _consensus, _storage, _leaders, _cohorts, _clients
+    parts = _consensus, _storage, _leaders, _renewal_groups, _clients
     return [note for part in parts for note in part(world)]
 
 
@@ -230,21 +228,26 @@ def _storage(world: World) -> list[tuple[Any, str, Note]]:
 
     grows = while_partial("the log grows while the next segment is partly preallocated")
     needed = while_partial("a segment is needed while it is partly preallocated")
-    return [(Wal, "append", grows), (Wal, "_next_segment", needed)]
+
+    def feed(loader: SnapshotLoader[LockTable], _: bytes) -> None:
+        if loader._ended:
+            world.saw("an increment is loaded")
+
+    return [(Wal, "append", grows), (Wal, "_next_segment", needed), (SnapshotLoader, "feed", feed)]
 
 
-def _cohorts(world: World) -> list[tuple[Any, str, Note]]:
-    def extend(_: LockTimers, cohort: RenewalGroup, __: int) -> None:
-        if len(cohort.members) > 1:
-            world.saw("a cohort of several leases is renewed again")
+def _renewal_groups(world: World) -> list[tuple[Any, str, Note]]:
+    def extend(_: LockTimers, group: RenewalGroup, __: int) -> None:
+        if len(group.members) > 1:
+            world.saw("a renewal group of several leases is renewed again")
 
-    def shrink(_: LockTimers, cohort: RenewalGroup) -> None:
-        if cohort.members:
-            world.saw("a lease leaves a cohort that goes on")
+    def shrink(_: LockTimers, group: RenewalGroup) -> None:
+        if group.members:
+            world.saw("a lease leaves a renewal group that goes on")
 
     return [
-        (Repeat, "__init__", lambda *_: world.saw("a renew request is known by its bytes")),
-        (LockTimers, "extend_cohort", extend),
+        (Deadlines, "renew_group", lambda *_: world.saw("a renew request is known by its bytes")),
+        (LockTimers, "extend_group", extend),
         (LockTimers, "_shrink", shrink),
     ]
 
@@ -256,12 +259,12 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         if grant.token not in leases.locks:
             saw("a new leader renews a lease that it has not armed yet")
 
-    def renew_item(renewing: Renewals, _: Any, item: Any) -> None:
-        if renewing.leases.in_flight(item.token):
+    def renew_item(renewals: Renewals, _: Any, item: Any) -> None:
+        if renewals.leases.in_flight(item.token):
             saw("a renewal waits for a command on its lease")
 
-    def item_answered(_: Renewals, __: Any, answer: tuple[Any, ...], ___: Any) -> None:
-        if answer[0] == Status.ENDING:
+    def item_answered(_: Renewals, __: Any, answer: LeaseAnswer, ___: Any) -> None:
+        if answer.status == Status.ENDING:
             saw("a renewal is answered ENDING")
 
     def renewed(_: Renewals, table: LockTable, item: Any, __: int) -> None:
@@ -269,8 +272,8 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         if item.rev and grant is not None and grant.token == item.token and grant.rev != item.rev:
             saw("a renewal is made again because its lease changed")
 
-    def keep_alive(leadership: Leadership, _: Any, read: Any) -> None:
-        if leadership.leases.in_flight(-read.request[2]):
+    def keep_alive(leadership: Leadership, _: Any, __: Any, session_id: int) -> None:
+        if leadership.leases.in_flight(-session_id):
             saw("a keep-alive waits for an Expire of its session")
 
     def end(leadership: Leadership, appended: list[Any]) -> None:
@@ -287,7 +290,7 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         for grant in all_grants(table):
             if grant.state is GrantState.OFFERED:
                 saw("an offer outlives its leader")
-            elif table.is_logged_class(grant):
+            elif table.grants.is_logged(grant):
                 logged_before.add(grant.token)
 
     logged_before: set[int] = set()
@@ -296,16 +299,20 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         if not logged_before.isdisjoint(tokens):
             saw("a lease of the logged class ends after a change of leader")
 
-    def go_on(admission: Admission) -> None:
-        if admission._leadership.serving and admission.unserved:
+    def drain(admission: Admission) -> None:
+        if admission._leadership.serving and admission.inbox.held_back:
             saw("a new leader holds requests until it serves")
 
     def try_room(log_writer: LogWriter, _: int) -> None:
         if not log_writer.room:
             saw("a node is without room for the next segment")
 
-    def overloaded(_: Any, reason: str) -> None:
-        saw("OVERLOADED for the disk" if reason == "disk" else "OVERLOADED for the queue")
+    def overloaded(_: int, reason: str = classify.QUEUE_FULL, *__: int) -> None:
+        saw(
+            "OVERLOADED for the disk"
+            if reason == classify.DISK_FULL
+            else "OVERLOADED for the queue"
+        )
 
     return [
         (Deadlines, "renew", renew),
@@ -317,15 +324,15 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
         (Leadership, "_keep_alive", keep_alive),
         (Leadership, "end", end),
         (Clients, "leader_lost", leader_lost),
-        (Admission, "_go_on_with_unserved", go_on),
+        (Admission, "_drain", drain),
         (LogWriter, "try_room", try_room),
         (
             Proposer,
             "want_trial",
             lambda _: saw("an entry is proposed beside a write that is stuck"),
         ),
-        (disk_guard, "hand_over", lambda *_: saw("a leader hands over because of its disk")),
-        (door, "overloaded", overloaded),
+        (slow_disk, "hand_over", lambda *_: saw("a leader hands over because of its disk")),
+        (classify, "overloaded", overloaded),
         (RefusalCounts, "reported", lambda *_: saw("a follower reports what it refused")),
     ]
 
@@ -333,19 +340,19 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
 def _clients(world: World) -> list[tuple[Any, str, Note]]:
     saw = world.saw
 
-    def lose(_: ClientLeases, __: Any, why: str, **___: Any) -> None:
+    def lose(_: Leases, __: Any, why: str, **___: Any) -> None:
         if why == "its deadline passed":
             saw("a client loses a lock at its own deadline")
         elif why == "it was taken away":
             saw("a client learns that its lock was taken away")
 
-    def freeze(_: ClientLeases, handle: Any) -> None:
+    def freeze(_: Leases, handle: Any) -> None:
         if not handle.frozen:
             saw("a handle is frozen until its deadline")
 
     return [
-        (ClientLeases, "lose", lose),
-        (ClientLeases, "freeze", freeze),
+        (Leases, "lose", lose),
+        (Leases, "freeze", freeze),
         (Sessions, "_resync", lambda *_: saw("a client misses an event and lists its session")),
         (
             Sessions, "over",

@@ -5,16 +5,18 @@ detect it as soon as the offending command is applied on the leader that promise
 """
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.sim.world.node import SimNode
+from raftlock_wire.answers import Answer, LeaseAnswer, LeaseState
 from raftlock_wire.effects import Effect
-from raftlock_wire.messages import Op
+from raftlock_wire.requests import ChangeTtl, ExpireLock, ExpireSession, KeepAlive
 from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
     from raftlock.locks import Applied, LockTable
+    from raftlock.locks.state_machine import Group
     from raftlock.replica.leader.read_index import Read, RenewItem
     from raftlock.replica.leases.deadlines import Deadlines
 
@@ -43,19 +45,21 @@ class PromiseChecks:
                 return tenure == self._tenure
         return False
 
-    def renewed(self, leases: Deadlines, item: RenewItem, answer: tuple[Any, ...]) -> None:
+    def renewed(self, leases: Deadlines, item: RenewItem, answer: LeaseAnswer) -> None:
         """Record the answer for one lease of a renewal."""
-        if answer[0] == Status.OK and answer[3] and self._enter(leases):
-            self._promise(item.token, item.receipt_us + answer[3] * 1_000)
+        if answer.status != Status.OK:
+            return
+        assert isinstance(answer, LeaseState)
+        if answer.ttl_ms and self._enter(leases):
+            self._promise(item.token, item.receipt_us + answer.ttl_ms * 1_000)
 
-    def kept_alive(
-        self, leases: Deadlines, table: LockTable, read: Read, answer: tuple[Any, ...]
-    ) -> None:
+    def kept_alive(self, leases: Deadlines, table: LockTable, read: Read, answer: Answer) -> None:
         """Record the answer to a read, if it is a successful keep-alive."""
-        if read.request[0] == Op.KEEP_ALIVE and answer[1] == Status.OK and self._enter(leases):
-            view = table.session(read.request[2])
-            assert view is not None
-            self._promise(-read.request[2], read.receipt_us + view.ttl_ms * 1_000)
+        request = read.request
+        if type(request) is KeepAlive and answer.status == Status.OK and self._enter(leases):
+            session = table.session(request.session)
+            assert session is not None
+            self._promise(-request.session, read.receipt_us + session.ttl_ms * 1_000)
 
     def _promise(self, key: int, until_us: int) -> None:
         self._until_us[key] = max(until_us, self._until_us.get(key, 0))
@@ -68,31 +72,29 @@ class PromiseChecks:
         replica = node.replica
         return replica.table is table and replica.serving and replica.raft.term == term
 
-    def changed(self, table: LockTable, request: tuple[Any, ...], answer: tuple[Any, ...]) -> None:
-        """Record an applied command, if it is a successful TTL change."""
-        if (
-            request[0] == Op.CHANGE_TTL
-            and answer[1] == Status.OK
-            and self._is_promisers_table(table)
-        ):
-            self._until_us[request[3]] = table.stamp_us + request[4] * 1_000
-
-    def applied(self, table: LockTable, groups: Sequence[Any], applied: Applied) -> None:
-        """Check the expiries in an entry against the promises."""
-        if not applied.effects or not self._is_promisers_table(table):
+    def applied(self, table: LockTable, groups: Sequence[Group], applied: Applied) -> None:
+        """Record the TTL changes in an entry, and check its expiries against the promises."""
+        if not groups or not self._is_promisers_table(table):
             return
-        for effect, group, position, *_ in applied.effects:
-            request = groups[group][2 + position]
-            if (effect, request[0]) == (Effect.ENDED, Op.EXPIRE_LOCK):
-                key = request[3]
-            elif (effect, request[0]) == (Effect.SESSION_ENDED, Op.EXPIRE_SESSION):
-                key = -request[2]
-            else:
-                continue
-            until_us = self._until_us.get(key, 0)
-            if table.stamp_us < until_us:
-                raise Violation(
-                    "promises kept",
-                    f"node {self._tenure[0]} expired {request[2:]} at {table.stamp_us} us on its lease clock, "
-                    f"but had promised it until {until_us}",
-                )
+        ended = {
+            (group, position)
+            for effect, group, position, *_ in applied.effects
+            if effect in (Effect.ENDED, Effect.SESSION_ENDED)
+        }
+        for group, (_, _, *requests) in enumerate(groups):
+            for position, request in enumerate(requests):
+                if type(request) is ChangeTtl:
+                    if applied.answers[group][position].status == Status.OK:
+                        self._until_us[request.token] = table.stamp_us + request.ttl_ms * 1_000
+                elif type(request) in (ExpireLock, ExpireSession) and (group, position) in ended:
+                    self._check_expiry(request, table.stamp_us)
+
+    def _check_expiry(self, expire: ExpireLock | ExpireSession, stamp_us: int) -> None:
+        key = expire.token if isinstance(expire, ExpireLock) else -expire.session
+        until_us = self._until_us.get(key, 0)
+        if stamp_us < until_us:
+            raise Violation(
+                "promises kept",
+                f"node {self._tenure[0]} applied {expire} at {stamp_us} us on its lease clock, "
+                f"but had promised it until {until_us}",
+            )

@@ -3,8 +3,7 @@
 import random
 from contextlib import suppress
 
-from raftlock.storage import Damaged
-from raftlock.storage.deferred_delete import SUFFIX as GONE
+from raftlock.storage import Damaged, deferred_delete
 from raftlock.storage.metadata import MARK_OFFSET, VOTES
 from raftlock.storage.records import (
     RECORD_HEADER_SIZE,
@@ -74,7 +73,11 @@ class FaultyDisk(SimDisk):
     def _detectable_ranges(self) -> list[tuple[str, int, int]]:
         """Return the (file, offset, size) ranges of the log up to its last seal, and of the newest snapshot."""
         found: list[tuple[str, int, int]] = []
-        names = [n for n in self.list() if n.startswith(LOG_PREFIX) and not n.endswith(GONE)]
+        names = [
+            n
+            for n in self.list()
+            if n.startswith(LOG_PREFIX) and not n.endswith(deferred_delete.SUFFIX)
+        ]
         for name in names:
             sealed = self._sealed_size(name)
             if sealed:

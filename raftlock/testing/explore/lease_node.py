@@ -9,9 +9,9 @@ worlds.
 from typing import Any, NamedTuple
 
 from raftlock.locks import LockTable
-from raftlock.locks.snapshot.writer import encode_state
+from raftlock.locks.snapshot import chunks
+from raftlock.locks.store.encoding import Stored
 from raftlock.locks.store.name_index import NameIndex
-from raftlock.locks.store.packing import Stored
 from raftlock.raft import PeerView, Ready, Role
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.effects import Effects
@@ -21,6 +21,7 @@ from raftlock.replica.leases.renewals import Renewals
 from raftlock.replica.peer_messages import encode_forward
 from raftlock.replica.replica import Replica
 from raftlock.replica.ticks import Ticks
+from raftlock.testing.checks.leases import without_timer
 from raftlock.testing.explore.parts import Input
 from raftlock.testing.explore.picture import Painter, Way, draw, without
 from raftlock_wire.codec import pack
@@ -179,14 +180,9 @@ class _OneBucket(list[dict[str, Stored]]):
 class SmallTable(LockTable):
     """The production table with a single bucket."""
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.buckets = _OneBucket(self.buckets)
-
-    @property
-    def bucket_count(self) -> int:
-        """Return how many buckets there are."""
-        return 1
+    def clear(self) -> None:
+        super().clear()
+        self.grants.buckets = _OneBucket([{}])
 
 
 class LeaseNode:
@@ -266,7 +262,7 @@ class LeaseNode:
         """Return what properties and choices depend on."""
         raft, replica = self._raft, self._replica
         table = replica.table
-        grants = [g for bucket in range(table.bucket_count) for g in table.iter_grants(bucket)]
+        grants = table.grants.in_bucket(0)
         return NodeFacts(
             leads=raft.term if raft.role is Role.LEADER else 0,
             serving=replica.serving,
@@ -280,27 +276,16 @@ class LeaseNode:
                 for g in grants
                 if table.lookup(g.resource) is not None
             ),
-            waiting=tuple(
-                (waiter.session, name) for name, queue in table.queues.items() for waiter in queue
-            ),
+            waiting=tuple((waiter.session, waiter.resource) for waiter in table.iter_waiters()),
             forgotten=self._forgotten(),
         )
 
     def _forgotten(self) -> str:
         replica = self._replica
         leases, table = replica.leadership.leases, replica.table
-        if not replica.serving or leases._arming is not None:
+        if not replica.serving or leases.wants_turn:
             return ""
-        for bucket in range(table.bucket_count):
-            for grant in table.iter_grants(bucket):
-                ends = grant.ttl_ms or grant.state != GrantState.HELD
-                known = grant.token in leases.locks or leases.in_flight(grant.token)
-                if ends and not known and table.lookup(grant.resource) is not None:
-                    return f"{grant.resource} {grant.token}"
-        for session, _ in table.iter_sessions():
-            if session not in leases.sessions and not leases.in_flight(-session):
-                return f"session {session}"
-        return ""
+        return next(without_timer(leases, table), "")
 
     def picture(self) -> object:
         """Return all state that affects future behaviour."""
@@ -309,7 +294,7 @@ class LeaseNode:
 
 def _draw_table(painter: Painter, table: LockTable) -> Any:
     del painter
-    return tuple(encode_state(table))
+    return tuple(chunks.canonical(table))
 
 
 def _omit(painter: Painter, thing: Any) -> Any:
@@ -322,7 +307,7 @@ WAYS: dict[type, Way] = {
     LeaseClock: without("longest_gap_us"),
     Replica: without("_may_be_due"),
     Leadership: without("_answers_left"),
-    Renewals: without("_looks_left", "_answers_left", "_handled_us"),
+    Renewals: without("_work_left", "_answers_left", "_handled_us"),
     ReplicaConfig: _omit,
     NameIndex: _omit,
     Ticks: _omit,

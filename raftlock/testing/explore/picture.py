@@ -6,6 +6,7 @@ type that needs special treatment supplies its own function, a `Way`. Per-type w
 because a search takes thousands of pictures.
 """
 
+from array import array
 from collections import deque
 from collections.abc import Callable, Mapping
 from enum import Enum
@@ -77,7 +78,7 @@ def _default_way(kind: type) -> Way:
             "map",
             *((painter.draw(k), painter.draw(v)) for k, v in thing.items()),
         )
-    if issubclass(kind, list | deque):
+    if issubclass(kind, list | deque | array | bytearray):
         return lambda painter, thing: ("list", *map(painter.draw, thing))
     if issubclass(kind, set):
         return lambda painter, thing: ("set", *sorted(map(painter.draw, thing), key=repr))

@@ -45,7 +45,7 @@ from raftlock.audit.stores.manifest import (
     manifest_key,
 )
 from raftlock.locks import LockTable, UnknownVersion
-from raftlock.locks.snapshot.writer import CHANGED, INCREMENT, NO_SESSION
+from raftlock.locks.snapshot.chunks import CHANGED, INCREMENT, NO_SESSION
 from raftlock.storage import Damaged
 from raftlock.storage.metadata import IDENTITY, VOTES, VoteFile, read_identity
 from raftlock.storage.records import (
@@ -246,9 +246,9 @@ def _table(*, newest: bool = False) -> tuple[tuple[bytes, ...], tuple[Recorded, 
     ]
     recorded = []
     for index, requests in enumerate(batches, 1):
-        groups = (("p", "host:1", *requests),)
-        applied = table.apply(index, index * 10, index * 20, groups)
-        entry = Entry(Index(index), Term(1), EntryKind.BATCH, index * 10, index * 20, pack(groups))
+        data = pack((("p", "host:1", *requests),))
+        applied = table.apply(index, index * 10, index * 20, table.decode(data))
+        entry = Entry(Index(index), Term(1), EntryKind.BATCH, index * 10, index * 20, data)
         results = encode_results(applied)
         recorded.append(Recorded(entry, results, len(requests), table.version))
     if newest:

@@ -1,11 +1,12 @@
 """Fuzz targets for external input: client and peer frames, HTTP requests and the configuration."""
 
 import json
+from collections.abc import Sequence
 from typing import Any
 
 from raftlock.gateways.http import bodies
 from raftlock.gateways.http.problems import Problem
-from raftlock.locks import LockTable
+from raftlock.locks import LockTable, queries
 from raftlock.raft import (
     AppendEntries,
     AppendEntriesResult,
@@ -18,19 +19,22 @@ from raftlock.raft import (
     TimeoutNow,
 )
 from raftlock.replica import handshake, peer_messages
-from raftlock.replica.admission import classify
+from raftlock.replica.admission.classify import QUEUE_FULL, ClassifiedFrame, classify
+from raftlock.replica.admission.decode import Malformed, decode_frame
 from raftlock.server.config.load import ServerConfig, config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError, example
 from raftlock.server.config.toml_file import parse
 from raftlock.testing.fuzz.judge import Target
 from raftlock.transport.frames import FramedProtocol, frame
-from raftlock_wire.codec import pack, unpack
+from raftlock_wire.checks import FIELDS, check_request
+from raftlock_wire.codec import array_header, pack, unpack
 from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
 from raftlock_wire.errors import BadField, BadFrame, FrameTooLarge
 from raftlock_wire.ids import Index, NodeId, Term
-from raftlock_wire.invariant import check
+from raftlock_wire.invariant import InvariantViolation, check
 from raftlock_wire.membership import Member, Membership, cluster_id_of, decode_membership
-from raftlock_wire.messages import CHECKS, Op, check_request
+from raftlock_wire.own import pack_own
+from raftlock_wire.requests import Acquire, Genesis, Get, List, OpenSession, Request, from_fields
 
 _TOKEN = 1_800_000_000_000_001
 REQUESTS: tuple[tuple[Any, ...], ...] = (
@@ -62,7 +66,7 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (22, 22, "sessions_max", "1000", "operator asked"),
     (23, 23, 60_000, "operator asked"),
 )
-check({int(request[0]) for request in REQUESTS} == set(CHECKS), "every request is a seed")
+check({int(request[0]) for request in REQUESTS} == set(FIELDS), "every request is a seed")
 MEMBERS = Membership(
     tuple(
         Member(NodeId(n), f"{n:032x}", f"10.0.0.{n}:7411", f"10.0.0.{n}:7401", n == 4)
@@ -132,46 +136,58 @@ def _request(data: bytes) -> tuple[Any, ...]:
     return request
 
 
-def _client_frame(data: bytes) -> classify.ClassifiedFrame:
+def _client_frame(data: bytes) -> ClassifiedFrame:
     """Decode, validate and classify a client's frame, and check what a follower would forward."""
-    requests = classify.decode_frame(data)
-    found = classify.sort_out(data, requests, {1}, 1_000, "queue")
-    passed = [*found.logged, *found.others]
+    messages = decode_frame(data)
+    _check_decoded(data, messages)
+    found, refusals = classify(data, messages, {1}, 1_000, QUEUE_FULL)
+    admitted = [request.fields() for request in (*found.logged, *found.unlogged)]
     check(
-        len(passed) + len(found.refused) == len(requests),
+        len(admitted) + len(refusals) == len(messages),
         "each request is admitted or refused exactly once",
     )
-    for request in passed:
-        check_request(request)
-    again = unpack(found.passed)
+    forwarded = [from_fields(values).fields() for values in unpack(found.payload)]
     check(
-        sorted(map(repr, again)) == sorted(map(repr, passed)),
+        sorted(map(repr, forwarded)) == sorted(map(repr, admitted)),
         "exactly the admitted requests are forwarded",
     )
     return found
 
 
+def _check_decoded(data: bytes, messages: Sequence[Request | Malformed]) -> None:
+    """Check that the typed decoder accepts only what the protocol's own checks accept."""
+    try:
+        for values, message in zip(unpack(data), messages, strict=True):
+            if not isinstance(message, Malformed):
+                check_request(values)
+                check(from_fields(values).fields() == message.fields(), "both decoders agree")
+    except (BadFrame, BadField) as error:
+        raise InvariantViolation(f"the typed decoder accepts invalid input: {error}") from error
+
+
 def _applied(data: bytes) -> Any:
-    """Apply the requests that pass admission, as a leader would."""
-    requests = classify.decode_frame(data)
-    found = classify.sort_out(data, requests, {1, 2}, 1_000, "queue")
+    """Apply the requests that pass admission, from their bytes as every node would."""
+    found, _ = classify(data, decode_frame(data), {1, 2}, 1_000, QUEUE_FULL)
     table = LockTable()
-    opening = [(int(Op.OPEN_SESSION), 1, bytes((n,)) * 16, 10_000) for n in (1, 2)]
-    held = (int(Op.ACQUIRE), 1, 2, 0, 1, "order:1", "other", 9_000, 0, None)
-    table.apply(1, 0, 0, (("", "", (int(Op.GENESIS), 0, _TOKEN, 60_000)),))
+    opening = [OpenSession(1, bytes((n,)) * 16, 10_000) for n in (1, 2)]
+    held = Acquire(1, 2, 0, 1, "order:1", "other", 9_000, 0, None)
+    table.apply(1, 0, 0, (("", "", Genesis(0, _TOKEN, 60_000)),))
     table.apply(2, 0, 0, (("", "host", *opening, held),))
-    applied = table.apply(3, 1_000, 1_000, (("", "host", *found.logged),))
-    for info in found.others:
-        if info[0] == Op.GET:
-            table.get_info(info[2])
-        elif info[0] == Op.LIST:
-            table.list_page(info[2], info[3], info[4], info[5])
+    group = array_header(2 + len(found.logged)) + pack("") + pack("host") + found.encode_logged()
+    groups = table.decode(array_header(1) + group)
+    check(list(groups[0][2:]) == found.logged, "the log holds exactly the admitted commands")
+    applied = table.apply(3, 1_000, 1_000, groups)
+    for read in found.unlogged:
+        if isinstance(read, Get):
+            queries.get(table, read.resource)
+        elif isinstance(read, List):
+            queries.list_page(table, read.by, read.what, read.cursor, read.limit)
     # The resulting state must survive a snapshot.
     loader, stream = LockTable.loader(), table.begin_snapshot()
     while (chunk := stream.next_chunk()) is not None:
         loader.feed(chunk)
     check(loader.finish().digest() == table.digest(), "a snapshot holds everything")
-    return pack((applied.answers, applied.effects))
+    return pack_own((applied.answers, applied.effects))
 
 
 def _client_seeds() -> list[bytes]:

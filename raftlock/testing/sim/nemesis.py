@@ -5,7 +5,7 @@ A fault of kind `x` is implemented by the method `_x`. The schedule is drawn in 
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from raftlock.locks import SETTINGS_SINCE, SIZE_SINCE
 from raftlock.testing.disks.faulty import FaultyDisk
@@ -13,7 +13,7 @@ from raftlock.testing.sim.members import MemberChanges
 from raftlock.testing.sim.profiles import Fault
 from raftlock.testing.sim.world.network import NetworkFaults
 from raftlock.testing.sim.world.node import WALL_START_US, SimNode
-from raftlock_wire.messages import Op
+from raftlock_wire.requests import ChangeSetting, Request, SetSettings
 
 if TYPE_CHECKING:
     from raftlock.testing.sim.world.cluster import SimCluster
@@ -388,11 +388,10 @@ class Nemesis:
         small = {"waiters_per_resource_max": 2, "sessions_max": 6, "slots_max": 2}
         large = {"waiters_per_resource_max": 1_000, "sessions_max": 1_000, "slots_max": 4_096}
         chosen = small if fault.way < 0.5 else large
-        commands: list[tuple[Any, ...]] = [(int(Op.SET_SETTINGS), 0, chosen)]
+        commands: list[Request] = [SetSettings(0, chosen)]
         if leader.replica.table.version >= SETTINGS_SINCE:
             commands = [
-                (int(Op.CHANGE_SETTING), 0, name, str(value), "a fault")
-                for name, value in chosen.items()
+                ChangeSetting(0, name, str(value), "a fault") for name, value in chosen.items()
             ]
         for command in commands:
             leader.replica.leadership.batcher.command(command)
@@ -412,9 +411,7 @@ class Nemesis:
         if leader is None or leader.replica is None:
             self._world.after(200_000, lambda: self._limit_table(size))
         elif leader.replica.table.version >= SIZE_SINCE:
-            leader.replica.leadership.batcher.command(
-                (int(Op.SET_SETTINGS), 0, {"table_size_max": size})
-            )
+            leader.replica.leadership.batcher.command(SetSettings(0, {"table_size_max": size}))
             leader.wake()
 
     # Version faults, which do nothing unless the run has mixed builds

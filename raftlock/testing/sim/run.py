@@ -184,7 +184,7 @@ def _leftovers(cluster: SimCluster) -> str:
         return "no leader although the faults have stopped"
     table = leader.replica.table
     counts = (table.lock_count, table.waiter_count, table.session_count)
-    if any(counts) or table.handing_on or table.ending:
+    if any(counts) or table.queues.pending_handoff or table.sessions.ending:
         return f"{counts} locks, waiters and sessions are left"
     return ""
 

@@ -10,7 +10,7 @@ from typing import Protocol
 from raftlock.locks import VERSIONS, LockTable
 from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock.testing.checks.invariants import Violation
-from raftlock.testing.sim.next_version import NEXT, PASS_OVER, WITH_NEXT
+from raftlock.testing.sim.next_version import NEXT, WITH_NEXT, PassOver
 from raftlock.testing.sim.world.node import SimNode
 from raftlock.testing.sim.world.world import World
 from raftlock_wire.membership import Membership
@@ -113,7 +113,7 @@ class MixedVersions:
         if leader is None or leader.replica is None or leader.replica.table.version < NEXT:
             return
         self._world.saw("a command of the next version is used")
-        leader.replica.leadership.batcher.command((PASS_OVER, 0))
+        leader.replica.leadership.batcher.command(PassOver(0))
         leader.wake()
 
     # Checks

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any, Protocol
 
 from raftlock.client.core.core import ClientSession
-from raftlock.client.net import reconnect as link
+from raftlock.client.net import reconnect
 
 _TIMER = SimpleNamespace(cancel=lambda: None)
 """Cancelling does nothing: the client keeps only its earliest timer, and an early tick is harmless."""
@@ -36,7 +36,7 @@ class Process(Protocol):
         """Randomly freeze the process, and return for how long."""
 
 
-class SimLink(link.Link):
+class SimLink(reconnect.Link):
     """The link of one client process."""
 
     def __init__(self, client: Process) -> None:
@@ -57,7 +57,7 @@ class SimLink(link.Link):
 
     def run(self, step: Callable[..., None], *arguments: Any) -> None:
         """Call a method of `Link` with this client's clock and timer in place of the real ones."""
-        names = vars(link)
+        names = vars(reconnect)
         real = {name: names[name] for name in self._ports}
         names.update(self._ports)
         try:

@@ -381,7 +381,7 @@ class SimNode:
         assert self.replica is not None
         before, self._applied_before = self._applied_before, self.replica.applied_index
         arms = self.replica.leadership.leases.wants_turn
-        waited, self._waited_before = self._waited_before, self.replica.admission.waiting_size
+        waited, self._waited_before = self._waited_before, self.replica.admission.inbox.size
         # After a suspend, many turns may do nothing but refuse the requests that queued up.
         consumed_input = self._waited_before < waited
         progressed = (
