@@ -9,7 +9,6 @@ import random
 import tempfile
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any
 
 from bench.report.options import count
 from bench.report.results import write
@@ -19,12 +18,13 @@ from raftlock.audit.segments.reader import Directory
 from raftlock.audit.segments.results import encode_results
 from raftlock.audit.shipping.estimate import MEASURED, Measured
 from raftlock.audit.shipping.parquet import encode_segment
-from raftlock.locks import VERSIONS, LockTable
+from raftlock.locks import VERSIONS, Applied, LockTable
+from raftlock.locks.state_machine import Group
 from raftlock.storage.disk_os import OsDisk
-from raftlock_wire.codec import pack
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term
-from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
+from raftlock_wire.requests import Acquire, ExpireLock, Genesis, LoggedRenew, OpenSession, Release
 
 BATCHES = (1, 10, 100)
 SESSIONS = 400
@@ -47,19 +47,19 @@ class Mix:
         self._n: dict[int, int] = {}
         self.operations = 0
 
-    def opening(self) -> list[tuple[Any, ...]]:
+    def opening(self) -> list[Group]:
         """Return the first request groups: genesis, and a session for each client."""
         opens = [
-            ("", self._address(s), (int(Op.OPEN_SESSION), 1, self.rng.randbytes(16), 10_000))
+            ("", self._address(s), OpenSession(1, self.rng.randbytes(16), 10_000))
             for s in range(1, SESSIONS + 1)
         ]
-        return [("", "", (int(Op.GENESIS), 0, START_US, 60_000)), *opens]
+        return [("", "", Genesis(0, START_US, 60_000)), *opens]
 
     @staticmethod
     def _address(session: int) -> str:
         return f"10.{session % 7}.{session % 31}.{session % 199}:{30_000 + session * 7 % 20_000}"
 
-    def next_request(self) -> tuple[Any, ...]:
+    def next_request(self) -> Group:
         """Return the next group: a client's request, or an expiry by the leader."""
         self.operations += 1
         rng = self.rng
@@ -73,12 +73,8 @@ class Mix:
             if rng.random() < 0.01 and grant is not None:
                 # The client has died, so the lease expires.
                 self.operations -= 1
-                return ("", "", (int(Op.EXPIRE_LOCK), 0, resource, token, grant.rev))
-            return (
-                "",
-                self._address(session),
-                (int(Op.RELEASE), rng.randrange(1 << 20), resource, token),
-            )
+                return ("", "", ExpireLock(0, resource, token, grant.rev))
+            return ("", self._address(session), Release(rng.randrange(1 << 20), resource, token))
         session = rng.randrange(1, SESSIONS + 1)
         self._n[session] = n = self._n.get(session, 0) + 1
         hot = rng.random() < 0.06
@@ -86,19 +82,19 @@ class Mix:
         owner = f"checkout-{session % 40:02d}-7f9c{session:04x}@10.{session % 7}.0.{session % 199}"
         wait_ms = 5_000 if hot and rng.random() < 0.5 else 0
         metadata = METADATA if rng.random() < 0.2 else None
-        request = (
-            int(Op.ACQUIRE), rng.randrange(1 << 20), session, n % 64, n, resource, owner, 30_000, wait_ms, metadata,
-        )  # fmt: skip
+        request_id = rng.randrange(1 << 20)
+        request = Acquire(
+            request_id, session, n % 64, n, resource, owner, 30_000, wait_ms, metadata
+        )
         return ("", self._address(session), request)
 
-    def take(self, applied: Any) -> list[tuple[Any, ...]]:
+    def take(self, applied: Applied) -> list[Group]:
         """Record the grants, and return the renewals that accept offers."""
-        renewals: list[tuple[Any, ...]] = []
-        # The first two fields are the resource and the token.
-        self._held += [grant[:2] for grant in applied.made]
-        for grant in applied.granted:
+        renewals: list[Group] = []
+        self._held += [(grant.resource, grant.token) for grant in applied.new_grants]
+        for grant in applied.updated_grants:
             if grant.offer:
-                renewals.append(("", "", (int(Op.LOGGED_RENEW), 0, grant.resource, grant.token)))
+                renewals.append(("", "", LoggedRenew(0, grant.resource, grant.token)))
                 self._held.append((grant.resource, grant.token))
         return renewals
 
@@ -114,8 +110,8 @@ def segment_of(folder: Path, *, batch: int, operations: int, seed: int) -> tuple
         last = mix.operations >= operations
         # The first entry of the next hour ends the segment.
         wall_us = START_US + (3_600_000_000 if last else int(index * batch / RATE * 1e6))
-        applied = mix.table.apply(index, index, wall_us, tuple(todo))
-        entry = Entry(Index(index), Term(1), EntryKind.BATCH, index, wall_us, pack(tuple(todo)))
+        applied = mix.table.apply(index, index, wall_us, todo)
+        entry = Entry(Index(index), Term(1), EntryKind.BATCH, index, wall_us, pack_own(todo))
         results = encode_results(applied)
         log.append([Recorded(entry, results, len(todo), mix.table.version)])
         if last:

@@ -12,7 +12,7 @@ from typing import Any
 
 from bench.stats.summaries import Served, overtaken
 from raftlock.loadgen.connection import LeanConnection
-from raftlock.replica.leases.timers import BUCKET_US
+from raftlock.replica.leases.timers import TICK_US
 from raftlock_wire.limits import TTL_MS_MIN
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
@@ -49,8 +49,8 @@ class OrderProbe(LeanConnection):
             sent_at = loop.time()
             ttl_ms = max(TTL_MS_MIN, round((moment + group * APART_S - sent_at) * 1_000))
             await self._acquire(slots, n=1, ttl_ms=ttl_ms, wait_ms=0)
-            # The TTL starts between request and answer, and the leader orders deadlines by bucket.
-            due = sent_at + ttl_ms / 1_000, loop.time() + ttl_ms / 1_000 + BUCKET_US / 1e6
+            # The TTL starts between request and answer, and the leader orders deadlines by tick.
+            due = sent_at + ttl_ms / 1_000, loop.time() + ttl_ms / 1_000 + TICK_US / 1e6
             self._due |= dict.fromkeys(slots, due)
             self.held += GROUP_SIZE
             await self._acquire(slots, n=2, ttl_ms=TTL_MS_MIN, wait_ms=WAIT_MS)

@@ -2,7 +2,6 @@
 
 import asyncio
 import itertools
-import math
 import random
 import time
 from array import array
@@ -22,7 +21,7 @@ from bench.loads.open_loop import (
     OpenTally,
     slots_each,
 )
-from raftlock.loadgen.connection import open_all, sleep_and_keep_alive
+from raftlock.loadgen.connection import open_all
 from raftlock_wire.limits import TTL_MS_MAX
 
 CONNECTIONS, DEPTH = PIPELINED
@@ -137,11 +136,7 @@ async def _closed_loop(holders: list[Holder], enough: Callable[[], bool]) -> Non
     for holder in holders:
         holder.eager = True
         holder.refill()
-    keeping = asyncio.create_task(sleep_and_keep_alive(holders, math.inf))
-    try:
-        await _until(enough)
-    finally:
-        keeping.cancel()
+    await _until(enough)
     for holder in holders:
         holder.eager = False
     async with within(DRAIN_S, "the last answers"):

@@ -207,6 +207,28 @@ def test_a_soak_names_what_grows(key: str, per_hour: int) -> None:
     assert soak.judge(samples, 60)["verdict"] == f"grows: {key}"
 
 
+def test_micro_takes_every_kind_of_command_through_both_nodes(tmp_path: Path) -> None:
+    file = tmp_path / "micro.json"
+
+    assert main(["micro", "--depth", "8", "--rounds", "20", "--json", str(file)]) == 0
+
+    results = json.loads(file.read_text())["results"]
+    others = {
+        "release",
+        "queued acquire",
+        "handover",
+        "expiry",
+        "logged renewal",
+        "batched renewal",
+    }
+    assert results["per_operation_us"].keys() == {"acquire", *others}
+    assert results["per_operation_us"]["acquire"]["of_acquire"] == 1
+    for stages in results["stages_us"].values():
+        assert (
+            min(node[stage] for node in stages.values() for stage in ("apply", "audit thread")) > 0
+        )
+
+
 def test_the_audit_estimate_uses_the_sizes_that_audit_bytes_measures(tmp_path: Path) -> None:
     (stored,) = [one for one in read_measured() if one.batch == 1]
 

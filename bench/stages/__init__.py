@@ -1,0 +1,1 @@
+"""The stages of a request, run in one process for `micro`."""
