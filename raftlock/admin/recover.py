@@ -10,7 +10,6 @@ from itertools import chain
 from typing import NamedTuple
 
 from raftlock.audit.query.rows import iso
-from raftlock.audit.segments.format import decode_groups
 from raftlock.locks import LockTable, UnknownVersion
 from raftlock.replica.disk.jobs import load_snapshot
 from raftlock.replica.leader.batcher import alone
@@ -22,7 +21,7 @@ from raftlock_wire.entry import Entry, EntryKind, HardState, Write
 from raftlock_wire.ids import NO_NODE, Index, Term
 from raftlock_wire.limits import LOGGED_RENEWAL_TTL_MS_DEFAULT
 from raftlock_wire.membership import Member, cluster_id_of, decode_membership, membership
-from raftlock_wire.messages import Op
+from raftlock_wire.requests import Recover
 
 _SMALL = StoreConfig(segment_size=SEGMENT_SIZE_MIN)
 """A log of one entry needs only the smallest segment.
@@ -94,7 +93,7 @@ def _state(store: Store, recovered: Recovered) -> tuple[LockTable, bytes]:
     table = LockTable() if snapshot is None else load_snapshot(store, snapshot).table
     members = snapshot.membership if snapshot is not None else b""
     for entry in recovered.entries:
-        groups = decode_groups(entry.data) if entry.kind is EntryKind.BATCH else ()
+        groups = table.decode(entry.data) if entry.kind is EntryKind.BATCH else ()
         table.apply(entry.index, entry.stamp_us, entry.wall_us, groups)
         if entry.kind is EntryKind.MEMBERSHIP:
             members = entry.data
@@ -109,8 +108,8 @@ def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: 
     two clients could then hold one lock.
     """
     table = old.table
-    sessions = (ttl_ms for _, ttl_ms in table.iter_sessions())
-    buckets = map(table.iter_grants, range(table.bucket_count))
+    sessions = (session.ttl_ms for session in table.sessions if not session.ended)
+    buckets = map(table.grants.in_bucket, range(len(table.grants.buckets)))
     locks = (grant.ttl_ms for bucket in buckets for grant in bucket)
     longest_ms = max(chain(sessions, locks), default=0)
     if longest_ms * 1_000 > longest_us:
@@ -171,7 +170,7 @@ def begin(
     floor = max(token_floor, table.token + 1 + wall_us - table.wall_us, wall_us)
     # 0 records in the audit log that the operator accepted an overlap.
     refuse_until_us = 0 if refuse_us is None else table.stamp_us + refuse_us
-    command = (int(Op.NEW_LIFE), 0, floor, refuse_until_us)
+    command = Recover(0, floor, refuse_until_us)
     entry = Entry(index, term, EntryKind.BATCH, table.stamp_us, wall_us, alone(command))
     store.write([Write(1, HardState(term, NO_NODE), (entry,))])
     store.seal()

@@ -16,9 +16,10 @@ from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.audit.query.filter import Question
 from raftlock.audit.query.merge import INDEX_MAX, Disk
 from raftlock.audit.query.rows import iso
-from raftlock.audit.segments.format import Record, decode_groups
+from raftlock.audit.segments.format import Record
 from raftlock.audit.segments.reader import Directory
 from raftlock.locks import Grant, LockTable, UnknownCommand
+from raftlock.locks.snapshot.dirty import stop_tracking
 from raftlock.replica.disk.jobs import load_chunks
 from raftlock.storage.disk import Disk as DiskPort
 from raftlock.storage.snapshots import PREFIX, SUFFIX, SnapshotFiles, SnapshotWriter, read_meta
@@ -140,10 +141,8 @@ class Replay:
         if entry.index != self.table.applied_index + 1:
             first, last = self.table.applied_index + 1, entry.index - 1
             raise CannotRestore(f"the records {first} to {last} are not on this node")
-        groups: tuple[Any, ...] = ()
-        if entry.kind is EntryKind.BATCH:
-            groups = tuple(decode_groups(entry.data))
-        elif entry.kind is EntryKind.MEMBERSHIP:
+        groups = self.table.decode(entry.data) if entry.kind is EntryKind.BATCH else ()
+        if entry.kind is EntryKind.MEMBERSHIP:
             self.membership = entry.data
         self.table.apply(entry.index, entry.stamp_us, entry.wall_us, groups)
         self.term = entry.term
@@ -190,7 +189,7 @@ def _load(file: OpenFile, name: str) -> tuple[LockTable, SnapshotMeta]:
     meta = read_meta(port, name)
     table = load_chunks(SnapshotFiles(port).chunks(meta)).table
     # No incremental snapshot will follow, so do not track changes.
-    table.changes = None
+    stop_tracking(table)
     return table, meta
 
 
@@ -198,14 +197,14 @@ def locks_of(table: LockTable, prefix: str = "") -> Iterator[tuple[Grant, int]]:
     """Yield each held or offered lock with its number of waiters, sorted by name."""
     names = sorted(
         name
-        for bucket in range(table.bucket_count)
-        for name in (grant.resource for grant in table.iter_grants(bucket))
+        for bucket in range(len(table.grants.buckets))
+        for name in (grant.resource for grant in table.grants.in_bucket(bucket))
         if name.startswith(prefix)
     )
     for name in names:
         grant = table.lookup(name)
         if grant is not None:
-            yield grant, len(table.queues.get(name, ()))
+            yield grant, table.queues.length(name)
 
 
 class Change(NamedTuple):

@@ -53,7 +53,6 @@ SERVER_PACKAGES = (
     "uvloop",
     "crc32c",
     "msgspec",
-    "rbloom",
     "sortedcontainers",
     "lz4",
     "aiohttp",

@@ -161,7 +161,7 @@ def _table(found: Found, replica: Replica) -> None:
     found["raftlock_locks"] = {_ONE: table.lock_count}
     found["raftlock_waiters"] = {_ONE: table.waiter_count}
     found["raftlock_sessions"] = {_ONE: table.session_count}
-    found["raftlock_logged_leases"] = {_ONE: table.logged_count}
+    found["raftlock_logged_leases"] = {_ONE: table.grants.logged_count}
     found["raftlock_recovery_wait_seconds"] = {_ONE: table.refuses_ms / 1_000}
     found["raftlock_table_size_bytes"] = {_ONE: table.size}
     found["raftlock_table_size_max_bytes"] = {_ONE: table.settings.size_limit}

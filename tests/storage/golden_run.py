@@ -23,7 +23,7 @@ from unittest.mock import patch
 from raftlock.audit import AUDIT_DIRECTORY, CutRule
 from raftlock.audit.segments.verify import verify
 from raftlock.locks import VERSIONS, LockTable
-from raftlock.locks.snapshot import dirty as changes
+from raftlock.locks.snapshot import dirty
 from raftlock.replica.audit.jobs import AuditJob, AuditRunner
 from raftlock.replica.disk.jobs import Job, JobRunner
 from raftlock.replica.handshake import BootstrapSet
@@ -37,6 +37,7 @@ from raftlock_wire.entry import EntryKind
 from raftlock_wire.ids import NodeId
 from raftlock_wire.membership import Member, cluster_id_of, membership
 from raftlock_wire.messages import Op
+from raftlock_wire.requests import SetSettings
 from raftlock_wire.status import Status
 
 GOLDEN = Path(__file__).with_name("golden")
@@ -188,7 +189,7 @@ def read(path: Path) -> Opened:
     for index in range(snapshot_index + 1, last_index + 1):
         entry = replica.raft.entry(index)  # type: ignore[arg-type]
         is_batch = entry.kind is EntryKind.BATCH
-        groups = unpack(entry.data, array_count_max=1 << 24) if is_batch else ()
+        groups = table.decode(entry.data) if is_batch else ()
         table.apply(index, entry.stamp_us, entry.wall_us, groups)
     report = verify(Directory(path / AUDIT_DIRECTORY))
     assert not report.damages, report.damages
@@ -282,9 +283,7 @@ def write(path: Path) -> LoneNode:
     for i in range(400):
         node.ask(Op.ACQUIRE, session, 0, i + 1, f"idle:{i}", "owner", 86_400_000, 0, None)
     _work(node, "order")
-    node.replica.leadership.batcher.command(
-        (int(Op.SET_SETTINGS), 0, {"waiters_per_resource_max": 7})
-    )
+    node.replica.leadership.batcher.command(SetSettings(0, {"waiters_per_resource_max": 7}))
     learner = Member(NodeId(3), "3" * 32, "192.0.2.3:7411", "192.0.2.3:7401", learner=True)
     replica = node.replica
     replica.raft.change_membership(
@@ -326,7 +325,7 @@ def main() -> int:
     data = folder / "data"
     data.mkdir()
     # Increments begin with 20,000 locks, which would be megabytes in the repository. The format is the same.
-    with patch.multiple(changes, LARGE_FROM=100, INCREMENTS_PERCENT=300):
+    with patch.multiple(dirty, LARGE_FROM=100, INCREMENTS_PERCENT=300):
         increments = write(data).increments
     with tempfile.TemporaryDirectory() as temporary:
         # A start changes what it opens: the golden directory stays as the run left it.

@@ -1,40 +1,30 @@
-"""The results of a batch: what each of its commands was answered, and what no answer says. FORMAT.md is the reference.
+"""The results of a batch: the answer to each command, and what no answer says. See FORMAT.md.
 
-Nearly all groups hold nothing but acquires that were granted at once and releases. Their answers follow from where the
-tokens begin, so they stand in a record in brief: a follower encodes none of them, and two numbers are hashed and kept
-where there were twenty bytes for each operation.
+Nearly all groups hold only immediate grants and releases. Their answers follow from the first token,
+so they are stored in a compact form: two numbers instead of twenty bytes for each operation.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
+from raftlock.locks import Applied
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.messages import Op
 from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 
-type Brief = tuple[int, int]
-"""(the last token before the group, the count of its sessions): see `Applied.brief` of the lock table."""
+type Compact = tuple[int, int]
+"""(the last token before the group, the event count of its sessions)"""
 
 
-class Results(Protocol):
-    """What applying an entry did, as far as the audit records it: the lock table's `Applied` is one."""
-
-    answers: list[list[tuple[Any, ...]]]
-    brief: list[Brief | None]
-    effects: list[tuple[Any, ...]]
-    """Those of raftlock_wire.effects."""
-    owners: list[str]
-
-
-class Told(NamedTuple):
-    """What a batch's record says beyond the batch itself."""
+class Results(NamedTuple):
+    """What a batch's record holds beside the batch itself, with answers in their wire form."""
 
     answers: list[Sequence[Any]]
     effects: Sequence[Any]
     owners: Sequence[str]
-    """One for each command that names a lease by its token and was answered OK, in order; none before version 2."""
+    """One for each successful command that names a lease. State machine version 1 has none."""
 
 
 _ARRAY_MAX = 1 << 24
@@ -43,34 +33,31 @@ _ACQUIRE = int(Op.ACQUIRE)
 _OK = int(Status.OK)
 
 
-def encode_results(applied: Results) -> bytes:
-    """Return the results of a batch. The inverse of `decode_results`."""
-    pairs = zip(applied.answers, applied.brief, strict=True)
-    told = [given if short is None else short for given, short in pairs]
+def encode_results(applied: Applied) -> bytes:
+    """Return the encoded results of a batch."""
+    pairs = zip(applied.answers, applied.compact, strict=True)
+    answers = [full if compact is None else compact for full, compact in pairs]
     if applied.owners:
-        return pack_own((told, applied.effects, applied.owners))
-    return pack_own((told, applied.effects))
+        return pack_own((answers, applied.effects, applied.owners))
+    return pack_own((answers, applied.effects))
 
 
-def decode_results(results: bytes, groups: Sequence[Any], index: int) -> Told:
-    """Return what a batch's record says; groups and index are those of its entry. Raise BadFrame if it is none."""
+def decode_results(results: bytes, groups: Sequence[Any], index: int) -> Results:
+    """Return the results of the entry with these groups and index. Raise BadFrame."""
     answers, effects, owners = _parts(results)
     if len(answers) != len(groups):
         raise BadFrame(f"{len(answers)} groups of answers for {len(groups)} groups of requests")
-    in_full = [
-        list(_in_full(given, group, index)) if _is_brief(given) else given
+    expanded = [
+        list(_expand(given, group, index)) if _is_compact(given) else given
         for given, group in zip(answers, groups, strict=True)
     ]
-    return Told(in_full, effects, owners)
+    return Results(expanded, effects, owners)
 
 
-def in_brief(results: bytes) -> tuple[Sequence[Brief], Sequence[str]] | None:
-    """Return a batch's answers and owners if all answers stand in brief and nothing else happened, else None.
-
-    Raise BadFrame for results that are none.
-    """
+def all_compact(results: bytes) -> tuple[Sequence[Compact], Sequence[str]] | None:
+    """Return answers and owners if every group is compact and had no effects. Raise BadFrame."""
     answers, effects, owners = _parts(results)
-    return (answers, owners) if not effects and all(map(_is_brief, answers)) else None
+    return (answers, owners) if not effects and all(map(_is_compact, answers)) else None
 
 
 def _parts(results: bytes) -> tuple[Any, ...]:
@@ -80,16 +67,16 @@ def _parts(results: bytes) -> tuple[Any, ...]:
     return parts if len(parts) == 3 else (*parts, ())
 
 
-def _is_brief(given: Any) -> bool:
+def _is_compact(given: Any) -> bool:
     return type(given) is tuple and tuple(map(type, given)) == (int, int)
 
 
-def _in_full(brief: Brief, group: Sequence[Any], index: int) -> Iterator[tuple[Any, ...]]:
-    """Yield the answers that a brief stands for: tokens grow by one a grant."""
-    token, count = brief
-    for request in group[2:]:
-        if request[0] == _ACQUIRE:
+def _expand(compact: Compact, group: Sequence[Any], index: int) -> Iterator[tuple[Any, ...]]:
+    token, count = compact
+    _, _, *requests = group
+    for code, request_id, *_ in requests:
+        if code == _ACQUIRE:
             token += 1
-            yield (request[1], _OK, True, count, token, index)
+            yield (request_id, _OK, True, count, token, index)
         else:
-            yield (request[1], _OK, True)
+            yield (request_id, _OK, True)

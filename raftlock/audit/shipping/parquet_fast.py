@@ -11,7 +11,7 @@ from typing import Any
 import pyarrow as pa
 
 from raftlock.audit.segments.format import Record, decode_groups
-from raftlock.audit.segments.results import in_brief
+from raftlock.audit.segments.results import all_compact
 from raftlock_wire.entry import EntryKind
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.messages import Op
@@ -41,7 +41,7 @@ class FastRows:
         if entry.kind is not EntryKind.BATCH:
             return False
         try:
-            compact = in_brief(record.results)
+            compact = all_compact(record.results)
             if compact is None:
                 return False
             acquired, released = _rows(

@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.admin.recover import CannotRecover, Old, begin, read_old, refuse_for_us
-from raftlock.audit.segments.format import decode_groups
 from raftlock.locks import LockTable
 from raftlock.replica.disk.jobs import load_snapshot
 from raftlock.server.data_dir import open_store
@@ -21,8 +20,10 @@ from raftlock_wire.entry import Entry, EntryKind, HardState, Write
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.membership import Member, cluster_id_of, membership
 from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 from tests.model.logs import random_log
+from tests.unit.locks.kit import typed
 
 ID = NodeId(2)
 MEMBERS = membership(Member(NodeId(i), f"{i:032x}", f"n{i}:1", f"n{i}:2") for i in (1, 2, 3))
@@ -34,7 +35,7 @@ LENGTH = 60
 def entries(seed: int, length: int = LENGTH) -> list[Entry]:
     """Return a log of random commands as a node has it."""
     return [
-        Entry(Index(index), Term(1 + index // 20), EntryKind.BATCH, stamp, wall, pack(groups))
+        Entry(Index(index), Term(1 + index // 20), EntryKind.BATCH, stamp, wall, pack_own(groups))
         for index, stamp, wall, groups in random_log(seed, length)
     ]
 
@@ -43,7 +44,7 @@ def applied(log: list[Entry]) -> LockTable:
     """Return the table behind a log."""
     table = LockTable()
     for entry in log:
-        table.apply(entry.index, entry.stamp_us, entry.wall_us, decode_groups(entry.data))
+        table.apply(entry.index, entry.stamp_us, entry.wall_us, table.decode(entry.data))
     return table
 
 
@@ -108,7 +109,7 @@ def opened(disk: SimDisk) -> tuple[Recovered, LockTable]:
     assert found.snapshot is not None
     table = load_snapshot(store, found.snapshot).table
     for entry in found.entries:
-        table.apply(entry.index, entry.stamp_us, entry.wall_us, decode_groups(entry.data))
+        table.apply(entry.index, entry.stamp_us, entry.wall_us, table.decode(entry.data))
     store.close()
     return found, table
 
@@ -153,9 +154,9 @@ def test_acquires_are_refused_for_as_long_as_was_said() -> None:
         open_session = (int(Op.OPEN_SESSION), 1, number.to_bytes(16, "big"), 300_000)
         acquire = (int(Op.ACQUIRE), 2, table.session_counter + 1, 0, 1, "a", "me", 0, 0, None)
         done = table.apply(
-            number, at_us + after_us, table.wall_us, (("", "", open_session, acquire),)
+            number, at_us + after_us, table.wall_us, typed([("", "", open_session, acquire)])
         )
-        answers.append(done.answers[0][1][1])
+        answers.append(done.answers[0][1].status)
 
     assert answers == [Status.OVERLOADED, Status.OVERLOADED, Status.OK]
 

@@ -21,6 +21,7 @@ from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import Index, Term
 from tests.model.logs import random_log
 from tests.unit.audit.kit import CLUSTER, RULE, records
+from tests.unit.locks.kit import get
 
 LENGTH = 300
 SNAPSHOT = 170
@@ -28,7 +29,7 @@ SNAPSHOT = 170
 
 def digests() -> list[bytes]:
     """Return the digest of the live table after each entry, starting with index 0."""
-    return _digests(LockTable().bucket_count)
+    return _digests(len(LockTable().grants.buckets))
 
 
 @cache
@@ -191,7 +192,7 @@ def test_changes_are_those_of_the_two_tables(data: Path) -> None:
             {
                 name: (info[2], info[1], info[8], info[13])
                 for name in ("a", "b", "c")
-                if (info := table.get_info(name)) is not None
+                if (info := get(table, name)) is not None
             }
             for table in tables
         ]

@@ -9,14 +9,13 @@ from raftlock.audit import AuditLog, CutRule, Keep, Recorded, encode_results
 from raftlock.audit.segments.format import HEADER_SIZE, parse_name
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.segments.verify import Report, verify
-from raftlock.locks import LockTable
-from raftlock.locks.versions import VERSIONS
+from raftlock.locks import VERSIONS, LockTable
 from raftlock.testing.checks.audit import SimSource
 from raftlock.testing.disks.simulated import SimDisk
-from raftlock_wire.codec import pack
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term
-from tests.model.logs import LongWay, random_log
+from raftlock_wire.own import pack_own
+from tests.model.logs import random_log
 
 CLUSTER = "0123456789abcdef0123456789abcdef"
 RULE = CutRule(block_size=700, segment_size=3_000, span_us=150_000)
@@ -24,14 +23,14 @@ RULE = CutRule(block_size=700, segment_size=3_000, span_us=150_000)
 
 
 @cache
-def records(seed: int = 1, length: int = 300, *, long_way: bool = False) -> list[Recorded]:
-    """Return a random log's entries with their results. `long_way`: nothing takes the table's hot path."""
-    table = LongWay() if long_way else LockTable()
+def records(seed: int = 1, length: int = 300) -> list[Recorded]:
+    """Return a random log's entries with their results."""
+    table = LockTable()
     table.set_version(max(VERSIONS))
     found: list[Recorded] = []
     for index, stamp_us, wall_us, groups in random_log(seed, length, sizes=False):
         applied = table.apply(index, stamp_us, wall_us, groups)
-        entry = Entry(Index(index), Term(1), EntryKind.BATCH, stamp_us, wall_us, pack(groups))
+        entry = Entry(Index(index), Term(1), EntryKind.BATCH, stamp_us, wall_us, pack_own(groups))
         results = encode_results(applied)
         commands = sum(map(len, applied.answers))
         found.append(Recorded(entry, results, commands, table.version))

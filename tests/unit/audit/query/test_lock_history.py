@@ -14,11 +14,11 @@ from raftlock.audit.query.rows import iso, rows_of
 from raftlock.audit.segments.format import decode_records, encode_record
 from raftlock.audit.segments.results import encode_results
 from raftlock.locks import Grant, LockTable
-from raftlock_wire.codec import pack
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term
 from raftlock_wire.messages import Op
-from tests.model.logs import NAMES, _command, genesis
+from raftlock_wire.own import pack_own
+from tests.model.logs import NAMES, genesis, random_command
 
 WHY = {
     Op.RELEASE: "released", Op.EXPIRE_LOCK: "expired", Op.FORCE_RELEASE: "forced", Op.CANCEL: "cancelled",
@@ -39,8 +39,8 @@ class Twin:
 
     def look(self, table: LockTable, request: tuple[Any, ...], time: str) -> None:
         """See what a command changed."""
-        grant = table.grant(self.name)
-        waiting = {(w.session, w.slot, w.n) for w in table.queues.get(self.name, ())}
+        grant = table.grants.get(self.name)
+        waiting = {(w.session, w.slot, w.n) for w in table.queues.by_resource.get(self.name, ())}
         # An offer is to a waiter of before: whoever left the queue for it did not just stop waiting.
         to = (grant.session, grant.slot, grant.n) if grant is not None else None
         for key in [key for key in self.waiting if key not in waiting and key != to]:
@@ -62,7 +62,7 @@ class Twin:
     def _holding(self) -> tuple[Any, ...]:
         assert self.grant is not None
         # What was cut out of its session runs out by itself; nobody asked for that ttl, and no record has it.
-        ttl_ms = 0 if self.grant.cut else self.grant.ttl_ms
+        ttl_ms = 0 if self.grant.detached else self.grant.ttl_ms
         return self.grant.token, self.grant.owner, ttl_ms, self.offered, self.since
 
     def _why(self, request: tuple[Any, ...]) -> str:
@@ -116,16 +116,18 @@ def test_the_story_is_what_a_twin_saw(seed: int, length: int) -> None:
         if index == 1:
             groups = genesis(logged_renewal_ttl_ms=5_000)[3]
         else:
-            groups = (("", "host", _command(rng, table, sessions, numbers)),)
+            groups = (("", "host", random_command(rng, table, sessions, numbers)),)
         wall_us = 1_795_600_000_000_000 + index * 1_000
-        entry = Entry(Index(index), Term(1), EntryKind.BATCH, index * 1_000, wall_us, pack(groups))
+        entry = Entry(
+            Index(index), Term(1), EntryKind.BATCH, index * 1_000, wall_us, pack_own(groups)
+        )
         new = rows_through_the_recorder(entry, table, groups)
         sessions += [
             row["session"] for row in new if row["operation"] == "open_session" and row["session"]
         ]
         rows += new
         for twin in twins:
-            twin.look(table, groups[0][2], iso(wall_us))
+            twin.look(table, groups[0][2].fields(), iso(wall_us))
 
     for twin in twins:
         story = LockHistory().tell(row for row in rows if row.get("resource") == twin.name)

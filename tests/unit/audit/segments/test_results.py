@@ -1,12 +1,13 @@
-"""The results of a batch, in brief where they follow from where the tokens begin."""
+"""The results of a batch, which are compact where they follow from the first token."""
 
 import pytest
 
 from raftlock.audit.segments.results import decode_results, encode_results
 from raftlock.locks import LockTable
 from raftlock.locks.versions import OWNERS_SINCE
-from raftlock_wire.codec import pack
+from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
 from tests.model.logs import random_log
 from tests.unit.locks.kit import Log
 
@@ -15,33 +16,33 @@ from tests.unit.locks.kit import Log
 def test_what_is_read_is_what_was_answered(seed: int) -> None:
     """Whatever a log holds, its records say each answer, effect and owner as apply gave them, in both versions."""
     table = LockTable()
-    table.set_version(1 + seed % 2)
+    table.set_version(OWNERS_SINCE if seed % 2 else 1)
     owners = 0
-    brief = 0
+    compact = 0
     for index, stamp_us, wall_us, groups in random_log(seed, 300, sizes=False):
         applied = table.apply(index, stamp_us, wall_us, groups)
-        brief += len(groups) - applied.brief.count(None)
+        compact += len(groups) - applied.compact.count(None)
 
         results = encode_results(applied)
 
-        told = decode_results(results, groups, index)
+        told = decode_results(results, unpack(pack_own(groups)), index)
         assert (list(map(list, told.answers)), list(told.effects), list(told.owners)) == (
-            applied.answers,
+            [list(unpack(pack_own(answers))) for answers in applied.answers],
             applied.effects,
             applied.owners,
         )
         owners += len(told.owners)
-    assert brief > 0
+    assert compact > 0
     assert (owners > 0) == (table.version >= OWNERS_SINCE)
 
 
-def brief_of(log: Log, *requests: tuple[object, ...]) -> tuple[int, int] | None:
+def compact_of(log: Log, *requests: tuple[object, ...]) -> tuple[int, int] | None:
     """Apply requests as one group, and return what stands for its answers."""
     log.entry(("", "a:1", *requests))
-    return log.last.brief[0]
+    return log.last.compact[0]
 
 
-def test_only_grants_at_once_and_releases_are_brief() -> None:
+def test_only_grants_at_once_and_releases_are_compact() -> None:
     """A refusal, a wait, a retry, and a release that offers the lock to the next one are told in full."""
     log = Log()
     session, other = log.open(), log.open()
@@ -52,21 +53,21 @@ def test_only_grants_at_once_and_releases_are_brief() -> None:
         return (int(Op.ACQUIRE), 7, of, slot, n, name, "o", 5_000, wait_ms, None)
 
     first = log.table.token
-    granted = brief_of(log, acquire(0, 1, "a"), acquire(1, 1, "b"))
-    again = brief_of(log, acquire(0, 1, "a"))
-    refused = brief_of(log, acquire(2, 1, "a"))
-    queued = brief_of(log, acquire(0, 1, "a", wait_ms=9_000, of=other))
-    released = brief_of(log, (int(Op.RELEASE), 8, "b", first + 2))
-    handed_on = brief_of(log, (int(Op.RELEASE), 8, "a", first + 1))
-    after_an_event = brief_of(log, acquire(1, 1, "c", of=other))
-    two_counts = brief_of(log, acquire(3, 1, "d"), acquire(2, 1, "e", of=other))
+    granted = compact_of(log, acquire(0, 1, "a"), acquire(1, 1, "b"))
+    again = compact_of(log, acquire(0, 1, "a"))
+    refused = compact_of(log, acquire(2, 1, "a"))
+    queued = compact_of(log, acquire(0, 1, "a", wait_ms=9_000, of=other))
+    released = compact_of(log, (int(Op.RELEASE), 8, "b", first + 2))
+    handed_on = compact_of(log, (int(Op.RELEASE), 8, "a", first + 1))
+    after_an_event = compact_of(log, acquire(1, 1, "c", of=other))
+    two_counts = compact_of(log, acquire(3, 1, "d"), acquire(2, 1, "e", of=other))
 
     assert (granted, released) == ((first, 0), (first + 2, 0))
     assert [again, refused, queued, handed_on, two_counts] == [None] * 5
     assert after_an_event == (first + 3, 1)
 
 
-def test_brief_results_are_small() -> None:
+def test_compact_results_are_small() -> None:
     """A thousand grants take a few bytes, and not twenty each."""
     log = Log()
     session = log.open()
@@ -76,4 +77,4 @@ def test_brief_results_are_small() -> None:
 
     size = len(encode_results(log.last))
 
-    assert (size < 20, len(pack(log.last.answers)) > 9_000) == (True, True)
+    assert (size < 20, len(pack_own(log.last.answers)) > 9_000) == (True, True)

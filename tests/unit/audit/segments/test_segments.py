@@ -53,14 +53,6 @@ def test_how_a_node_gets_its_log_changes_nothing(cuts: list[int], shows: bool) -
     assert finished_files(disk) == twin_files()
 
 
-def test_the_way_through_the_table_changes_nothing() -> None:
-    """Commands that take the hot path and those that do not leave the same answers and effects."""
-    for seed in range(8):
-        plain, slow = records(seed), records(seed, long_way=True)
-
-        assert slow == plain
-
-
 def test_a_snapshot_carries_the_same_state_on_every_node() -> None:
     """The state at an index is a function of the log: it does not depend on where the node came from."""
     whole, resumed = audit_on(sim_disk()), audit_on(sim_disk())

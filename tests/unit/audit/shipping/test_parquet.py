@@ -19,6 +19,7 @@ from raftlock.audit.segments.format import (
 from raftlock.audit.shipping.parquet import Origin, encode_segment, origin_of, read_schema
 from raftlock.audit.shipping.parquet_fast import FastRows
 from raftlock.locks import Applied
+from raftlock_wire.answers import Answer
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import Index
 from raftlock_wire.messages import Op
@@ -96,7 +97,7 @@ def test_counts_of_refusals_come_back() -> None:
     items = ((11, "queue", "", "10.0.0.1", 312), (15, "session", "ann", "other", 1))
     groups = (("", "", (int(Op.REFUSALS), 0, 2, START_US, items)),)
     applied = Applied()
-    applied.answers, applied.brief = [[(0, 0, True)]], [None]
+    applied.answers, applied.compact = [[Answer(id=0)]], [None]
     answers = encode_results(applied)
     entry = first[-1].entry._replace(index=Index(3), data=pack(groups))
     hour_later = entry._replace(index=Index(4), wall_us=entry.wall_us + 3_600_000_000)

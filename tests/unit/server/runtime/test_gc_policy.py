@@ -52,7 +52,7 @@ async def test_the_collector_does_not_run_by_itself() -> None:
 
 async def test_a_bucket_is_not_young_again_when_it_gets_a_record() -> None:
     """The collector would look through all of it, and there are thousands."""
-    bucket = LockTable().buckets[0]
+    bucket = LockTable().grants.buckets[0]
     bucket["old"] = b"packed"
     gc_policy.begin(asyncio.get_running_loop())
 
