@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from raftlock.locks import Grant, LockTable, OwnLease, RenewalClass, Terms
 from raftlock.locks.queries import own_leases, renewal_answer, renewal_class
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.fair_queue import FairQueue
 from raftlock.replica.leader.batcher import Batcher
 from raftlock.replica.leader.read_index import GroupRenewal, Reads, Renewal, RenewItem
@@ -64,7 +64,7 @@ class Renewals:
         reads: Reads,
         batcher: Batcher,
         counters: Counters | None,
-        forbidden: list[tuple[Origin, Answer]],
+        forbidden: list[tuple[ClientConnection, Answer]],
         done: Callable[[Renewal, bytes | None], None],
     ) -> None:
         """`done` gets each request once all its leases are answered, with the answer if it is encoded.
@@ -77,7 +77,7 @@ class Renewals:
         self._counters = counters
         self._forbidden = forbidden
         self._done = done
-        self._later: FairQueue[Origin, _Later] = FairQueue()
+        self._later: FairQueue[ClientConnection, _Later] = FairQueue()
         self._blocked: dict[int, deque[RenewItem]] = {}
         """Renewals that wait for a logged command, by token, in the order of their receipt."""
         self._confirmed: deque[RenewItem | GroupRenewal] = deque()

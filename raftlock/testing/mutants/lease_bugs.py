@@ -4,7 +4,8 @@ from raftlock.testing.mutants.planting import Edit, Mutant
 
 _REPLICA = "raftlock.replica.replica:Replica"
 _LEADING = "raftlock.replica.leader.leadership:Leadership"
-_RENEWING = "raftlock.replica.leases.renewals:Renewals"
+_DUE = "raftlock.replica.leader.due_commands:DueCommands"
+_RENEWALS = "raftlock.replica.leases.renewals:Renewals"
 _LEASES = "raftlock.replica.leases.deadlines:Deadlines"
 _INHERITED = "raftlock.replica.leases.inherited:InheritedLeases"
 _TIMERS = "raftlock.replica.leases.timers:Timers"
@@ -49,7 +50,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a renewal succeeds, but an Expire already in flight ends the lease (L3)",
         edits=(
             Edit(
-                f"{_RENEWING}._renew",
+                f"{_RENEWALS}._renew",
                 "self.leases.holds_back(item.token, item.receipt_us)",
                 "item.token < 0",
             ),
@@ -59,7 +60,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="leases renewed together while a command on one is in flight",
         breaks="a batched renewal succeeds, but a command in flight ends or shortens the lease (L3)",
-        edits=(Edit(f"{_RENEWING}._ordinary", "token not in waiting", "waiting is not None"),),
+        edits=(Edit(f"{_RENEWALS}._ordinary", "token not in waiting", "waiting is not None"),),
         directed=_TOGETHER,
     ),
     Mutant(
@@ -67,7 +68,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a batched renewal succeeds for a lease that ended before the quorum check finished (L4)",
         edits=(
             Edit(
-                f"{_RENEWING}._renewed_together",
+                f"{_RENEWALS}._renewed_together",
                 "not together.group.is_intact:",
                 "not together.tokens:",
             ),
@@ -143,13 +144,13 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a group renewed again while a command on a member is in flight",
         breaks="a repeated batched renewal succeeds, but a command in flight ends or shortens a lease (L3)",
-        edits=(Edit(f"{_RENEWING}._renew_again", "group.members.keys()", "()"),),
+        edits=(Edit(f"{_RENEWALS}._renew_again", "group.members.keys()", "()"),),
         directed=_TOGETHER,
     ),
     Mutant(
         name="a group renewed by whoever repeats its request",
         breaks="another principal can keep the locks alive by replaying a request (R8)",
-        edits=(Edit(f"{_RENEWING}._renew_again", "== renewal.origin.principal", "is not None"),),
+        edits=(Edit(f"{_RENEWALS}._renew_again", "== renewal.origin.principal", "is not None"),),
         directed=_TOGETHER,
     ),
     Mutant(
@@ -157,7 +158,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a keep-alive succeeds, but an Expire already in flight ends the session (L3)",
         edits=(
             Edit(
-                f"{_LEADING}._keep_alive", "if self.leases.in_flight(-session):", "if not session:"
+                f"{_LEADING}._keep_alive",
+                "if self.leases.in_flight(-session_id):",
+                "if not session_id:",
             ),
         ),
         directed="unit/replica/leases/test_replica_leases.py::test_a_keep_alive_waits_for_the_expire_of_its_session",
@@ -258,8 +261,8 @@ BUGS: tuple[Mutant, ...] = (
             ),
             Edit(
                 f"{_REPLICA}.turn",
-                "self.admission.turn(applier.table, stamp_us, now_us)",
-                "self.admission.turn(applier.table, early_us, now_us)",
+                "self.admission.turn(stamp_us, now_us)",
+                "self.admission.turn(early_us, now_us)",
             ),
         ),
         profiles=("default", "clock"),
@@ -269,12 +272,12 @@ BUGS: tuple[Mutant, ...] = (
         breaks="after a failover, a lease counts from its last logged renewal and ends early (L6)",
         edits=(
             Edit(
-                f"{_RENEWING}._renew",
+                f"{_RENEWALS}._renew",
                 "if kind is not RenewalClass.OWN:",
                 "if kind is RenewalClass.OFFER:",
             ),
             Edit(
-                f"{_RENEWING}._renewed",
+                f"{_RENEWALS}._renewed",
                 "kind in (RenewalClass.OFFER, RenewalClass.LOGGED)",
                 "kind is RenewalClass.OFFER",
             ),
@@ -286,12 +289,12 @@ BUGS: tuple[Mutant, ...] = (
         breaks="accepting an offer succeeds, but the offer still passes to the next waiter (L10)",
         edits=(
             Edit(
-                f"{_RENEWING}._renew",
+                f"{_RENEWALS}._renew",
                 "kind in _EXTENDING",
                 "kind in (RenewalClass.OWN, RenewalClass.LOGGED)",
             ),
             Edit(
-                f"{_RENEWING}._renewed",
+                f"{_RENEWALS}._renewed",
                 "kind in (RenewalClass.OFFER, RenewalClass.LOGGED)",
                 "kind is RenewalClass.LOGGED",
             ),
@@ -301,8 +304,8 @@ BUGS: tuple[Mutant, ...] = (
         name="an unlogged renewal that overtakes a change of ttl",
         breaks="a renewal uses the old TTL, but is answered after the TTL has changed (L3)",
         edits=(
-            Edit(f"{_LEADING}._note", "request[0] in _ON_LEASE", "request[0] < 0"),
-            Edit(f"{_RENEWING}._renewed", " and grant.rev != item.rev", " and grant.rev < 0"),
+            Edit(f"{_LEADING}._hold_renewals", "OPERATIONS[type(request)].holds_renewals", "False"),
+            Edit(f"{_RENEWALS}._renewed", " and grant.rev != item.rev", " and grant.rev < 0"),
         ),
         directed="unit/replica/leases/test_replica_leases.py::test_a_renewal_waits_for_the_change_of_ttl_in_flight_and_keeps_its_receipt",
     ),
@@ -311,7 +314,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="another client's refused commands delay the holder's renewals (L3)",
         edits=(
             Edit(
-                f"{_LEADING}._note", " and can_affect_lease(table, origin.principal, request)", ""
+                f"{_LEADING}._hold_renewals",
+                "can_affect_lease(table, origin.principal, request)",
+                "True",
             ),
         ),
         directed=f"{_FAIRNESS}::test_a_command_that_cannot_affect_the_lease_holds_no_renewal_back",
@@ -331,7 +336,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="an Expire that overtakes a renewal which waits for a command",
         breaks="a lease that was renewed in time ends (L3)",
-        edits=(Edit(f"{_LEADING}.propose_due", "self.renewing.blocked_tokens", "()"),),
+        edits=(Edit(f"{_DUE}.propose", "self._renewals.blocked_tokens", "()"),),
         directed=f"{_FAIRNESS}::test_no_expire_is_proposed_while_a_renewal_waits",
     ),
     Mutant(
@@ -339,7 +344,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a deposed leader answers NOT_HELD for a grant that it has not heard of (L4)",
         edits=(
             Edit(
-                f"{_RENEWING}._renew",
+                f"{_RENEWALS}._renew",
                 "    rev = 0",
                 "    if kind is RenewalClass.NOT_HELD:\n"
                 "        self._item_done(item, renewal_answer(table, grant, item.token))\n"
@@ -355,11 +360,11 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_LEADING}._keep_alive",
-                "    if view is not None and not view.ended:",
-                "    if view is None:\n"
-                "        self._send(read.origin, [self._answer(table, read, 0)])\n"
+                "    self._touch(",
+                "    if table.session(session_id) is None:\n"
+                "        self.finish(read, self._answer(table, read, 0))\n"
                 "        return\n"
-                "    if view is not None and not view.ended:",
+                "    self._touch(",
             ),
         ),
         directed="sim/test_directed.py::test_a_leader_that_hears_nobody_refuses_nobody",
@@ -370,8 +375,8 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_REPLICA}._propose",
-                "self.leadership.propose_due(table, stamp_us, self.admission.handled_until_us(stamp_us))",
-                "self.leadership.propose_due(table, stamp_us + 50_000, stamp_us + 50_000)",
+                "self.leadership.due.propose(table, stamp_us, self.admission.handled_until_us(stamp_us))",
+                "self.leadership.due.propose(table, stamp_us + 50_000, stamp_us + 50_000)",
             ),
         ),
         profiles=("clock", "everything"),
@@ -381,7 +386,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a lease ends although its renewal arrived in time and was queued behind other clients (L3)",
         edits=(
             Edit(
-                f"{_LEADING}.propose_due",
+                f"{_DUE}.propose",
                 "min(now_us, handled_until_us)",
                 "now_us",
             ),
@@ -394,7 +399,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a dead client's locks are held forever (guarantee 4)",
         edits=(
             Edit(
-                f"{_LEADING}.propose_due",
+                f"{_DUE}.propose",
                 "min(now_us, handled_until_us)",
                 "0",
             ),
@@ -432,7 +437,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="timeouts get only the room that expiries leave",
         breaks="in a mass expiry, no wait times out until the last lease has ended (R5)",
-        edits=(Edit(f"{_LEADING}.propose_due", "TIMEOUTS_PER_ENTRY_MIN", "0"),),
+        edits=(Edit(f"{_DUE}.propose", "TIMEOUTS_PER_ENTRY_MIN", "0"),),
         directed="unit/replica/test_replica_bounds.py::test_a_wait_times_out_in_a_mass_expiry",
     ),
     Mutant(
@@ -444,9 +449,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="timeouts stay in flight for ever",
         breaks="when many waits time out together, the last ones are seconds late (R5)",
-        edits=(
-            Edit(f"{_LEADING}._own_applied", "timeouts_in_flight -= 1", "timeouts_in_flight -= 0"),
-        ),
+        edits=(Edit(f"{_DUE}.applied", "timeouts_in_flight -= 1", "timeouts_in_flight -= 0"),),
         directed="unit/replica/test_replica_bounds.py::test_nor_does_it_when_very_many_waits_end",
     ),
     Mutant(
@@ -484,13 +487,15 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a client is told TIMEOUT while its acquire can still be granted (R5)",
         edits=(
             Edit(
-                f"{_LEADING}.propose_due",
-                "    if waits:",
-                "    for command in waits:\n"
-                "        view = table.session(command[2])\n"
-                "        if view is not None:\n"
-                "            self._push((0, int(Event.TIMEOUT), command[2], view.count + 1, *command[3:5]))\n"
-                "    if waits:",
+                f"{_LEADING}.take_batch",
+                "    return self.batcher.take(",
+                "    from raftlock_wire.answers import TimeoutEvent\n"
+                "    from raftlock_wire.requests import WaitTimeout\n"
+                "    for wait in self.batcher._own:\n"
+                "        if type(wait) is WaitTimeout and (session := table.session(wait.session)):\n"
+                "            count = session.event_count + 1\n"
+                "            self._push(TimeoutEvent(session=wait.session, count=count, slot=wait.slot, n=wait.n))\n"
+                "    return self.batcher.take(",
             ),
         ),
     ),
@@ -498,7 +503,11 @@ BUGS: tuple[Mutant, ...] = (
         name="what was appended called not taken",
         breaks="a leader that steps down answers NO_QUORUM for entries that its successor commits (R4)",
         edits=(
-            Edit(f"{_LEADING}._give_up", "unknown(r[1]) if appended else no_quorum", "no_quorum"),
+            Edit(
+                f"{_LEADING}._give_up",
+                "_undecided(request, status)",
+                "_undecided(request, Status.NO_QUORUM)",
+            ),
         ),
         directed="unit/replica/test_replica_clients.py::test_what_was_appended_is_unknown_and_the_rest_was_not_taken",
     ),
@@ -508,8 +517,14 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 "raftlock.replica.admission.connections:Clients.leader_lost",
-                "[unknown(request_id) for request_id in origin.outstanding]",
-                "[(request_id, int(Status.OVERLOADED), False, 50, 'queue') for request_id in origin.outstanding]",
+                "Unknown(id=request_id)",
+                "overloaded(request_id)",
+            ),
+            Edit(
+                "raftlock.replica.admission.connections:Clients.leader_lost",
+                "    for origin in self._forwarding",
+                "    from raftlock.replica.admission.classify import overloaded\n"
+                "    for origin in self._forwarding",
             ),
         ),
         profiles=("network", "everything"),

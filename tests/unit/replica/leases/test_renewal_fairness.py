@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftlock.replica.admission import admission as admission
+from raftlock.replica.admission import budget
 from raftlock_wire import limits
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -157,7 +157,7 @@ def test_a_flood_of_renewals_leaves_room_for_other_connections(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """One connection asks for more leases than the leader has budget for: only its own requests are refused."""
-    monkeypatch.setattr(admission, "REQUESTS_MAX", 1_000)
+    monkeypatch.setattr(budget, "REQUESTS_MAX", 1_000)
     monkeypatch.setattr(limits, "TURN_RENEWALS_MAX", 10)
     nodes, _, conn, token = with_lock()
     session = nodes.open(conn)
@@ -179,7 +179,7 @@ def test_a_flood_of_releases_leaves_room_for_other_connections(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """They wait for the log, and a connection may hold no more of the budget than is left for the others."""
-    monkeypatch.setattr(admission, "REQUESTS_MAX", 100)
+    monkeypatch.setattr(budget, "REQUESTS_MAX", 100)
     nodes, _, conn, token = with_lock()
     stranger = connect_as(nodes, "eve")
     stall_commits(nodes)

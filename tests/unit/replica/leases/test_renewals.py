@@ -45,7 +45,7 @@ class Story:
         self.conn, self.stranger = nodes.connect(self.leader), nodes.connect(self.leader)
         nodes.replicas[self.leader].clients.local[self.stranger].name("eve")
         session = nodes.open(self.conn, ttl_ms=60_000)
-        self.grants = [
+        self.grants: list[Any] = [
             (f"r{n}", *nodes.acquire(self.conn, session, f"r{n}", slot=n, ttl_ms=ttl_ms)[4:])
             for n, ttl_ms in enumerate(TTLS_MS)
         ]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftlock.locks import open_sweeps
 from raftlock_wire import limits
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
@@ -126,6 +127,7 @@ def test_a_renewal_waits_for_the_change_of_ttl_in_flight_and_keeps_its_receipt()
         Status.OK,
         2_000,
     )
+    assert deadline_us is not None
     assert receipt_us - 2 * MS <= deadline_us - 2_000 * MS <= receipt_us
 
 
@@ -329,7 +331,7 @@ def test_what_a_session_leaves_is_handed_on_by_the_leader() -> None:
     nodes.ask(conn, (int(Op.CLOSE_SESSION), 4, session))
     nodes.run(10)
 
-    assert ([m[1] for m in nodes.took(waiter) if m[0] == 0], nodes.table().open_sweeps()) == (
+    assert ([m[1] for m in nodes.took(waiter) if m[0] == 0], open_sweeps(nodes.table())) == (
         [Event.OFFERED],
         [],
     )
@@ -344,14 +346,15 @@ def test_a_new_leader_goes_on_with_sweeps_that_are_open() -> None:
     nodes.send(conn, (int(Op.CLOSE_SESSION), 4, session))
     # The session is closed everywhere, and the Sweep that follows reaches nobody.
     nodes.until(
-        lambda: any(d.table.ending for i, d in nodes.replicas.items() if i == leader), ms=50
+        lambda: any(d.table.sessions.ending for i, d in nodes.replicas.items() if i == leader),
+        ms=50,
     )
     nodes.isolate(leader)
     nodes.frozen.add(leader)
     nodes.lead()
     nodes.run(300)
 
-    assert (nodes.leader() != leader, nodes.table().open_sweeps(), nodes.table().lock_count) == (
+    assert (nodes.leader() != leader, open_sweeps(nodes.table()), nodes.table().lock_count) == (
         True,
         [],
         1,
