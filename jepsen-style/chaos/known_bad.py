@@ -50,7 +50,7 @@ KNOWN = (
     Known("a release that ignores the token", ("kill -9 leader", "pause leader")),
     Known("a keep-alive that re-arms nothing", ("slow disk", "pause one")),
     Known("the same n executed again", ("links reset", "kill -9 leader")),
-    Known("an increment without what left the nursery", ("kill -9 one",), ("--large-table",)),
+    Known("an increment without a changed lock", ("kill -9 one",), ("--large-table",)),
 )
 
 

@@ -27,14 +27,14 @@ from raftlock_wire.status import Status
 
 NAME = "large table"
 LOCKS = 40_000
-"""More than a nursery holds, and twice as many as increments begin with."""
+"""Twice the table size from which snapshots are incremental."""
 SNAPSHOT_LOG_SIZE = 128 << 10
 """A node saves every few seconds."""
 PREFIX = "large:"
 FILL_AT_ONCE = 200
 EXCHANGE_AT_ONCE = 20
 YOUNG = 500
-"""A lock with so many after it is some seconds old: still in a nursery, and in a snapshot by now."""
+"""A lock with this many newer ones is a few seconds old, and so is already in a snapshot."""
 PAUSE_S = 0.1
 CATCH_UP_S = 60.0
 
