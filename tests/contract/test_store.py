@@ -78,7 +78,7 @@ def test_entries_replace_what_the_log_held(run: Run) -> None:
 
 
 def test_an_entry_comes_back_after_it_was_replaced(run: Run) -> None:
-    """The last write of an index counts, whatever stood there before (decision 11)."""
+    """The last write of an index counts, whatever stood there before."""
     run.append(10, 20)
     first = run.twin.entries[:]
     run.vote(2, 2)
@@ -205,7 +205,7 @@ def test_an_installed_snapshot_keeps_a_log_that_agrees(run: Run) -> None:
 
 @pytest.mark.parametrize(("index", "term"), [(9, 9), (2, 7)], ids=["too short", "disagrees"])
 def test_an_installed_snapshot_drops_a_log_that_does_not(run: Run, index: int, term: int) -> None:
-    """A log without the snapshot's index, or with another term there, is dropped whole (decision 12)."""
+    """A log without the snapshot's index, or with another term there, is dropped whole."""
     for _ in range(4):
         run.append(3_000)
     run.receive_snapshot(index, 500, term=term)
@@ -260,7 +260,7 @@ def test_an_unfinished_snapshot_is_refused(run: Run) -> None:
 
 
 def test_a_cluster_is_taken_once(run: Run) -> None:
-    """The same cluster again is fine, and another one is refused (decision 13)."""
+    """The same cluster again is fine, and another one is refused."""
     cluster_id = run.twin.cluster_id
     assert cluster_id is not None
     run.store.set_cluster(cluster_id=cluster_id, membership=MEMBERS, logged_renewal_ttl_ms=TTL_MS)
@@ -336,7 +336,7 @@ def test_a_closed_directory_can_be_opened_by_another_process(opened: Opened) -> 
 
 
 def test_the_newest_vote_of_several_writes_is_kept(run: Run) -> None:
-    """Writes that are made durable together count as if one after the other (decision 11)."""
+    """Writes that are made durable together count as if one after the other."""
     number = run.write_together((3, (10, 10)), (4, (20,)), (None, (30, 30)))
 
     assert (number, run.open(), run.twin.hard_state) == (

@@ -115,7 +115,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(operation=OPERATIONS, seed=st.integers(0, 999))
     def fail_sync(self, operation: Operation, seed: int) -> None:
-        """A sync fails and the process ends: what the next one reads is durable, whatever the page cache held (decision 12)."""
+        """A sync fails and the process ends: what the next one reads is durable, whatever the page cache held."""
         states = self._states(operation)
         self.disk.reseed(seed)
         self.disk.fail_once("fdatasync")

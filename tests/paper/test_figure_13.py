@@ -180,7 +180,7 @@ def test_a_chunk_without_room_is_not_answered_and_the_snapshot_begins_anew() -> 
 
 
 def test_an_installed_snapshot_replaces_a_log_that_does_not_hold_it() -> None:
-    """The log is dropped whole; the next entries follow the snapshot (decision 12)."""
+    """The log is dropped whole; the next entries follow the snapshot."""
     raft = node(term=1, log=log_of(1, 1))
     raft.step(NodeId(2), install(0, b"0123456789", of=meta(4, 1), done=True), 0)
     settle(raft)

@@ -255,7 +255,7 @@ def test_a_leader_commits_what_a_majority_has() -> None:
 
 
 def test_a_leader_counts_its_own_disk_only_when_it_has_written() -> None:
-    """The leader's vote counts when its entry is durable, not when it is appended (decision 3)."""
+    """The leader's vote counts when its entry is durable, not when it is appended."""
     raft = leader(term=1)
     raft.propose(EntryKind.BATCH, b"x", stamp_us=0, wall_us=0)
     ready = raft.ready()
@@ -333,7 +333,7 @@ def test_an_absurd_term_is_not_taken_over() -> None:
     assert (raft.term, raft.contradicted_by) == (Term(1), NodeId(2))
 
 
-# Decision 11
+# Numbered writes
 
 
 def test_an_entry_is_durable_by_the_write_that_placed_it_last() -> None:

@@ -65,7 +65,7 @@ def test_a_pre_vote_changes_nothing() -> None:
 
 
 def test_a_refused_pre_vote_says_the_term() -> None:
-    """One that fell behind learns the newer term from the refusal, and is not stuck (decision 18)."""
+    """One that fell behind learns the newer term from the refusal, and is not stuck."""
     raft = node(term=1)
     raft.tick(T)
     settle(raft)
@@ -89,7 +89,7 @@ def test_who_hears_a_leader_refuses_votes() -> None:
 
 
 def test_a_lost_link_is_not_having_heard() -> None:
-    """A closed link from the leader: pre-vote within 10 ms, and no more refusals (decision 18)."""
+    """A closed link from the leader: pre-vote within 10 ms, and no more refusals."""
     raft = node(term=1)
     raft.step(NodeId(2), append(), 0)
     settle(raft)

@@ -13,7 +13,8 @@ from raftlock.gateways.http.locks import answer
 from raftlock.gateways.http.openapi import SCHEMAS
 from raftlock.gateways.http.problems import Problem, bad_field
 from raftlock.gateways.local.model import AcquireRequest, ForceReleaseRequest, Grant, ListRequest
-from raftlock_wire.messages import ListBy, Op, check_request
+from raftlock_wire.checks import check_request
+from raftlock_wire.messages import ListBy, Op
 
 ACQUIRE: dict[str, Any] = {"resourceId": "order:1", "ttl": 30, "clientId": "me"}
 JSON = st.recursive(

@@ -182,7 +182,7 @@ async def test_an_encoded_body_is_refused_unread(server: Server, encoding: str) 
 
 
 async def test_a_page_in_a_browser_changes_no_lock(server: Server) -> None:
-    """Its `Origin` gives it away, also where its host name leads to this very node."""
+    """Its `ClientConnection` gives it away, also where its host name leads to this very node."""
     status, _, problem = await server.ask(
         "POST", "/api/v1/locks/acquire", ACQUIRE, origin="http://x"
     )

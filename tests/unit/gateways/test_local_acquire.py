@@ -162,7 +162,7 @@ def test_each_refusal_has_its_own_code(answer: tuple[Any, ...], kind: str) -> No
 
 
 def test_a_refusal_after_a_second_attempt_is_reported_when_cancelled() -> None:
-    """A refusal at the door speaks of one attempt only: an earlier one is cancelled first (R4)."""
+    """A refusal at admission concerns one attempt only: an earlier one is cancelled first (R4)."""
 
     async def main() -> None:
         core = ScriptedCore(

@@ -1,12 +1,12 @@
-"""Whole drivers in hand-made time: nodes without sockets, threads or files, whose disks and links a test holds back.
+"""A cluster of replicas without sockets, threads or files. The test controls time, disks and links.
 
-A step is a turn of each node that runs: what it sends and writes arrives at the next step. So everything takes a known
-number of steps, and a test stops the world at any moment in between.
+In one step each node takes a turn, and what it sends and writes arrives at the next step. So
+everything takes a known number of steps, and a test can stop between any two of them.
 """
 
 import inspect
 import random
-from collections import deque
+from collections import defaultdict, deque
 from typing import Any
 
 import pytest
@@ -20,8 +20,9 @@ from raftlock.replica.effects import Notice
 from raftlock.replica.replica import Replica
 from raftlock.storage import Prepared
 from raftlock_wire.codec import pack, unpack
-from raftlock_wire.entry import HardState
+from raftlock_wire.entry import EntryKind, HardState
 from raftlock_wire.ids import NO_NODE, NodeId, Term
+from raftlock_wire.limits import FRAME_MESSAGES_MAX
 from raftlock_wire.membership import Member, Membership, membership
 from raftlock_wire.messages import Op
 
@@ -29,6 +30,7 @@ MS = 1_000
 WALL_US = 1_800_000_000_000_000
 CLUSTER_ID = "c" * 32
 ACQUIRE, RELEASE, RENEW = int(Op.ACQUIRE), int(Op.RELEASE), int(Op.RENEW)
+SNAPSHOT_LOG_SIZE = 128 << 20
 LATE_MS = 250
 """A lease ends within its ttl and this (guarantee 4)."""
 replaces_a_method = pytest.mark.skipif(
@@ -46,7 +48,7 @@ def members_of(count: int) -> Membership:
     )
 
 
-def make_driver(
+def make_replica(
     node_id: int,
     count: int,
     *,
@@ -55,6 +57,7 @@ def make_driver(
     versions: Versions = VERSIONS,
     audit_ships: bool = False,
     first_version: int = max(VERSIONS),
+    snapshot_log_size: int = SNAPSHOT_LOG_SIZE,
 ) -> Replica:
     """Return a node that has just been bootstrapped, and holds nothing."""
     of = members_of(count)
@@ -76,17 +79,24 @@ def make_driver(
         audit=audit_ships,
         audit_ships=audit_ships,
         first_version=first_version,
+        snapshot_log_size=snapshot_log_size,
     )
     return Replica(config=config, raft=raft, table=LockTable(versions), applied=None, membership=of)
 
 
+def commands_of(data: bytes) -> list[Message]:
+    """Return the commands of an entry."""
+    groups = unpack(data, array_count_max=1 << 20)
+    return [command for _principal, _address, *commands in groups for command in commands]
+
+
 def versions_of(nodes: Nodes) -> list[int]:
     """Return the state machine's version in force on each node."""
-    return [replica.table.version for replica in nodes.drivers.values()]
+    return [replica.table.version for replica in nodes.replicas.values()]
 
 
 class Nodes:
-    """A few drivers, and clients that speak the protocol by hand."""
+    """A few replicas, and clients that send and receive wire tuples."""
 
     def __init__(
         self,
@@ -94,17 +104,19 @@ class Nodes:
         *,
         logged_renewal_ttl_ms: int = 60_000,
         versions: Versions = VERSIONS,
+        snapshot_log_size: int = SNAPSHOT_LOG_SIZE,
     ) -> None:
         self.now_us = 0
         self._count = count
         self._logged_renewal_ttl_ms = logged_renewal_ttl_ms
-        self.drivers = {
-            i: make_driver(
+        self.replicas = {
+            i: make_replica(
                 i,
                 count,
                 logged_renewal_ttl_ms=logged_renewal_ttl_ms,
                 versions=versions,
                 first_version=min(max(versions), max(VERSIONS)),
+                snapshot_log_size=snapshot_log_size,
             )
             for i in range(1, count + 1)
         }
@@ -122,10 +134,16 @@ class Nodes:
         self.resumed: list[int] = []
         self.record_jobs: list[RecordsJob] = []
         """Pages of the audit that are to be read; tests answer them."""
+        self.jobs: dict[int, list[Job]] = defaultdict(list)
+        """Every disk job that each node has asked for."""
+        self.peer_frames: list[tuple[int, int, bytes]] = []
+        """(from, to, payload) of every frame that a link has carried."""
+        self.wanted_turn: list[tuple[int, Job | bytes, bool]] = []
+        """(node, a finished job or a peer's frame, whether the node asked for a turn for it)"""
         self.forwarded: list[tuple[int, int]] = []
         """(from, to) of each frame of forwarded requests."""
-        self._waiting: dict[int, deque[Any]] = {i: deque() for i in self.drivers}
-        self._jobs: dict[int, deque[Job]] = {i: deque() for i in self.drivers}
+        self._waiting: dict[int, deque[Any]] = {i: deque() for i in self.replicas}
+        self._jobs: dict[int, deque[Job]] = {i: deque() for i in self.replicas}
         self._inbox: dict[int, list[Message]] = {}
         self._node_of: dict[int, int] = {}
         self._next_id = 100
@@ -133,7 +151,7 @@ class Nodes:
     def start(self, node: int) -> None:
         """Start a node that the first members do not list: it knows them, and nothing else."""
         self._waiting[node], self._jobs[node] = deque(), deque()
-        self.drivers[node] = make_driver(
+        self.replicas[node] = make_replica(
             node,
             self._count,
             logged_renewal_ttl_ms=self._logged_renewal_ttl_ms,
@@ -145,7 +163,7 @@ class Nodes:
     def step(self, us: int = MS) -> None:
         """Let time pass, and each node take a turn."""
         self.now_us += us
-        for i, replica in self.drivers.items():
+        for i, replica in self.replicas.items():
             if i in self.frozen:
                 continue
             while self._waiting[i]:
@@ -154,15 +172,17 @@ class Nodes:
             self.wakes[i] = effects.wake_us
             self.notices += [(i, notice) for notice in effects.notices]
             self._jobs[i].extend(effects.jobs)
+            self.jobs[i] += effects.jobs
             self.record_jobs += effects.record_jobs
             self._do_jobs(i)
             for peer, payload in effects.peer_frames:
-                if (i, peer) not in self.cut and peer in self.drivers:
+                if (i, peer) not in self.cut and peer in self.replicas:
                     if payload[1] == 16:
                         self.forwarded.append((i, int(peer)))
-                    self._later(int(peer), self.drivers[peer].peer_frame, NodeId(i), payload)
+                    self.peer_frames.append((i, int(peer), payload))
+                    self._later(int(peer), self._peer_frame, peer, i, payload)
             for conn_id, payload in effects.client_frames:
-                self._inbox[conn_id] += unpack(payload)[1:]
+                self._inbox[conn_id] += unpack(payload, array_count_max=FRAME_MESSAGES_MAX + 1)[1:]
             self.closed += [conn_id for (conn_id,) in effects.client_closes]
             self.resumed += effects.client_resumes
 
@@ -178,7 +198,14 @@ class Nodes:
                 result = WriteDone(job.writes[-1].number, i not in self.no_room)
             elif isinstance(job, PrepareJob):
                 result = Prepared.NO_ROOM if i in self.no_room else Prepared.READY
-            self._later(i, self.drivers[i].job_done, job, result)
+            self._later(i, self._job_done, i, job, result)
+
+    def _peer_frame(self, node: int, sender: int, payload: bytes) -> None:
+        wants_turn = self.replicas[node].peer_frame(NodeId(sender), payload)
+        self.wanted_turn.append((node, payload, wants_turn))
+
+    def _job_done(self, node: int, job: Job, result: Any) -> None:
+        self.wanted_turn.append((node, job, self.replicas[node].job_done(job, result)))
 
     def run(self, ms: int) -> None:
         """Let some milliseconds pass, with a turn in each for which a node wants to be woken or has something to take."""
@@ -204,11 +231,11 @@ class Nodes:
 
     def isolate(self, node: int) -> None:
         """Cut a node off from its peers, both ways, without anybody being told."""
-        self.cut |= {(node, i) for i in self.drivers} | {(i, node) for i in self.drivers}
+        self.cut |= {(node, i) for i in self.replicas} | {(i, node) for i in self.replicas}
 
     def link_lost(self, node: int, peer: int) -> None:
         """Let a node learn that its link to a peer is gone."""
-        self._later(node, self.drivers[node].link_lost, NodeId(peer))
+        self._later(node, self.replicas[node].link_lost, NodeId(peer))
 
     def disk_goes_on(self, node: int) -> None:
         """Let the writes that wait be done."""
@@ -225,17 +252,28 @@ class Nodes:
     def leader(self) -> int:
         """Return the node that serves in the newest term, 0 if none does."""
         serving = [
-            (d.raft.term, i) for i, d in self.drivers.items() if d.serving and i not in self.frozen
+            (r.raft.term, i) for i, r in self.replicas.items() if r.serving and i not in self.frozen
         ]
         return max(serving)[1] if serving else 0
 
     def follower(self) -> int:
         """Return a node that does not lead."""
-        return min(i for i in self.drivers if i != self.leader())
+        return min(i for i in self.replicas if i != self.leader())
 
     def table(self, node: int = 0) -> LockTable:
         """Return a node's table, the leader's by default."""
-        return self.drivers[node or self.leader()].table
+        return self.replicas[node or self.leader()].table
+
+    def logged(self, node: int = 0) -> list[bytes]:
+        """Return the data of each entry of commands that a node has written, the leader by default."""
+        return [
+            entry.data
+            for job in self.jobs[node or self.leader()]
+            if isinstance(job, WriteJob)
+            for write in job.writes
+            for entry in write.entries
+            if entry.kind == EntryKind.BATCH
+        ]
 
     # clients
 
@@ -245,7 +283,7 @@ class Nodes:
         conn_id = self._next_id
         self._inbox[conn_id] = []
         self._node_of[conn_id] = node
-        self.drivers[node].client_opened(conn_id, f"c{conn_id}")
+        self.replicas[node].client_opened(conn_id, f"c{conn_id}")
         if greet:
             answer = self.ask(conn_id, (int(Op.HELLO), 1, 1, 1, None, None, "test"))
             assert answer[1:3] == (0, True), answer
@@ -258,28 +296,30 @@ class Nodes:
     def send_bytes(self, conn_id: int, payload: bytes) -> None:
         """Send the payload of a frame."""
         node = self._node_of[conn_id]
-        self._later(node, self.drivers[node].client_frame, conn_id, payload)
+        self._later(node, self.replicas[node].client_frame, conn_id, payload)
 
     def disconnect(self, conn_id: int) -> None:
         """Close a connection."""
         node = self._node_of[conn_id]
-        self._later(node, self.drivers[node].client_closed, conn_id)
+        self._later(node, self.replicas[node].client_closed, conn_id)
+
+    def received(self, conn_id: int) -> list[Message]:
+        """Return what `took` would, and leave it in the inbox."""
+        return list(self._inbox[conn_id])
 
     def took(self, conn_id: int) -> list[Message]:
-        """Return all that came on a connection since the last call."""
+        """Return all that arrived on a connection since the last call."""
         messages, self._inbox[conn_id] = self._inbox[conn_id], []
         return messages
 
     def ask(self, conn_id: int, request: Message, *, ms: int = 200) -> Message:
         """Send one request and return its answer; what else comes stays in the inbox."""
         self.send(conn_id, request)
-        inbox = self._inbox[conn_id]
 
         def found() -> Message | None:
             return next((m for m in self._inbox[conn_id] if m[0] == request[1]), None)
 
         self.until(found, ms=ms)
-        del inbox
         answer = found()
         assert answer is not None
         self._inbox[conn_id].remove(answer)
@@ -340,7 +380,7 @@ def fail_over(nodes: Nodes) -> int:
     """Freeze the leader, let its peers know, and run until another serves. Return that one."""
     old = nodes.leader()
     nodes.frozen.add(old)
-    for peer in nodes.drivers:
+    for peer in nodes.replicas:
         if peer != old:
             nodes.link_lost(peer, old)
     return nodes.lead()

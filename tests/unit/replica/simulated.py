@@ -6,8 +6,9 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from raftlock.gateways.local.client import LocalClient
+from raftlock_wire.checks import check_request
 from raftlock_wire.codec import pack, unpack
-from raftlock_wire.messages import Op, check_request
+from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 type Request = tuple[Any, ...]

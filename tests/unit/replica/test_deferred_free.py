@@ -1,4 +1,4 @@
-"""The table that an installed snapshot replaces goes away, and without a stall (decision 17)."""
+"""The table that an installed snapshot replaces goes away, and without a stall."""
 
 import gc
 import weakref
@@ -11,7 +11,7 @@ from raftlock.replica.disk.jobs import InstallJob, Loaded
 from raftlock.replica.replica import Replica
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import Index, Term
-from tests.unit.replica.kit import make_driver, members_of
+from tests.unit.replica.kit import make_replica, members_of
 
 META = SnapshotMeta(Index(9), Term(3), 0, 0, members_of(3).encode(), 8, b"h" * 32)
 
@@ -30,11 +30,11 @@ def test_a_replaced_table_is_freed_in_slices() -> None:
         def __del__(self) -> None:
             freed["locks"] += 1
 
-    replica = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
+    replica = make_replica(1, 3, logged_renewal_ttl_ms=60_000)
     count = 3 * FREE_SLICE
     for number in range(count):
         # One bucket much larger than the others: a part that takes several turns.
-        replica.table.buckets[number % 64 if number % 2 else 7][f"{number}"] = Lock()
+        replica.table.grants.buckets[number % 64 if number % 2 else 7][f"{number}"] = Lock()
     install(replica)
     seen = [0, freed["locks"]]
     turns = 0
@@ -49,7 +49,7 @@ def test_a_replaced_table_is_freed_in_slices() -> None:
 
 def test_a_table_is_freed_that_was_being_saved() -> None:
     """The collector never looks at what is old: nothing may refer to itself."""
-    replica = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
+    replica = make_replica(1, 3, logged_renewal_ttl_ms=60_000)
     replica.snapshots._begin(replica.table, Index(0))
     stream = replica.table.stream
     assert stream is not None

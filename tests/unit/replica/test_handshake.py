@@ -1,4 +1,4 @@
-"""The first frames on a peer port: who is let in, and what an empty node takes (decision 13)."""
+"""The first frames on a peer port: who is let in, and what an empty node takes."""
 
 from typing import Any
 

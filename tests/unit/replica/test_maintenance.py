@@ -1,113 +1,80 @@
-"""While a table fills, apply and the chores that it leaves take turns (decision 17)."""
+"""A long apply and a part of a snapshot do not share a turn."""
 
-from itertools import pairwise
-from unittest.mock import Mock
+from collections.abc import Iterator
 
 import pytest
 
-from raftlock.locks.store import nursery
-from raftlock.replica import apply as applier
-from raftlock.replica import maintenance as maintenance
+from raftlock.replica import apply, maintenance
+from raftlock.replica.disk import snapshot_policy
+from raftlock.replica.disk.jobs import SaveSnapshotJob
 from raftlock.replica.leader import batcher
-from tests.unit.replica.kit import ACQUIRE, Nodes, replaces_a_method
+from tests.unit.replica.kit import ACQUIRE, MS, Nodes
 
 ENTRY = 10
-ENTRIES = 6
+ENTRIES = 12
+TICK_US = 5 * MS
 
 
-@pytest.fixture
-def filling(monkeypatch: pytest.MonkeyPatch) -> Nodes:
-    """Return one node that has been sent some entries' worth of acquires, each entry a long turn."""
+@pytest.fixture(autouse=True)
+def small_entries(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Apply one entry of ENTRY commands a turn, and save a snapshot in many unpaced parts."""
     monkeypatch.setattr(batcher, "BATCH_COMMANDS_MAX", ENTRY)
-    monkeypatch.setattr(applier, "APPLY_COMMANDS_MAX", ENTRY)
+    monkeypatch.setattr(apply, "APPLY_COMMANDS_MAX", ENTRY)
     monkeypatch.setattr(maintenance, "LONG_TURN_COMMANDS", ENTRY)
-    nodes = Nodes(1)
+    monkeypatch.setattr(snapshot_policy, "PART_SIZE", 1)
+    monkeypatch.setattr(snapshot_policy, "PAUSE_US", 0)
+
+
+def turns(nodes: Nodes) -> Iterator[str]:
+    """Send ENTRIES entries of acquires. Yield for each turn whether it (a)pplied and (s)aved."""
     conn = nodes.connect(nodes.lead())
     session = nodes.open(conn, ttl_ms=60_000)
-    # A new leader empties the nursery while it looks for leases.
-    nodes.until(lambda: not nodes.drivers[1].leadership.wants_turn)
+    nodes.until(lambda: not nodes.replicas[1].leadership.wants_turn)
     for first in range(0, ENTRY * ENTRIES, ENTRY):
         slots = range(first, first + ENTRY)
         nodes.send(
             conn, *[(ACQUIRE, 9 + n, session, n, 1, str(n), "ann", 9_000, 0, None) for n in slots]
         )
-    return nodes
+    for _ in range(10 * ENTRIES):
+        locks = nodes.table().lock_count
+        nodes.jobs.clear()
+        nodes.step(TICK_US)
+        saved = any(isinstance(job, SaveSnapshotJob) and job.first is None for job in nodes.jobs[1])
+        yield "a" * (nodes.table().lock_count > locks) + "s" * saved
 
 
-def turns_of(nodes: Nodes) -> str:
-    """Return a letter a turn, from the first to the last in which locks were applied (a), packed (p) or both (b)."""
-    table, counts = nodes.table(), [(0, 0)]
-    for _ in range(50):
-        nodes.step()
-        counts.append((table.lock_count, table.lock_count - len(table.nursery)))
-    did = [(new[0] > old[0]) + 2 * (new[1] > old[1]) for old, new in pairwise(counts)]
-    return "".join(".apb"[one] for one in did).strip(".")
+def test_apply_does_not_pause_without_a_snapshot() -> None:
+    """The other background tasks are cheap."""
+    done = "".join(turn or "." for turn in turns(Nodes(1)))
+
+    assert done.strip(".") == "a" * ENTRIES
 
 
-@pytest.mark.parametrize("bounds", [{"NURSERY_MAX": 0}, {"NURSERY_FEW": 0, "NURSERY_US": -1}])
-def test_a_long_turn_packs_nothing_and_packing_keeps_up(
-    filling: Nodes, monkeypatch: pytest.MonkeyPatch, bounds: dict[str, int]
-) -> None:
-    """The next entry waits for it: else the nursery would have no bound. In a slow fill grants leave it by their age."""
-    for name, bound in bounds.items():
-        monkeypatch.setattr(nursery, name, bound)
+def test_apply_does_not_wait_for_a_part_that_is_not_due(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A snapshot pauses between its parts."""
+    monkeypatch.setattr(snapshot_policy, "PAUSE_US", 60_000 * MS)
+    nodes = Nodes(1, snapshot_log_size=32_000)
 
-    assert turns_of(filling).replace(".", "") == "ap" * ENTRIES
+    done = "".join(turn or "." for turn in turns(nodes))
+
+    assert done.strip(".") == "a" * ENTRIES
+    assert nodes.replicas[1].snapshots.wake_us is not None
 
 
-def test_what_is_put_off_has_the_next_turn_at_once(
-    filling: Nodes, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_long_applies_and_the_parts_of_a_snapshot_take_turns() -> None:
+    """Both make progress, and the entry's answers go out before the next part is made."""
+    done = list(turns(Nodes(1, snapshot_log_size=8_000)))
+
+    assert (done.count("a"), done.count("as")) == (ENTRIES, 0)
+    assert "sasas" in "".join(done)
+
+
+def test_a_deferred_part_gets_the_next_turn_at_once() -> None:
     """Nothing else would wake the node before its next heartbeat."""
-    monkeypatch.setattr(nursery, "NURSERY_MAX", 0)
+    nodes = Nodes(1, snapshot_log_size=8_000)
 
-    filling.until(lambda: filling.table().lock_count == ENTRY * ENTRIES)
-
-    assert filling.wakes[1] <= filling.now_us
-
-
-def test_apply_waits_for_no_chore_that_has_nothing_to_do(filling: Nodes) -> None:
-    """That is every turn of a table that does not grow."""
-    assert turns_of(filling) == "a" * ENTRIES
-
-
-@replaces_a_method
-@pytest.mark.parametrize(("part_us", "shares_the_turn"), [(100, False), (101, True)])
-def test_a_part_of_a_snapshot_that_is_due_shares_no_long_turn(
-    part_us: int, shares_the_turn: bool
-) -> None:
-    """Apply goes on when it has been made. It does not wait for one that is still in its pause."""
-    applied = Mock(
-        commands_in_turn=maintenance.LONG_TURN_COMMANDS, table=Mock(tenuring=nursery.Tenuring({}))
-    )
-    snapshots = Mock(wake_us=part_us)
-    slices = maintenance.Maintenance(
-        applier=applied, leadership=Mock(), snapshots=snapshots, clock=Mock(), effects=Mock()
-    )
-
-    slices.turn(100)
-    at_once = snapshots.next_part.called
-    while applied.paused:
-        slices.turn(100)
-
-    assert (at_once, snapshots.next_part.call_count) == (shares_the_turn, 1)
-
-
-@replaces_a_method
-def test_packing_and_a_part_of_a_snapshot_share_no_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also where nothing was applied."""
-    monkeypatch.setattr(nursery, "NURSERY_MAX", 0)
-    applied, snapshots = (
-        Mock(commands_in_turn=0, table=Mock(tenuring=nursery.Tenuring({"r": ()}))),
-        Mock(wake_us=0),
-    )
-    slices = maintenance.Maintenance(
-        applier=applied, leadership=Mock(), snapshots=snapshots, clock=Mock(), effects=Mock()
-    )
-
-    counts = set()
-    for _ in range(4):
-        slices.turn(100)
-        counts.add((applied.settle.call_count, snapshots.next_part.call_count))
-
-    assert counts == {(0, 0), (1, 0), (1, 1)}
+    for turn in turns(nodes):
+        if turn == "a" and nodes.table().lock_count == ENTRY * ENTRIES:
+            assert nodes.replicas[1].applier.paused
+            assert nodes.wakes[1] <= nodes.now_us
+    assert nodes.table().lock_count == ENTRY * ENTRIES

@@ -7,11 +7,8 @@ from typing import Any
 
 import pytest
 
-from raftlock.locks.store import name_filter, nursery, packing
 from raftlock.raft.log import Log
-from raftlock.replica.leases import far_timers, first_revs, repeats, timers
-from raftlock.replica.leases import int_map as key_ranges
-from raftlock.replica.leases import renewals as renewing
+from raftlock.replica.leases import renewals, timers
 from raftlock_wire.limits import SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN
 from raftlock_wire.messages import ListBy, Op
 from raftlock_wire.status import Status
@@ -20,20 +17,8 @@ from tests.unit.replica.kit import Message, Nodes, fail_over
 
 TIMES = 20
 SHORT_MS, LONG_MS = 100, 3_600_000
-AS_IF_LARGE = (
-    (nursery, "NURSERY_MAX", 0),
-    (packing, "YOUNG_MAX", 1),
-    (name_filter, "ROOM_MIN", 1),
-    (timers, "NEAR_MAX", 0),
-    (timers, "FAR_US", 0),
-    (timers, "SETTLE_EVERY_US", 0),
-    (far_timers, "BLOCK_MAX", 2),
-    (key_ranges, "RANGE_MAX", 2),
-    (first_revs, "GRANTS_MIN", 1),
-    (renewing, "ENCODED_MIN", 1),
-    (repeats, "REQUEST_SIZE_MIN", 1),
-)
-"""With these a few locks go the ways that millions do."""
+AS_IF_LARGE = ((timers, "PAGE_BITS", 1), (renewals, "ENCODED_MIN", 1))
+"""With these a few locks take the paths that millions do."""
 
 
 class User:
@@ -156,7 +141,7 @@ def kept_after(use: Callable[[User], None], user: User) -> Counter[str]:
     user.nodes.run(3_000)
     table = user.nodes.table()
     assert (table.lock_count, table.waiter_count, table.session_count) == (0, 0, 1)
-    return census(user.nodes.drivers, without=(Log,))
+    return census(user.nodes.replicas, without=(Log,))
 
 
 @pytest.mark.parametrize("bounds", [(), AS_IF_LARGE], ids=["small", "large"])
@@ -170,8 +155,6 @@ def test_what_is_over_leaves_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """One item for each use, on one node, is found."""
-    # Else ten thousand dead entries may wait for their time.
-    monkeypatch.setattr(timers, "DEAD_ALLOWED", 0)
     for bound in bounds:
         monkeypatch.setattr(*bound)
     nodes = Nodes()

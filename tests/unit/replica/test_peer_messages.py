@@ -153,7 +153,7 @@ def test_an_answer_has_the_shape_that_older_builds_take() -> None:
     ],
 )
 def test_what_is_forwarded_comes_out_as_it_went_in(payload: bytes, code: int, content: Any) -> None:
-    """The client's bytes are not looked at on the way (decision 2, R7)."""
+    """The client's bytes are not looked at on the way (R7)."""
     assert peer_messages.decode(payload) == (code, content)
 
 
@@ -268,7 +268,7 @@ def test_a_node_goes_on_after_a_members_bad_frame(payload: bytes) -> None:
     leader = nodes.lead()
 
     with pytest.raises(BadFrame):
-        nodes.drivers[leader].peer_frame(NodeId(nodes.follower()), payload)
+        nodes.replicas[leader].peer_frame(NodeId(nodes.follower()), payload)
     nodes.run(50)
 
     assert nodes.leader() == leader

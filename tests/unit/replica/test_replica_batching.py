@@ -21,7 +21,7 @@ def follow(nodes: Nodes, conn: int, *, after: int) -> None:
     """Let the followers apply an entry of so many commands, and learn that the next one is committed, which frees `r`."""
     nodes.send(conn, *[(RELEASE, 10 + i, "other", 1) for i in range(after)])
     nodes.until(lambda: nodes.took(conn))
-    nodes.until(lambda: len({replica.applied_index for replica in nodes.drivers.values()}) == 1)
+    nodes.until(lambda: len({replica.applied_index for replica in nodes.replicas.values()}) == 1)
     grant = nodes.table().lookup("r")
     assert grant is not None
     for request in ((RELEASE, 4, "r", grant.token), (RELEASE, 5, "other", 1)):
@@ -85,10 +85,10 @@ def just_kept_alive() -> tuple[Nodes, int, int]:
     nodes = Nodes()
     conn = nodes.connect(nodes.lead())
     # A new leader asks for turns until it has looked through its table.
-    nodes.until(lambda: not nodes.drivers[nodes.leader()].leadership.leases.wants_turn)
+    nodes.until(lambda: not nodes.replicas[nodes.leader()].leadership.leases.wants_turn)
     session = nodes.open(conn)
     # Right after a heartbeat, so that the next one is far.
-    nodes.run((nodes.drivers[nodes.leader()].raft.next_deadline_us - nodes.now_us) // MS + 1)
+    nodes.run((nodes.replicas[nodes.leader()].raft.next_deadline_us - nodes.now_us) // MS + 1)
     nodes.ask(conn, keep_alive(3, session), ms=5)
     return nodes, conn, session
 
@@ -96,7 +96,7 @@ def just_kept_alive() -> tuple[Nodes, int, int]:
 def test_keep_alives_go_with_the_heartbeats() -> None:
     """One a millisecond for ten heartbeats: a round with each and no other, and all are answered with no more input."""
     nodes, conn, session = just_kept_alive()
-    state = nodes.drivers[nodes.leader()].raft.state
+    state = nodes.replicas[nodes.leader()].raft.state
     seen = set()
 
     for request_id in range(10, 310):
@@ -112,7 +112,7 @@ def test_keep_alives_go_with_the_heartbeats() -> None:
 def test_a_keep_alive_does_not_wait_for_a_heartbeat_that_is_far_away() -> None:
     """An operator may have set one of seconds."""
     nodes, conn, session = just_kept_alive()
-    nodes.drivers[nodes.leader()].raft.state.heartbeat_due_us += 2_000 * MS
+    nodes.replicas[nodes.leader()].raft.state.heartbeat_due_us += 2_000 * MS
 
     nodes.send(conn, keep_alive(4, session))
     nodes.run((KEEP_ALIVE_ROUNDS_US + TURN_EVERY_US) // MS)
@@ -123,7 +123,7 @@ def test_a_keep_alive_does_not_wait_for_a_heartbeat_that_is_far_away() -> None:
 def test_a_leader_that_is_deposed_as_its_heartbeat_is_due_begins_no_round() -> None:
     """Within that turn it still counts as serving. The keep-alive that waited was not taken."""
     nodes, conn, session = just_kept_alive()
-    replica = nodes.drivers[nodes.leader()]
+    replica = nodes.replicas[nodes.leader()]
     nodes.send(conn, keep_alive(4, session))
     nodes.step()
     for progress in replica.raft.state.progress.values():
@@ -137,7 +137,7 @@ def test_a_leader_that_is_deposed_as_its_heartbeat_is_due_begins_no_round() -> N
 def test_only_a_keep_alive_that_would_wait_anyway_is_worth_no_turn() -> None:
     """Not one that has other requests beside it, that a follower passes on, or that would get a round at once."""
     nodes, _, session = just_kept_alive()
-    leader, follower = (nodes.drivers[node].ticks for node in (nodes.leader(), nodes.follower()))
+    leader, follower = (nodes.replicas[node].ticks for node in (nodes.leader(), nodes.follower()))
     alone, release = keep_alive(4, session), (RELEASE, 5, "r", 1)
     worth = [leader.is_worth_turn(pack(frame)) for frame in ([alone], [alone, release], [release])]
 
@@ -148,9 +148,9 @@ def test_only_a_keep_alive_that_would_wait_anyway_is_worth_no_turn() -> None:
 
 
 def test_keep_alives_do_not_pile_up_without_a_turn() -> None:
-    """A flood of them would use up the room of all frames that wait (decision 16)."""
+    """A flood of them would use up the room of all frames that wait."""
     nodes, conn, session = just_kept_alive()
-    replica, frame = nodes.drivers[nodes.leader()], pack([keep_alive(4, session)])
+    replica, frame = nodes.replicas[nodes.leader()], pack([keep_alive(4, session)])
 
     for _ in range(PUT_OFF_SIZE // FRAME_KEPT_SIZE):
         replica.client_frame(conn, frame)
@@ -175,7 +175,7 @@ def test_a_keep_alive_goes_with_the_next_read_or_entry(other: tuple[object, ...]
 def test_the_pause_between_rounds_ends_with_the_leadership() -> None:
     """The next one has another lease clock, on which that time may be far away."""
     nodes, conn, session = just_kept_alive()
-    nodes.drivers[nodes.leader()].proposer.end()
+    nodes.replicas[nodes.leader()].proposer.end()
 
     nodes.send(conn, keep_alive(4, session))
     nodes.run(5)

@@ -1,15 +1,17 @@
 """What a leader keeps by itself is bounded, and nobody waits behind all of it: expiries, routes, closed connections."""
 
 import errno
-from typing import Any
 
 import pytest
 
 from raftlock.replica import peer_messages
-from raftlock.replica.disk.jobs import InstallJob, JobRunner, StoreChunkJob
+from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.admission.inbox import Inbox
+from raftlock.replica.disk.jobs import InstallJob, JobRunner, SaveSnapshotJob, StoreChunkJob
+from raftlock.replica.leases import timers
 from raftlock_wire import limits
 from raftlock_wire.entry import SnapshotMeta
-from raftlock_wire.ids import Index, NodeId, Term
+from raftlock_wire.ids import NO_NODE, Index, NodeId, Term
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import (
@@ -17,10 +19,10 @@ from tests.unit.replica.kit import (
     MS,
     RELEASE,
     Nodes,
+    commands_of,
     keep_alive,
-    make_driver,
+    make_replica,
     members_of,
-    replaces_a_method,
 )
 from tests.unit.storage.kit import run_on, sim_disk
 
@@ -29,28 +31,18 @@ OWN = {int(Op.EXPIRE_LOCK), int(Op.EXPIRE_SESSION), int(Op.WAIT_TIMEOUT)}
 # expiries
 
 
-def batches_of(nodes: Nodes, leader: int, found: list[list[tuple[int, int]]]) -> None:
-    """Note (own expiries, other commands) of each entry that the leader proposes."""
-    batcher = nodes.drivers[leader].leadership.batcher
-    take = batcher.take
-
-    def noted(*arguments: Any) -> Any:
-        batch = take(*arguments)
-        commands = [request[0] for group in batch.groups for request in group.requests[2:]]
-        own = sum(code in OWN for code in commands)
-        found.append([(own, len(commands) - own)])
-        return batch
-
-    batcher.take = noted  # type: ignore[method-assign]
+def entry_sizes(nodes: Nodes) -> list[tuple[int, int]]:
+    """Return (expiries, other commands) of each entry that the leader has written."""
+    entries = [[command[0] in OWN for command in commands_of(data)] for data in nodes.logged()]
+    return [(own.count(True), own.count(False)) for own in entries]
 
 
-@replaces_a_method
 def test_expiries_that_come_due_while_the_log_is_written_do_not_pile_up_before_clients(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """An entry has so many at most, and a client's release is in the next one (decisions 9, 16)."""
-    monkeypatch.setattr("raftlock.replica.leases.deadlines.EXPIRIES_PER_ENTRY_MAX", 10)
-    monkeypatch.setattr("raftlock.replica.leader.leadership.DUE_STEPS_PER_ENTRY_MAX", 10)
+    """An entry has so many at most, and a client's release is in the next one."""
+    monkeypatch.setattr("raftlock.replica.leases.expiry.EXPIRIES_PER_ENTRY_MAX", 10)
+    monkeypatch.setattr("raftlock.replica.leader.due_commands.DUE_STEPS_PER_ENTRY_MAX", 10)
     nodes = Nodes(1)
     leader = nodes.lead()
     conn = nodes.connect(leader)
@@ -61,17 +53,16 @@ def test_expiries_that_come_due_while_the_log_is_written_do_not_pile_up_before_c
     nodes.send(conn, *acquires)
     token = nodes.acquire(conn, session, slot=200, ttl_ms=60_000)[4]
     nodes.run(990)
-    found: list[list[tuple[int, int]]] = []
-    batches_of(nodes, leader, found)
+    nodes.jobs.clear()
     nodes.slow_disks = {leader}
     nodes.run(30)
     nodes.send(conn, (RELEASE, 5, "r", token))
     nodes.run(10)
-    before = len(found)
+    before = len(nodes.logged())
     nodes.disk_goes_on(leader)
     nodes.run(60)
 
-    entries = [entry for (entry,) in found]
+    entries = entry_sizes(nodes)
     assert sum(own for own, _ in entries) == 100
     assert max(own for own, _ in entries) == 10
     assert entries[before] == (10, 1)
@@ -80,8 +71,8 @@ def test_expiries_that_come_due_while_the_log_is_written_do_not_pile_up_before_c
 
 def test_a_wait_times_out_in_a_mass_expiry(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its TIMEOUT is in the next entry, not behind all leases that are overdue (R5)."""
-    monkeypatch.setattr("raftlock.replica.leases.deadlines.EXPIRIES_PER_ENTRY_MAX", 2)
-    monkeypatch.setattr("raftlock.replica.leader.leadership.DUE_STEPS_PER_ENTRY_MAX", 2)
+    monkeypatch.setattr("raftlock.replica.leases.expiry.EXPIRIES_PER_ENTRY_MAX", 2)
+    monkeypatch.setattr("raftlock.replica.leader.due_commands.DUE_STEPS_PER_ENTRY_MAX", 2)
     nodes = Nodes(1)
     conn = nodes.connect(nodes.lead())
     session = nodes.open(conn, ttl_ms=60_000)
@@ -98,7 +89,7 @@ def test_a_wait_times_out_in_a_mass_expiry(monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.fixture
 def narrow(monkeypatch: pytest.MonkeyPatch) -> Nodes:
     """Return nodes whose entries take ten Expires. Thirty may be in flight, once the promised fifty are exceeded."""
-    monkeypatch.setattr("raftlock.replica.leases.deadlines.EXPIRIES_PER_ENTRY_MAX", 10)
+    monkeypatch.setattr("raftlock.replica.leases.expiry.EXPIRIES_PER_ENTRY_MAX", 10)
     monkeypatch.setattr("raftlock.replica.leases.due_window.WINDOW_EXPIRES", 30)
     monkeypatch.setattr("raftlock.replica.leases.due_window.PROMISED_EXPIRES", 50)
     return Nodes(3)
@@ -112,9 +103,15 @@ def expire_behind_slow_followers(nodes: Nodes, count: int) -> int:
     short = [(ACQUIRE, 9 + i, session, i, 1, f"s{i}", "ann", 1_000, 0, None) for i in range(count)]
     nodes.send(conn, *short)
     nodes.run(990)
-    nodes.slow_disks = set(nodes.drivers) - {leader}
+    nodes.slow_disks = set(nodes.replicas) - {leader}
     nodes.run(60)
-    return nodes.drivers[leader].leadership.leases.commands_in_flight
+    return nodes.replicas[leader].leadership.leases.commands_in_flight
+
+
+def scan_at_most(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make each scan of the timers stop after this many."""
+    monkeypatch.setattr(timers, "PAGE_BITS", 0)
+    monkeypatch.setattr(timers, "DUE_SLICE", count * timers.VISIT_WORK)
 
 
 def catch_up(nodes: Nodes) -> None:
@@ -136,8 +133,8 @@ def test_a_leader_does_not_run_ahead_of_its_followers_in_a_mass_expiry(narrow: N
 def test_nor_does_it_when_very_many_waits_end(
     narrow: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It sleeps meanwhile, also in the middle of a look. A second later the same holds again."""
-    monkeypatch.setattr("raftlock.replica.leases.timers.DUE_SLICE", 10)
+    """It sleeps meanwhile, also in the middle of a scan. A second later the same holds again."""
+    scan_at_most(10, monkeypatch)
     leader = narrow.lead()
     conn = narrow.connect(leader)
     session = narrow.open(conn, ttl_ms=60_000)
@@ -146,9 +143,9 @@ def test_nor_does_it_when_very_many_waits_end(
         waits = [(ACQUIRE, 9 + i, session, i, n, "r", "bob", 900, 1_000, None) for i in range(150)]
         narrow.send(conn, *waits)
         narrow.run(990)
-        narrow.slow_disks = set(narrow.drivers) - {leader}
+        narrow.slow_disks = set(narrow.replicas) - {leader}
         narrow.run(60)
-        held_back = len(narrow.drivers[leader].leadership.leases.waits)
+        held_back = len(narrow.replicas[leader].leadership.leases.waits)
         sleeps = narrow.wakes[leader] > narrow.now_us
         catch_up(narrow)
 
@@ -164,24 +161,27 @@ def test_slow_commits_hold_nothing_back_at_the_promised_rate(narrow: Nodes) -> N
 
 def test_a_mass_expiry_is_forgotten_with_the_leadership(narrow: Nodes) -> None:
     """The next one has another lease clock, on which those Expires might pass for recent."""
-    ahead = expire_behind_slow_followers(narrow, 150)
-    leases = narrow.drivers[narrow.leader()].leadership.leases
-    before = leases._window.has_room(ahead)
+    expire_behind_slow_followers(narrow, 150)
+    leases = narrow.replicas[narrow.leader()].leadership.leases
+    table = narrow.table()
+    grants = [grant for i in range(150) if (grant := table.lookup(f"s{i}"))]
 
     leases.end()
+    leases.granted(table, grants, 0)
+    proposed = [len(leases.due(table, table.stamp_us + 1_100 * MS)) for _ in range(8)]
 
-    assert (before, leases._window.has_room(ahead)) == (False, True)
+    assert proposed == [10] * 6 + [0] * 2
 
 
 def test_a_leader_with_no_room_for_expires_sleeps(
     narrow: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also if its timers stopped in the middle of a look, and want the next turn at once."""
-    monkeypatch.setattr("raftlock.replica.leases.timers.DUE_SLICE", 5)
+    """Also if its timers stopped in the middle of a scan, and want the next turn at once."""
+    scan_at_most(5, monkeypatch)
     expire_behind_slow_followers(narrow, 150)
     leader = narrow.leader()
 
-    assert narrow.drivers[leader].leadership.leases.locks.behind
+    assert narrow.replicas[leader].leadership.leases.locks.behind
     assert narrow.wakes[leader] > narrow.now_us
 
 
@@ -196,9 +196,9 @@ def test_a_lease_that_is_due_while_the_log_is_written_can_be_renewed() -> None:
     nodes.slow_disks = {leader}
     nodes.send(conn, (ACQUIRE, 9, session, 1, 1, "other", "ann", 60_000, 0, None))
     nodes.run(60)
-    leases = nodes.drivers[leader].leadership.leases
+    leases = nodes.replicas[leader].leadership.leases
 
-    assert (leases.in_flight(token), nodes.drivers[leader].proposer.allowed) == (False, False)
+    assert (leases.in_flight(token), nodes.replicas[leader].proposer.allowed) == (False, False)
 
 
 # routes
@@ -211,7 +211,7 @@ def test_routes_to_a_connection_behind_a_follower_end_with_it() -> None:
     conn = nodes.connect(nodes.follower())
     session = nodes.open(conn, ttl_ms=60_000)
     nodes.ask(conn, keep_alive(5, session))
-    routes = nodes.drivers[leader].leadership.routes
+    routes = nodes.replicas[leader].leadership.routes
     before = set(routes)
     nodes.disconnect(conn)
     nodes.run(10)
@@ -227,9 +227,9 @@ def test_a_session_that_does_not_live_has_no_route() -> None:
     session = nodes.open(conn, ttl_ms=1_000)
     nodes.until(lambda: nodes.table().session(session) is None, ms=5_000)
     nodes.run(50)
-    nodes.drivers[nodes.follower()].clients.local[conn].attached.add(session)
+    nodes.replicas[nodes.follower()].clients.local[conn].attached.add(session)
     answer = nodes.ask(conn, keep_alive(5, session))
-    routes = list(nodes.drivers[leader].leadership.routes)
+    routes = list(nodes.replicas[leader].leadership.routes)
 
     assert (answer[1], routes) == (Status.SESSION_EXPIRED, [])
 
@@ -241,7 +241,7 @@ def test_the_last_connection_that_spoke_has_the_route_and_the_other_none() -> No
     session = nodes.open(first, ttl_ms=60_000)
     nonce = nodes.table().session(session).nonce  # type: ignore[union-attr]
     nodes.ask(second, (int(Op.ATTACH), 4, session, nonce))
-    local = nodes.drivers[leader].clients.local
+    local = nodes.replicas[leader].clients.local
 
     assert (local[first].routed, local[second].routed) == (set(), {session})
 
@@ -254,18 +254,17 @@ def test_a_leader_that_is_heard_again_learns_what_closed_meanwhile() -> None:
     conn = nodes.connect(node)
     nodes.open(conn, ttl_ms=60_000)
     nodes.cut |= {(leader, node), (node, leader)}
-    nodes.until(lambda: not nodes.drivers[node].raft.leader_id)
+    nodes.until(lambda: not nodes.replicas[node].raft.leader_id)
     nodes.disconnect(conn)
     nodes.run(5)
-    known = (NodeId(node), conn) in nodes.drivers[leader].clients.remote
+    known = (NodeId(node), conn) in nodes.replicas[leader].clients.remote
     nodes.cut.clear()
     nodes.run(500)
 
     assert (known, nodes.leader()) == (True, leader)
-    assert nodes.drivers[leader].clients.remote == {}
+    assert nodes.replicas[leader].clients.remote == {}
 
 
-@replaces_a_method
 def test_closed_connections_that_wait_for_a_leader_are_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -276,19 +275,14 @@ def test_closed_connections_that_wait_for_a_leader_are_bounded(
     node = nodes.follower()
     conns = [nodes.connect(node) for _ in range(5)]
     nodes.cut |= {(leader, node), (node, leader)}
-    nodes.until(lambda: not nodes.drivers[node].raft.leader_id)
+    nodes.until(lambda: not nodes.replicas[node].raft.leader_id)
     for conn in conns:
         nodes.disconnect(conn)
     nodes.run(5)
-    frames: list[Any] = []
-    hear = nodes.drivers[leader].peer_frame
-    nodes.drivers[leader].peer_frame = lambda peer, payload: (  # type: ignore[method-assign]
-        frames.append(peer_messages.decode(payload)),
-        hear(peer, payload),
-    )[1]
     nodes.cut.clear()
     nodes.run(500)
 
+    frames = [peer_messages.decode(payload) for _, to, payload in nodes.peer_frames if to == leader]
     closed = [f for f in frames if isinstance(f, tuple) and f[0] == peer_messages.FORWARD_CLOSED]
     assert [message[1] for message in closed] == [tuple(conns[2:])]
 
@@ -298,26 +292,26 @@ def test_closed_connections_that_wait_for_a_leader_are_bounded(
 
 def test_what_waits_at_an_election_has_come_before_all_deadlines_of_the_new_leader() -> None:
     """Its stamp was of the clock that the election replaced: it must neither hold expiry back nor be overtaken (L3, L7)."""
-    replica = make_driver(1, 1, logged_renewal_ttl_ms=60_000)
-    for now_us in range(0, 2_000 * MS, 50 * MS):
-        replica.turn(now_us, now_us)
-        if replica.is_leader:
-            break
-    admission = replica.admission
-    replica.client_opened(5, "c")
-    admission._turned_us = 7_000 * MS
-    replica.client_frame(5, b"\x90")
-    admission.elected(1_000 * MS)
+    inbox = Inbox()
+    origin = ClientConnection(node=NO_NODE, conn_id=5, principal="", address="c")
+    inbox.end_turn(7_000 * MS)
+    for _ in range(limits.TURN_FRAMES_FEW):
+        inbox.add(origin, b"before the election")
+    inbox.elected(1_000 * MS)
+    inbox.add(origin, b"after it")
+    handled_until = []
+    for _ in range(limits.TURN_FRAMES_FEW + 1):
+        inbox.drain(lambda *_: limits.TURN_WORK_MAX, holds_back=False)
+        handled_until.append(inbox.handled_until_us(2_000 * MS))
 
-    assert [item[1] for _, item in admission._came] == [1_000 * MS]
-    assert admission._turned_us == 1_000 * MS
+    assert handled_until == [1_000 * MS] * limits.TURN_FRAMES_FEW + [2_000 * MS]
 
 
 # a snapshot without room
 
 
 def test_a_received_snapshot_without_room_is_begun_again_later() -> None:
-    """The node goes on, its room is the log's again, and nothing is installed (decision 12)."""
+    """The node goes on, its room is the log's again, and nothing is installed."""
     disk = sim_disk()
     run = run_on(disk)
     run.append(1)
@@ -332,8 +326,8 @@ def test_a_received_snapshot_without_room_is_begun_again_later() -> None:
     assert jobs.run(StoreChunkJob(meta, 0, b"0123", False)) is True
 
 
-def test_a_driver_without_room_for_a_snapshot_installs_nothing_and_says_so_once() -> None:
-    replica = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
+def test_a_replica_without_room_for_a_snapshot_installs_nothing_and_says_so_once() -> None:
+    replica = make_replica(1, 3, logged_renewal_ttl_ms=60_000)
     meta = SnapshotMeta(Index(9), Term(3), 0, 0, members_of(3).encode(), 8, b"h" * 32)
     said = []
     for now_us in (1_000, 2_000):
@@ -345,56 +339,47 @@ def test_a_driver_without_room_for_a_snapshot_installs_nothing_and_says_so_once(
     assert said == ["snapshot_no_room"]
 
 
-@replaces_a_method
+def snapshots_begun(nodes: Nodes, node: int) -> int:
+    """Return how many snapshots a node has begun to save."""
+    return sum(isinstance(job, SaveSnapshotJob) and bool(job.first) for job in nodes.jobs[node])
+
+
 def test_a_snapshot_without_room_is_tried_again_when_there_is_room() -> None:
     """The log that it would cut may be what fills the disk, and a full disk grows no log."""
-    nodes = Nodes(1)
+    # The disks of these nodes answer None to a snapshot, as one without room does.
+    nodes = Nodes(1, snapshot_log_size=2_000)
     leader = nodes.lead()
     conn = nodes.connect(leader)
     session = nodes.open(conn, ttl_ms=300_000)
-    replica = nodes.drivers[leader]
-    replica.snapshots._log_size_max = 2_000
-    tried: list[bool] = []
-    next_part = replica.snapshots.next_part
-
-    def noted(*arguments: Any) -> Any:
-        job = next_part(*arguments)
-        tried.extend([job.last] if job is not None else [])
-        return job
-
-    # The disks of these nodes answer None to a snapshot, as one without room does.
-    replica.snapshots.next_part = noted  # type: ignore[method-assign]
+    replica = nodes.replicas[leader]
     for slot in range(30):
         nodes.acquire(conn, session, f"{slot}", slot=slot, ttl_ms=0)
     nodes.no_room = {leader}
     nodes.acquire(conn, session, "last", slot=30, ttl_ms=0)
     nodes.until(lambda: not replica.log_writer.room)
-    before = len(tried)
+    before = snapshots_begun(nodes, leader)
     nodes.no_room = set()
     nodes.until(lambda: replica.log_writer.room)
     nodes.run(5)
 
-    assert (before > 0, len(tried) > before) == (True, True)
+    assert (before > 0, snapshots_begun(nodes, leader) > before) == (True, True)
 
 
 def test_a_leader_keeps_its_log_until_a_late_member_has_it() -> None:
     """The member that is not late saves its snapshot meanwhile."""
-    nodes = Nodes()
+    nodes = Nodes(snapshot_log_size=216_000)
     leader = nodes.lead()
-    late, other = (node for node in nodes.drivers if node != leader)
+    late, other = (node for node in nodes.replicas if node != leader)
     conn = nodes.connect(leader)
     session = nodes.open(conn, ttl_ms=300_000)
     nodes.frozen = {late}
     for slot in range(100):
         nodes.acquire(conn, session, f"{slot}", slot=slot, ttl_ms=0)
-    for replica in nodes.drivers.values():
-        replica.snapshots._log_size_max = 20_000
-        replica.snapshots._last_size = replica.snapshots._file_size = 20_000
     nodes.run(100)
-    began = [node for node in (leader, other) if nodes.drivers[node].snapshots._covered_size]
+    began = [node for node in (leader, other) if snapshots_begun(nodes, node)]
 
     nodes.frozen = set()
-    nodes.until(lambda: nodes.drivers[leader].snapshots._covered_size)
+    nodes.until(lambda: snapshots_begun(nodes, leader))
 
     assert began == [other]
 
@@ -403,7 +388,7 @@ def test_a_leader_keeps_its_log_until_a_late_member_has_it() -> None:
 
 
 def pages_by_turn(nodes: Nodes, conns: list[int], *, ms: int) -> list[int]:
-    """Ask for a frame full of pages on each connection and in each millisecond. Return how many came in each."""
+    """Ask for a frame full of pages on each connection and in each millisecond. Return how many arrived in each."""
     lists = [(int(Op.LIST), i, 0, "", "", 1_000, False) for i in range(limits.PAGES_PER_TURN_MAX)]
     found = []
     for _ in range(ms):
@@ -419,7 +404,7 @@ def test_pages_that_wait_for_a_majority_are_not_all_answered_at_once() -> None:
     nodes = Nodes(3)
     leader = nodes.lead()
     conn = nodes.connect(leader)
-    nodes.cut = {(i, leader) for i in nodes.drivers if i != leader}
+    nodes.cut = {(i, leader) for i in nodes.replicas if i != leader}
     lost = pages_by_turn(nodes, [conn], ms=40)
     nodes.cut = set()
     found = pages_by_turn(nodes, [conn], ms=100)
@@ -443,13 +428,13 @@ def test_one_connection_gets_no_more_pages_at_once_than_it_may_leave_unread() ->
 
 
 def test_pages_that_wait_for_a_leader_are_not_all_answered_at_once() -> None:
-    """A node that becomes the leader lets in what it kept as if it came now."""
+    """A node that becomes the leader lets in what it kept as if it had just arrived."""
     nodes = Nodes(3)
     lost = nodes.lead()
-    conns = [nodes.connect(i) for i in nodes.drivers if i != lost for _ in range(4)]
+    conns = [nodes.connect(i) for i in nodes.replicas if i != lost for _ in range(4)]
     nodes.isolate(lost)
     nodes.frozen = {lost}
-    for i in nodes.drivers:
+    for i in nodes.replicas:
         if i != lost:
             nodes.link_lost(i, lost)
     found = pages_by_turn(nodes, conns, ms=400)

@@ -7,6 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftlock.replica.admission import admission as admission
+from raftlock.replica.admission import budget
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
 from raftlock_wire.messages import Event, Op
@@ -164,7 +165,7 @@ def test_an_id_used_twice_attaches_nobody_elses_session(
     nodes.send(thief, beside, opening)
     nodes.run(5)
 
-    attached = nodes.drivers[1].clients.local[thief].attached
+    attached = nodes.replicas[1].clients.local[thief].attached
     assert attached <= {2, 3}
     assert nodes.ask(thief, keep_alive(9, 1))[1] == Status.BAD_REQUEST
 
@@ -193,7 +194,7 @@ def test_attach_needs_the_nonce() -> None:
 
 
 def test_sessions_of_a_connection_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those that are being opened count; a refused one leaves room (decision 16)."""
+    """Those that are being opened count; a refused one leaves room."""
     monkeypatch.setattr(limits, "SESSIONS_PER_CONNECTION_MAX", 2)
     nodes, conn = one_node()
     nodes.send(conn, *[(OPEN, i, bytes([i]) * 16, 5_000) for i in (1, 2, 3)], (RELEASE, 4, "r", 1))
@@ -216,7 +217,7 @@ def test_the_end_of_a_session_is_told_and_detaches_it() -> None:
     )
 
 
-# budgets (decision 16)
+# budgets
 
 
 def test_ordinary_requests_are_refused_beyond_their_budget(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -240,13 +241,13 @@ def test_ordinary_requests_are_refused_beyond_their_budget(monkeypatch: pytest.M
         {1: Status.OK, 2: Status.OK, 9: Status.NOT_HELD},
         Status.OK,
     )
-    assert (nodes.drivers[1].leadership.ordinary, nodes.drivers[1].leadership.requests) == (0, 0)
+    assert (nodes.replicas[1].leadership.sheddable, nodes.replicas[1].leadership.requests) == (0, 0)
 
 
 def test_all_requests_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each item of a renew counts; beyond the bound everything is OVERLOADED, and nothing is lost of the count."""
     monkeypatch.setattr(limits, "ORDINARY_REQUESTS_MAX", 8)
-    monkeypatch.setattr(admission, "REQUESTS_MAX", 10)
+    monkeypatch.setattr(budget, "REQUESTS_MAX", 10)
     nodes, conn = one_node()
     nodes.slow_disks = {1}
     leases = [("r", i) for i in range(1, 8)]
@@ -259,7 +260,7 @@ def test_all_requests_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> N
     nodes.run(10)
     statuses = {m[0]: m[1] for m in nodes.took(conn)}
 
-    assert (statuses, nodes.drivers[1].leadership.requests) == (
+    assert (statuses, nodes.replicas[1].leadership.requests) == (
         {1: Status.NOT_HELD, 2: Status.OK, 3: Status.OVERLOADED},
         0,
     )
@@ -267,7 +268,7 @@ def test_all_requests_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> N
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_without_room_on_the_disk_new_acquires_are_refused(count: int) -> None:
-    """Reserved requests go on, and a leader that has somebody to hand over to does (decisions 12, 16, 17)."""
+    """Reserved requests go on, and a leader that has somebody to hand over to does."""
     nodes = Nodes(count)
     leader = nodes.lead()
     conn = nodes.connect(leader)
@@ -293,26 +294,26 @@ def test_without_room_on_the_disk_new_acquires_are_refused(count: int) -> None:
 def test_a_node_says_for_how_long_acquires_are_refused() -> None:
     """After a restore (T2): it serves, and grants nothing for up to a day."""
     nodes = Nodes(1)
-    replica = nodes.drivers[nodes.lead()]
-    before = replica.standing.status()
+    replica = nodes.replicas[nodes.lead()]
+    before = replica.status.report()
     replica.table.refuse_until_us = replica.table.stamp_us + 5_000_000
 
     assert "refuses_ms" not in before
-    assert replica.standing.status()["refuses_ms"] == 5_000
+    assert replica.status.report()["refuses_ms"] == 5_000
 
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_while_the_audit_is_full_only_acquires_are_refused(count: int) -> None:
-    """The leader decides, also for what a follower sends on; everything else goes on, and so do acquires afterwards."""
+    """The leader decides, also for what a follower forwards; everything else goes on, and so do acquires afterwards."""
     nodes = Nodes(count)
     leader = nodes.lead()
-    conn = nodes.connect(next(i for i in nodes.drivers if count == 1 or i != leader))
+    conn = nodes.connect(next(i for i in nodes.replicas if count == 1 or i != leader))
     session = nodes.open(conn)
     token = nodes.acquire(conn, session)[4]
-    standing = nodes.drivers[leader].standing
-    assert "full" not in standing.status()
-    nodes.drivers[leader].recorder.full = True
-    assert standing.status()["full"] == "audit"
+    status = nodes.replicas[leader].status
+    assert "full" not in status.report()
+    nodes.replicas[leader].recorder.full = True
+    assert status.report()["full"] == "audit"
 
     refused = nodes.acquire(conn, session, "s", slot=1)
     others = [
@@ -321,7 +322,7 @@ def test_while_the_audit_is_full_only_acquires_are_refused(count: int) -> None:
         nodes.ask(conn, (int(Op.GET), 7, "r", False)),
         nodes.ask(conn, (RELEASE, 8, "r", token)),
     ]
-    nodes.drivers[leader].recorder.full = False
+    nodes.replicas[leader].recorder.full = False
     granted = nodes.acquire(conn, session, "s", slot=1)
 
     assert refused[1:] == (Status.OVERLOADED, False, 1_000, "audit")
@@ -329,7 +330,7 @@ def test_while_the_audit_is_full_only_acquires_are_refused(count: int) -> None:
 
 
 def test_a_disk_that_does_not_answer_makes_a_leader_hand_over() -> None:
-    """A write that takes longer than an election timeout is a stall that clients must not wait for (decision 17)."""
+    """A write that takes longer than an election timeout is a stall that clients must not wait for."""
     nodes = Nodes()
     leader = nodes.lead()
     conn = nodes.connect(leader)
@@ -348,7 +349,7 @@ def test_a_leader_whose_disk_is_full_says_why_it_hands_over() -> None:
     """Else the election that follows has no cause in any log."""
     nodes = Nodes()
     leader = nodes.lead()
-    nodes.drivers[leader].log_writer.room = False
+    nodes.replicas[leader].log_writer.room = False
 
     nodes.until(lambda: nodes.leader() not in (0, leader), ms=1_000)
 
@@ -359,19 +360,19 @@ def test_a_leader_whose_disk_is_full_says_why_it_hands_over() -> None:
 def test_frames_for_a_leader_that_does_not_serve_yet_are_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Beyond the bound they are told that this attempt was not taken (L5, decision 16)."""
+    """Beyond the bound they are told that this attempt was not taken (L5)."""
     monkeypatch.setattr(limits, "WAITING_SIZE_MAX", 20 + limits.FRAME_KEPT_SIZE)
     nodes = Nodes(1)
     nodes.slow_disks = {1}
     conn = nodes.connect(1)
     nodes.until(
-        lambda: nodes.drivers[1].raft.state.hard_state_unsaved or nodes.drivers[1].is_leader
+        lambda: nodes.replicas[1].raft.state.hard_state_unsaved or nodes.replicas[1].is_leader
     )
     for _ in range(5):
         nodes.disk_goes_on(1)
         nodes.slow_disks.add(1)
         nodes.step()
-        if nodes.drivers[1].is_leader:
+        if nodes.replicas[1].is_leader:
             break
     nodes.send(conn, (RELEASE, 5, "q", 1))
     nodes.send(conn, (RELEASE, 6, "q" * 20, 1))
@@ -380,7 +381,7 @@ def test_frames_for_a_leader_that_does_not_serve_yet_are_bounded(
     nodes.disk_goes_on(1)
     nodes.run(10)
 
-    assert (nodes.drivers[1].serving, [m[:3] for m in refused], nodes.took(conn)) == (
+    assert (nodes.replicas[1].serving, [m[:3] for m in refused], nodes.took(conn)) == (
         True,
         [(6, Status.OVERLOADED, False)],
         [(5, Status.NOT_HELD, True, 0)],
@@ -402,10 +403,10 @@ def test_what_was_appended_is_unknown_and_the_rest_was_not_taken() -> None:
     acquires = [(ACQUIRE, i, session, i, 1, f"r{i}", "ann", 9_000, 0, None) for i in (5, 6)]
     nodes.send(conn, acquires[0])
     nodes.run(2)
-    # The write of the first is under way: the second waits in the batcher (decision 1).
+    # The write of the first is under way: the second waits in the batcher.
     nodes.send(conn, acquires[1])
     nodes.run(2)
-    nodes.until(lambda: not nodes.drivers[leader].is_leader)
+    nodes.until(lambda: not nodes.replicas[leader].is_leader)
     answers = {m[0]: m[1:3] for m in nodes.took(conn) if m[0]}
 
     assert answers == {5: (Status.UNKNOWN, False), 6: (Status.NO_QUORUM, False)}
@@ -422,7 +423,7 @@ def test_an_unknown_acquire_that_was_committed_after_all_is_found_by_its_key() -
     nodes.send(conn, acquire)
     nodes.step()
     # Its entries go out, and the answers of the followers come back to nobody.
-    nodes.cut |= {(i, leader) for i in nodes.drivers}
+    nodes.cut |= {(i, leader) for i in nodes.replicas}
     nodes.run(3)
     nodes.frozen.add(leader)
     new = nodes.lead()
@@ -482,7 +483,7 @@ def test_the_first_tokens_are_the_wall_clocks_microseconds() -> None:
     nodes = Nodes()
     conn = nodes.connect(nodes.lead())
     token = nodes.acquire(conn, nodes.open(conn))[4]
-    nodes.until(lambda: all(d.table.token == token for d in nodes.drivers.values()), ms=100)
+    nodes.until(lambda: all(d.table.token == token for d in nodes.replicas.values()), ms=100)
 
     assert WALL_US < token < WALL_US + nodes.now_us
 
@@ -490,7 +491,7 @@ def test_the_first_tokens_are_the_wall_clocks_microseconds() -> None:
 def test_a_node_that_stops_says_goodbye() -> None:
     """Every client hears that it is meant, and goes to another node at once."""
     nodes, conn = one_node()
-    nodes.drivers[1].stop()
+    nodes.replicas[1].stop()
     nodes.step()
 
     assert ([m[:3] for m in nodes.took(conn)], nodes.closed) == (

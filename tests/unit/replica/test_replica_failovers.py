@@ -16,7 +16,7 @@ def test_a_leaders_last_words_do_not_undo_the_end_of_its_link() -> None:
     """A busy follower reads both in one turn, and must not wait an election timeout for more."""
     nodes, _, _, _ = with_lock(ttl_ms=10_000)
     old = nodes.leader()
-    nodes.frozen = set(nodes.drivers) - {old}
+    nodes.frozen = set(nodes.replicas) - {old}
     nodes.run(60)
     for follower in nodes.frozen:
         nodes.link_lost(follower, old)
@@ -31,7 +31,7 @@ def test_a_follower_that_is_far_behind_rests_for_an_election(
     """Its vote must not wait for long turns. Afterwards it goes on."""
     nodes, _, _, _ = with_lock(ttl_ms=10_000, logged_renewal_ttl_ms=1_000)
     leader, follower = nodes.leader(), nodes.follower()
-    behind = nodes.drivers[follower].applier
+    behind = nodes.replicas[follower].applier
     monkeypatch.setattr(applier, "FAR_BEHIND", 2)
     with monkeypatch.context() as stuck:
         stuck.setattr(applier, "APPLY_COMMANDS_MAX", 0)
@@ -46,7 +46,7 @@ def far_behind(monkeypatch: pytest.MonkeyPatch) -> tuple[Nodes, int]:
     """Return nodes, and a connection to the leader. The first follower has a thousand small entries to apply."""
     nodes, _, conn, _ = with_lock(ttl_ms=60_000)
     with monkeypatch.context() as stuck:
-        stuck.setattr(nodes.drivers[nodes.follower()].applier, "_rests_until_us", 1 << 60)
+        stuck.setattr(nodes.replicas[nodes.follower()].applier, "_rests_until_us", 1 << 60)
         for _ in range(1_000):
             nodes.ask(conn, (RELEASE, 4, "other", 1))
     return nodes, conn
@@ -55,7 +55,7 @@ def far_behind(monkeypatch: pytest.MonkeyPatch) -> tuple[Nodes, int]:
 def test_a_turn_applies_few_entries_however_small(monkeypatch: pytest.MonkeyPatch) -> None:
     """Turns of 200 took 30 ms, and every commit of a bare majority waited for several."""
     nodes, _ = far_behind(monkeypatch)
-    follower = nodes.drivers[nodes.follower()]
+    follower = nodes.replicas[nodes.follower()]
     before = follower.applied_index
 
     nodes.step()
@@ -70,10 +70,10 @@ def test_who_catches_up_lets_writes_go_first_if_the_majority_waits_for_them(
     """Even then a disk that hangs only halves its speed. Where the others commit without it, it loses no turn."""
     monkeypatch.setattr(applier, "APPLY_ENTRIES_MAX", 1)
     nodes, conn = far_behind(monkeypatch)
-    follower = nodes.drivers[nodes.follower()]
+    follower = nodes.replicas[nodes.follower()]
     nodes.slow_disks = {nodes.follower()}
     if awaited:
-        nodes.frozen = set(nodes.drivers) - {nodes.leader(), nodes.follower()}
+        nodes.frozen = set(nodes.replicas) - {nodes.leader(), nodes.follower()}
     for _ in range(10):
         nodes.send(conn, (RELEASE, 4, "other", 1))
         nodes.step()
@@ -131,23 +131,23 @@ def test_a_renewal_of_the_logged_class_goes_through_the_log() -> None:
 def test_a_new_leader_answers_nothing_before_it_has_applied_an_entry_of_its_own() -> None:
     """What comes meanwhile is held, and answered by the state after that entry (L5)."""
     nodes, old, _, token = with_lock(ttl_ms=10_000)
-    nodes.slow_disks = {i for i in nodes.drivers if i != old}
+    nodes.slow_disks = {i for i in nodes.replicas if i != old}
     nodes.frozen.add(old)
     for peer in nodes.slow_disks:
         nodes.link_lost(peer, old)
     conns = {i: nodes.connect(i) for i in sorted(nodes.slow_disks)}
     for _ in range(300):
         # A vote is durable before it is given: the disks go on until one is elected, and not one write further.
-        if any(d.is_leader for i, d in nodes.drivers.items() if i != old):
+        if any(d.is_leader for i, d in nodes.replicas.items() if i != old):
             break
         for i in list(nodes.slow_disks):
             nodes.disk_goes_on(i)
             nodes.slow_disks.add(i)
         nodes.step()
-    new = next(i for i, d in nodes.drivers.items() if i != old and d.is_leader)
+    new = next(i for i, d in nodes.replicas.items() if i != old and d.is_leader)
     nodes.send(conns[new], (int(Op.CHECK), 6, "r", token))
     nodes.run(50)
-    silent = (nodes.drivers[new].serving, nodes.took(conns[new]))
+    silent = (nodes.replicas[new].serving, nodes.took(conns[new]))
     for i in list(nodes.slow_disks):
         nodes.disk_goes_on(i)
     nodes.run(20)
@@ -157,9 +157,9 @@ def test_a_new_leader_answers_nothing_before_it_has_applied_an_entry_of_its_own(
 
 @pytest.mark.parametrize(("slow", "hands_over"), [("its own", True), ("all", False)])
 def test_a_leader_hands_over_for_its_disk_only_to_a_faster_one(slow: str, hands_over: bool) -> None:
-    """If every disk is slow, each leader would hand over to the next: one election per second, forever (decision 17)."""
+    """If every disk is slow, each leader would hand over to the next: one election per second, forever."""
     nodes, old, conn, token = with_lock(ttl_ms=60_000)
-    slow_ones = {old} if slow == "its own" else set(nodes.drivers)
+    slow_ones = {old} if slow == "its own" else set(nodes.replicas)
     for _ in range(8):
         # Each write takes a quarter of a second, and there is always one.
         nodes.slow_disks = set(slow_ones)
@@ -212,9 +212,9 @@ def test_an_offer_that_is_taken_up_is_a_lock(ttl_ms: int) -> None:
     session = nodes.open(waiter, ttl_ms=60_000)
     nodes.acquire(waiter, session, ttl_ms=ttl_ms, wait_ms=60_000)
     nodes.ask(conn, (RELEASE, 4, "r", token))
-    index = nodes.drivers[leader].raft.last_index
+    index = nodes.replicas[leader].raft.last_index
     answer = nodes.ask(waiter, renew(5, ("r", token + 1)))
-    logged = nodes.drivers[leader].raft.last_index - index
+    logged = nodes.replicas[leader].raft.last_index - index
     nodes.run(2_500)
 
     assert (answer[3][0][0], logged, held(nodes)) == (Status.OK, 1, True)
@@ -256,7 +256,7 @@ def last_stamp(replica: Replica) -> int:
 def test_stamps_go_on_while_a_logged_lease_exists() -> None:
     """At least every 500 ms one is appended, so that a new leader knows how far the clock is; else none is (L7)."""
     nodes, leader, conn, token = with_lock(ttl_ms=5_000, logged_renewal_ttl_ms=1_000)
-    replica = nodes.drivers[leader]
+    replica = nodes.replicas[leader]
     gaps = []
     for _ in range(1_500):
         nodes.step()
@@ -278,8 +278,8 @@ def test_a_new_leader_continues_the_clock_of_its_log() -> None:
     nodes.run(700)
     new = fail_over(nodes)
     elected = [n for i, n in nodes.notices if i == new and n.event == "elected"]
-    log_stamp = last_stamp(nodes.drivers[old])
-    first = nodes.drivers[new].raft.entry(nodes.drivers[new].raft.state.own_first_index).stamp_us
+    log_stamp = last_stamp(nodes.replicas[old])
+    first = nodes.replicas[new].raft.entry(nodes.replicas[new].raft.state.own_first_index).stamp_us
 
     assert (len(elected), first) == (1, log_stamp)
 
@@ -290,6 +290,6 @@ def test_consensus_knows_how_far_each_table_is() -> None:
     nodes.ask(conn, (RELEASE, 4, "r", token))
     nodes.run(500)
 
-    applied = {replica.applied_index for replica in nodes.drivers.values()}
-    assert {d.raft.state.applied_index for d in nodes.drivers.values()} == applied
-    assert applied == {nodes.drivers[leader].raft.last_index}
+    applied = {replica.applied_index for replica in nodes.replicas.values()}
+    assert {d.raft.state.applied_index for d in nodes.replicas.values()} == applied
+    assert applied == {nodes.replicas[leader].raft.last_index}

@@ -1,4 +1,4 @@
-"""Clients of a node that does not lead: what it sends on, and what they hear when the leader goes (R6, R7)."""
+"""Clients of a node that does not lead: what it forwards, and what they hear when the leader goes (R6, R7)."""
 
 import pytest
 
@@ -46,7 +46,7 @@ def test_a_follower_that_loses_the_leader_says_unknown(told: bool) -> None:
     silent = nodes.took(conn)
     if told:
         nodes.link_lost(follower, leader)
-    nodes.until(lambda: any(m[0] == 5 for m in nodes._inbox[conn]))
+    nodes.until(lambda: any(m[0] == 5 for m in nodes.received(conn)))
     found = nodes.took(conn)
 
     assert (silent, [m for m in found if m[0] == 5], nodes.table(leader).lock_count) == (
@@ -64,7 +64,7 @@ def answered_unknown() -> tuple[Nodes, int, int]:
     follower = nodes.follower()
     conn = nodes.connect(follower)
     session = nodes.open(conn)
-    nodes.slow_disks = set(nodes.drivers)
+    nodes.slow_disks = set(nodes.replicas)
     nodes.send(conn, (ACQUIRE, 5, session, 0, 1, "r", "ann", 9_000, 0, None))
     nodes.run(5)
     nodes.link_lost(follower, leader)
@@ -76,7 +76,7 @@ def test_a_late_result_for_what_was_answered_unknown_is_dropped() -> None:
     """A request has one answer (R7)."""
     nodes, conn, _ = answered_unknown()
     first = [m for m in nodes.took(conn) if m[0] == 5]
-    for i in nodes.drivers:
+    for i in nodes.replicas:
         nodes.disk_goes_on(i)
     nodes.run(20)
 
@@ -88,7 +88,7 @@ def test_a_late_result_is_no_answer_to_a_later_request_of_the_same_id() -> None:
     nodes, conn, session = answered_unknown()
     nodes.send(conn, (ACQUIRE, 5, session, 1, 1, "q", "ann", 9_000, 0, None))
     nodes.run(5)
-    for i in nodes.drivers:
+    for i in nodes.replicas:
         nodes.disk_goes_on(i)
     nodes.run(20)
 
@@ -97,7 +97,7 @@ def test_a_late_result_is_no_answer_to_a_later_request_of_the_same_id() -> None:
     assert grant is not None
     assert [(m[1], m[4:5]) for m in answers] == [(Status.UNKNOWN, ()), (Status.OK, (grant.token,))]
     # The leader was lost for this node alone, and knows the connection once all the same.
-    assert len(nodes.drivers[nodes.leader()].clients.remote) == 1
+    assert len(nodes.replicas[nodes.leader()].clients.remote) == 1
 
 
 def test_a_follower_never_answers_for_the_liveness_of_a_session() -> None:
@@ -121,7 +121,7 @@ def test_a_change_of_leader_is_told_to_attached_clients_of_every_node() -> None:
     """routes_lost, so that they send a keep-alive and see what they missed (R6)."""
     nodes = Nodes()
     old = nodes.lead()
-    conns = {i: nodes.connect(i) for i in nodes.drivers}
+    conns = {i: nodes.connect(i) for i in nodes.replicas}
     for conn in conns.values():
         nodes.open(conn, ttl_ms=60_000)
     without = nodes.connect(nodes.follower())
@@ -129,7 +129,7 @@ def test_a_change_of_leader_is_told_to_attached_clients_of_every_node() -> None:
     for conn in conns.values():
         nodes.took(conn)
     nodes.isolate(old)
-    nodes.until(lambda: nodes.leader() not in (0, old) and not nodes.drivers[old].is_leader)
+    nodes.until(lambda: nodes.leader() not in (0, old) and not nodes.replicas[old].is_leader)
     nodes.run(5)
 
     told = {i: (0, Event.ROUTES_LOST) in nodes.took(conn) for i, conn in conns.items()}
@@ -144,16 +144,16 @@ def test_clients_of_a_follower_hear_that_the_same_node_leads_again() -> None:
     nodes.open(conn, ttl_ms=60_000)
     nodes.run(10)
     nodes.took(conn)
-    term = nodes.drivers[leader].raft.term
-    nodes.frozen = {i for i in nodes.drivers if i != leader}
-    nodes.until(lambda: not nodes.drivers[leader].is_leader)
+    term = nodes.replicas[leader].raft.term
+    nodes.frozen = {i for i in nodes.replicas if i != leader}
+    nodes.until(lambda: not nodes.replicas[leader].is_leader)
     nodes.frozen = {follower}
     again = nodes.lead()
     nodes.run(3)
     nodes.frozen = set()
     nodes.step()
 
-    raft = nodes.drivers[follower].raft
+    raft = nodes.replicas[follower].raft
     assert (again, raft.leader_id, raft.term > term) == (leader, leader, True)
     assert nodes.took(conn) == [(0, Event.ROUTES_LOST)]
 
@@ -179,9 +179,9 @@ def test_what_comes_between_two_leaders_waits_for_the_next() -> None:
     conn = nodes.connect(nodes.follower())
     session = nodes.open(conn)
     nodes.frozen = {old}
-    for i in nodes.drivers:
+    for i in nodes.replicas:
         nodes.link_lost(i, old)
-    nodes.until(lambda: not any(d.raft.leader_id for i, d in nodes.drivers.items() if i != old))
+    nodes.until(lambda: not any(d.raft.leader_id for i, d in nodes.replicas.items() if i != old))
     answer = nodes.acquire(conn, session)
 
     assert (answer[1], nodes.leader() != old) == (Status.OK, True)
@@ -191,7 +191,7 @@ def clients_of_followers() -> tuple[Nodes, int, list[int], list[int], list[int]]
     """Return nodes, their leader, the followers, and a client of each of these with its session."""
     nodes = Nodes()
     leader = nodes.lead()
-    followers = [i for i in nodes.drivers if i != leader]
+    followers = [i for i in nodes.replicas if i != leader]
     conns = [nodes.connect(i) for i in followers]
     return nodes, leader, followers, conns, [nodes.open(conn) for conn in conns]
 
@@ -204,30 +204,30 @@ def clients_of_followers() -> tuple[Nodes, int, list[int], list[int], list[int]]
 def test_what_waited_for_a_leader_is_bounded_like_all_else(
     monkeypatch: pytest.MonkeyPatch, full: bool, in_the_log: int, statuses: set[Status]
 ) -> None:
-    """Requests that queued up during an election count against the new leader's admission limit (decisions 15 and 16).
+    """Requests that queued up during an election count against the new leader's admission limit.
 
     Admitting each frame as if it had the whole allowance would put any number of requests into the log at once.
     """
     nodes, old, others, conns, sessions = clients_of_followers()
     monkeypatch.setattr(limits, "ORDINARY_REQUESTS_MAX", 2)
     nodes.frozen = {old}
-    nodes.cut = {(a, b) for a in nodes.drivers for b in nodes.drivers}
+    nodes.cut = {(a, b) for a in nodes.replicas for b in nodes.replicas}
     for i in others:
         nodes.link_lost(i, old)
-    nodes.until(lambda: not any(nodes.drivers[i].raft.leader_id for i in others))
+    nodes.until(lambda: not any(nodes.replicas[i].raft.leader_id for i in others))
     for conn, session in zip(conns, sessions, strict=True):
         for slot in range(5):
             name = f"{conn} {slot}"
             nodes.send(conn, (ACQUIRE, 5 + slot, session, slot, 1, name, "ann", 9_000, 0, None))
     nodes.run(5)
-    assert [len(nodes.drivers[i].admission.leaderless) for i in others] == [5, 5]
+    assert [len(nodes.replicas[i].admission.leaderless) for i in others] == [5, 5]
     for i in others:
-        nodes.drivers[i].recorder.full = full
+        nodes.replicas[i].recorder.full = full
     nodes.cut = set()
     most = 0
     for _ in range(LEADERLESS_MS):
         nodes.run(1)
-        most = max(most, *(nodes.drivers[i].leadership.ordinary for i in others))
+        most = max(most, *(nodes.replicas[i].leadership.sheddable for i in others))
 
     answers = [m[1] for conn in conns for m in nodes.took(conn) if m[0] >= 5]
     assert (most, len(answers), set(answers)) == (in_the_log, 10, statuses)
@@ -241,7 +241,7 @@ def test_what_waited_for_a_leader_goes_on_a_little_at_a_time(
     nodes.frozen = {old}
     for i in others:
         nodes.link_lost(i, old)
-    nodes.until(lambda: not any(nodes.drivers[i].raft.leader_id for i in others))
+    nodes.until(lambda: not any(nodes.replicas[i].raft.leader_id for i in others))
     asked = [
         (conn, (ACQUIRE, 5 + slot, session, slot, 1, f"{conn} {slot}", "ann", 9_000, 0, None))
         for slot in range(20)
@@ -253,7 +253,7 @@ def test_what_waited_for_a_leader_goes_on_a_little_at_a_time(
     left = []
     while not left or left[-1]:
         nodes.run(1)
-        left.append(max(len(nodes.drivers[i].admission.leaderless) for i in others))
+        left.append(max(len(nodes.replicas[i].admission.leaderless) for i in others))
         if left[-1] < 19 and asked:
             # What comes now does not overtake what was kept of its connection.
             for conn, request in asked[-2:]:
@@ -275,16 +275,16 @@ def test_a_client_that_leaves_between_two_leaders_is_forgotten() -> None:
     session = nodes.open(conn)
     nodes.frozen = {old}
     nodes.link_lost(follower, old)
-    nodes.until(lambda: not nodes.drivers[follower].raft.leader_id)
+    nodes.until(lambda: not nodes.replicas[follower].raft.leader_id)
     nodes.send(conn, (ACQUIRE, 5, session, 0, 1, "r", "ann", 9_000, 0, None))
     nodes.run(1)
     nodes.disconnect(conn)
-    admission = nodes.drivers[follower].admission
-    waited = admission.waiting_size
+    admission = nodes.replicas[follower].admission
+    waited = admission.inbox.size
     nodes.until(lambda: nodes.leader() not in (0, old))
     nodes.run(20)
 
-    assert (waited > 0, admission.waiting_size, admission.queue_lengths()["waiting_frames"]) == (
+    assert (waited > 0, admission.inbox.size, admission.queue_lengths()["waiting_frames"]) == (
         True,
         0,
         0,
@@ -300,7 +300,7 @@ def test_a_node_without_a_majority_says_so_in_bounded_time() -> None:
     conn = nodes.connect(alone)
     nodes.isolate(alone)
     nodes.link_lost(alone, leader)
-    nodes.until(lambda: not nodes.drivers[alone].raft.leader_id)
+    nodes.until(lambda: not nodes.replicas[alone].raft.leader_id)
     first = nodes.ask(conn, (RELEASE, 5, "q", 1), ms=LEADERLESS_MS + 2)
     second = nodes.ask(conn, (RELEASE, 5, "q", 1), ms=2)
 
@@ -312,7 +312,7 @@ def test_without_a_leader_nothing_is_taken() -> None:
     nodes = Nodes()
     nodes.lead()
     conn = nodes.connect(nodes.follower())
-    nodes.cut = {(a, b) for a in nodes.drivers for b in nodes.drivers}
+    nodes.cut = {(a, b) for a in nodes.replicas for b in nodes.replicas}
     nodes.run(700)
     nodes.took(conn)
 
@@ -326,11 +326,11 @@ def test_a_connection_that_closes_behind_a_follower_is_forgotten_by_the_leader()
     conn = nodes.connect(nodes.follower())
     session = nodes.open(conn)
     nodes.acquire(conn, session, ttl_ms=0)
-    before = len(nodes.drivers[leader].clients.remote)
+    before = len(nodes.replicas[leader].clients.remote)
     nodes.disconnect(conn)
     nodes.run(5)
 
-    assert (before, nodes.drivers[leader].clients.remote, nodes.table().lock_count) == (1, {}, 1)
+    assert (before, nodes.replicas[leader].clients.remote, nodes.table().lock_count) == (1, {}, 1)
 
 
 def test_connections_behind_a_node_that_is_gone_are_forgotten() -> None:
@@ -340,11 +340,11 @@ def test_connections_behind_a_node_that_is_gone_are_forgotten() -> None:
     follower = nodes.follower()
     for _ in range(3):
         nodes.open(nodes.connect(follower))
-    before = len(nodes.drivers[leader].clients.remote)
+    before = len(nodes.replicas[leader].clients.remote)
     nodes.link_lost(leader, follower)
     nodes.run(5)
 
-    assert (before, nodes.drivers[leader].clients.remote) == (3, {})
+    assert (before, nodes.replicas[leader].clients.remote) == (3, {})
 
 
 @pytest.mark.parametrize(
@@ -362,7 +362,7 @@ def test_a_session_that_ended_unheard_leaves_its_place(
         nodes.open(conn, ttl_ms=ttl_ms)
     nodes.link_lost(leader, follower)
     nodes.run(1_500)
-    attached = len(nodes.drivers[follower].clients.local[conn].attached)
+    attached = len(nodes.replicas[follower].clients.local[conn].attached)
 
     answer = nodes.ask(conn, (int(Op.OPEN_SESSION), 5, b"n" * 16, ttl_ms))
     assert (attached, answer[1]) == (3, status)
@@ -375,9 +375,9 @@ def test_a_leader_that_steps_down_forgets_connections_behind_followers() -> None
     follower = nodes.follower()
     nodes.open(nodes.connect(follower), ttl_ms=60_000)
     nodes.isolate(old)
-    nodes.until(lambda: not nodes.drivers[old].is_leader)
+    nodes.until(lambda: not nodes.replicas[old].is_leader)
 
-    assert nodes.drivers[old].clients.remote == {}
+    assert nodes.replicas[old].clients.remote == {}
 
 
 def test_a_leader_that_is_heard_and_cannot_be_asked_is_none_for_clients() -> None:
@@ -387,7 +387,7 @@ def test_a_leader_that_is_heard_and_cannot_be_asked_is_none_for_clients() -> Non
     follower = nodes.follower()
     conn = nodes.connect(follower)
     session = nodes.open(conn, ttl_ms=60_000)
-    replica = nodes.drivers[follower]
+    replica = nodes.replicas[follower]
     replica.reaches = lambda _: False
     nodes.cut |= {(follower, leader)}
     nodes.link_lost(follower, leader)

@@ -1,20 +1,19 @@
 """Each connection in its turn: what one asks without end is no burden to the others, and nothing that was sent is lost."""
 
-from collections import Counter
+from functools import partial
+from itertools import pairwise
 from typing import Any
 
 import pytest
 
-from raftlock.locks import LockTable
 from raftlock.replica import apply as applier
-from raftlock.replica.disk.jobs import Job, WriteJob
-from raftlock.replica.leader.read_index import RenewItem
-from raftlock.replica.leases.renewals import Renewals
-from raftlock.replica.leases.timers import BUCKET_US
+from raftlock.replica.disk.jobs import WriteJob
+from raftlock.replica.leases.timers import TICK_US
 from raftlock_wire import limits
 from raftlock_wire.codec import pack
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
+from tests.unit.instructions import counted
 from tests.unit.replica.kit import (
     ACQUIRE,
     MS,
@@ -29,7 +28,7 @@ from tests.unit.replica.test_replica_clients import one_node
 
 NODE_STATUS = int(Op.NODE_STATUS)
 WORK_OF_STATUS = 30
-"""What a frame of one NODE_STATUS is counted as (door.work)."""
+"""What a frame of one NODE_STATUS is counted as by admission."""
 
 
 def statuses(count: int) -> list[bytes]:
@@ -67,7 +66,7 @@ def test_what_is_sent_before_the_end_of_a_connection_is_done() -> None:
     before = nodes.table().lookup("r") is not None
     nodes.run(70)
 
-    assert (before, nodes.table().lookup("r"), nodes.drivers[1].admission.waiting_size) == (
+    assert (before, nodes.table().lookup("r"), nodes.replicas[1].admission.inbox.size) == (
         True,
         None,
         0,
@@ -78,7 +77,7 @@ def test_the_leader_is_told_of_an_end_after_the_last_request_before_it() -> None
     """A late request of a closed connection would bring it back to life on the leader, for ever."""
     nodes = Nodes()
     leader = nodes.lead()
-    nodes.until(lambda: nodes.drivers[nodes.follower()].ready)
+    nodes.until(lambda: nodes.replicas[nodes.follower()].ready)
     conn = nodes.connect(nodes.follower())
     for payload in statuses(2_000):
         nodes.send_bytes(conn, payload)
@@ -86,7 +85,7 @@ def test_the_leader_is_told_of_an_end_after_the_last_request_before_it() -> None
     nodes.disconnect(conn)
     nodes.run(70)
 
-    assert (len(nodes.forwarded), nodes.drivers[leader].clients.remote) == (1, {})
+    assert (len(nodes.forwarded), nodes.replicas[leader].clients.remote) == (1, {})
 
 
 def test_after_a_bad_frame_nothing_of_a_connection_is_looked_at() -> None:
@@ -97,7 +96,7 @@ def test_after_a_bad_frame_nothing_of_a_connection_is_looked_at() -> None:
     nodes.send(conn, (ACQUIRE, 3, session, 0, 1, "r", "ann", 60_000, 0, None))
     nodes.run(10)
 
-    assert (nodes.closed, nodes.table().lookup("r"), nodes.drivers[1].admission.waiting_size) == (
+    assert (nodes.closed, nodes.table().lookup("r"), nodes.replicas[1].admission.inbox.size) == (
         [conn],
         None,
         0,
@@ -107,7 +106,7 @@ def test_after_a_bad_frame_nothing_of_a_connection_is_looked_at() -> None:
 def test_a_client_of_which_much_waits_is_not_read_from() -> None:
     """Until its frames have had their turns; a connection that is gone is read to its end."""
     nodes, conn = one_node()
-    replica = nodes.drivers[1]
+    replica = nodes.replicas[1]
     # Requests of four bytes: what it takes to keep and to handle each of them counts too.
     frames = statuses(limits.CLIENT_WAITING_SIZE_MAX // limits.FRAME_KEPT_SIZE)
     wanted = [replica.client_frame(conn, payload) for payload in frames]
@@ -120,7 +119,7 @@ def test_a_client_of_which_much_waits_is_not_read_from() -> None:
 def test_a_client_is_read_from_again_before_its_large_frame_is_answered() -> None:
     """Else it would have one thousand renewals under way at a time, however many it must keep."""
     nodes, leader, conn, token = with_lock(ttl_ms=10_000)
-    wanted = nodes.drivers[leader].client_frame(conn, pack([renew(5, *[("r" * 20, token)] * 999)]))
+    wanted = nodes.replicas[leader].client_frame(conn, pack([renew(5, *[("r" * 20, token)] * 999)]))
     nodes.step()
 
     assert (wanted, nodes.resumed, nodes.took(conn)) == (False, [conn], [])
@@ -147,7 +146,7 @@ def test_renewals_keep_up_beside_a_flood_of_acquires() -> None:
 def test_the_last_quarter_of_the_ordinary_budget_is_for_who_asks_for_little(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A flood does not let others be told OVERLOADED (decision 16)."""
+    """A flood does not let others be told OVERLOADED."""
     monkeypatch.setattr(limits, "ORDINARY_REQUESTS_MAX", 400)
     nodes, flood = one_node()
     other = nodes.connect(1)
@@ -178,29 +177,28 @@ def test_a_lease_that_ends_wakes_its_leader() -> None:
         nodes.step()
         latest_us = max(latest_us, nodes.wakes[1])
 
-    assert latest_us <= deadline_us + BUCKET_US
+    assert latest_us <= deadline_us + TICK_US
 
 
-@replaces_a_method
+def wanted_turn(nodes: Nodes, node: int, kind: type) -> list[bool]:
+    """Return whether a node asked for a turn, for each of its inputs of one type."""
+    return [wants for i, what, wants in nodes.wanted_turn if i == node and isinstance(what, kind)]
+
+
 def test_answers_to_heartbeats_wake_nobody_who_waits_for_none() -> None:
     """Followers answer every heartbeat. Only a read that waits for its round makes that worth a turn of its own."""
     nodes = Nodes()
     leader = nodes.lead()
-    replica, hear = nodes.drivers[leader], nodes.drivers[leader].peer_frame
-    wanted: list[bool] = []
-    replica.peer_frame = lambda *frame: wanted.append(hear(*frame)) or True  # type: ignore[method-assign,func-returns-value]
     nodes.run(100)
-    wanted.clear()
+    nodes.wanted_turn.clear()
     nodes.run(100)
-    idle = set(wanted)
+    idle = set(wanted_turn(nodes, leader, bytes))
     conn = nodes.connect(leader)
-    wanted.clear()
     nodes.ask(conn, (int(Op.GET), 5, "r", False))
 
-    assert (idle, True in wanted) == ({False}, True)
+    assert (idle, True in wanted_turn(nodes, leader, bytes)) == ({False}, True)
 
 
-@replaces_a_method
 def test_a_leaders_disk_wakes_it_only_for_what_waits() -> None:
     """Its own disk is one voice. It is waited for where one member alone has answered before it."""
     nodes = Nodes()
@@ -208,15 +206,7 @@ def test_a_leaders_disk_wakes_it_only_for_what_waits() -> None:
     conn = nodes.connect(leader)
     session = nodes.open(conn)
     nodes.run(100)
-    replica, done = nodes.drivers[leader], nodes.drivers[leader].job_done
-    wanted: list[bool] = []
-
-    def job_done(job: Job, result: Any) -> bool:
-        wants = done(job, result)
-        wanted.extend([wants] if isinstance(job, WriteJob) else [])
-        return wants
-
-    replica.job_done = job_done  # type: ignore[method-assign]
+    nodes.wanted_turn.clear()
     token = nodes.ask(conn, (ACQUIRE, 3, session, 0, 1, "r", "ann", 60_000, 0, None))[4]
     nodes.isolate(nodes.follower())
     nodes.slow_disks.add(leader)
@@ -225,10 +215,9 @@ def test_a_leaders_disk_wakes_it_only_for_what_waits() -> None:
     nodes.disk_goes_on(leader)
     nodes.run(10)
 
-    assert wanted == [False, True]
+    assert wanted_turn(nodes, leader, WriteJob) == [False, True]
 
 
-@replaces_a_method
 def test_a_leaders_disk_wakes_it_for_the_locks_of_a_session_that_ended() -> None:
     """The others had its end on their disks first. What hands its locks on is proposed as soon as the log is written."""
     nodes = Nodes()
@@ -241,13 +230,12 @@ def test_a_leaders_disk_wakes_it_for_the_locks_of_a_session_that_ended() -> None
     nodes.slow_disks.add(leader)
     nodes.send(conn, (int(Op.CLOSE_SESSION), 4, session))
     nodes.run(10)
-    replica, done = nodes.drivers[leader], nodes.drivers[leader].job_done
-    wanted: list[bool] = []
-    replica.job_done = lambda *job: wanted.append(done(*job)) or True  # type: ignore[method-assign,func-returns-value]
+    nodes.wanted_turn.clear()
     nodes.disk_goes_on(leader)
     nodes.step()
 
-    assert (nodes.took(conn)[0][:2], wanted[:1]) == ((4, Status.OK), [True])
+    assert nodes.took(conn)[0][:2] == (4, Status.OK)
+    assert wanted_turn(nodes, leader, WriteJob)[:1] == [True]
 
 
 def test_a_renewal_that_may_go_on_asks_the_majority_at_once(
@@ -258,7 +246,7 @@ def test_a_renewal_that_may_go_on_asks_the_majority_at_once(
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
     grant = nodes.table().lookup("r")
     assert grant is not None
-    nodes.frozen |= {i for i in nodes.drivers if i != leader}
+    nodes.frozen |= {i for i in nodes.replicas if i != leader}
     for request in (
         (RELEASE, 3, "other", 1),
         (int(Op.CHANGE_TTL), 4, "r", token, 50_000, grant.rev),
@@ -267,80 +255,64 @@ def test_a_renewal_that_may_go_on_asks_the_majority_at_once(
         nodes.send(conn, request)
         nodes.run(3)
     nodes.frozen.clear()
-    reads = nodes.drivers[leader].leadership.reads
+    reads = nodes.replicas[leader].leadership.reads
     before = reads.awaits_round
     nodes.until(lambda: nodes.table().lookup("r") != grant)
 
     assert (before, reads.awaits_round) == (False, True)
 
 
-def test_renewals_of_one_lease_wait_for_each_other_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each goes through the log after the one before; the others are not looked at again for each of them."""
-    nodes, _, conn, token = with_lock(ttl_ms=60_000, count=1)
-    looks = 0
-    look = Renewals._renew
-
-    def counted(renewing: Renewals, table: LockTable, item: RenewItem) -> None:
-        nonlocal looks
-        looks += 1
-        look(renewing, table, item)
-
-    monkeypatch.setattr(Renewals, "_renew", counted)
-    nodes.send(conn, renew(5, *[("r", token)] * 100))
-    nodes.run(500)
-
-    answers = nodes.took(conn)
-    assert [item[0] for item in answers[0][3]] == [Status.OK] * 100
-    assert looks <= 200
-
-
 @replaces_a_method
-@pytest.mark.parametrize(("way", "each"), [("", 1), ("_together", 5)])
+def test_renewals_of_one_lease_wait_for_each_other_once() -> None:
+    """Each goes through the log after the one before, and the work does not grow quadratically."""
+    instructions = []
+    for count in (50, 200):
+        nodes, _, conn, token = with_lock(ttl_ms=60_000, count=1)
+        nodes.send(conn, renew(5, *[("r", token)] * count))
+        with counted() as work:
+            nodes.until(partial(nodes.received, conn))
+        instructions.append(work.count)
+
+        ((_, _, _, items),) = nodes.took(conn)
+        assert [item[0] for item in items] == [Status.OK] * count
+    assert instructions[1] < 4.2 * instructions[0]
+
+
+@pytest.mark.parametrize("together_min", [6, 5], ids=["one by one", "in groups"])
 def test_a_frame_of_renewals_is_the_work_of_many_turns(
-    monkeypatch: pytest.MonkeyPatch, way: str, each: int
+    monkeypatch: pytest.MonkeyPatch, together_min: int
 ) -> None:
-    """One frame may hold 70,000 leases: neither is all of it looked at in one turn, nor answered in one."""
+    """One frame may hold 70,000 leases. They are neither all extended in one turn, nor answered."""
     monkeypatch.setattr(limits, "TURN_RENEWALS_MAX", 10)
-    nodes, leader, conn, token = with_lock(ttl_ms=10_000)
-    monkeypatch.setattr("raftlock.replica.leases.renewals.TOGETHER_MIN", 5 if way else 6)
+    monkeypatch.setattr("raftlock.replica.leases.renewals.TOGETHER_MIN", together_min)
     monkeypatch.setattr("raftlock.replica.leases.renewals.TOGETHER_SHARE", 1)
-    calls: Counter[str] = Counter()
-
-    def count(name: str) -> None:
-        call = getattr(Renewals, name + way)
-
-        def counted(*arguments: Any) -> Any:
-            calls[name] += each
-            return call(*arguments)
-
-        monkeypatch.setattr(Renewals, name + way, counted)
-
-    count("_renew")
-    count("_renewed")
+    nodes, leader, conn, token = with_lock(ttl_ms=10_000)
+    renewals = nodes.replicas[leader].leadership.renewals
     nodes.send(conn, *(renew(number, *[("r", token)] * 5) for number in range(100, 140)))
     # Followers that are silent for a while confirm nearly all of it at once.
-    nodes.frozen = {i for i in nodes.drivers if i != leader}
-    most: Counter[str] = Counter()
+    nodes.frozen = {i for i in nodes.replicas if i != leader}
+    waiting, answered = [40], [0]
     for step in range(80):
         if step == 40:
             nodes.frozen = set()
         nodes.step()
-        most |= calls
-        calls.clear()
+        _, not_started, _ = renewals.queue_lengths()
+        waiting.append(not_started)
+        answered.append(len(nodes.received(conn)))
 
-    answers = nodes.took(conn)
-    assert [(a[0], {item[0] for item in a[3]}) for a in answers] == [
+    assert [(a[0], {item[0] for item in a[3]}) for a in nodes.took(conn)] == [
         (number, {Status.OK}) for number in range(100, 140)
     ]
-    assert (most["_renew"], most["_renewed"] <= 20) == (10, True)
+    assert max(before - after for before, after in pairwise(waiting)) == 2
+    assert max(after - before for before, after in pairwise(answered)) <= 4
 
 
 def test_a_renewal_that_waits_behind_others_is_not_overtaken(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It came before its lease was due, and is looked at after that: no Expire is proposed meanwhile (L3)."""
+    """It arrived before its lease was due, and is handled after that: no Expire is proposed meanwhile (L3)."""
     nodes, leader, conn, token = with_lock(ttl_ms=1_000)
-    index = nodes.drivers[leader].raft.last_index
+    index = nodes.replicas[leader].raft.last_index
     nodes.run(900)
     monkeypatch.setattr(limits, "TURN_RENEWALS_MAX", 1)
     nodes.send(conn, *(renew(100 + n, ("q", 1)) for n in range(200)), renew(5, ("r", token)))
@@ -349,7 +321,7 @@ def test_a_renewal_that_waits_behind_others_is_not_overtaken(
     nodes.run(100)
 
     answers = [m[3][0][0] for m in nodes.took(conn) if m[0] == 5]
-    assert (early, answers, nodes.drivers[leader].raft.last_index) == ([], [Status.OK], index)
+    assert (early, answers, nodes.replicas[leader].raft.last_index) == ([], [Status.OK], index)
 
 
 def test_leases_end_while_others_renew_without_end(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -372,7 +344,7 @@ def test_renewals_that_wait_when_a_leader_steps_down_are_answered(
     monkeypatch.setattr(limits, "TURN_RENEWALS_MAX", 1)
     nodes.isolate(leader)
     nodes.send(conn, *(renew(number, ("r", token)) for number in range(100, 1_100)))
-    replica = nodes.drivers[leader]
+    replica = nodes.replicas[leader]
     nodes.until(lambda: not replica.is_leader)
     nodes.step()
 
@@ -384,7 +356,7 @@ def test_leases_that_are_overdue_together_end_in_the_order_of_their_deadlines(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """However many entries that takes, and in whichever order they were granted."""
-    monkeypatch.setattr("raftlock.replica.leases.deadlines.EXPIRIES_PER_ENTRY_MAX", 1)
+    monkeypatch.setattr("raftlock.replica.leases.expiry.EXPIRIES_PER_ENTRY_MAX", 1)
     nodes = Nodes()
     conn = nodes.connect(nodes.lead())
     session = nodes.open(conn)

@@ -14,7 +14,7 @@ pauses_ms = st.integers(100, 400) | st.just(10_000)
 
 def leaders_and_terms(nodes: Nodes) -> set[tuple[int, int]]:
     """Return whom the nodes take for the leader, and of which term."""
-    return {(replica.raft.leader_id, replica.raft.term) for replica in nodes.drivers.values()}
+    return {(replica.raft.leader_id, replica.raft.term) for replica in nodes.replicas.values()}
 
 
 @given(idle_ms=st.integers(1, 40), pause_ms=pauses_ms, late=st.sets(st.integers(1, 3), max_size=2))
@@ -46,7 +46,7 @@ def test_a_write_that_stood_still_with_the_machine_is_no_slow_disk(pauses: list[
     before = leaders_and_terms(nodes)
     nodes.slow_disks = {leader}
     nodes.send(conn, (RELEASE, 6, "r", token))
-    nodes.until(lambda: nodes.drivers[leader].raft.disk_lags)
+    nodes.until(lambda: nodes.replicas[leader].raft.disk_lags)
 
     for pause_ms in pauses:
         nodes.step(pause_ms * MS)
@@ -60,7 +60,7 @@ def test_a_write_that_stood_still_with_the_machine_is_no_slow_disk(pauses: list[
 def test_a_leader_whose_every_turn_stalls_still_hands_over_for_its_disk() -> None:
     """Each turn counts a quarter of a timeout: five until the write is stuck, three for the trial, and two after it."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
-    raft = nodes.drivers[leader].raft
+    raft = nodes.replicas[leader].raft
     nodes.slow_disks = {leader}
     nodes.send(conn, (RELEASE, 6, "r", token))
     nodes.step()
@@ -83,8 +83,8 @@ def test_nodes_whose_every_turn_stalls_still_come_to_their_timeouts() -> None:
 
     for _ in range(8):
         nodes.step(LONG_US)
-        roles = [d.raft.role for i, d in nodes.drivers.items() if i != leader]
-        seen.append((nodes.drivers[leader].is_leader, set(roles) != {Role.FOLLOWER}))
+        roles = [d.raft.role for i, d in nodes.replicas.items() if i != leader]
+        seen.append((nodes.replicas[leader].is_leader, set(roles) != {Role.FOLLOWER}))
 
     assert seen[:3] == [(True, False)] * 3
     assert (seen[4][0], any(campaign for _, campaign in seen)) == (False, True)
@@ -96,7 +96,7 @@ def test_silence_is_no_stall() -> None:
     leader = nodes.lead()
     nodes.frozen = {leader}
     nodes.run(5)
-    rafts = [replica.raft for i, replica in nodes.drivers.items() if i != leader]
+    rafts = [replica.raft for i, replica in nodes.replicas.items() if i != leader]
     first = min(rafts, key=lambda raft: raft.next_deadline_us)
 
     nodes.run((first.next_deadline_us - nodes.now_us) // MS + 1)
@@ -105,7 +105,7 @@ def test_silence_is_no_stall() -> None:
 
 
 def test_a_stall_does_not_put_off_the_election_for_a_lost_link() -> None:
-    """That leader is not on its way back (decision 18)."""
+    """That leader is not on its way back."""
     nodes = Nodes()
     leader = nodes.lead()
     follower = nodes.follower()
@@ -113,7 +113,7 @@ def test_a_stall_does_not_put_off_the_election_for_a_lost_link() -> None:
     nodes.run(5)
     nodes.link_lost(follower, leader)
     nodes.step()
-    raft = nodes.drivers[follower].raft
+    raft = nodes.replicas[follower].raft
     due_us = raft.next_deadline_us
 
     raft.stalled(LONG_US)

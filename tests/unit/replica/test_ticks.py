@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftlock.replica.leases.timers import BUCKET_US
+from raftlock.replica.leases.timers import TICK_US
 from raftlock_wire.limits import EXPIRIES_PER_ENTRY_MAX
 from tests.unit.instructions import counted
 from tests.unit.replica.kit import ACQUIRE, MS, RELEASE, Nodes, held, replaces_a_method, with_lock
@@ -12,8 +12,8 @@ SOON_US = 10
 
 def tick(nodes: Nodes) -> int:
     """Let one node come to rest, and have a tick. Return the interval of ticks."""
-    tick_us = nodes.drivers[1].config.tick_us
-    nodes.until(lambda: not nodes.drivers[1].leadership.wants_turn)
+    tick_us = nodes.replicas[1].config.tick_us
+    nodes.until(lambda: not nodes.replicas[1].leadership.wants_turn)
     nodes.run(50)
     nodes.step(40 * MS)
     return tick_us
@@ -58,15 +58,15 @@ def test_leases_end_on_time_among_many_turns(step_us: int, count: int) -> None:
         conn, *[(ACQUIRE, 9 + n, session, n, 1, str(n), "ann", 100, 0, None) for n in range(count)]
     )
     nodes.until(lambda: nodes.table().lock_count)
-    due_us = ((nodes.table().stamp_us + 100 * MS) // BUCKET_US + 1) * BUCKET_US
+    due_us = ((nodes.table().stamp_us + 100 * MS) // TICK_US + 1) * TICK_US
 
-    while nodes.drivers[1].clock.stamp_us < due_us + MS:
+    while nodes.replicas[1].clock.stamp_us < due_us + MS:
         nodes.step(step_us)
 
     assert nodes.table().lock_count == 0
 
 
-def test_what_came_due_during_a_write_goes_with_the_next_entry() -> None:
+def test_what_became_due_during_a_write_goes_with_the_next_entry() -> None:
     """The tick could not propose. Under load none might ever come while no write is under way."""
     nodes, _, conn, _ = with_lock(count=1, ttl_ms=100)
     nodes.slow_disks = {1}

@@ -1,27 +1,27 @@
-"""The core's counters: the quick way counts as the slow one does, and a histogram as its dumb twin."""
-
-from typing import Any
+"""The replica's counters and histograms, each compared with a naive way of counting."""
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.telemetry.counters import SAMPLES_MAX, Counters
 from raftlock.telemetry.histogram import DURATION_US, Histogram
+from raftlock_wire.answers import Answer, BadRequest, Forbidden, NoQuorum, Overloaded, QuotaExceeded
 from raftlock_wire.messages import Op
+from raftlock_wire.requests import Acquire, Release
 from raftlock_wire.status import Status
 
-ACQUIRE: tuple[Any, ...] = (int(Op.ACQUIRE), 1, 1, 0, 1, "r", "o", 1_000, 0, None)
-RELEASE: tuple[Any, ...] = (int(Op.RELEASE), 1, "r", 5)
+ACQUIRE = Acquire(1, 1, 0, 1, "r", "o", 1_000, 0, None)
+RELEASE = Release(1, "r", 5)
 
 
 @given(st.integers(0, 9), st.integers(0, 9))
 def test_what_is_all_ok_is_counted_like_all_else(acquires: int, releases: int) -> None:
-    """The short way for acquires and releases gives what the loop over single answers gives."""
+    """Counting acquires and releases in bulk gives the same as counting each answer."""
     requests = [ACQUIRE] * acquires + [RELEASE] * releases
     quick, slow = Counters(), Counters()
 
     quick.answered_ok(acquires=acquires, releases=releases)
-    slow.group(("", "", *requests), [(1, int(Status.OK), True)] * len(requests))
+    slow.group(requests, [Answer(id=1)] * len(requests))
 
     assert quick.operations == slow.operations
 
@@ -43,23 +43,13 @@ def test_refusals_have_their_reasons() -> None:
 
     counters.refused(
         [
-            (1, int(Status.OVERLOADED), False, 50, "queue"),
-            (1, int(Status.OVERLOADED), False, 50, "disk"),
-            (1, int(Status.NO_QUORUM), False, "no leader is known"),
-            (1, int(Status.BAD_REQUEST), False, "ttl_ms", "wrong"),
-            (1, int(Status.QUOTA_EXCEEDED), False, "more than 4096 sessions"),
-            (
-                1,
-                int(Status.FORBIDDEN),
-                False,
-                "the access file does not show this client that name",
-            ),
-            (
-                1,
-                int(Status.UNAUTHENTICATED),
-                False,
-                "the access file does not show this client that name",
-            ),
+            Overloaded(id=1, retry_after_ms=50, reason="queue"),
+            Overloaded(id=1, retry_after_ms=50, reason="disk"),
+            NoQuorum(id=1, why="no leader is known"),
+            BadRequest(id=1, final=False, field="ttl_ms", problem="wrong"),
+            QuotaExceeded(id=1, final=False, quota="sessions", limit=4_096),
+            Forbidden(id=1, final=False, why="no rule"),
+            Forbidden(id=1, status=Status.UNAUTHENTICATED, final=False, why="no rule"),
         ]
     )
 
@@ -73,11 +63,11 @@ def test_a_batch_is_timed_from_its_first_request_to_its_answers() -> None:
     counters = Counters()
 
     counters.now_us = 1_000
-    counters.request_came()
+    counters.request_arrived()
     counters.now_us = 1_400
-    counters.request_came()
+    counters.request_arrived()
     counters.proposed(7, 2, 100)
-    counters.request_came()
+    counters.request_arrived()
     counters.applied(6)
     counters.applied(7)
     counters.turn_ended(2_500)
@@ -91,7 +81,7 @@ def test_a_lost_leadership_times_nothing() -> None:
     """Batches and rounds that were given up are no samples, also when their index is applied later by another leader."""
     counters = Counters()
 
-    counters.request_came()
+    counters.request_arrived()
     counters.proposed(7, 1, 10)
     counters.round_began(3)
     counters.gave_up()
@@ -121,7 +111,7 @@ def test_samples_are_bounded_when_nobody_times_them() -> None:
     counters = Counters()
 
     for index in range(2 * SAMPLES_MAX):
-        counters.request_came()
+        counters.request_arrived()
         counters.proposed(index, 1, 1)
         counters.applied(index)
 

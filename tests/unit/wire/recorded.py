@@ -1,6 +1,6 @@
 """What a server really answers and pushes: one recording of every answer and event, by small scenarios.
 
-Each scenario provokes a few of them on production drivers (`served.py`) and names what it recorded.
+Each scenario provokes a few of them on production replicas (`served.py`) and names what it recorded.
 """
 
 from collections.abc import Callable
@@ -78,7 +78,7 @@ class Recorder:
         return self.answered(name, self.send(code, *fields))
 
     def answered(self, name: str, request: Message) -> Message:
-        """Record the answer that came to a request."""
+        """Record the answer to a request."""
         for leader_id, message in self._messages(0):
             if message[0] == request[1]:
                 if name:
@@ -156,7 +156,7 @@ def _connection(r: Recorder) -> None:
         r.found.append(Recorded(name, None, goodbye(code, text)))
     r.ask("hello again", Op.HELLO, 1, 1, None, None, CLIENT_NAME)
     r.ask("node status", Op.NODE_STATUS)
-    r.served.drivers[1].stop()
+    r.served.replicas[1].stop()
     r.served.settle()
     r.event("goodbye: stopping", 7)
 
@@ -176,7 +176,7 @@ def _sessions(r: Recorder) -> None:
     r.event("session ended", 6)
     r.ask("attach to a session that is over", Op.ATTACH, session, NONCE)
     # A session that ran out while the node that serves the connection could not learn it: the cluster says so.
-    origin = r.served.drivers[1].clients.local[r.connection]
+    origin = r.served.replicas[1].clients.local[r.connection]
     origin.attached.add(session)
     r.ask("keep alive of a session that is over", Op.KEEP_ALIVE, session)
     r.ask("close session that is over", Op.CLOSE_SESSION, session)
@@ -294,17 +294,17 @@ def _refusals(r: Recorder) -> None:
     r.ask("too many elements", Op.KEEP_ALIVE, session, 0)
     r.served.send(r.connection, pack([(int(Op.KEEP_ALIVE), 0, session)]))
     r.event("a request whose id cannot be read", 15)
-    leading = r.served.drivers[1].leadership
-    leading.ordinary += limits.ORDINARY_REQUESTS_MAX
+    leading = r.served.replicas[1].leadership
+    leading.sheddable += limits.ORDINARY_REQUESTS_MAX
     r.acquire("too many requests are open", (session, 0, 1), "order:1")
-    leading.ordinary -= limits.ORDINARY_REQUESTS_MAX
+    leading.sheddable -= limits.ORDINARY_REQUESTS_MAX
     r.served.command((int(Op.NEW_LIFE), 0, WALL_US, 3_600_000_000))
     r.connect(1)
     session = r.ask("", Op.OPEN_SESSION, NONCE, 10_000)[3]
     r.acquire("acquire after a restore", (session, 0, 1), "order:1")
     shorten = (Op.SHORTEN_RECOVERY_WAIT, 600_000, "no lease was longer")
     r.ask("shorten the wait after a recovery", *shorten)
-    r.served.drivers[1].table.set_version(6)
+    r.served.replicas[1].table.set_version(6)
     r.ask("shorten the wait beside older builds", *shorten)
 
 
@@ -344,7 +344,7 @@ def _settings(r: Recorder) -> None:
     r.ask("change a setting", *change)
     r.ask("change a setting that there is not", Op.CHANGE_SETTING, "locks_max", "7", "why not")
     r.ask("change a setting to no value of it", Op.CHANGE_SETTING, "slots_max", "many", "why not")
-    r.served.drivers[1].table.set_version(3)
+    r.served.replicas[1].table.set_version(1)
     r.ask("change a setting beside older builds", *change)
 
 
@@ -372,7 +372,7 @@ def _no_leader(r: Recorder) -> None:
 
 
 def _leader_lost(r: Recorder) -> None:
-    leader, follower = r.node, next(i for i in r.served.drivers if i != r.node)
+    leader, follower = r.node, next(i for i in r.served.replicas if i != r.node)
     session = r.session()
     own = r.acquire("", (session, 0, 1), "own")[4]
     logged = r.acquire("", (session, 1, 1), "logged", ttl_ms=60_000)[4]

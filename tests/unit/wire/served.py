@@ -1,4 +1,4 @@
-"""A cluster of production drivers on perfect disks and a perfect network, in steps of a clock that the test moves.
+"""A cluster of production replicas on perfect disks and a perfect network, in steps of a clock that the test moves.
 
 What goes in and out are the payloads of client connections, so that the vectors hold what the server really says. Ids,
 tokens and times are the same in every run.
@@ -22,6 +22,7 @@ from raftlock.testing.disks.simulated import SimDisk
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.ids import NodeId
 from raftlock_wire.membership import Member, cluster_id_of, membership
+from raftlock_wire.requests import from_fields
 
 START_US = 1_000_000
 WALL_US = 1_800_000_000_000_000
@@ -40,7 +41,7 @@ class Served:
 
     def __init__(self, nodes: int = 1, *, audit: bool = False) -> None:
         self.now_us = START_US
-        self.drivers: dict[int, Replica] = {}
+        self.replicas: dict[int, Replica] = {}
         self.frames: dict[int, list[bytes]] = {}
         """Payloads for each connection, in order."""
         self.closed: set[int] = set()
@@ -85,9 +86,9 @@ class Served:
         for i, store in stores.items():
             store.set_cluster(command)
             self._runners[i] = JobRunner(store.store)
-            driver = store.make_driver(configs[i], now_us=self.now_us, rng=random.Random(i))
-            driver.config = dataclasses.replace(driver.config, pid=PID)
-            self.drivers[i] = driver
+            replica = store.make_driver(configs[i], now_us=self.now_us, rng=random.Random(i))
+            replica.config = dataclasses.replace(replica.config, pid=PID)
+            self.replicas[i] = replica
             self._readers[i] = RecordsRunner(disks.get(i))
             if store.audit is not None:
                 self._auditors[i] = AuditRunner(store.audit)
@@ -97,7 +98,7 @@ class Served:
     def settle(self) -> None:
         """Take turns, without moving the clock, until nobody has anything to do."""
         for _ in range(PASSES_MAX):
-            busy = [self._turn(i) for i in self.drivers]
+            busy = [self._turn(i) for i in self.replicas]
             if not any(busy):
                 return
         raise AssertionError("the cluster does not come to rest")
@@ -113,23 +114,23 @@ class Served:
         """Move the clock until a node that is not cut off serves. Return its id."""
         for _ in range(PASSES_MAX):
             self.advance(10)
-            for i, driver in self.drivers.items():
-                if driver.serving and i not in self.cut:
+            for i, replica in self.replicas.items():
+                if replica.serving and i not in self.cut:
                     return i
         raise AssertionError("nobody serves")
 
     def _turn(self, i: int) -> bool:
-        driver = self.drivers[i]
+        replica = self.replicas[i]
         wall_us = WALL_US + self.now_us - START_US
         # The clock stands still from one request to the next: a keep-alive would wait for ever for others to join it.
-        driver.leadership.reads.is_pressing = True
-        effects = driver.turn(self.now_us, wall_us)
+        replica.leadership.reads.is_pressing = True
+        effects = replica.turn(self.now_us, wall_us)
         for job in effects.jobs:
-            driver.job_done(job, self._runners[i].run(job))
+            replica.job_done(job, self._runners[i].run(job))
         for audit_job in effects.audit_jobs:
-            driver.audit_job_done(audit_job, self._auditors[i].run(audit_job))
+            replica.audit_job_done(audit_job, self._auditors[i].run(audit_job))
         for records_job in effects.record_jobs:
-            driver.admission.records.done(self._readers[i].run(records_job))
+            replica.admission.records.done(self._readers[i].run(records_job))
         self._carry(i, effects)
         return bool(
             effects.jobs
@@ -141,8 +142,8 @@ class Served:
 
     def _carry(self, i: int, effects: Effects) -> None:
         for peer, payload in effects.peer_frames:
-            if peer in self.drivers and not self.cut & {i, peer}:
-                self.drivers[peer].peer_frame(NodeId(i), payload)
+            if peer in self.replicas and not self.cut & {i, peer}:
+                self.replicas[peer].peer_frame(NodeId(i), payload)
         for conn_id, payload in effects.client_frames:
             self.frames[conn_id].append(payload)
         self.closed |= {conn_id for (conn_id,) in effects.client_closes}
@@ -154,13 +155,13 @@ class Served:
         conn_id = len(self._home) + 1
         self._home[conn_id] = node
         self.frames[conn_id] = []
-        self.drivers[node].client_opened(conn_id, ADDRESS, principal)
+        self.replicas[node].client_opened(conn_id, ADDRESS, principal)
         return conn_id
 
     def send(self, conn_id: int, payload: bytes) -> list[bytes]:
         """Send one payload. Return those that came for the connection until the cluster was at rest."""
         before = len(self.frames[conn_id])
-        self.drivers[self._home[conn_id]].client_frame(conn_id, payload)
+        self.replicas[self._home[conn_id]].client_frame(conn_id, payload)
         self.settle()
         return self.frames[conn_id][before:]
 
@@ -171,12 +172,12 @@ class Served:
 
     def command(self, request: Message, node: int = 1) -> None:
         """Let the leader log a command of its own."""
-        self.drivers[node].leadership.batcher.command(request)
+        self.replicas[node].leadership.batcher.command(from_fields(request))
         self.settle()
 
     def drop_link(self, node: int, peer: int) -> None:
         """Let a node learn that its link with a peer is gone."""
-        self.drivers[node].link_lost(NodeId(peer))
+        self.replicas[node].link_lost(NodeId(peer))
 
 
 def messages(frames: list[bytes]) -> list[Message]:

@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 
 from raftlock_wire import limits
+from raftlock_wire.checks import FIELDS, check_request
 from raftlock_wire.errors import BadField
-from raftlock_wire.messages import CHECKS, Event, GrantState, ListBy, Op, check_request
+from raftlock_wire.messages import Event, GrantState, ListBy, Op
 from raftlock_wire.status import Status
 from tests.unit.wire import document as doc
 from tests.unit.wire import vectors
@@ -17,8 +18,8 @@ from tests.unit.wire.samples import USUAL, inside, outside, with_field
 from tests.unit.wire.served import ADDRESS, WALL_US
 
 DOCUMENT = doc.read()
-REQUESTS = {op: DOCUMENT.requests[op] for op in CHECKS}
-FIELDS = [
+REQUESTS = {op: DOCUMENT.requests[op] for op in FIELDS}
+EVERY_FIELD = [
     pytest.param(op, position, field, id=f"{request.name}-{field.name}")
     for op, request in REQUESTS.items()
     for position, field in enumerate(request.fields, 2)
@@ -72,7 +73,7 @@ def _names(codes: dict[int, Any]) -> dict[int, str]:
 
 def test_codes_are_those_of_the_code() -> None:
     """Statuses, requests and events have the numbers and names that the document gives them."""
-    commands_of_the_log = {op for op in Op if op not in CHECKS}
+    commands_of_the_log = {op for op in Op if op not in FIELDS}
 
     assert _names(DOCUMENT.statuses) == {s.value: s.name for s in Status}
     assert _names(DOCUMENT.events) == {e.value: e.name for e in Event}
@@ -84,7 +85,7 @@ def test_codes_are_those_of_the_code() -> None:
 
 def test_a_request_has_the_elements_that_its_section_lists() -> None:
     """The overview, the sections and the checks agree on how long each request is."""
-    checked = {int(code): length for code, (length, _) in CHECKS.items()}
+    checked = {int(code): 2 + len(fields) for code, fields in FIELDS.items()}
 
     assert DOCUMENT.elements == checked
     needed = {
@@ -113,7 +114,7 @@ def test_small_enumerations_have_the_range_of_the_document() -> None:
     )
 
 
-@pytest.mark.parametrize(("op", "position", "field"), FIELDS)
+@pytest.mark.parametrize(("op", "position", "field"), EVERY_FIELD)
 def test_a_field_takes_what_its_range_says_and_nothing_else(
     op: Op, position: int, field: Field
 ) -> None:
@@ -202,7 +203,7 @@ def _problems(names: tuple[str, ...], values: tuple[Any, ...]) -> list[str]:
 def _row(r: Recorded) -> Answer:
     assert r.request is not None
     status, final = Status(r.message[1]).name, r.message[2]
-    rows = _rows(DOCUMENT.requests[r.request[0]] if r.request[0] in CHECKS else REQUESTS[Op.CHECK])
+    rows = _rows(DOCUMENT.requests[r.request[0]] if r.request[0] in FIELDS else REQUESTS[Op.CHECK])
     fitting = [
         a
         for a in rows
@@ -230,7 +231,7 @@ def test_what_a_server_sends_is_what_the_document_says(r: Recorded) -> None:
 
 def test_every_answer_of_the_document_was_recorded() -> None:
     """No row of the tables of answers, items and events is there that no server sends, but for reserved ones."""
-    seen = {(r.request[0], _row(r)) for r in recorded() if r.request and r.request[0] in CHECKS}
+    seen = {(r.request[0], _row(r)) for r in recorded() if r.request and r.request[0] in FIELDS}
     items = {Status(item[0]).name for r in recorded() if r.request and r.request[0] == Op.RENEW
              and r.message[1] == Status.OK for item in r.message[3]}  # fmt: skip
     anywhere = {_row(r).status for r in recorded() if r.request}

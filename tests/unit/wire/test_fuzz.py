@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftlock.replica.admission import classify
 from raftlock_wire import limits
+from raftlock_wire.checks import check_request
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadField, BadFrame
 from raftlock_wire.membership import decode_membership
-from raftlock_wire.messages import Event, Op, check_request
+from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 from tests.properties import examples
 from tests.unit.wire import samples
@@ -64,18 +64,6 @@ def damaged(draw: st.DrawFn) -> bytes:
     return bytes(data)
 
 
-@settings(max_examples=examples(400))
-@given(damaged() | st.binary(max_size=80))
-def test_a_frame_is_decoded_or_bad(data: bytes) -> None:
-    """Damaged and random bytes give requests or BadFrame."""
-    try:
-        requests = classify.decode_frame(data)
-    except BadFrame as error:
-        assert str(error)
-    else:
-        assert 1 <= len(requests) <= limits.FRAME_MESSAGES_MAX
-
-
 @settings(max_examples=examples(600))
 @given(nearly_requests())
 def test_a_request_is_good_or_names_its_field(request_: Any) -> None:
@@ -87,29 +75,6 @@ def test_a_request_is_good_or_names_its_field(request_: Any) -> None:
         assert error.problem
     else:
         assert pack(request_)
-
-
-@settings(max_examples=examples(400))
-@given(st.lists(nearly_requests(), min_size=1, max_size=5), st.integers(0, 5), st.booleans())
-def test_each_request_of_a_frame_is_let_in_or_refused_once(
-    requests: list[Any], room: int, attached: bool
-) -> None:
-    """The door keeps the client's bytes of what it lets in, refuses the rest, and loses none."""
-    payload = pack(requests)
-    try:
-        decoded = classify.decode_frame(payload)
-    except BadFrame:
-        return
-    sorted_ = classify.sort_out(payload, decoded, {5} if attached else set(), room, "queue")
-    passed = [*sorted_.logged, *sorted_.others]
-
-    assert len(passed) + len(sorted_.refused) == len(decoded)
-    assert sorted(map(repr, unpack(sorted_.passed))) == sorted(map(repr, passed))
-    assert {a[1] for a in sorted_.refused} <= {Status.BAD_REQUEST, Status.OVERLOADED}
-    for request in passed:
-        check_request(request)
-        if request[0] in classify.NAMES_SESSION:
-            assert (attached, request[2]) == (True, 5)
 
 
 @given(st.binary(max_size=60) | values.map(pack))
@@ -130,21 +95,26 @@ def served() -> Served:
 
 
 @settings(max_examples=examples(150))
-@given(st.lists(nearly_requests(), min_size=1, max_size=8).map(pack) | damaged())
+@given(
+    st.lists(nearly_requests(), min_size=1, max_size=8).map(pack)
+    | damaged()
+    | st.binary(max_size=80)
+)
 def test_a_server_answers_everything_and_lives_on(served: Served, payload: bytes) -> None:
     """Each request is answered once, or the connection closed with a word; the next client is served as ever."""
     connection = served.connect()
     served.ask(connection, *USUAL[Op.HELLO])
     opened = served.ask(connection, Op.OPEN_SESSION, 2, connection.to_bytes(16, "big"), 10_000)
-    served.drivers[1].clients.local[connection].attached.add(5)
+    served.replicas[1].clients.local[connection].attached.add(5)
     try:
-        expected = len(classify.decode_frame(payload))
+        requests = unpack(payload)
     except BadFrame:
-        expected = -1
+        requests = ()
+    expected = len(requests) if type(requests) is tuple else 0
 
     said = messages(served.send(connection, payload))
 
-    if expected < 0:
+    if not expected:
         assert [m[:3] for m in said] == [(0, Event.GOODBYE, "bad_frame")]
     else:
         answers = [m for m in said if m[0] or m[1] in (Status.BAD_REQUEST, Status.OVERLOADED)]

@@ -15,6 +15,10 @@ from tests.unit.wire.samples import GOOD
 
 DOCUMENT = document.read()
 RECORD_NAMES = {
+    "bounds": "limits",
+    "info": "lock",
+    "infos": "locks",
+    "records": "rows",
     "holder_token": "token",
     "info_token": "token",
     "info_rev": "rev",
@@ -50,6 +54,15 @@ ANSWERS: list[tuple[type[answers.Answer], Op, str]] = [
     (answers.LeaseTerms, Op.CHANGE_TTL, "OK HELD"),
     (answers.Checked, Op.CHECK, "OK OFFERED"),
     (answers.Forced, Op.FORCE_RELEASE, "OK"),
+    (answers.Welcome, Op.HELLO, "OK"),
+    (answers.UnsupportedVersion, Op.HELLO, "UNSUPPORTED_VERSION"),
+    (answers.Renewed, Op.RENEW, "OK"),
+    (answers.LockFound, Op.GET, "OK"),
+    (answers.LockPage, Op.LIST, "OK"),
+    (answers.AuditPage, Op.AUDIT_READ, "OK"),
+    (answers.NamedValues, Op.NODE_STATUS, "OK"),
+    (answers.NamedValues, Op.SETTINGS, "OK"),
+    (answers.MemberList, Op.MEMBERS, "OK"),
     (answers.RecoveryWait, Op.SHORTEN_RECOVERY_WAIT, "OK"),
 ]
 """Each type of answer, a request that it answers, and the statuses that it carries."""
@@ -64,7 +77,8 @@ EVENTS: list[tuple[type[answers.Record], Event]] = [
     (answers.TimeoutEvent, Event.TIMEOUT),
     (answers.LockEvent, Event.LOST),
     (answers.LockEvent, Event.CUT),
-    (answers.SessionEvent, Event.SESSION_ENDED),
+    (answers.SessionEndedEvent, Event.SESSION_ENDED),
+    (answers.RoutesLost, Event.ROUTES_LOST),
 ]
 
 
@@ -148,6 +162,17 @@ def test_lock_info_has_the_fields_of_its_table() -> None:
     assert answers.LockInfo.__struct_fields__ == record_names(names)
 
 
+def test_a_member_has_the_fields_of_its_table() -> None:
+    """It is what MEMBERS returns."""
+    assert answers.MemberInfo.__struct_fields__ == tuple(field.name for field in DOCUMENT.member)
+
+
+def test_a_goodbye_has_the_fields_of_its_row() -> None:
+    """The record and the document name them differently."""
+    assert DOCUMENT.events[Event.GOODBYE].names == ("goodbye", "why")
+    assert pack_own(answers.Goodbye(cause="goodbye", text="why")) == pack((0, 7, "goodbye", "why"))
+
+
 def test_every_record_is_compared_with_the_document() -> None:
     """A new type of answer or event needs a line in the lists above."""
     defined = {
@@ -156,8 +181,9 @@ def test_every_record_is_compared_with_the_document() -> None:
         if isinstance(value, type) and issubclass(value, answers.Record)
     }
     compared = {record for record, *_ in (*ANSWERS, *ITEMS, *EVENTS)}
+    compared |= {answers.LockInfo, answers.MemberInfo, answers.Goodbye}
 
-    assert defined - compared == {answers.Record, answers.LockInfo}
+    assert defined - compared == {answers.Record, answers.Pushed, answers.SessionEvent}
 
 
 def test_a_record_encodes_as_the_array_of_its_fields() -> None:

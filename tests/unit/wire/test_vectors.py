@@ -4,12 +4,12 @@ from typing import Any
 
 import pytest
 
-from raftlock.replica.admission import classify
 from raftlock.transport.frames import FramedProtocol
+from raftlock_wire.checks import check_request
 from raftlock_wire.codec import array_body_offset, pack, split_array, unpack
 from raftlock_wire.errors import BadFrame, FrameTooLarge
 from raftlock_wire.limits import FRAME_SIZE_MAX
-from raftlock_wire.messages import Event, Op, check_request
+from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 from tests.unit.wire import document as doc
 from tests.unit.wire import vectors
@@ -89,12 +89,11 @@ def test_the_files_are_what_the_generator_writes(name: str) -> None:
 
 @pytest.mark.parametrize("vector", _all("requests"))
 def test_a_good_request_is_encoded_and_taken(vector: Vector) -> None:
-    """The codec gives the bytes of a request's meaning, reads them back, and the door lets them in."""
+    """The codec gives the bytes of a request's meaning, reads them back, and they pass the checks."""
     said = from_json(vector["payload"])
     payload = _payload(vector)
 
     assert (pack(said), unpack(payload)) == (payload, said)
-    assert classify.decode_frame(payload) == said
     for request in said:
         check_request(request)
 
@@ -105,7 +104,7 @@ def test_longer_formats_mean_the_same(vector: Vector) -> None:
     said = from_json(vector["payload"])
     payload = _payload(vector)
 
-    assert (classify.decode_frame(payload), payload != pack(said)) == (said, True)
+    assert (unpack(payload), payload != pack(said)) == (said, True)
     assert [unpack(part) for part in split_array(payload)] == list(said)
     assert payload[array_body_offset(payload) :] == b"".join(split_array(payload))
     for request in said:
@@ -162,7 +161,7 @@ def test_a_frame_cut_short_or_with_a_byte_more_is_refused(vector: Vector) -> Non
 
     for data in wrong:
         with pytest.raises(BadFrame):
-            classify.decode_frame(data)
+            unpack(data)
 
 
 def _greeted(served: Served) -> int:
@@ -170,7 +169,7 @@ def _greeted(served: Served) -> int:
     served.ask(connection, *USUAL[Op.HELLO])
     served.ask(connection, Op.OPEN_SESSION, 2, bytes(16), 10_000)
     # The samples name session 5, which such a test does not want to open.
-    served.drivers[1].clients.local[connection].attached.add(5)
+    served.replicas[1].clients.local[connection].attached.add(5)
     return connection
 
 
@@ -207,11 +206,17 @@ def test_a_server_refuses_what_is_invalid_as_the_vector_says(
 
 @pytest.mark.parametrize("bad", [pytest.param(b, id=b.name) for b in bad_frames()])
 def test_a_bad_frame_is_refused_for_its_own_reason(bad: Bad) -> None:
-    """The error says what the sample is there for, or is of the kind that msgpack has for it."""
-    with pytest.raises(BadFrame) as caught:
-        classify.decode_frame(bad.payload)
+    """The GOODBYE says what the sample is there for, or msgpack's error is of that kind."""
+    served = Served()
+    served.until_served()
+    ((*goodbye, text),) = messages(served.send(_greeted(served), bad.payload))
+    try:
+        unpack(bad.payload)
+    except BadFrame as error:
+        text += type(error.__cause__).__name__
 
-    assert bad.cause in f"{caught.value} {type(caught.value.__cause__).__name__}"
+    assert goodbye == [0, Event.GOODBYE, "bad_frame"]
+    assert bad.cause in text
 
 
 def test_the_document_describes_each_file() -> None:

@@ -1,6 +1,6 @@
 """Writes wire/vectors/ and the example session of PROTOCOL.md: `python -m tests.unit.wire.vectors`.
 
-Requests come from `samples.py`, and everything that a server says from a recording of production drivers.
+Requests come from `samples.py`, and everything that a server says from a recording of production replicas.
 """
 
 import json

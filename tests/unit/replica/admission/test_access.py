@@ -9,14 +9,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.replica import replica as driver_module
+from raftlock.replica import replica as replica_module
 from raftlock.replica.admission.authorization import MAY, Access, Rights, Rule, denied, digest_of
 from raftlock.server.config.access_file import AccessFile, new_key, read_access
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.watched_files import LOOK_EVERY_S
-from raftlock_wire.messages import CHECKS, Event, ListBy, Op
+from raftlock_wire import limits
+from raftlock_wire.checks import FIELDS
+from raftlock_wire.messages import Event, ListBy, Op
+from raftlock_wire.requests import TYPES, Request, from_fields
 from raftlock_wire.status import Status
-from tests.unit.replica.kit import ACQUIRE, RELEASE, Nodes, keep_alive, renew
+from tests.unit.replica.kit import ACQUIRE, RELEASE, Nodes, commands_of, keep_alive, renew
+from tests.unit.wire.samples import USUAL
 
 FREE = {
     Op.HELLO, Op.ATTACH, Op.KEEP_ALIVE, Op.CLOSE_SESSION, Op.CANCEL, Op.RENEW, Op.CHANGE_TTL, Op.RELEASE,
@@ -84,7 +88,10 @@ def test_a_lock_is_for_whom_a_rule_names_with_its_beginning(
     if words & {"lock", "force"}:
         words.add("read")
     for word, request in of_locks(name):
-        assert (denied(request, rights, {MINE}) == "") == (word in words), (word, request)
+        assert (denied(from_fields(request), rights, {MINE}) == "") == (word in words), (
+            word,
+            request,
+        )
 
 
 @given(rules, names, texts)
@@ -93,13 +100,19 @@ def test_many_names_are_shown_to_who_may_read_each_of_them(
 ) -> None:
     """A list or the audit of a prefix is refused as soon as one name with it would be."""
     rights = Access({}, rules).rights(client)
-    each = all(not denied((GET, 1, begins + rest, False), rights, ()) for rest in ("", "\x00", "é"))
+    each = all(
+        not denied(from_fields((GET, 1, begins + rest, False)), rights, ())
+        for rest in ("", "\x00", "é")
+    )
     # A name is never empty: what is left of the beginnings decides.
     fine = each if begins else "" in rights.read
     listing = (int(Op.LIST), 1, int(ListBy.PREFIX), begins, "", 9, False)
     records = (int(Op.AUDIT_READ), 1, 1, 0, None, begins or None, None, None, None, None, None, 9)
 
-    assert [not denied(request, rights, ()) for request in (listing, records)] == [fine, fine]
+    assert [not denied(from_fields(request), rights, ()) for request in (listing, records)] == [
+        fine,
+        fine,
+    ]
 
 
 ALL = Rights(lock=("",), read=("",), force=("",), members=True)
@@ -127,27 +140,28 @@ NOTHING = Rights(lock=(), read=(), force=(), members=False)
 )
 def test_what_is_about_no_single_name(request_: Any, rights: Rights, *, fine: bool) -> None:
     """Lists by owner need all names; a client's own session, the members and their changes have rules of their own."""
-    assert (denied(request_, rights, {MINE}) == "") is fine
+    assert (denied(from_fields(request_), rights, {MINE}) == "") is fine
 
 
 def test_every_request_is_thought_of() -> None:
     """A new one is refused by the rules, or stands in FREE."""
-    refused = {op for op in CHECKS if denied(sample(op), NOTHING, ())}
+    refused = {op for op in FIELDS if denied(from_fields(USUAL[op]), NOTHING, ())}
 
-    assert refused | FREE == set(CHECKS)
+    assert refused | FREE == set(FIELDS)
     assert not refused & FREE
-    assert [op for op in CHECKS if denied(sample(op), ALL, ())] == []
+    assert [op for op in FIELDS if denied(from_fields(USUAL[op]), ALL, ())] == []
 
 
 @pytest.mark.parametrize("named", [True, False])
 def test_an_operation_that_the_rules_do_not_list_is_denied(*, named: bool) -> None:
     """Also to a client with every right."""
-    assert denied((max(Op) + 1, 1), ALL, (), named=named) == "no access rule covers this operation"
+    unknown = Request(1)
+    leaders_own = [
+        kind(*[0] * len(kind.__struct_fields__)) for op, kind in TYPES.items() if op not in FIELDS
+    ]
 
-
-def sample(op: int) -> tuple[Any, ...]:
-    """Return a request of a kind, as long as the rules look."""
-    return (op, 1, "name", "", "", "name", "", "") if op != Op.LIST else (op, 1, 1, "me", "", 9, 0)
+    for request in (unknown, *leaders_own):
+        assert denied(request, ALL, (), named=named) == "no access rule covers this operation"
 
 
 # the file
@@ -257,7 +271,7 @@ def test_a_new_file_is_used_and_a_bad_one_is_not(
 
 
 def test_the_rest_of_a_file_that_was_half_written_is_read(tmp_path: Path) -> None:
-    """Also where it came within the same tick of the file system's clock."""
+    """Also where it was written within the same tick of the file system's clock."""
     now_s = [0.0]
     file = written(tmp_path)
     access = AccessFile(str(file), clock=lambda: now_s[0])
@@ -295,7 +309,7 @@ class Guarded:
     def allow(self) -> None:
         """Let every node read the file."""
         access = read_access(str(self.file))
-        for replica in self.nodes.drivers.values():
+        for replica in self.nodes.replicas.values():
             replica.allow(access)
 
     def client(self, key: str | None, node: int = 0) -> int:
@@ -363,7 +377,7 @@ def test_who_has_no_name_owns_what_a_rule_lets_him_take(guarded: Guarded) -> Non
     token = nodes.ask(holder, acquire(3, nodes.open(holder), "public/1"))[4]
     written(guarded.file.parent, "[[allow]]\nwho = ['*']\nmay = ['lock']\nlocks = ['open/']")
     guarded.allow()
-    log = nodes.drivers[guarded.leader].raft.last_index
+    log = nodes.replicas[guarded.leader].raft.last_index
     found = [
         nodes.ask(other, request)[1:3]
         for request in (
@@ -374,7 +388,7 @@ def test_who_has_no_name_owns_what_a_rule_lets_him_take(guarded: Guarded) -> Non
     ]
 
     assert found == [(Status.UNAUTHENTICATED, False)] * 3
-    assert nodes.drivers[guarded.leader].raft.last_index == log
+    assert nodes.replicas[guarded.leader].raft.last_index == log
     assert nodes.ask(other, (RELEASE, 7, "open/1", 1))[1] == Status.NOT_HELD
 
 
@@ -416,7 +430,7 @@ def test_of_two_with_one_id_none_slips_through(guarded: Guarded, *, allowed_firs
 
     assert [answer[:3] for answer in nodes.took(conn)] == [(3, Status.FORBIDDEN, False)] * 2
     assert not nodes.table().lookup("orders/1")
-    assert nodes.drivers[guarded.leader].clients.local[conn].in_flight == 0
+    assert nodes.replicas[guarded.leader].clients.local[conn].in_flight == 0
 
 
 def test_what_is_allowed_beside_it_is_done(guarded: Guarded) -> None:
@@ -463,8 +477,8 @@ def test_many_who_lose_their_key_go_a_few_at_a_time(
     guarded: Guarded, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """To close ten thousand at once would take a leader longer than it is waited for. Who is left may do nothing."""
-    monkeypatch.setattr(driver_module, "CLOSED_AT_ONCE", 2)
-    nodes, replica = guarded.nodes, guarded.nodes.drivers[guarded.leader]
+    monkeypatch.setattr(replica_module, "CLOSED_AT_ONCE", 2)
+    nodes, replica = guarded.nodes, guarded.nodes.replicas[guarded.leader]
     conns = [guarded.client(KEYS["billing"]) for _ in range(5)]
     written(guarded.file.parent, "[keys]\nops = 'sha256:{ops}'")
     access = read_access(str(guarded.file))
@@ -482,8 +496,9 @@ def test_refusals_are_in_the_audit(guarded: Guarded) -> None:
     nodes, conn = guarded.nodes, guarded.client(KEYS["billing"])
     for i in range(5):
         nodes.ask(conn, (GET, 3 + i, f"orders/{i}", False))
-    counts = nodes.drivers[guarded.leader].refusals
-    found = counts._take()
+    nodes.run(limits.REFUSALS_EVERY_MS + 100)
+    reports = [c for data in nodes.logged() for c in commands_of(data) if c[0] == Op.REFUSALS]
+    found = [count for *_, counts in reports for count in counts]
 
     assert found == [
         (Status.FORBIDDEN, "the access file does not allow this client to read this lock", "billing", f"c{conn}", 5)

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from raftlock.replica.admission import connection as origin_module
+from raftlock.replica.admission import connection as connection_module
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.replica.admission.test_access import KEYS, Guarded, written
@@ -102,7 +102,7 @@ def test_reusing_a_request_id_reveals_nothing(tmp_path: Path, through: str, dela
 def test_a_holder_that_lost_its_right_keeps_its_lock_and_not_the_next_token(
     tmp_path: Path, through: str
 ) -> None:
-    """It can still renew and release, and is not told who came after it."""
+    """It can still renew and release, and is not told who holds it next."""
     scene = Scene(tmp_path, through)
     nodes = scene.nodes
     written(tmp_path, RULES.replace('who = ["ops"]', 'who = ["billing"]'))
@@ -119,10 +119,10 @@ def test_the_ids_of_concealed_answers_are_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A connection that never runs dry is not read from until all its requests are answered."""
-    monkeypatch.setattr(origin_module, "REQUESTS_PER_CONNECTION_MAX", 10)
+    monkeypatch.setattr(connection_module, "REQUESTS_PER_CONNECTION_MAX", 10)
     scene = Scene(tmp_path, "the leader")
     nodes = scene.nodes
-    origin = nodes.drivers[scene.node].clients.local[scene.billing]
+    origin = nodes.replicas[scene.node].clients.local[scene.billing]
     sent = 0
     while origin.wants_input and sent < 50:
         sent += 1

@@ -1,7 +1,7 @@
 """What waits for the next leader: its order, and what it costs to forget it."""
 
-from raftlock.replica.admission.classify import ClassifiedFrame, nothing
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.classify import ClassifiedFrame
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.leaderless import PendingForLeader
 from raftlock_wire.ids import NO_NODE
 from tests.unit.instructions import counted
@@ -9,14 +9,14 @@ from tests.unit.instructions import counted
 
 def frame(size: int) -> ClassifiedFrame:
     """Return a frame of so many bytes."""
-    sorted_ = nothing([])
-    sorted_.passed = bytes(size)
-    return sorted_
+    return ClassifiedFrame(bytes(size), (), [], [], sheddable=0, sessions=[], plain=True)
 
 
-def origins(count: int) -> list[Origin]:
+def origins(count: int) -> list[ClientConnection]:
     """Return connections of this node."""
-    return [Origin(node=NO_NODE, conn_id=i, principal="", address="") for i in range(count)]
+    return [
+        ClientConnection(node=NO_NODE, conn_id=i, principal="", address="") for i in range(count)
+    ]
 
 
 def test_what_is_kept_goes_on_in_its_order_without_those_who_left() -> None:
@@ -24,14 +24,15 @@ def test_what_is_kept_goes_on_in_its_order_without_those_who_left() -> None:
     waiting = PendingForLeader()
     first, second, third = origins(3)
     frames = [(o, frame(n)) for n, o in enumerate((first, second, first, third, second), 1)]
-    sizes = [waiting.keep(*one) for one in frames]
+    for one in frames:
+        waiting.keep(*one)
 
     dropped = [waiting.drop(second), waiting.drop(second)]
     kept = len(waiting)
 
-    assert (sizes, dropped, kept) == ([1, 2, 3, 4, 5], [7, 0], 3)
+    assert (dropped, kept) == ([7, 0], 3)
     assert [waiting.take() for _ in range(kept)] == [frames[0], frames[2], frames[3]]
-    assert (len(waiting), first in waiting, waiting.drop(first)) == (0, False, 0)
+    assert (len(waiting), first in waiting.origins, waiting.drop(first)) == (0, False, 0)
 
 
 def test_a_connection_that_goes_costs_the_same_however_many_wait() -> None:

@@ -13,8 +13,10 @@ from raftlock.gateways.http.problems import Problem
 from raftlock.replica.audit.query_jobs import RecordsJob, RecordsRead, RecordsRunner
 from raftlock.server.audit.threads import PAGE_S, REST, SLICE_S, paced
 from raftlock_wire import limits
+from raftlock_wire.checks import check_request
 from raftlock_wire.codec import pack, unpack
-from raftlock_wire.messages import Op, check_request
+from raftlock_wire.messages import Op
+from raftlock_wire.requests import from_fields
 from raftlock_wire.status import Status
 from tests.unit.audit.kit import audit_on, records, sim_disk
 from tests.unit.replica.kit import Nodes
@@ -30,7 +32,7 @@ def asks(request_id: int) -> tuple[Any, ...]:
 
 def read_of(job: RecordsJob) -> RecordsRead:
     """Return an empty page for a job."""
-    answer = (job.request[1], int(Status.OK), True, job.applied_index, [], 1, 0, True, [])
+    answer = (job.request.id, int(Status.OK), True, job.applied_index, [], 1, 0, True, [])
     return RecordsRead(Status.OK, pack([answer]), 0, 0)
 
 
@@ -43,14 +45,14 @@ def test_any_node_answers_by_itself_one_page_after_the_other() -> None:
     nodes.send(conn, asks(1), asks(2))
     nodes.run(2)
     first = list(nodes.record_jobs)
-    nodes.drivers[follower].admission.records.done(read_of(first[0]))
+    nodes.replicas[follower].admission.records.done(read_of(first[0]))
     nodes.run(1)
     second = nodes.record_jobs[len(first) :]
-    nodes.drivers[follower].admission.records.done(read_of(second[0]))
+    nodes.replicas[follower].admission.records.done(read_of(second[0]))
     nodes.run(1)
 
-    assert [job.request[1] for job in (*first, *second)] == [1, 2]
-    assert first[0].applied_index == nodes.drivers[follower].applied_index > 0
+    assert [job.request.id for job in (*first, *second)] == [1, 2]
+    assert first[0].applied_index == nodes.replicas[follower].applied_index > 0
     assert [(m[0], m[1]) for m in nodes.took(conn)] == [(1, Status.OK), (2, Status.OK)]
     assert nodes.forwarded == []
 
@@ -70,7 +72,7 @@ def test_the_line_is_bounded_for_each_connection_and_in_all() -> None:
         (MOST_OF_ONE + 1, Status.OVERLOADED, "queue"),
         (MOST_OF_ONE + 2, Status.OVERLOADED, "queue"),
     ]
-    assert (nodes.took(modest), nodes.drivers[leader].standing.queue_lengths()["audit_pages"]) == (
+    assert (nodes.took(modest), nodes.replicas[leader].status.queue_lengths()["audit_pages"]) == (
         [],
         MOST_OF_ONE + 1,
     )
@@ -79,7 +81,7 @@ def test_the_line_is_bounded_for_each_connection_and_in_all() -> None:
         nodes.send(conn, asks(1))
     nodes.run(3)
     assert (
-        nodes.drivers[leader].standing.queue_lengths()["audit_pages"] == limits.AUDIT_READS_MAX + 1
+        nodes.replicas[leader].status.queue_lengths()["audit_pages"] == limits.AUDIT_READS_MAX + 1
     )
     assert nodes.took(many[-1])[0][:2] == (1, Status.OVERLOADED)
 
@@ -92,13 +94,13 @@ def test_nothing_is_read_for_who_is_gone() -> None:
     for number, conn in enumerate((first, gone, last), 1):
         nodes.send(conn, asks(number))
     nodes.run(2)
-    nodes.drivers[leader].client_closed(gone)
+    nodes.replicas[leader].client_closed(gone)
     nodes.run(1)
-    nodes.drivers[leader].admission.records.done(read_of(nodes.record_jobs[0]))
+    nodes.replicas[leader].admission.records.done(read_of(nodes.record_jobs[0]))
     nodes.run(2)
 
-    assert [job.request[1] for job in nodes.record_jobs] == [1, 3]
-    assert nodes.drivers[leader].admission.records.records == 0
+    assert [job.request.id for job in nodes.record_jobs] == [1, 3]
+    assert nodes.replicas[leader].admission.records.records == 0
 
 
 def answered(read: RecordsRead) -> Any:
@@ -113,7 +115,7 @@ def test_an_answer_is_encoded_as_any_other() -> None:
     log = audit_on(disk)
     log.append(records())
     log.show()
-    read = RecordsRunner(disk).run(RecordsJob(asks(7), 300))
+    read = RecordsRunner(disk).run(RecordsJob(from_fields(asks(7)), 300))
     answer = answered(read)
 
     assert pack([answer]) == read.encoded
@@ -139,7 +141,9 @@ def test_what_cannot_be_read_is_an_answer() -> None:
 
     damaged = AuditDamaged(file="f", offset=3, problem="torn")
     runners = (None, Broken(damaged), Broken(OSError(5, "Input/output error")))
-    answers = [answered(RecordsRunner(files).run(RecordsJob(asks(7), 1))) for files in runners]
+    answers = [
+        answered(RecordsRunner(files).run(RecordsJob(from_fields(asks(7)), 1))) for files in runners
+    ]
 
     assert [answer[:4] for answer in answers] == [
         (7, Status.REFUSED, True, "no_audit"),

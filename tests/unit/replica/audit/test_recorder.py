@@ -4,8 +4,9 @@ from raftlock.audit import DROPPED, Finished, Held
 from raftlock.locks import Applied
 from raftlock.replica.audit.jobs import AtLimitJob, RecordJob, ShippedJob
 from raftlock.replica.audit.recorder import SHOW_AFTER_US, AuditRecorder
+from raftlock_wire.answers import Answer
 from tests.unit.audit.kit import records
-from tests.unit.replica.kit import make_driver
+from tests.unit.replica.kit import make_replica
 
 
 def test_what_is_recorded_is_counted_when_its_job_is_done() -> None:
@@ -13,7 +14,7 @@ def test_what_is_recorded_is_counted_when_its_job_is_done() -> None:
     recorder = AuditRecorder(on=True)
     for recorded in records()[:20]:
         applied = Applied()
-        applied.answers, applied.brief = [[(1, 0, True)] * recorded.commands], [None]
+        applied.answers, applied.compact = [[Answer(id=1)] * recorded.commands], [None]
         recorder.applied(recorded.entry, applied, commands=recorded.commands, version=1)
     under_way = recorder.under_way_size
     recorder.take_jobs(0)
@@ -48,12 +49,12 @@ def test_what_the_store_has_is_told_once_and_after_each_segment() -> None:
 
 def test_what_the_cluster_wants_at_the_limit_reaches_the_audit() -> None:
     """Once, when it changes: a node that starts later begins with it."""
-    replica = make_driver(1, 3, logged_renewal_ttl_ms=60_000, audit_ships=True)
+    replica = make_replica(1, 3, logged_renewal_ttl_ms=60_000, audit_ships=True)
     replica.turn(1, 1)
     jobs = []
     wanted = ("drop_oldest", "refuse_acquires", "refuse_acquires", "drop_oldest")
     for tick, audit_full in enumerate(wanted, 1):
-        replica.table.settings = replica.table.settings._replace(audit_full=audit_full)
+        replica.table.configure(replica.table.settings._replace(audit_full=audit_full))
         jobs += replica.turn(1 + tick * replica.config.tick_us, 2).audit_jobs
 
     assert jobs == [AtLimitJob(refuse=True), AtLimitJob(refuse=False)]

@@ -22,7 +22,7 @@ NOT_ATTACHED = (ACQUIRE, 9, 77, 0, 1, "r", "ann", 1_000, 0, None)
 
 def logged(nodes: Nodes, node: int = 0) -> list[tuple[Any, ...]]:
     """Return the refusals that a node's log holds, each (node, since, items)."""
-    log = nodes.drivers[node or nodes.leader()].raft.state.log
+    log = nodes.replicas[node or nodes.leader()].raft.state.log
     groups = [
         group for entry in log.all_entries() if entry.kind == 1 for group in unpack(entry.data)
     ]
@@ -48,7 +48,7 @@ def test_an_interval_is_one_command(leads: bool) -> None:
     nodes.run(200)
 
     assert before == []
-    for other in nodes.drivers:
+    for other in nodes.replicas:
         [(of, at_us, items)] = logged(nodes, other)
         assert (of, items) == (node, ((BAD_REQUEST, "session", "", f"c{conn}", 3),))
         assert WALL_US + since_us < at_us <= WALL_US + since_us + 5 * MS
@@ -79,7 +79,7 @@ def test_what_a_leader_refuses_of_a_followers_client_is_that_clients() -> None:
     leader = nodes.lead()
     conn = nodes.connect(nodes.follower())
     session = nodes.open(conn, ttl_ms=60_000)
-    nodes.drivers[leader].leadership.ordinary = limits.ORDINARY_REQUESTS_MAX
+    nodes.replicas[leader].leadership.sheddable = limits.ORDINARY_REQUESTS_MAX
     assert nodes.acquire(conn, session)[1] == OVERLOADED
     nodes.run(INTERVAL_MS + 100)
 
@@ -121,9 +121,9 @@ def test_ports_do_not_count() -> None:
     nodes = Nodes(1)
     nodes.lead()
     for conn, address in ((1, "10.0.0.1:4000"), (2, "10.0.0.1:4001"), (3, "[::1]:9")):
-        nodes.drivers[1].client_opened(conn, address)
-        origin = nodes.drivers[1].clients.local[conn]
-        nodes.drivers[1].refusals.count(origin, OVERLOADED, "queue")
+        nodes.replicas[1].client_opened(conn, address)
+        origin = nodes.replicas[1].clients.local[conn]
+        nodes.replicas[1].refusals.count(origin, OVERLOADED, "queue")
     nodes.run(INTERVAL_MS + 100)
 
     [(_, _, items)] = logged(nodes)
@@ -135,10 +135,10 @@ def test_ports_do_not_count() -> None:
 
 @pytest.mark.parametrize("hosts", [limits.REFUSALS_NAMED_MAX + 5, limits.REFUSALS_COUNTED_MAX + 70])
 def test_the_largest_are_named_and_the_rest_are_others(hosts: int) -> None:
-    """However many addresses there are: a report is bounded, no count is lost, and what came most has its name."""
+    """However many addresses there are: a report is bounded, no count is lost, and the most frequent has its name."""
     nodes = Nodes(1)
     nodes.lead()
-    replica = nodes.drivers[1]
+    replica = nodes.replicas[1]
     for number in range(hosts):
         replica.client_opened(number, f"10.0.0.{number}:1")
         for _ in range(4 if number == 30 else 1):
@@ -159,7 +159,7 @@ def test_without_a_leader_a_node_goes_on_counting() -> None:
     leader = nodes.lead()
     node = nodes.follower()
     conn = nodes.connect(node)
-    for other in nodes.drivers:
+    for other in nodes.replicas:
         nodes.isolate(other)
     nodes.run(2_000)
     refuse(nodes, conn, 2)
@@ -179,10 +179,10 @@ def test_a_full_disk_has_no_room_for_reports() -> None:
     conn = nodes.connect(nodes.lead())
     nodes.no_room.add(1)
     session = nodes.open(conn, ttl_ms=60_000)
-    nodes.until(lambda: not nodes.drivers[1].log_writer.room)
+    nodes.until(lambda: not nodes.replicas[1].log_writer.room)
     assert nodes.acquire(conn, session)[1] == OVERLOADED
-    came = (OVERLOADED, "queue", "", "h", 1)
-    nodes.drivers[1].refusals.reported(NodeId(2), WALL_US, [came])
+    reported = (OVERLOADED, "queue", "", "h", 1)
+    nodes.replicas[1].refusals.reported(NodeId(2), WALL_US, [reported])
     nodes.run(INTERVAL_MS + 3_000)
     during = logged(nodes)
     nodes.no_room.clear()
@@ -190,7 +190,7 @@ def test_a_full_disk_has_no_room_for_reports() -> None:
 
     own = (OVERLOADED, "disk", "", f"c{conn}", 1)
     assert during == []
-    assert [(node, items) for node, _, items in logged(nodes)] == [(2, (came,)), (1, (own,))]
+    assert [(node, items) for node, _, items in logged(nodes)] == [(2, (reported,)), (1, (own,))]
 
 
 def test_a_report_that_finds_no_leader_any_more_is_let_go() -> None:
@@ -200,12 +200,12 @@ def test_a_report_that_finds_no_leader_any_more_is_let_go() -> None:
     fail_over(nodes)
     frame = peer_messages.encode_refusals(WALL_US, [(OVERLOADED, "queue", "", "h", 1)])
     nodes.frozen.clear()
-    nodes.until(lambda: not nodes.drivers[old].is_leader)
-    nodes.drivers[old].peer_frame(nodes.drivers[nodes.leader()].config.node_id, frame)
+    nodes.until(lambda: not nodes.replicas[old].is_leader)
+    nodes.replicas[old].peer_frame(nodes.replicas[nodes.leader()].config.node_id, frame)
     nodes.run(INTERVAL_MS)
 
     # Nor does it keep it for a time when it leads again.
-    assert (logged(nodes), len(nodes.drivers[old].leadership.batcher)) == ([], 0)
+    assert (logged(nodes), len(nodes.replicas[old].leadership.batcher)) == ([], 0)
 
 
 @pytest.mark.parametrize(

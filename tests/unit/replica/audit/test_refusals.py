@@ -5,10 +5,12 @@ from typing import Any
 import pytest
 
 from raftlock.replica import handshake
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.connections import Clients, refused_hello
+from raftlock.replica.admission.decode import decode_frame
 from raftlock.replica.admission.outbox import Outbox
 from raftlock.telemetry.metrics import CLIENT_REASONS, PEER_REASONS
+from raftlock_wire.codec import pack
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.messages import Op
 from tests.unit.replica.kit import CLUSTER_ID, members_of
@@ -37,8 +39,8 @@ def test_a_refused_hello_is_told_in_words(
 ) -> None:
     """No tuple of Python's, and a reason of the table."""
     clients = Clients(node_id=NodeId(1), cluster_id=CLUSTER_ID, outbox=Outbox())
-    origin = Origin(node=NO_NODE, conn_id=1, principal="", address="a:1")
-    answer = clients.hello(origin, requests, members_of(3))
+    origin = ClientConnection(node=NO_NODE, conn_id=1, principal="", address="a:1")
+    answer = clients.hello(origin, decode_frame(pack(requests)), members_of(3))
 
     assert refused_hello(answer) == (reason, f"the hello was refused: {words}")
     assert reason in CLIENT_REASONS

@@ -16,7 +16,7 @@ RENEWALS, EXPIRE, CHANGE_TTL = int(Op.RENEWALS), int(Op.EXPIRE_LOCK), int(Op.CHA
 def counted(nodes: Nodes) -> list[tuple[int, int, tuple[int, ...]]]:
     """Return (token, count, codes of the commands behind it) of each entry with a count."""
     found = []
-    for entry in nodes.drivers[nodes.leader()].raft.state.log.all_entries():
+    for entry in nodes.replicas[nodes.leader()].raft.state.log.all_entries():
         requests = [r for group in unpack(entry.data) for r in group[2:]] if entry.kind == 1 else []
         if requests and requests[0][0] == RENEWALS:
             codes = tuple(request[0] for request in requests[1:])
@@ -50,7 +50,7 @@ def test_a_refused_command_takes_no_count_away(principal: str, name: str) -> Non
     """It names the token under another name or principal: the count stays for the holder's release."""
     nodes, leader, conn, token = with_lock()
     stranger = nodes.connect(leader)
-    nodes.drivers[leader].clients.local[stranger].name(principal)
+    nodes.replicas[leader].clients.local[stranger].name(principal)
     renew_ok(nodes, conn, token, 3)
     nodes.ask(stranger, (CHANGE_TTL, 8, name, token, 2_000, 1))
     nodes.ask(stranger, (RELEASE, 9, name, token))
@@ -69,7 +69,7 @@ def test_an_expire_carries_what_was_renewed_before() -> None:
 
     assert nodes.table().lookup("r") is None
     assert counted(nodes) == [(token, 2, (EXPIRE,))]
-    assert nodes.drivers[leader].leadership.leases.renewals == {}
+    assert nodes.replicas[leader].leadership.leases.renewals == {}
 
 
 def test_a_change_carries_the_count_and_the_release_what_came_after() -> None:
@@ -121,7 +121,7 @@ def test_what_ends_otherwise_is_forgotten() -> None:
     session = nodes.table().lookup("r").session  # type: ignore[union-attr]
     assert nodes.ask(conn, (int(Op.CANCEL), 8, session, 0, 1))[1] == Status.CANCELLED
 
-    assert (counted(nodes), nodes.drivers[leader].leadership.leases.renewals) == ([], {})
+    assert (counted(nodes), nodes.replicas[leader].leadership.leases.renewals) == ([], {})
 
 
 def test_the_leases_that_are_counted_have_a_bound(monkeypatch: Any) -> None:

@@ -19,15 +19,15 @@ from raftlock.replica.replica import Replica
 from raftlock_wire.entry import Entry, EntryKind, HardState, SnapshotMeta, Write
 from raftlock_wire.ids import Index, NodeId, Term
 from tests.unit.raft.kit import append, entry
-from tests.unit.replica.kit import make_driver, members_of, replaces_a_method
+from tests.unit.replica.kit import make_replica, members_of, replaces_a_method
 
 
 def test_a_term_is_written_before_a_snapshot_of_it_is_installed() -> None:
-    """When a write and the last snapshot chunk finish together, the pending write of the term goes first (decision 13).
+    """When a write and the last snapshot chunk finish together, the pending write of the term goes first.
 
     In the other order, a power failure leaves a snapshot from a term that the node does not remember.
     """
-    replica = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
+    replica = make_replica(1, 3, logged_renewal_ttl_ms=60_000)
     under_way = Write(1, HardState(Term(1), NodeId(2)), ())
     waiting = Write(2, HardState(Term(7), NodeId(0)), ())
     replica.raft.state.write_number = 2
@@ -65,7 +65,7 @@ def test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for() 
 
     Otherwise each timeout adds a read, which delays the next one further, and log writes wait behind them all.
     """
-    replica = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
+    replica = make_replica(1, 3, logged_renewal_ttl_ms=60_000)
     given = [reads_for(replica, read_of(2, 0), read_of(3, 0)) for _ in range(2)]
     replica.job_done(read_of(2, 0), b"0123")
     with patch.object(replica.raft, "send_snapshot_chunk") as send:
@@ -78,7 +78,7 @@ def test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for() 
 @replaces_a_method
 def test_another_read_that_was_asked_for_meanwhile_comes_next() -> None:
     """The last one alone, and at once: what was read before it is not wanted any more."""
-    replica = make_driver(1, 3, logged_renewal_ttl_ms=60_000)
+    replica = make_replica(1, 3, logged_renewal_ttl_ms=60_000)
     given = [reads_for(replica, read_of(2, offset)) for offset in (0, 4, 8)]
     replica.job_done(read_of(2, 0), b"0123")
     with patch.object(replica.raft, "send_snapshot_chunk") as send:
@@ -89,7 +89,7 @@ def test_another_read_that_was_asked_for_meanwhile_comes_next() -> None:
 
 def test_notes_of_the_commit_index_do_not_pile_up_on_a_slow_disk() -> None:
     """A follower's commit index goes on rising while its disk stands still."""
-    replica = make_driver(2, 3, logged_renewal_ttl_ms=60_000)
+    replica = make_replica(2, 3, logged_renewal_ttl_ms=60_000)
 
     def hear(now_us: int, commit: int, *entries: Entry) -> list[Job]:
         prev = (0, 0) if entries else (9, 1)

@@ -1,4 +1,4 @@
-"""A snapshot that finds no room is given up, and the node goes on (decision 12)."""
+"""A snapshot that finds no room is given up, and the node goes on."""
 
 import errno
 

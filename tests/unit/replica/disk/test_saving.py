@@ -1,11 +1,11 @@
-"""When a node saves a snapshot, and in which parts (decision 14)."""
+"""When a node saves a snapshot, and in which parts."""
 
 import itertools
 
 import pytest
 
 from raftlock.locks import LockTable
-from raftlock.locks.snapshot.writer import STEP_WORK
+from raftlock.locks.snapshot.chunks import STEP_WORK
 from raftlock.raft import PeerView
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.disk.jobs import SaveSnapshotJob
@@ -194,8 +194,8 @@ def test_a_snapshot_waits_for_a_member_that_catches_up(
     assert said == [("snapshot_waits", {"member": 3, "behind": behind})] * waits
 
 
-@pytest.mark.parametrize("came", ["at the start", "from the leader"])
-def test_the_log_grows_to_a_quarter_of_a_large_snapshot(came: str) -> None:
+@pytest.mark.parametrize("origin", ["at the start", "from the leader"])
+def test_the_log_grows_to_a_quarter_of_a_large_snapshot(origin: str) -> None:
     """Whether the node began with that one or got it: else each restart would save a large table at once."""
     table, size = Log().table, 12 * (100 + ENTRY_OVERHEAD_SIZE)
     snapshots = Snapshots(
@@ -203,9 +203,9 @@ def test_the_log_grows_to_a_quarter_of_a_large_snapshot(came: str) -> None:
         membership=members_of(1),
         recorder=AuditRecorder(on=False),
         effects=Effects(),
-        newest=of_size(size) if came == "at the start" else None,
+        newest=of_size(size) if origin == "at the start" else None,
     )
-    if came == "from the leader":
+    if origin == "from the leader":
         snapshots.installed(of_size(size))
     seen = []
     for index in range(1, 5):

@@ -1,54 +1,53 @@
 """The server's small parts: rounds that answers wait for, the outbox, and connections."""
 
-from typing import Any
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.replica.admission.classify import nothing
-from raftlock.replica.admission.connection import Origin
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.connections import Clients
 from raftlock.replica.admission.outbox import Outbox
 from raftlock.replica.effects import Effects
-from raftlock.replica.leader.read_index import Read, Reads, Renewal, RenewItem
+from raftlock.replica.leader.read_index import Read, Reads, Renewal
 from raftlock.replica.peer_messages import FORWARD_RESULT, decode
+from raftlock_wire.answers import Answer, LeaseAnswer, LeaseNotHeld, LeaseState, Renewed, RoutesLost
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.limits import FRAME_MESSAGES_MAX, NUMBER_MAX
 from raftlock_wire.messages import Event, Op
+from raftlock_wire.requests import Check, from_fields
 from raftlock_wire.status import Status
 
 
-def origin(conn_id: int = 1, *, node: int = 0) -> Origin:
+def origin(conn_id: int = 1, *, node: int = 0) -> ClientConnection:
     """Return a connection, of this node or behind another."""
-    return Origin(node=NodeId(node), conn_id=conn_id, principal="", address="host:1")
+    return ClientConnection(node=NodeId(node), conn_id=conn_id, principal="", address="host:1")
 
 
 def read(number: int) -> Read:
     """Return a request that waits."""
-    return Read(origin(), (int(Op.CHECK), number, "r", 1), 0)
+    return Read(origin(), Check(number, "r", 1), 0)
 
 
 # reads (L4)
 
 
 def test_what_comes_after_a_round_began_waits_for_the_next() -> None:
-    """Its confirmation says nothing of who led when this came: the answer needs a round sent after it (L4)."""
+    """Its confirmation says nothing of who led when this arrived: the answer needs a round sent after it (L4)."""
     reads = Reads()
     reads.add(read(1))
     reads.round_begins(7)
     reads.add(read(2))
 
-    confirmed = [[r.request[1] for r in reads.confirmed(7) if isinstance(r, Read)]]
+    confirmed = [[r.request.id for r in reads.confirmed(7) if isinstance(r, Read)]]
     reads.round_begins(8)
-    confirmed += [[r.request[1] for r in reads.confirmed(n) if isinstance(r, Read)] for n in (7, 9)]
+    confirmed += [[r.request.id for r in reads.confirmed(n) if isinstance(r, Read)] for n in (7, 9)]
 
     assert confirmed == [[1], [], [2]]
 
 
 def test_one_round_is_under_way_at_a_time() -> None:
-    """The next begins when it is confirmed, for all that came meanwhile."""
+    """The next begins when it is confirmed, for all that arrived meanwhile."""
     reads = Reads()
     wants = [reads.wants_round]
     reads.add(read(1))
@@ -69,7 +68,7 @@ def test_a_round_confirms_those_before_it_too() -> None:
         reads.add(read(number))
         reads.round_begins(number)
 
-    assert [r.request[1] for r in reads.confirmed(2) if isinstance(r, Read)] == [1, 2]
+    assert [r.request.id for r in reads.confirmed(2) if isinstance(r, Read)] == [1, 2]
 
 
 def test_drain_gives_back_what_was_asked_and_what_was_not() -> None:
@@ -81,49 +80,49 @@ def test_drain_gives_back_what_was_asked_and_what_was_not() -> None:
 
     drained = reads.drain()
 
-    assert ([r.request[1] for r in drained if isinstance(r, Read)], reads.drain()) == ([1, 2], [])
+    assert ([r.request.id for r in drained if isinstance(r, Read)], reads.drain()) == ([1, 2], [])
 
 
 @pytest.mark.parametrize(
     ("second", "final"),
     [
-        ((Status.OK, None, 1, 1, 1), True),
-        ((Status.NOT_HELD, 0), True),
-        ((Status.UNKNOWN,), False),
-        ((Status.NO_QUORUM,), False),
+        (LeaseState(status=Status.OK, count=None, rev=1, ttl_ms=1), True),
+        (LeaseNotHeld(token=0), True),
+        (LeaseAnswer(status=Status.UNKNOWN), False),
+        (LeaseAnswer(status=Status.NO_QUORUM), False),
     ],
 )
 def test_a_renewal_of_several_leases_is_final_when_each_is(
-    second: tuple[Any, ...], final: bool
+    second: LeaseAnswer, final: bool
 ) -> None:
     """It is answered when the last is, in the order of the request (guarantee 9)."""
-    renewal = Renewal(origin(), (int(Op.RENEW), 5, (("r", 1), ("s", 2))))
-    first = (Status.OK, None, 1, 1, 1)
+    renewal = Renewal(origin(), from_fields((Op.RENEW, 5, (("r", 1), ("s", 2)))))
+    first = LeaseState(status=Status.OK, count=None, rev=2, ttl_ms=2)
 
     last = [renewal.answer(1, second), renewal.answer(0, first)]
 
     assert (last, renewal.result()) == (
         [False, True],
-        (5, Status.OK, final, [first, second]),
+        Renewed(id=5, final=final, items=[first, second]),
     )
 
 
 def test_an_item_remembers_the_rev_at_its_receipt() -> None:
     """So that a change between receipt and answer is seen (L3)."""
-    item = RenewItem(Renewal(origin(), (8, 5, (("r", 1),))), 0, "r", 1, 99, 0)
+    item = Renewal(origin(), from_fields((Op.RENEW, 5, (("q", 2), ("r", 1))))).lease(1, 99, rev=7)
 
-    assert item._replace(rev=7).rev == 7
+    assert (item.resource, item.token, item.receipt_us, item.rev) == ("r", 1, 99, 7)
 
 
-# the outbox (decision 1)
+# the outbox
 
 
 def test_a_connection_gets_one_frame_a_turn() -> None:
     """Answers and events in their order, behind the id of who leads."""
     outbox, effects, of = Outbox(), Effects(), origin(3)
-    outbox.answers(of, [(1, 0, True)])
-    outbox.event(of, (0, int(Event.ROUTES_LOST)))
-    outbox.answers(of, [(2, 0, True)])
+    outbox.answers(of, [Answer(id=1)])
+    outbox.event(of, RoutesLost())
+    outbox.answers(of, [Answer(id=2)])
     outbox.flush(NodeId(9), effects)
     outbox.flush(NodeId(9), effects)
 
@@ -136,8 +135,8 @@ def test_connections_behind_a_follower_share_one_frame() -> None:
     """It goes to the follower, which hands each its own."""
     outbox, effects = Outbox(), Effects()
     for conn_id in (4, 5):
-        outbox.answers(origin(conn_id, node=2), [(1, 0, True)])
-    outbox.answers(origin(4, node=3), [(1, 0, True)])
+        outbox.answers(origin(conn_id, node=2), [Answer(id=1)])
+    outbox.answers(origin(4, node=3), [Answer(id=1)])
     outbox.flush(NodeId(1), effects)
 
     messages = ((1, 0, True),)
@@ -149,9 +148,9 @@ def test_connections_behind_a_follower_share_one_frame() -> None:
 
 @pytest.mark.parametrize("count", [FRAME_MESSAGES_MAX, FRAME_MESSAGES_MAX + 1])
 def test_frames_to_a_client_are_bounded(count: int) -> None:
-    """More messages than a frame may hold go in several, in order (decision 16)."""
+    """More messages than a frame may hold go in several, in order."""
     outbox, effects = Outbox(), Effects()
-    outbox.answers(origin(), [(i, 0, True) for i in range(count)])
+    outbox.answers(origin(), [Answer(id=i) for i in range(count)])
     outbox.flush(NO_NODE, effects)
 
     frames = [unpack(f, array_count_max=1 << 20)[1:] for _, f in effects.client_frames]
@@ -161,11 +160,11 @@ def test_frames_to_a_client_are_bounded(count: int) -> None:
 
 @given(lengths=st.lists(st.integers(0, FRAME_MESSAGES_MAX + 1), max_size=5))
 def test_what_is_gathered_is_cut_into_frames_in_its_order(lengths: list[int]) -> None:
-    """However the answers came together: all of them, in order, in bounded frames."""
+    """However the answers were added: all of them, in order, in bounded frames."""
     outbox, effects, of = Outbox(), Effects(), origin()
     first = 0
     for length in lengths:
-        outbox.answers(of, [(i, 0, True) for i in range(first, first + length)])
+        outbox.answers(of, [Answer(id=i) for i in range(first, first + length)])
         first += length
     outbox.flush(NodeId(3), effects)
 
@@ -221,7 +220,7 @@ def test_a_process_uses_no_number_of_the_one_before_it() -> None:
     for first in (7, 1 << 49):
         clients = Clients(node_id=NodeId(1), cluster_id="c", outbox=Outbox())
         clients.opened(first, "host:1", "")
-        clients.forwarded(clients.local[first], nothing([]))
+        clients.forwarded(clients.local[first], [])
         clients.leader_lost()
         numbers.append(clients.local[first].number)
 

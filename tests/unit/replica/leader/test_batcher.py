@@ -1,9 +1,10 @@
-"""The batcher: one batch a turn, in order, with the clients' own bytes, within its bounds (decisions 1 and 2)."""
+"""The batcher: one batch a turn, in order, with the clients' own bytes, within its bounds."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftlock.replica.admission.connection import Origin
+from raftlock.locks import LockTable
+from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.leader.batcher import (
     BATCH_COMMANDS_MAX,
     BATCH_SIZE_MAX,
@@ -16,26 +17,29 @@ from raftlock_wire.codec import pack, unpack
 from raftlock_wire.ids import NodeId
 from raftlock_wire.limits import LIGHT_REQUESTS_MAX
 from raftlock_wire.messages import Op
+from raftlock_wire.requests import ExpireLock, LoggedRenew, Release, SweepSession, from_fields
 from tests.properties import examples
 
 
-def origin(number: int = 1, *, principal: str = "ops") -> Origin:
+def origin(number: int = 1, *, principal: str = "ops") -> ClientConnection:
     """Return a connection."""
-    return Origin(node=NodeId(0), conn_id=number, principal=principal, address=f"host:{number}")
+    return ClientConnection(
+        node=NodeId(0), conn_id=number, principal=principal, address=f"host:{number}"
+    )
 
 
-def add(batcher: Batcher, of: Origin, *requests: tuple[object, ...]) -> None:
+def add(batcher: Batcher, of: ClientConnection, *requests: tuple[object, ...]) -> None:
     """Add requests with their bytes."""
     body = b"".join(map(pack, requests))
-    batcher.add(of, requests, body, ordinary=len(requests), plain=True)
+    batcher.add(of, [from_fields(r) for r in requests], body, sheddable=len(requests))
 
 
 def test_an_entry_holds_the_clients_own_bytes_behind_an_envelope() -> None:
-    """No request is encoded anew: an encoding that nobody else would choose is in the log as it came (decision 2)."""
+    """No request is encoded anew: an encoding that nobody else would choose is logged unchanged."""
     batcher, of = Batcher(), origin()
     # Integers wider than they need to be.
     body = b"\x94\x0a\xcd\x00\x07\xa1r\xcf\x00\x00\x00\x00\x00\x00\x00\x09"
-    batcher.add(of, ((10, 7, "r", 9),), body, ordinary=0, plain=True)
+    batcher.add(of, [Release(7, "r", 9)], body, sheddable=0)
 
     batch = batcher.take()
 
@@ -44,7 +48,12 @@ def test_an_entry_holds_the_clients_own_bytes_behind_an_envelope() -> None:
 
 
 requests_of = st.lists(
-    st.tuples(st.just(int(Op.RELEASE)), st.integers(1, 99), st.text(max_size=5), st.integers(1, 9)),
+    st.tuples(
+        st.just(int(Op.RELEASE)),
+        st.integers(1, 99),
+        st.text(min_size=1, max_size=5),
+        st.integers(1, 9),
+    ),
     min_size=1,
     max_size=20,
 )
@@ -55,27 +64,27 @@ requests_of = st.lists(
 def test_what_is_decoded_is_what_apply_takes(
     groups: list[list[tuple[object, ...]]], own: int
 ) -> None:
-    """A follower that decodes the entry applies what the leader applies from memory, hooks beside (decision 6)."""
+    """A follower that decodes the entry applies what the leader applies from memory, hooks beside."""
     batcher = Batcher()
     for number in range(own):
-        batcher.command((int(Op.SWEEP_SESSION), 0, number), f"hook {number}")
+        batcher.command(SweepSession(0, number), f"hook {number}")
     for number, requests in enumerate(groups):
         add(batcher, origin(number), *requests)
 
     batch = batcher.take()
 
-    assert unpack(batch.data) == tuple(group.requests for group in batch.groups)
+    assert [tuple(g) for g in LockTable().decode(batch.data)] == [g.content for g in batch.groups]
     assert [g.hooks for g in batch.groups if g.origin is None] == (
         [tuple(f"hook {n}" for n in range(own))] if own else []
     )
-    assert all(len(g.hooks) == (0 if g.origin else len(g.requests) - 2) for g in batch.groups)
+    assert all(len(g.hooks) == (0 if g.origin else len(g.requests)) for g in batch.groups)
 
 
 def test_the_leaders_own_commands_go_first() -> None:
     """Expiries of a turn are before its requests: a lease that is due is over for who asks now (L3)."""
     batcher = Batcher()
     add(batcher, origin(), (10, 1, "r", 9))
-    batcher.command((32, 0, "r", 9, 3))
+    batcher.command(ExpireLock(0, "r", 9, 3))
 
     assert [g.origin is None for g in batcher.take().groups] == [True, False]
 
@@ -94,13 +103,13 @@ def test_a_batch_ends_with_the_group_that_reaches_its_size() -> None:
 
 @given(st.integers(0, BATCH_COMMANDS_MAX))
 def test_a_batch_is_bounded_in_commands(clients: int) -> None:
-    """Apply must not stall a turn (decision 17). Own commands leave clients what they need, up to half of each entry."""
+    """Apply must not stall a turn. Own commands leave clients what they need, up to half of each entry."""
     batcher = Batcher()
-    batcher.commands([(35, 0, number) for number in range(2 * BATCH_COMMANDS_MAX)], None)
+    batcher.commands([SweepSession(0, number) for number in range(2 * BATCH_COMMANDS_MAX)], None)
     for number in range(clients):
         add(batcher, origin(number), (10, 1, "r", 9))
 
-    first, second = ([len(g.requests) - 2 for g in batcher.take().groups] for _ in range(2))
+    first, second = ([len(g.requests) for g in batcher.take().groups] for _ in range(2))
 
     share = min(clients, BATCH_COMMANDS_MAX // 2)
     assert (first, second[1:]) == (
@@ -113,10 +122,10 @@ def test_own_commands_leave_half_an_entry_to_who_asks_for_much() -> None:
     """Those requests are taken whatever else the entry has: together they would be a longer turn."""
     batcher, busy = Batcher(), origin()
     busy.in_flight = LIGHT_REQUESTS_MAX + 1
-    batcher.commands([(35, 0, number) for number in range(BATCH_COMMANDS_MAX)], None)
+    batcher.commands([SweepSession(0, number) for number in range(BATCH_COMMANDS_MAX)], None)
     add(batcher, busy, (10, 1, "r", 9))
 
-    assert [len(g.requests) - 2 for g in batcher.take().groups] == [BATCH_COMMANDS_MAX // 2, 1]
+    assert [len(g.requests) for g in batcher.take().groups] == [BATCH_COMMANDS_MAX // 2, 1]
 
 
 def test_each_connection_has_its_share_of_the_next_batch() -> None:
@@ -133,7 +142,7 @@ def test_each_connection_has_its_share_of_the_next_batch() -> None:
     assert batches == [[1, 2, 1], *[[1, 1]] * 9]
 
 
-def heavy(number: int) -> Origin:
+def heavy(number: int) -> ClientConnection:
     """Return a connection that asks for much at a time."""
     of = origin(number)
     of.in_flight = LIGHT_REQUESTS_MAX + 1
@@ -191,7 +200,7 @@ def test_a_connection_does_not_overtake_itself() -> None:
     while batcher:
         batch = batcher.take()
         batcher.applied(batch)
-        found += [group.requests[-1][2] for group in batch.groups]
+        found += [group.requests[-1].resource for group in batch.groups]
 
     assert found == ["r", "second", "third"]
 
@@ -200,7 +209,7 @@ def test_an_empty_batcher_is_false() -> None:
     """A turn without requests appends nothing."""
     batcher = Batcher()
     before = bool(batcher)
-    batcher.command((35, 0, 1))
+    batcher.command(SweepSession(0, 1))
 
     assert (before, bool(batcher)) == (False, True)
 
@@ -208,14 +217,14 @@ def test_an_empty_batcher_is_false() -> None:
 def test_drain_gives_back_everything() -> None:
     """When leadership is lost each request and each own command gets its end (R4)."""
     batcher, of = Batcher(), origin()
-    batcher.command((37, 0, "r", 9), "hook")
+    batcher.command(LoggedRenew(0, "r", 9), "hook")
     add(batcher, of, (10, 1, "r", 9))
 
     groups = batcher.drain()
 
-    assert [(g.origin, g.requests[2:], g.hooks) for g in groups] == [
-        (of, ((10, 1, "r", 9),), ()),
-        (None, ((37, 0, "r", 9),), ("hook",)),
+    assert [(g.origin, list(g.requests), g.hooks) for g in groups] == [
+        (of, [Release(1, "r", 9)], ()),
+        (None, [LoggedRenew(0, "r", 9)], ("hook",)),
     ]
     assert (bool(batcher), batcher.drain()) == (False, [])
 
@@ -223,16 +232,16 @@ def test_drain_gives_back_everything() -> None:
 def test_an_envelope_of_the_leaders_own_has_no_principal() -> None:
     """Its commands are nobody's: they act by token and rev alone (L2)."""
     batcher = Batcher()
-    batcher.command((35, 0, 1))
+    batcher.command(SweepSession(0, 1))
 
     assert unpack(batcher.take().data) == (("", "", (35, 0, 1)),)
 
 
 def test_counts_of_renewals_leave_with_the_commands_on_their_leases() -> None:
-    """They stand in the leader's own group before them, once; the clients' bytes are as they came."""
+    """They precede them once, in the leader's own group. The clients' bytes are unchanged."""
     batcher, of = Batcher(), origin()
     expire = (int(Op.EXPIRE_LOCK), 0, "e", 4, 1)
-    batcher.command(expire, "hook")
+    batcher.command(from_fields(expire), "hook")
     requests = ((int(Op.RELEASE), 7, "r", 9), (int(Op.CHANGE_TTL), 8, "s", 5, 100, 1))
     add(batcher, of, *requests)
     add(batcher, of, (int(Op.RELEASE), 9, "r", 9))

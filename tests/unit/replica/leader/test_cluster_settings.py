@@ -36,13 +36,13 @@ def test_a_change_holds_on_all_nodes_and_for_the_next_leader() -> None:
     nodes = cluster()
     leader = nodes.leader()
     follower = nodes.follower()
-    nodes.until(lambda: nodes.drivers[follower].ready)
+    nodes.until(lambda: nodes.replicas[follower].ready)
     conn = nodes.connect(follower)
 
     answers = [nodes.ask(conn, change(5, "sessions_max", "7"))]
     answers.append(nodes.ask(conn, change(6, "audit_full", "refuse_acquires")))
     fail_over(nodes)
-    nodes.until(lambda: nodes.drivers[follower].ready)
+    nodes.until(lambda: nodes.replicas[follower].ready)
 
     found = settings_of(nodes, conn)
     assert answers == [(5, Status.OK, True), (6, Status.OK, True)]
@@ -54,7 +54,7 @@ def test_a_change_holds_on_all_nodes_and_for_the_next_leader() -> None:
 
 
 def test_while_a_members_build_does_not_know_it_nothing_is_changed() -> None:
-    """The log would hold a command that ends that member (decision 7). The settings can be read all the same."""
+    """The log would hold a command that ends that member. The settings can be read all the same."""
     nodes = Nodes(versions=OLD)
     conn = nodes.connect(nodes.lead())
     before = settings_of(nodes, conn)
@@ -77,12 +77,12 @@ def test_a_change_under_way_when_leadership_ends_is_unknown() -> None:
     nodes.send(conn, change(5, "sessions_max", "7"))
     nodes.run(2)
     nodes.send(conn, change(6, "sessions_max", "8"))
-    nodes.until(lambda: not nodes.drivers[leader].is_leader)
+    nodes.until(lambda: not nodes.replicas[leader].is_leader)
     nodes.step()
 
     answers = {m[0]: m[1:3] for m in nodes.took(conn) if m[0]}
     assert answers == {5: (Status.UNKNOWN, False), 6: (Status.NO_QUORUM, False)}
-    assert nodes.drivers[leader].leadership.requests == 0
+    assert nodes.replicas[leader].leadership.requests == 0
 
 
 @pytest.mark.parametrize(
@@ -120,9 +120,9 @@ def test_nobody_waits_where_nobody_may() -> None:
 @pytest.mark.parametrize(
     "asked", [change(5, "table_size_max", "auto"), (int(Op.SHORTEN_RECOVERY_WAIT), 5, 0, "because")]
 )
-def test_what_came_with_the_size_limit_waits_for_all_members(asked: tuple[Any, ...]) -> None:
+def test_the_commands_of_the_size_limit_wait_for_all_members(asked: tuple[Any, ...]) -> None:
     """A member of the build before would stop at the entry, although it knows how to change other settings."""
-    nodes = Nodes(versions={number: VERSIONS[number] for number in range(1, SIZE_SINCE)})
+    nodes = Nodes(versions={n: version for n, version in VERSIONS.items() if n < SIZE_SINCE})
     conn = nodes.connect(nodes.lead())
     other = nodes.ask(conn, change(4, "sessions_max", "7"))
     index = nodes.table().applied_index

@@ -1,4 +1,4 @@
-"""When a leader raises the version of the state machine: when every member has said that it knows it (decision 7)."""
+"""When a leader raises the version of the state machine: when every member has said that it knows it."""
 
 from raftlock.locks import VERSIONS
 from raftlock.replica.leader.upgrade import MemberVersions
@@ -51,20 +51,20 @@ def test_a_new_leadership_proposes_again() -> None:
     assert heard.to_raise(ALL, 1) == 3
 
 
-def test_drivers_switch_when_the_last_member_has_said_so() -> None:
+def test_replicas_switch_when_the_last_member_has_said_so() -> None:
     """Not with two of three; then all of them at one index, and the state stays one."""
     nodes = Nodes(versions=WITH_NEXT)
     leader = nodes.lead()
-    others = [i for i in nodes.drivers if i != leader]
-    nodes.drivers[leader].versions.said(NodeId(others[0]), NEXT)
+    others = [i for i in nodes.replicas if i != leader]
+    nodes.replicas[leader].versions.said(NodeId(others[0]), NEXT)
     nodes.run(50)
     before = versions_of(nodes)
-    nodes.drivers[leader].versions.said(NodeId(others[1]), NEXT)
+    nodes.replicas[leader].versions.said(NodeId(others[1]), NEXT)
     nodes.until(lambda: set(versions_of(nodes)) == {NEXT})
     nodes.open(nodes.connect(leader))
     nodes.run(200)
 
-    states = {(d.table.applied_index, d.table.digest()) for d in nodes.drivers.values()}
+    states = {(d.table.applied_index, d.table.digest()) for d in nodes.replicas.values()}
     assert (before, len(states)) == ([NEXT - 1] * 3, 1)
 
 
@@ -72,11 +72,11 @@ def test_a_lost_link_is_forgotten_at_once() -> None:
     """Also when the turn that hears of it would have raised the version."""
     nodes = Nodes(versions=WITH_NEXT)
     leader = nodes.lead()
-    replica = nodes.drivers[leader]
-    for i in nodes.drivers:
+    replica = nodes.replicas[leader]
+    for i in nodes.replicas:
         if i != leader:
             replica.versions.said(NodeId(i), NEXT)
-    replica.link_lost(NodeId(next(i for i in nodes.drivers if i != leader)))
+    replica.link_lost(NodeId(next(i for i in nodes.replicas if i != leader)))
     nodes.run(50)
 
     assert versions_of(nodes) == [NEXT - 1] * 3

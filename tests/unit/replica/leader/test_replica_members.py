@@ -11,6 +11,7 @@ from raftlock_wire.codec import unpack
 from raftlock_wire.ids import Index, NodeId
 from raftlock_wire.membership import Member, Membership
 from raftlock_wire.messages import Op
+from raftlock_wire.requests import from_fields
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import CLUSTER_ID, Message, Nodes, members_of
 
@@ -43,7 +44,7 @@ def remove(node: int, request_id: int = 9, *, of: str = "") -> Message:
 
 def roles(nodes: Nodes, on: int) -> dict[int, bool]:
     """Return the committed members at a node, and whether each votes."""
-    return {m.node_id: not m.learner for m in nodes.drivers[on].raft.committed_membership.members}
+    return {m.node_id: not m.learner for m in nodes.replicas[on].raft.committed_membership.members}
 
 
 # what a change comes to
@@ -112,7 +113,7 @@ def test_what_a_change_comes_to(
     now: Membership, request_: Message, views: dict[str, Any], comes_to: Membership | str | None
 ) -> None:
     """The next members; nothing to do; or the cause of a refusal. Each names the incarnation that it means."""
-    found = planned(now, request_, seen(**views))
+    found = planned(now, from_fields(request_), seen(**views))
 
     assert (found.cause if isinstance(found, Refusal) else found) == comes_to
 
@@ -140,7 +141,7 @@ def test_a_node_is_added_catches_up_and_is_promoted() -> None:
     added = nodes.ask(conn, add(4))
     as_learner = roles(nodes, leader)
     nodes.run(50)
-    role = nodes.drivers[4].standing.status()["role"]
+    role = nodes.replicas[4].status.report()["role"]
     promoted = nodes.ask(conn, promote(4))
     nodes.run(50)
     listed = nodes.ask(conn, (MEMBERS, 11))
@@ -151,7 +152,7 @@ def test_a_node_is_added_catches_up_and_is_promoted() -> None:
         "learner",
         (8, OK, FINAL),
     )
-    assert (roles(nodes, 4), nodes.drivers[4].standing.status()["role"]) == (
+    assert (roles(nodes, 4), nodes.replicas[4].status.report()["role"]) == (
         {1: True, 2: True, 3: True, 4: True},
         "follower",
     )
@@ -171,7 +172,7 @@ def test_a_member_that_never_answered_is_shown_as_that() -> None:
 
     assert listed[5][3] == (
         *(4, incarnation(4), "n4:1", "n4:2", False),
-        *(nodes.drivers[nodes.leader()].raft.last_index, None),
+        *(nodes.replicas[nodes.leader()].raft.last_index, None),
     )
 
 
@@ -181,11 +182,11 @@ def test_a_change_is_answered_when_it_is_committed() -> None:
     leader = nodes.lead()
     conn = nodes.connect(leader)
     nodes.run(50)
-    nodes.slow_disks = {i for i in nodes.drivers if i != leader}
+    nodes.slow_disks = {i for i in nodes.replicas if i != leader}
     nodes.send(conn, add(4))
     nodes.run(100)
     silent = nodes.took(conn)
-    in_force = nodes.drivers[leader].raft.membership.get(NodeId(4)) is not None
+    in_force = nodes.replicas[leader].raft.membership.get(NodeId(4)) is not None
     busy = nodes.ask(conn, add(5, 10))
     for i in tuple(nodes.slow_disks):
         nodes.disk_goes_on(i)
@@ -205,11 +206,11 @@ def test_a_change_in_the_log_of_a_leader_that_steps_down_is_unknown() -> None:
     leader = nodes.lead()
     conn = nodes.connect(leader)
     nodes.run(50)
-    nodes.slow_disks = {i for i in nodes.drivers if i != leader}
+    nodes.slow_disks = {i for i in nodes.replicas if i != leader}
     nodes.send(conn, add(4))
     nodes.run(20)
     nodes.isolate(leader)
-    nodes.until(lambda: not nodes.drivers[leader].is_leader)
+    nodes.until(lambda: not nodes.replicas[leader].is_leader)
     nodes.run(2)
 
     assert nodes.took(conn) == [(7, Status.UNKNOWN, False)]
@@ -223,14 +224,14 @@ def test_a_leader_that_lost_its_majority_begins_no_change() -> None:
     nodes.run(50)
     nodes.isolate(leader)
     nodes.send(conn, add(4), remove(2))
-    nodes.until(lambda: not nodes.drivers[leader].is_leader)
+    nodes.until(lambda: not nodes.replicas[leader].is_leader)
     nodes.run(2)
 
     assert [m[:3] for m in nodes.took(conn)] == [
         (7, Status.NO_QUORUM, False),
         (9, Status.NO_QUORUM, False),
     ]
-    assert nodes.drivers[leader].raft.membership == members_of(3)
+    assert nodes.replicas[leader].raft.membership == members_of(3)
 
 
 def test_a_learner_that_is_behind_is_not_promoted_until_it_caught_up() -> None:
@@ -254,7 +255,7 @@ def test_a_removal_that_leaves_no_majority_is_refused() -> None:
     nodes = Nodes(3)
     leader = nodes.lead()
     conn = nodes.connect(leader)
-    dead, alive = (i for i in nodes.drivers if i != leader)
+    dead, alive = (i for i in nodes.replicas if i != leader)
     nodes.frozen.add(dead)
     nodes.run(ELECTION_MIN_MS + 100)
     refused = nodes.ask(conn, remove(alive))
@@ -276,7 +277,7 @@ def test_the_log_says_who_asked_for_a_change() -> None:
     nodes.ask(conn, (*add(4, of=incarnation(9)), "INC-4711"))
     nodes.run(100)
 
-    log = nodes.drivers[leader].raft.state.log
+    log = nodes.replicas[leader].raft.state.log
     groups = [
         group for entry in log.all_entries() if entry.kind == 1 for group in unpack(entry.data)
     ]
@@ -300,7 +301,7 @@ def test_a_leader_that_removes_itself_answers_and_hands_over() -> None:
 
     assert (answer, took_ms < ELECTION_MIN_MS // 3) == ((9, OK, FINAL), True)
     assert [n.event for i, n in nodes.notices if i == old and n.event == "removed"] == ["removed"]
-    assert (nodes.drivers[old].standing.status()["role"], nodes.drivers[old].ready) == (
+    assert (nodes.replicas[old].status.report()["role"], nodes.replicas[old].ready) == (
         "removed",
         False,
     )
@@ -314,10 +315,10 @@ def test_a_voter_that_was_removed_does_not_disturb() -> None:
     gone = nodes.follower()
     nodes.ask(nodes.connect(leader), remove(gone))
     nodes.run(50)
-    term = nodes.drivers[leader].raft.term
+    term = nodes.replicas[leader].raft.term
     nodes.run(2_000)
 
-    assert (nodes.leader(), nodes.drivers[leader].raft.term) == (leader, term)
+    assert (nodes.leader(), nodes.replicas[leader].raft.term) == (leader, term)
 
 
 def test_a_node_that_a_member_calls_removed_says_so_until_it_hears_a_leader() -> None:
@@ -325,7 +326,7 @@ def test_a_node_that_a_member_calls_removed_says_so_until_it_hears_a_leader() ->
     nodes = Nodes(3)
     leader = nodes.lead()
     node = nodes.follower()
-    replica = nodes.drivers[node]
+    replica = nodes.replicas[node]
     replica.removal.greeted(NodeId(9), removed=True)
     nodes.run(5)
     with_leader = replica.removal.known
@@ -336,8 +337,8 @@ def test_a_node_that_a_member_calls_removed_says_so_until_it_hears_a_leader() ->
     nodes.run(5)
     without = (
         replica.removal.known,
-        replica.standing.status()["role"],
-        replica.standing.status()["leader"],
+        replica.status.report()["role"],
+        replica.status.report()["leader"],
     )
     replica.removal.greeted(NodeId(9), removed=False)
 
@@ -364,7 +365,7 @@ def test_the_log_says_who_removed_a_leader_whose_disk_was_busy() -> None:
     nodes.send(conn, (*remove(old), "INC-4711"))
     nodes.until(lambda: nodes.leader() not in (0, old))
 
-    log = nodes.drivers[nodes.leader()].raft.state.log
+    log = nodes.replicas[nodes.leader()].raft.state.log
     groups = [
         group for entry in log.all_entries() if entry.kind == 1 for group in unpack(entry.data)
     ]

@@ -1,4 +1,4 @@
-"""A leader hands over for a disk that is stuck, but not for one that all nodes are waiting for (decision 17)."""
+"""A leader hands over for a disk that is stuck, but not for one that all nodes are waiting for."""
 
 import pytest
 from hypothesis import example, given
@@ -35,12 +35,12 @@ def write_slowly(nodes: Nodes, every_ms: dict[int, int], *, ms: int) -> None:
 def test_a_stall_of_all_disks_costs_no_leader(done: int, stall_ms: int, late_ms: int) -> None:
     """However many followers were done just before it, and if the leader is the last after it; and the next time again."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
-    followers = [node for node in nodes.drivers if node != leader]
+    followers = [node for node in nodes.replicas if node != leader]
     for _ in range(2):
         nodes.slow_disks = {leader, *followers[done:]}
         nodes.send(conn, (RELEASE, 6, "r", token))
         nodes.run(5)
-        nodes.slow_disks = set(nodes.drivers)
+        nodes.slow_disks = set(nodes.replicas)
         nodes.run(stall_ms)
         for node in followers:
             nodes.disk_goes_on(node)
@@ -57,9 +57,9 @@ def test_a_stall_of_all_disks_costs_no_leader(done: int, stall_ms: int, late_ms:
 def test_a_dead_disk_is_left_however_slow_the_others_are(write_ms: int) -> None:
     """After two writes of theirs, and one and a half timeouts."""
     nodes, leader, conn, token = with_lock(ttl_ms=60_000)
-    nodes.slow_disks = set(nodes.drivers)
+    nodes.slow_disks = set(nodes.replicas)
     nodes.send(conn, (RELEASE, 6, "r", token))
-    others = {node: write_ms for node in nodes.drivers if node != leader}
+    others = {node: write_ms for node in nodes.replicas if node != leader}
 
     write_slowly(nodes, others, ms=2 * write_ms + STUCK_MS * 3 // 2 + 10)
 
