@@ -535,7 +535,7 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(f"{_REPLICA}.turn", "self._may_be_due |= is_tick", "self._may_be_due = is_tick"),
         ),
-        directed="unit/replica/test_ticks.py::test_what_came_due_during_a_write_goes_with_the_next_entry",
+        directed="unit/replica/test_ticks.py::test_what_became_due_during_a_write_goes_with_the_next_entry",
     ),
     Mutant(
         name="no tick after the last turn",
