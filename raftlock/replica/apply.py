@@ -1,7 +1,4 @@
-"""The lock table of this node, and the committed entries on their way into it.
-
-It owns the table and how far it is. It must not know how entries get committed, nor how answers get to clients.
-"""
+"""Applies committed entries to this node's lock table, a bounded amount per turn."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -22,28 +19,30 @@ from raftlock_wire.ids import Index
 from raftlock_wire.invariant import check
 
 APPLY_COMMANDS_MAX = 500
-"""A turn that has applied so many commands begins no further entry: a node must go on answering its leader, and candidates,
-whose elections take four of its turns (decision 17)."""
+"""A turn starts no further entry after this many commands. The node must keep answering its
+leader, and candidates, whose elections take four of its turns."""
 APPLY_ENTRIES_MAX = 32
-"""Nor after so many entries: one of ten commands takes as long as fifty commands of a large one."""
+"""The same for entries, each of which has a fixed cost of some dozens of commands."""
 FAR_BEHIND = 64
 CATCH_UP_FACTOR = 4
-"""With more than FAR_BEHIND entries to apply, as after a start, a turn applies so many times as much: until the node has caught
-up it could lead only late."""
+"""With more than FAR_BEHIND entries to apply, a turn applies this many times as much. Until the
+node has caught up, it would be slow to serve as a leader."""
 AWAITED_AFTER_US = 100_000
-"""Where the leader has committed nothing without this node's disk for so long, the majority waits for it. If it is far behind,
-it then lets a write go first after each turn that applied. For no longer than that turn took: it must still catch up."""
+"""If the leader has committed nothing without this node's disk for this long, the majority
+depends on it. A node that is far behind then lets a log write go first after each turn that
+applied, but for no longer than that turn took."""
 REST_US = 100_000
-"""So long a node that is far behind applies nothing when its leader is gone: the next one needs its vote and its disk, and each
-step of those would wait for a long turn."""
+"""How long a node that is far behind pauses apply when it loses its leader. The next leader needs
+its vote and its disk, and each step of the election would wait for a long turn."""
 GATHER_FROM = 16
 GATHER_US = 50_000
 GATHER_SIZE = 256 << 10
-"""After an entry of so many commands a follower lets the next ones gather: for so long, or until they have so many bytes.
-Applied back to back, they find the table in the CPU cache, and no log write waits for them in between."""
+"""After an entry of GATHER_FROM commands, a follower lets entries accumulate up to this time or
+size. Applied back to back, they find the table in the CPU cache, and delay no log write."""
 YIELD_US = 25_000
-"""For so long after that, the run stops for each write of the log. The disk thread hardly gets the interpreter from a loop that
-applies without a pause, and the leader waits for that write. Not for longer: on a slow disk there always is one."""
+"""For this long after that, apply pauses for each log write, because the disk thread hardly gets
+the GIL otherwise, and the leader waits for that write. The bound is needed because a slow disk
+always has a write in progress."""
 
 
 class Applier:
@@ -85,7 +84,7 @@ class Applier:
         self.commands_in_turn = 0
         """Applied since the last `tick`."""
         self.paused = False
-        """Whether the chores that the last entries left have their turns first."""
+        """Whether deferred maintenance runs first."""
         self._rests_until_us: int | None = None
         self._gathers_until_us: int | None = None
         self._yields_until_us: int | None = None
@@ -96,12 +95,12 @@ class Applier:
         return len(self.entries)
 
     def heard(self, commit_index: Index, now_us: int, *, durable_index: Index) -> None:
-        """Learn how much the leader had committed, when so much was on this node's disk."""
+        """Record the leader's commit index, and this node's durable index at that time."""
         if commit_index > durable_index:
             self._passed_us = now_us
         index, heard_us = self._heard
         if now_us != heard_us:
-            # The next one counts only when this one is applied: under load there would always be a newer one.
+            # Keep the earlier index until it is applied: under load there is always a newer one.
             if self.applied_index < index:
                 return
             self._fresh_us = heard_us
@@ -109,12 +108,12 @@ class Applier:
 
     @property
     def fresh_us(self) -> int:
-        """Return when the table had last all that the leader had committed, as far as this node has heard."""
+        """Return when the table last held everything that the leader was known to have committed."""
         index, heard_us = self._heard
         return heard_us if self.applied_index >= index else self._fresh_us
 
     def installed(self, table: LockTable, index: Index) -> None:
-        """Go on from the table of a snapshot that the leader sent."""
+        """Continue from the table of a snapshot that the leader sent."""
         self.deferred_free.add(self.table.give_up())
         self.table = table
         self.applied_index = index
@@ -125,12 +124,12 @@ class Applier:
         return len(self.entries) > FAR_BEHIND
 
     def leader_lost(self, now_us: int) -> None:
-        """Learn that a link with the leader has ended."""
+        """Handle the loss of a link to the leader."""
         if self._is_far_behind and self._rests_until_us is None:
             self._rests_until_us = now_us + REST_US
 
     def tick(self, now_us: int) -> None:
-        """Begin to gather or to yield, or end these or a rest: when its time is over, or this node leads after all."""
+        """Start or end the pauses of apply. A leader has none."""
         has_applied, self.commands_in_turn = self.commands_in_turn > 0, 0
         took_us, self._ticked_us = now_us - self._ticked_us, now_us
         if self._leadership.serves_from is not None:
@@ -152,7 +151,7 @@ class Applier:
 
     @property
     def wake_us(self) -> int | None:
-        """Return until when it applies nothing, by its own choice; None: it does not wait."""
+        """Return when the current pause of apply ends, or None if there is none."""
         yields_until_us = None if self._log_writer.since_us is None else self._yields_until_us
         return self._rests_until_us or self._gathers_until_us or yields_until_us
 

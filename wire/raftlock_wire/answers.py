@@ -6,7 +6,8 @@ Only servers import this module, because it needs msgspec.
 than members of an enum.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Self
 
 from msgspec import Raw, Struct
 
@@ -16,6 +17,14 @@ from raftlock_wire.status import Status
 
 class Record(Struct, array_like=True, gc=False, kw_only=True):
     """Anything that a server encodes as an array."""
+
+    @classmethod
+    def from_array(cls, array: Iterable[Any]) -> Self:
+        """Name the elements of a decoded array, ignoring any that a newer server has appended.
+
+        Nothing is validated, and nested records remain arrays.
+        """
+        return cls(**dict(zip(cls.__struct_fields__, array, strict=False)))
 
 
 class Answer(Record, kw_only=True):
@@ -312,27 +321,30 @@ class MemberList(Answer, kw_only=True):
 # Events
 
 
-class RoutesLost(Record, kw_only=True):
-    """The leader no longer knows where to send this connection's events (R6)."""
+class Pushed(Record, kw_only=True):
+    """`[0, code, *fields]`: an event."""
 
     id: int = 0
+    code: int
+
+
+class RoutesLost(Pushed, kw_only=True):
+    """The leader no longer knows where to send this connection's events (R6)."""
+
     code: int = int(Event.ROUTES_LOST)
 
 
-class Goodbye(Record, kw_only=True):
+class Goodbye(Pushed, kw_only=True):
     """The server is closing the connection."""
 
-    id: int = 0
     code: int = int(Event.GOODBYE)
     cause: str
     text: str
 
 
-class SessionEvent(Record, kw_only=True):
+class SessionEvent(Pushed, kw_only=True):
     """`[0, code, session, count, *fields]`: something that others did to a session."""
 
-    id: int = 0
-    code: int
     session: int
     count: int
 

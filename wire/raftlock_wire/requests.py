@@ -9,7 +9,7 @@ their ranges in their types, so that the decoder checks nearly everything. The o
 
 from collections.abc import Sequence
 from functools import cached_property
-from typing import Annotated, Any, ClassVar
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 
 from msgspec import Meta, Raw, Struct
 from msgspec.msgpack import Decoder, encode
@@ -218,6 +218,10 @@ class MemberRequest(Request):
 
     node_id: int
     incarnation: str
+    if TYPE_CHECKING:
+        # Each subclass declares the field, because it comes last.
+        @property
+        def reason(self) -> str: ...
 
     def fields(self) -> tuple[Any, ...]:
         return _without_empty_reason(super().fields())

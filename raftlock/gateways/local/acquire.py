@@ -13,14 +13,16 @@ from contextlib import suppress
 from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection, Reply
 from raftlock.gateways.local.errors import (
     Cancelled,
+    ForceReleased,
     KeySessionExpired,
     NotServed,
+    Refused,
     WaitTimedOut,
     WaitUnconfirmed,
     refusal_of,
-    renewal_refusal_of,
 )
-from raftlock.gateways.local.model import AcquireRequest, Holder, Lease, LockInfo, lease_deadline_s
+from raftlock.gateways.local.model import AcquireRequest, Holder, Lease, lease_deadline_s
+from raftlock_wire import answers
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
 
@@ -73,7 +75,8 @@ class Acquisition:
             # No lock was requested. At worst there is a session, which expires by itself.
             error.unknown = False
             raise
-        self._session = reply.expect(Status.OK)[0]
+        reply.expect(Status.OK)
+        self._session = reply.read(answers.SessionOpened).session
         try:
             lease = await self._acquire()
         except WaitTimedOut as error:
@@ -134,9 +137,9 @@ class Acquisition:
                 case Status.OK:
                     return await self._granted(reply)
                 case Status.OFFERED:
-                    return await self._renew(token=reply.fields[1])
+                    return await self._renew(token=reply.read(answers.Granted).token)
                 case Status.QUEUED:
-                    self._event_count = reply.fields[0]
+                    self._event_count = reply.read(answers.Queued).count
                     if token := await self._wait():
                         return await self._renew(token)
                 case _:
@@ -157,12 +160,12 @@ class Acquisition:
             # An earlier attempt may still take effect, or has done so and must be undone (R4).
             await self._cancel()
         self._unresolved = False
-        raise refusal_of(reply.answer)
+        raise refusal_of(reply.array)
 
     # Grants
 
     async def _granted(self, reply: Reply) -> Lease:
-        token, request = reply.fields[1], self._request
+        token, request = reply.read(answers.Granted).token, self._request
         deadline_s = lease_deadline_s(reply.first_sent_s, request.ttl_ms)
         # With an idempotency key this may repeat an old outcome, and a repeat does not restart the lease.
         if self._keyed or self._clock() >= deadline_s:
@@ -176,15 +179,15 @@ class Acquisition:
         if reply.status is not Status.OK:
             # The access rules have changed since the acquire, which must not keep the lock.
             await self._cancel()
-            raise refusal_of(reply.answer)
-        item = reply.fields[0][0]
-        if item[0] == Status.OK:
-            ttl_ms = item[3]
-            return Lease(resource, token, lease_deadline_s(reply.sent_s, ttl_ms), ttl_ms)
-        if item[0] == Status.ENDING:
-            await self._cancel()
-        self._unresolved = False
-        raise renewal_refusal_of(item)
+            raise refusal_of(reply.array)
+        try:
+            ttl_ms = reply.renewed_ttl_ms()
+        except Refused as refusal:
+            if isinstance(refusal, ForceReleased):
+                await self._cancel()
+            self._unresolved = False
+            raise
+        return Lease(resource, token, lease_deadline_s(reply.sent_s, ttl_ms), ttl_ms)
 
     # Waiting
 
@@ -211,13 +214,18 @@ class Acquisition:
             if event is None:
                 if not self._node_stops and not await self._nothing_missed():
                     return 0
-            elif event[1] == Event.OFFERED and event[2] == self._session:
-                return int(event[7])
-            elif event[1] == Event.TIMEOUT and event[2] == self._session:
+                continue
+            code = answers.Pushed.from_array(event).code
+            if code == Event.OFFERED:
+                offer = answers.OfferedEvent.from_array(event)
+                return offer.token if offer.session == self._session else 0
+            if (
+                code == Event.TIMEOUT
+                and answers.SessionEvent.from_array(event).session == self._session
+            ):
                 self._unresolved = False
                 raise self._timed_out()
-            else:
-                return 0
+            return 0
 
     async def _nothing_missed(self) -> bool:
         """Keep the session alive. Return False if its event count shows that an event was missed (R6)."""
@@ -229,13 +237,16 @@ class Acquisition:
             if self._connection.closed_because:
                 raise NotServed(unknown=True, why=error.why) from error
             return True
-        return reply.status is Status.OK and reply.fields[0] == self._event_count
+        return (
+            reply.status is Status.OK
+            and reply.read(answers.SessionAlive).count == self._event_count
+        )
 
     async def _find_holder(self) -> Holder | None:
         """Return the lock's holder, if there is one and the cluster answers quickly."""
         with suppress(NotServed):
             reply = await self._get(until_s=self._clock() + HOLDER_LOOKUP_S)
-            lock = _lock_in(reply) if reply.status is Status.OK else None
+            lock = reply.lock() if reply.status is Status.OK else None
             if lock is not None and lock.state in (GrantState.HELD, GrantState.ENDING):
                 return Holder(lock.owner, lock.token, lock.since_us)
         return None
@@ -268,8 +279,8 @@ class Acquisition:
         reply = await self._get(until_s=until_s)
         if reply.status is not Status.OK:
             # The access rules have changed and forbid the lookup, so the outcome cannot be known.
-            raise NotServed(unknown=True, why=str(refusal_of(reply.answer)))
-        lock = _lock_in(reply)
+            raise NotServed(unknown=True, why=str(refusal_of(reply.array)))
+        lock = reply.lock()
         if (
             lock is not None
             and (lock.session, lock.slot, lock.sequence) == (self._session, SLOT, SEQUENCE)
@@ -281,15 +292,11 @@ class Acquisition:
         self._unresolved = False
 
 
-def _lock_in(reply: Reply) -> LockInfo | None:
-    """Return the lock in a successful answer to GET."""
-    info = reply.fields[1]
-    return None if info is None else LockInfo.from_wire(info)
-
-
 def _session_is_gone(reply: Reply) -> bool:
     """Return whether the session has expired, which also detaches it from the connection."""
     detached = (
-        reply.status is Status.BAD_REQUEST and not reply.final and reply.fields[0] == "session"
+        reply.status is Status.BAD_REQUEST
+        and not reply.final
+        and reply.read(answers.BadRequest).field == "session"
     )
     return detached or reply.status is Status.SESSION_EXPIRED

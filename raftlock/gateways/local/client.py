@@ -8,10 +8,11 @@ import asyncio
 import hashlib
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 from raftlock.gateways.local.acquire import Acquisition
 from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection, Reply
-from raftlock.gateways.local.errors import AuditDisabled, NotServed, renewal_refusal_of
+from raftlock.gateways.local.errors import AuditDisabled, NotServed
 from raftlock.gateways.local.model import (
     AcquireRequest,
     AuditPage,
@@ -29,6 +30,7 @@ from raftlock.gateways.local.model import (
     lease_deadline_s,
 )
 from raftlock.gateways.ports import LocalNode, Priority
+from raftlock_wire import answers
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
@@ -135,10 +137,8 @@ class LocalClient:
     async def renew(self, grant: Grant, caller: Caller) -> Lease:
         """Renew a lease."""
         reply = await self._call(caller, Priority.HOLDER, Op.RENEW, [tuple(grant)])
-        item = reply.expect(Status.OK)[0][0]
-        if item[0] != Status.OK:
-            raise renewal_refusal_of(item)
-        ttl_ms = item[3]
+        reply.expect(Status.OK)
+        ttl_ms = reply.renewed_ttl_ms()
         deadline_s = lease_deadline_s(reply.sent_s, ttl_ms) if ttl_ms else None
         return Lease(grant.resource, grant.token, deadline_s, ttl_ms)
 
@@ -168,18 +168,18 @@ class LocalClient:
     async def check(self, grant: Grant, caller: Caller) -> CheckResult:
         """Check whether a token holds its lock."""
         reply = await self._call(caller, Priority.HOLDER, Op.CHECK, *grant)
-        fields = reply.expect(Status.OK, Status.OFFERED, Status.NOT_HELD)
-        return CheckResult(
-            reply.status, fields[0] if reply.status is Status.NOT_HELD else grant.token
-        )
+        reply.expect(Status.OK, Status.OFFERED, Status.NOT_HELD)
+        if reply.status is Status.NOT_HELD:
+            return CheckResult(reply.status, reply.read(answers.NotHeld).token)
+        return CheckResult(reply.status, grant.token)
 
     async def get(
         self, resource: str, caller: Caller, *, stale: bool, priority: Priority = Priority.ORDINARY
     ) -> GetResult:
         """Look up a lock. A `stale` read is answered from this node's own state."""
         reply = await self._call(caller, priority, Op.GET, resource, stale)
-        age_ms, info = reply.expect(Status.OK)
-        return GetResult(None if info is None else LockInfo.from_wire(info), age_ms)
+        reply.expect(Status.OK)
+        return GetResult(reply.lock(), reply.read(answers.LockFound).age_ms)
 
     async def list_locks(self, request: ListRequest, caller: Caller) -> LockPage:
         """Return a page of locks.
@@ -193,19 +193,31 @@ class LocalClient:
             reply = await self._call(
                 caller, Priority.ORDINARY, Op.LIST, int(by), what, cursor, limit, stale
             )
-            age_ms, infos, cursor = reply.expect(Status.OK)
+            reply.expect(Status.OK)
+            page = reply.read(answers.LockPage)
+            infos: Any = page.locks
+            cursor = page.cursor
             if infos or not cursor or self.clock() >= until_s:
-                return LockPage([LockInfo.from_wire(info) for info in infos], cursor, age_ms)
+                return LockPage([LockInfo.from_wire(info) for info in infos], cursor, page.age_ms)
 
     async def read_audit(self, request: AuditRequest, caller: Caller) -> AuditPage:
         """Return a page of this node's audit records."""
         reply = await self._call(caller, Priority.ORDINARY, Op.AUDIT_READ, *request)
         if reply.status is Status.REFUSED:
-            cause, why, *_ = reply.fields
-            if cause == "no_audit":
-                raise AuditDisabled(str(why))
-            raise NotServed(unknown=False, why=str(why))
-        return AuditPage(*reply.expect(Status.OK)[: len(AuditPage._fields)])
+            refused = reply.read(answers.Refused)
+            if refused.cause == "no_audit":
+                raise AuditDisabled(refused.why)
+            raise NotServed(unknown=False, why=refused.why)
+        reply.expect(Status.OK)
+        page: Any = reply.read(answers.AuditPage)
+        return AuditPage(
+            applied_index=page.applied_index,
+            spans=page.spans,
+            next_index=page.next_index,
+            next_position=page.next_position,
+            complete=page.complete,
+            records=page.rows,
+        )
 
     # Connections
 

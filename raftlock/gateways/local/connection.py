@@ -5,18 +5,34 @@ It retries a request until the answer is final, and tracks whether an unanswered
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from raftlock.gateways.local.errors import InvalidCredentials, NotServed, refusal_of
-from raftlock.gateways.local.model import Caller
+from raftlock.gateways.local.errors import (
+    InvalidCredentials,
+    NotServed,
+    refusal_of,
+    renewal_refusal_of,
+)
+from raftlock.gateways.local.model import Caller, LockInfo
 from raftlock.gateways.ports import LocalNode
+from raftlock_wire.answers import (
+    Answer,
+    Goodbye,
+    LeaseAnswer,
+    LeaseState,
+    LockFound,
+    NoQuorum,
+    Overloaded,
+    Pushed,
+    Renewed,
+)
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.limits import FRAME_MESSAGES_MAX, PROTOCOL_VERSION
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.status import Status
 
-type Answer = tuple[Any, ...]
+type Array = tuple[Any, ...]
 
 ANSWER_TIMEOUT_S = 5.0
 """How long a request is retried without a final answer."""
@@ -33,33 +49,37 @@ _RETRY = frozenset({int(Status.NO_QUORUM), int(Status.UNKNOWN), int(Status.OVERL
 class Reply(NamedTuple):
     """An answer that is not retried, with the send times that a lease is counted from."""
 
-    answer: Answer
+    array: Array
+    status: Status
+    final: bool
+    """Whether the answer settles the request, and not only this attempt."""
     first_sent_s: float
     """When the first attempt was sent."""
     sent_s: float
     """When the answered attempt was sent."""
     attempts: int
 
-    @property
-    def status(self) -> Status:
-        """Return the answer's status."""
-        return Status(self.answer[1])
+    def read[T: Answer](self, kind: type[T]) -> T:
+        """Return the answer as this type, which the operation and the status determine."""
+        return kind.from_array(self.array)
 
-    @property
-    def final(self) -> bool:
-        """Return whether the answer settles the request, and not only this attempt."""
-        return bool(self.answer[2])
-
-    @property
-    def fields(self) -> Answer:
-        """Return the fields that are specific to the operation and the status."""
-        return self.answer[3:]
-
-    def expect(self, *statuses: Status) -> Answer:
-        """Return `fields`, or raise `Refused` if the status is not one of these."""
+    def expect(self, *statuses: Status) -> None:
+        """Raise `Refused` unless the status is one of these."""
         if self.status not in statuses:
-            raise refusal_of(self.answer)
-        return self.fields
+            raise refusal_of(self.array)
+
+    def renewed_ttl_ms(self) -> int:
+        """Return the TTL in an OK answer to the renewal of one lease, or raise `Refused`."""
+        item: Any
+        (item,) = self.read(Renewed).items
+        if LeaseAnswer.from_array(item).status != Status.OK:
+            raise renewal_refusal_of(item)
+        return LeaseState.from_array(item).ttl_ms
+
+    def lock(self) -> LockInfo | None:
+        """Return the lock in an OK answer to a get."""
+        info: Any = self.read(LockFound).lock
+        return None if info is None else LockInfo.from_wire(info)
 
 
 class LocalConnection:
@@ -82,8 +102,8 @@ class LocalConnection:
         self._clock = clock
         self._jitter = jitter
         self._next_id = _HELLO_ID
-        self._pending: dict[int, asyncio.Future[Answer | None]] = {}
-        self._events: deque[Answer] = deque(maxlen=EVENTS_MAX)
+        self._pending: dict[int, asyncio.Future[Array | None]] = {}
+        self._events: deque[Array] = deque(maxlen=EVENTS_MAX)
         self._event_arrived = asyncio.Event()
         self.closed_because = ""
         """Why the connection was closed, or "" while it is open."""
@@ -110,11 +130,14 @@ class LocalConnection:
         """Dispatch a frame of answers and events."""
         _leader, *messages = unpack(payload, array_count_max=FRAME_MESSAGES_MAX + 1)
         for message in messages:
-            if message[0] == 0:
+            request_id, *_ = message
+            if request_id == 0:
                 self._event(message)
                 continue
-            self._credentials_refused |= message[:2] == (_HELLO_ID, Status.UNAUTHENTICATED)
-            future = self._pending.pop(message[0], None)
+            if request_id == _HELLO_ID:
+                status = Answer.from_array(message).status
+                self._credentials_refused |= status == Status.UNAUTHENTICATED
+            future = self._pending.pop(request_id, None)
             if future is not None and not future.done():
                 future.set_result(message)
 
@@ -130,9 +153,9 @@ class LocalConnection:
     def want_input(self, wanted: bool) -> None:
         """Ignore backpressure, since only one request is in progress at a time."""
 
-    def _event(self, event: Answer) -> None:
-        if event[1] == Event.GOODBYE:
-            self.closed_because = str(event[3])
+    def _event(self, event: Array) -> None:
+        if Pushed.from_array(event).code == Event.GOODBYE:
+            self.closed_because = Goodbye.from_array(event).text
             return
         self._events.append(event)
         self._event_arrived.set()
@@ -153,17 +176,23 @@ class LocalConnection:
         while not self.closed_because:
             attempts += 1
             sent_s = self._clock()
-            answer = await self._attempt(op, fields, _attempt_timeout_s(sent_s, until_s))
+            array = await self._attempt(op, fields, _attempt_timeout_s(sent_s, until_s))
             if self._credentials_refused:
                 raise InvalidCredentials(unknown=False, why=self.closed_because)
-            if answer is not None and not _needs_retry(answer):
-                return Reply(answer, first_sent_s, sent_s, attempts)
+            reply = None
+            if array is not None:
+                head = Answer.from_array(array)
+                reply = Reply(
+                    array, Status(head.status), head.final, first_sent_s, sent_s, attempts
+                )
+                if not _needs_retry(reply):
+                    return reply
             pause_s = backoff_s * (0.5 + self._jitter())
-            if answer is None or _may_have_taken_effect(answer):
+            if reply is None or _may_have_taken_effect(reply):
                 unknown = True
                 why = self.closed_because or "the cluster did not confirm the request in time"
             else:
-                why, retry_after_ms = _why_not_taken(answer)
+                why, retry_after_ms = _why_not_taken(reply)
                 pause_s = max(pause_s, retry_after_ms / 1_000)
             if until_s is not None and self._clock() + pause_s >= until_s:
                 break
@@ -173,10 +202,10 @@ class LocalConnection:
             unknown=unknown, why=self.closed_because or why, retry_after_ms=retry_after_ms
         )
 
-    async def _attempt(self, op: Op, fields: tuple[object, ...], timeout_s: float) -> Answer | None:
+    async def _attempt(self, op: Op, fields: tuple[object, ...], timeout_s: float) -> Array | None:
         """Send a request once. Return None if it is not answered in time."""
         request_id = self._take_id()
-        future: asyncio.Future[Answer | None] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[Array | None] = asyncio.get_running_loop().create_future()
         self._pending[request_id] = future
         self._node.client_frame(self, pack([(int(op), request_id, *fields)]))
         try:
@@ -194,7 +223,7 @@ class LocalConnection:
 
     # Events
 
-    async def event(self, timeout_s: float) -> Answer | None:
+    async def event(self, timeout_s: float) -> Array | None:
         """Return the next event, or None after the timeout, a close or a call of `wake`."""
         if not self._events and not self.closed_because:
             self._event_arrived.clear()
@@ -216,23 +245,23 @@ def _attempt_timeout_s(now_s: float, until_s: float | None) -> float:
     )
 
 
-def _needs_retry(answer: Answer) -> bool:
-    if answer[1] in _RETRY:
-        return True
+def _needs_retry(reply: Reply) -> bool:
     # A renewal is OK as a whole, and final only if the answer for each lease is.
-    return answer[1] == Status.OK and not answer[2]
+    return reply.status in _RETRY or (reply.status is Status.OK and not reply.final)
 
 
-def _may_have_taken_effect(answer: Answer) -> bool:
-    if answer[1] == Status.OK:
-        return any(item[0] == Status.UNKNOWN for item in answer[3])
-    return bool(answer[1] == Status.UNKNOWN)
+def _may_have_taken_effect(reply: Reply) -> bool:
+    if reply.status is Status.OK:
+        items: Sequence[Any] = reply.read(Renewed).items
+        return any(LeaseAnswer.from_array(item).status == Status.UNKNOWN for item in items)
+    return reply.status is Status.UNKNOWN
 
 
-def _why_not_taken(answer: Answer) -> tuple[str, int]:
+def _why_not_taken(reply: Reply) -> tuple[str, int]:
     """Return the reason, and the milliseconds to wait before a retry."""
-    if answer[1] == Status.OVERLOADED:
-        return f"overloaded ({answer[4]})", int(answer[3])
-    if answer[1] == Status.NO_QUORUM:
-        return str(answer[3]), 0
+    if reply.status is Status.OVERLOADED:
+        answer = reply.read(Overloaded)
+        return f"overloaded ({answer.reason})", answer.retry_after_ms
+    if reply.status is Status.NO_QUORUM:
+        return reply.read(NoQuorum).why, 0
     return "this node is no longer the leader", 0

@@ -6,6 +6,7 @@
 from typing import Any, ClassVar
 
 from raftlock.gateways.local.model import Holder
+from raftlock_wire import answers
 from raftlock_wire.status import Status
 
 
@@ -137,16 +138,17 @@ class InvalidRequest(Refused):
 
 def refusal_of(answer: tuple[Any, ...]) -> Refused:
     """Return the error for an answer that refuses a request, or one attempt of it."""
-    _request_id, code, _final, *fields = answer
-    match status := Status(code):
+    match status := Status(answers.Answer.from_array(answer).status):
         case Status.HELD:
-            _count, owner, token, since_us = fields
-            if not token:
+            held = answers.Held.from_array(answer)
+            if not held.token:
                 return Held("the lock is being handed over to the next waiter")
-            return Held(f"held by {owner!r}", Holder(owner, token, since_us))
+            return Held(
+                f"held by {held.owner!r}", Holder(held.owner, held.token, held.since_wall_us)
+            )
         case Status.NOT_HELD:
             why = "the lock that this request acquired has since been released or has expired"
-            return GrantLost(why, answer[-1])
+            return GrantLost(why, answers.GrantOver.from_array(answer).token)
         case Status.ENDING:
             return ForceReleased("the lock was force-released, and is freed when its lease expires")
         case Status.TIMEOUT:
@@ -154,31 +156,32 @@ def refusal_of(answer: tuple[Any, ...]) -> Refused:
         case Status.CANCELLED:
             return Cancelled("the acquire was cancelled before the lock was granted; try again")
         case Status.QUOTA_EXCEEDED:
-            return QuotaExceeded(": ".join(map(str, fields)))
+            exceeded = answers.QuotaExceeded.from_array(answer)
+            return QuotaExceeded(f"{exceeded.quota}: {exceeded.limit}")
         case Status.UNAUTHENTICATED:
-            return Unauthenticated(str(fields[0]))
+            return Unauthenticated(answers.Forbidden.from_array(answer).why)
         case Status.FORBIDDEN:
-            return Forbidden(str(fields[0]))
-        case Status.BAD_REQUEST if fields[0] == "n":
-            return KeyReused("the idempotency key was already used for a different acquire")
+            return Forbidden(answers.Forbidden.from_array(answer).why)
         case Status.BAD_REQUEST:
-            return InvalidRequest(f"{fields[0]}: {fields[1]}", fields[0])
+            bad = answers.BadRequest.from_array(answer)
+            if bad.field == "n":
+                return KeyReused("the idempotency key was already used for a different acquire")
+            return InvalidRequest(f"{bad.field}: {bad.problem}", bad.field)
         case _:
             return InvalidRequest(f"refused with {status.name}")
 
 
 def renewal_refusal_of(item: tuple[Any, ...]) -> Refused:
     """Return the error for one refused lease in the answer to a renewal."""
-    code, *fields = item
-    match status := Status(code):
+    match status := Status(answers.LeaseAnswer.from_array(item).status):
         case Status.NOT_HELD:
             why = "the token does not hold the lock; stop any work that relies on it"
-            return NotHeld(why, fields[0] if fields else 0)
+            return NotHeld(why, answers.LeaseNotHeld.from_array(item).token)
         case Status.ENDING:
             return ForceReleased(
                 "the lock was force-released and cannot be renewed; stop before its lease expires"
             )
         case Status.FORBIDDEN:
-            return Forbidden(str(fields[0]))
+            return Forbidden(answers.LeaseForbidden.from_array(item).why)
         case _:
             return InvalidRequest(f"refused with {status.name}")

@@ -167,7 +167,7 @@ class ForceReleaseResult(NamedTuple):
 
 
 class AuditPage(NamedTuple):
-    """A page of this node's audit records. The fields are those of AUDIT_READ's answer, in order."""
+    """A page of this node's audit records."""
 
     applied_index: int
     spans: Sequence[Sequence[int]]

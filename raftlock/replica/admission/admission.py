@@ -153,7 +153,7 @@ class Admission:
             self._drain()
         self.inbox.end_turn(receipt_us)
         self.records.turn(self._applier.table.applied_index)
-        self._forwarder.turn(self._clients.leader_id, self._clients.numbers_over)
+        self._forwarder.turn(self._clients.leader_id, self._clients.retired_numbers)
 
     def _drain(self) -> None:
         inbox, serving = self.inbox, self._leadership.serving

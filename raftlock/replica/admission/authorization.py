@@ -11,7 +11,7 @@ from raftlock_wire.requests import AuditRead, List, Renew, Request
 from raftlock_wire.status import Status
 
 EVERYBODY = "*"
-"""In a rule: whoever is let in, also without a name."""
+"""In a rule: any client that is accepted, even one without a name."""
 LOCK, READ, FORCE, MEMBERS = "lock", "read", "force", "members"
 MAY = (LOCK, READ, FORCE, MEMBERS)
 
@@ -22,11 +22,11 @@ class Rule(NamedTuple):
     who: frozenset[str]
     may: frozenset[str]
     locks: tuple[str, ...]
-    """What the names of locks begin with; an empty text is the beginning of all."""
+    """Prefixes of lock names. The empty prefix matches every lock."""
 
 
 class Rights(NamedTuple):
-    """What one client may do, each with the beginnings of the names of locks that it is for."""
+    """What one client may do, as the prefixes of the locks that each right covers."""
 
     lock: tuple[str, ...]
     read: tuple[str, ...]
@@ -35,21 +35,21 @@ class Rights(NamedTuple):
 
     @property
     def locks_all(self) -> bool:
-        """Return whether no acquire is refused."""
+        """Return whether the client may acquire any lock."""
         return "" in self.lock
 
 
 class Access:
-    """What an access file says. It never changes: a new file makes a new one."""
+    """The contents of an access file. It is immutable: a reload creates a new one."""
 
     def __init__(self, keys: Mapping[str, str], rules: Sequence[Rule]) -> None:
-        """`keys`: the hash of each key, in hex digits, and whose it is."""
+        """`keys` maps the hexadecimal hash of each key to its owner's name."""
         self._keys = keys
         self.rules = rules
 
     @property
     def names(self) -> list[str]:
-        """Return all names that the file has, in order, those of certificates included."""
+        """Return all names in the file, sorted, including those of certificates."""
         named = {name for rule in self.rules for name in rule.who} - {EVERYBODY}
         return sorted(self.key_owners | named)
 
@@ -59,28 +59,28 @@ class Access:
         return set(self._keys.values())
 
     def owner_of(self, digest: str) -> str | None:
-        """Return whose key has this hash; None: nobody's."""
+        """Return the owner of the key with this hash, or None."""
         return self._keys.get(digest)
 
     def rights(self, name: str) -> Rights:
-        """Return what a client of this name may do; of an empty one, what everybody may."""
+        """Return what a client with this name may do. An empty name gets the rights of everybody."""
         mine = [rule for rule in self.rules if name in rule.who or EVERYBODY in rule.who]
 
-        def begin(*words: str) -> tuple[str, ...]:
+        def prefixes(*words: str) -> tuple[str, ...]:
             found = [b for rule in mine if not rule.may.isdisjoint(words) for b in rule.locks]
             return tuple(dict.fromkeys(found))
 
         return Rights(
-            lock=begin(LOCK),
-            # Who may take a lock, or end it, may also see it.
-            read=begin(LOCK, READ, FORCE),
-            force=begin(FORCE),
+            lock=prefixes(LOCK),
+            # A client that may acquire or force-release a lock may also read it.
+            read=prefixes(LOCK, READ, FORCE),
+            force=prefixes(FORCE),
             members=any(MEMBERS in rule.may for rule in mine),
         )
 
 
 def digest_of(key: str) -> str:
-    """Return the hash of a key, in hex digits: the file has no key itself."""
+    """Return the hexadecimal hash of a key. The file stores only hashes."""
     return hashlib.sha256(key.encode()).hexdigest()
 
 

@@ -26,12 +26,12 @@ from raftlock_wire.requests import Hello, Request
 from raftlock_wire.status import Status
 
 RENUMBERED_FROM = 1 << 52
-"""The ids of connections are far below."""
+"""Far above any connection id."""
 UNKNOWN_KEY = "the API key is not in the access file"
 
 
 class Clients:
-    """All connections whose requests come to this node, directly or through a follower."""
+    """All connections whose requests reach this node, directly or through a follower."""
 
     def __init__(self, *, node_id: NodeId, cluster_id: str, outbox: Outbox) -> None:
         self._node_id = node_id
@@ -39,30 +39,31 @@ class Clients:
         self._outbox = outbox
         self.local: dict[int, ClientConnection] = {}
         self.paused: dict[int, ClientConnection] = {}
-        """Those of `local` that are not read from: too much of each waits, or is without an answer."""
+        """Local connections that are not read from, because too much is queued or unanswered."""
         self.remote: dict[tuple[NodeId, int], ClientConnection] = {}
         self._forwarding: dict[int, ClientConnection] = {}
         self._renumbered: dict[int, ClientConnection] = {}
-        """Connections that the leader knows under another number than their own."""
+        """Connections whose requests are forwarded under a number other than their id."""
         self._last_number = 0
-        """The last of these numbers; 0: this process had no connection yet."""
-        self.numbers_over: list[int] = []
-        """Numbers that are in use no more, until the leader is told: it may be the one that was lost for a moment."""
+        """The last such number, or 0 before the first connection."""
+        self.retired_numbers: list[int] = []
+        """Retired numbers that the leader has not been told of. It may be the same leader."""
         self.leader_id = NO_NODE
-        """Whom requests can be sent on to."""
+        """The reachable leader, to which requests are forwarded."""
         self._access: Access | None = None
-        """Who may do what; None: everybody may do everything."""
+        """The access rules, or None if everything is allowed."""
 
     def opened(self, conn_id: int, address: str, principal: str) -> None:
-        """Know a new connection."""
-        # Ids begin at random in each process, and so do these numbers: what comes late for an earlier one is nobody's.
+        """Register a new connection."""
+        # Ids start at a random value in each process, and so do these numbers. A late result for
+        # an earlier process therefore matches no connection.
         self._last_number = self._last_number or RENUMBERED_FROM + conn_id
         self.local[conn_id] = ClientConnection(
             node=NO_NODE, conn_id=conn_id, principal=principal, address=address
         )
 
     def resume(self) -> list[int]:
-        """Return the paused connections of which more is welcome again, and forget that they were paused."""
+        """Unpause the connections that can take input again, and return their ids."""
         resumed = [conn_id for conn_id, origin in self.paused.items() if origin.wants_input]
         for conn_id in resumed:
             del self.paused[conn_id]
@@ -78,7 +79,7 @@ class Clients:
         return origin
 
     def behind(self, node: NodeId, conn_id: int, principal: str, address: str) -> ClientConnection:
-        """Return the origin of a connection that a follower serves (R7: its envelope, from members only)."""
+        """Return a connection that a follower serves. Only members can vouch for one (R7)."""
         origin = self.remote.get((node, conn_id))
         if origin is None:
             origin = ClientConnection(
@@ -136,7 +137,7 @@ class Clients:
         )
 
     def allow(self, access: Access) -> list[ClientConnection]:
-        """Let the clients do what an access file says from now on. Return those whose key it does not know any more."""
+        """Apply an access file, and return the connections whose key it no longer lists."""
         self._access = access
         revoked = []
         rights: dict[str, Rights] = {}
@@ -144,7 +145,7 @@ class Clients:
             name = origin.principal
             if origin.key and access.owner_of(origin.key) != name:
                 revoked.append(origin)
-                # What came of it and is not handled yet is nobody's.
+                # Its queued frames get only the rights of everybody.
                 name = ""
             if name not in rights:
                 rights[name] = access.rights(name)
@@ -157,12 +158,12 @@ class Clients:
         """Record requests that were forwarded to the leader."""
         for request in requests:
             origin.outstanding[request.id] = None
-        # A client that closed right after its request waits for nothing.
+        # A client that has closed since its request needs no answer.
         if origin.conn_id in self.local:
             self._forwarding[origin.conn_id] = origin
 
     def result(self, number: int, messages: Sequence[Array]) -> None:
-        """Hand on what the leader answered, less what was answered UNKNOWN meanwhile."""
+        """Relay the leader's answers and events to a connection."""
         origin = self._renumbered.get(number) or self.local.get(number)
         if origin is None or origin.number != number:
             return
@@ -171,7 +172,7 @@ class Clients:
             self._forwarding.pop(origin.conn_id, None)
 
     def leader_lost(self) -> None:
-        """Answer UNKNOWN for all that was sent on, and tell every attached client that its routes are gone (R6, R7)."""
+        """Answer UNKNOWN to all forwarded requests, and announce ROUTES_LOST (R6, R7)."""
         for origin in self._forwarding.values():
             answers = [Unknown(id=request_id) for request_id in origin.outstanding]
             origin.outstanding.clear()
@@ -183,12 +184,12 @@ class Clients:
                 self._outbox.event(origin, RoutesLost())
 
     def _renumber(self, origin: ClientConnection) -> None:
-        """Send a connection's next requests on under another number.
+        """Forward a connection's later requests under a new number.
 
-        The ids of those that were answered UNKNOWN are free again. A result that comes late would answer what is asked
-        under the same id next: a client would hold one lock by the token of another.
+        The client may reuse the ids that were answered UNKNOWN. A late result would then answer the
+        wrong request, and the client would hold one lock with the token of another.
         """
-        self.numbers_over.append(origin.number)
+        self.retired_numbers.append(origin.number)
         self._renumbered.pop(origin.number, None)
         self._last_number += 1
         origin.number = self._last_number
@@ -196,7 +197,7 @@ class Clients:
 
 
 def _authenticate(origin: ClientConnection, key: str | None, access: Access) -> bool:
-    """Learn who a client is and what it may do. Return False for a key that is nobody's."""
+    """Set a client's principal and rights. Return False if its key is unknown."""
     if key is not None:
         origin.key = digest_of(key)
         name = access.owner_of(origin.key)

@@ -1,7 +1,6 @@
-"""What waits for its turn, a line for each source: deficit round robin (Shreedhar and Varghese, SIGCOMM 1995).
+"""A fair queue: deficit round robin (Shreedhar and Varghese, SIGCOMM 1995).
 
-It owns the order in which sources are served, and nothing else: who sends a thousand items waits for itself, not the
-others for it. It must not know what an item is.
+A source that queues a thousand items delays itself, and not the others.
 """
 
 from collections import deque
@@ -18,23 +17,23 @@ class _Line[Source: Hashable, Item]:
 
 
 class FairQueue[Source: Hashable, Item]:
-    """Lines of items. Within a line the order is that of arrival; each line gets the same share of the work."""
+    """One FIFO line per source. Each line gets the same share of the work."""
 
     def __init__(self) -> None:
         self._lines: dict[Source, _Line[Source, Item]] = {}
         self._turns: deque[_Line[Source, Item]] = deque()
         self.count = 0
-        """As `len`, for what looks in every turn: a call takes ten times as long."""
+        """The number of items. Hot paths read it directly, to save the call of `len`."""
 
     def __len__(self) -> int:
         return self.count
 
     def __contains__(self, source: Source) -> bool:
-        """Return whether something of a source waits."""
+        """Return whether a source has items queued."""
         return source in self._lines
 
     def add(self, source: Source, item: Item, share: int) -> None:
-        """Let an item wait. A new line goes behind all others, with a whole share to begin with."""
+        """Append an item. A new line starts last, with a full share of credit."""
         line = self._lines.get(source)
         if line is None:
             self._lines[source] = line = _Line(source, share)
@@ -43,10 +42,10 @@ class FairQueue[Source: Hashable, Item]:
         self.count += 1
 
     def take(self, share: int) -> tuple[Source, Item]:
-        """Remove and return the next item. A line is served until its credit is used up, then the next one.
+        """Remove and return the next item. Raise IndexError if the queue is empty.
 
-        Raise IndexError when nothing waits. A line that is empty is forgotten, with its credit and its debt: who asks
-        for one thing at a time never waits for what it asked before.
+        A line is served until its credit is used up. An empty line is forgotten along with its
+        debt, so a source that queues one item at a time never pays for earlier ones.
         """
         line = self._turns[0]
         while line.credit <= 0 or not line.items:
@@ -64,7 +63,7 @@ class FairQueue[Source: Hashable, Item]:
         return line.source, item
 
     def charge(self, source: Source, cost: int) -> None:
-        """Take what an item of a line has cost off its credit, before the next is taken."""
+        """Deduct an item's cost from its line's credit. Call it before the next `take`."""
         line = self._lines.get(source)
         if line is not None:
             line.credit -= cost
@@ -75,12 +74,12 @@ class FairQueue[Source: Hashable, Item]:
         if line is None:
             return []
         self.count -= len(line.items)
-        # Its turn comes and finds nothing. To look for it here would take long, and ten thousand may be dropped together.
+        # `take` skips the empty line. Removing it here would be quadratic when thousands drop.
         dropped, line.items = list(line.items), deque()
         if not self.count:
             self._turns.clear()
         return dropped
 
     def heads(self) -> list[Item]:
-        """Return the first item of each line: nothing that waits is older than the oldest of them."""
+        """Return the first item of each line. The oldest item is among them."""
         return [line.items[0] for line in self._turns if line.items]

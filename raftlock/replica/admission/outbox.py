@@ -28,7 +28,10 @@ class Outbox:
         """Add answers, each of which ends the attempt with its request id."""
         if origin.opening or origin.concealed:
             answers = [screen(origin, answer) for answer in answers]
-        self.screened_answers(origin, answers)
+            self.screened_answers(origin, answers)
+        else:
+            origin.in_flight -= len(answers)
+            self._messages[origin] += answers
 
     def screened_answers(self, origin: ClientConnection, answers: Sequence[object]) -> None:
         """Add answers that have passed through `screen`, or have no need to."""

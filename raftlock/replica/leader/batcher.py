@@ -1,11 +1,9 @@
-"""Gathers one batch a turn: groups of requests in their envelopes, and the leader's own commands.
+"""Builds log entries from groups of client requests and the leader's own commands.
 
-It owns what has been let in and not yet proposed. It must not know about consensus.
-
-While the log is being written much may gather, and more than fits into one entry. Each connection has its share of the
-next one then: who asks for one lock is in it, whatever a neighbour has sent before. And connections that ask for much at
-a time have little of the log together, so that the others' entries do not wait behind theirs until these are applied.
-Where nobody else has asked for a while, they have all of it.
+More than fits into one entry can accumulate during a log write. Each connection then gets a fair
+share of the next entry. Heavy connections, those with many requests in flight, also share a small
+limit on unapplied commands, so that other clients do not queue behind them. That limit is lifted
+while they are the only clients.
 """
 
 from collections.abc import Callable, Sequence
@@ -25,16 +23,15 @@ type Affects = Callable[[str, LeaseRequest], bool]
 BATCH_SIZE_MAX = 1 << 20
 """A batch ends after the group that reaches this size; a group is at most a frame."""
 BATCH_COMMANDS_MAX = 1_024
-"""Apply stops for nothing within a batch, and an acquire that waits takes 25 us on a slow machine."""
+"""Apply cannot pause within an entry, so this bounds how long it blocks the event loop."""
 BATCHES_A_WRITE = 4
-"""Entries that are proposed at once, and synced together: a slow disk takes as many commands as a fast one."""
+"""Entries that are proposed and synced together, so that a slow disk does not limit throughput."""
 BATCH_SHARE = 256
-"""Commands of one connection before the next connection has its turn, while there are others."""
+"""Commands of one connection before the next connection is served."""
 HEAVY_COMMANDS_MAX = 512
-"""Commands in the log and not applied yet, of all connections with more than LIGHT_REQUESTS_MAX requests without an
-answer, while others ask too: their requests come after no more of them than that, and a frame."""
+"""Unapplied commands of all heavy connections while others are active. One frame may exceed it."""
 ENTRIES_ALONE = 32
-"""After so many entries without a request of anybody else, they may have as much as a write takes."""
+"""After this many entries without any other client, heavy connections may fill a whole write."""
 
 
 @dataclass(slots=True)
@@ -58,7 +55,7 @@ class Batch(NamedTuple):
     data: bytes
     groups: tuple[Group, ...]
     heavy: int
-    """Commands of connections that ask for much at a time."""
+    """How many of its commands are from heavy connections."""
 
 
 class Batcher:
@@ -67,14 +64,14 @@ class Batcher:
     def __init__(self) -> None:
         self._arrived: list[Group] = []
         self._size = self._commands = 0
-        """Of what came."""
+        """The bytes and commands in `_arrived`."""
         self._backlog: FairQueue[ClientConnection, Group] = FairQueue()
-        """What did not fit into the entries before."""
+        """Groups that did not fit into earlier entries."""
         self._heavy: FairQueue[ClientConnection, Group] = FairQueue()
-        """What connections asked for that ask for much at a time."""
+        """Groups of connections with more than LIGHT_REQUESTS_MAX requests in flight."""
         self._heavy_in_log = 0
         self._alone = 0
-        """Entries since one that held a request of anybody else."""
+        """Entries since the last one with a request of a light connection."""
         self._own: list[Request] = []
         self._hooks: list[Any] = []
         """One for each of the leader's own commands."""
@@ -102,11 +99,11 @@ class Batcher:
         sheddable: int,
         hooks: tuple[Any, ...] = (),
     ) -> None:
-        """Add requests of a client, with their own bytes (decision 2)."""
+        """Add a client's requests. `body` is their encoding, which is logged unchanged."""
         encoded = array_header(2 + len(requests)) + origin.envelope + body
         content = (origin.principal, origin.address, *requests)
         group = Group(origin, requests, content, encoded, sheddable, hooks)
-        # One whose earlier requests still wait there must not overtake itself.
+        # A connection stays heavy while it has groups queued there, to keep them in order.
         if origin.in_flight > LIGHT_REQUESTS_MAX or (self._heavy.count and origin in self._heavy):
             self._heavy.add(origin, group, BATCH_SHARE)
             return
@@ -115,7 +112,7 @@ class Batcher:
         self._commands += len(requests)
 
     def command(self, request: Request, hook: Any = None) -> None:
-        """Add a command of the leader's own. Those of a turn go first, in order."""
+        """Add a command of the leader's own. These go first in an entry, in order."""
         self.commands((request,), hook)
 
     def commands(self, requests: Sequence[Request], hook: Any) -> None:
@@ -128,12 +125,12 @@ class Batcher:
     ) -> Batch:
         """Remove and return what fits into one entry.
 
-        `renewals` are counts by token: of leases that a command of this entry `affects` they leave with it, in a command
-        of the leader's own before it. A client's own bytes stay as they are (decision 2).
+        `renewals` holds counts of unlogged renewals by token. Those of the leases that this entry
+        `affects` are removed from it, and logged in a command at the start of the entry.
         """
         groups: list[Group] = []
         size = commands = 0
-        # Up to half of an entry is for clients while they wait: logged renewals are the leader's own commands too.
+        # Reserve up to half of the entry for clients: logged renewals alone could fill it.
         wanted = BATCH_COMMANDS_MAX if self._backlog.count or self._heavy.count else self._commands
         most = max(BATCH_COMMANDS_MAX // 2, BATCH_COMMANDS_MAX - wanted)
         own, hooks = self._own[:most], self._hooks[:most]
@@ -164,7 +161,7 @@ class Batcher:
         return Batch(data, tuple(groups), heavy)
 
     def applied(self, batch: Batch) -> None:
-        """Learn that an entry is applied: the next requests of those who ask for much may follow."""
+        """Record that an entry is applied, which makes room for heavy connections."""
         self._heavy_in_log -= batch.heavy
 
     def _take_all(self) -> list[Group]:
@@ -173,7 +170,7 @@ class Batcher:
         return arrived
 
     def _take_shares(self, groups: list[Group], size: int, commands: int) -> None:
-        """Fill an entry that has so much already, each connection in its turn."""
+        """Fill the rest of an entry, with a fair share for each connection."""
         backlog = self._backlog
         for group in self._take_all():
             assert group.origin is not None
@@ -191,7 +188,7 @@ class Batcher:
         return group
 
     def drain(self) -> list[Group]:
-        """Remove everything and return it: leadership is lost, none of it was appended."""
+        """Remove and return everything, after a loss of leadership. None of it was appended."""
         groups = [
             waiting.take(BATCH_SHARE)[1]
             for waiting in (self._heavy, self._backlog)

@@ -77,7 +77,7 @@ class Leadership:
         """Lists that await a ReadIndex round. One turn answers all of them."""
         self.member_requests: list[Read] = []
         """Confirmed requests about the members, for `Members` to answer."""
-        self.forbidden: list[tuple[ClientConnection, Forbidden]] = []
+        self.forbidden: list[tuple[ClientConnection, Answer]] = []
         """This turn's unlogged FORBIDDEN answers, for `RefusalCounts` to count."""
         self.renewals = Renewals(
             leases=self.leases,

@@ -18,30 +18,30 @@ from raftlock_wire.status import Status
 
 
 class Refusal(NamedTuple):
-    """Why a change is not made, for programs and for people."""
+    """Why a change is refused: a code for programs, and a text for people."""
 
     cause: str
     why: str
 
 
 class Seen(NamedTuple):
-    """What a leader knows of who could do what."""
+    """A leader's view of its peers."""
 
     node_id: NodeId
     """The leader."""
     peers: dict[NodeId, PeerView]
 
     def reachable(self, voters: frozenset[NodeId]) -> int:
-        """Return how many of these keep up with the leader, itself counted."""
+        """Return how many of these voters keep up with the leader, counting the leader."""
         return sum(
             v == self.node_id or (v in self.peers and self.peers[v].keeps_up) for v in voters
         )
 
 
 def planned(now: Membership, request: MemberRequest, seen: Seen) -> Membership | Refusal | None:
-    """Return the membership that a change leads to, or why it is not made; None: it is so already.
+    """Return the membership after a change, a refusal, or None if nothing would change.
 
-    A change names the incarnation, so that one that comes late, or twice, never means the directory after it.
+    A change names the incarnation, so a late or repeated one cannot affect a newer data directory.
     """
     node_id, incarnation = NodeId(request.node_id), request.incarnation
     if isinstance(request, AddMember):
@@ -115,7 +115,7 @@ def _removed(
 
 
 def _with_majority(new: Membership, seen: Seen) -> Membership | Refusal:
-    """Refuse a membership whose voters could not commit it: it would never end, and nothing after it."""
+    """Refuse a membership that its voters could not commit, which would block the log."""
     need, there = len(new.voters) // 2 + 1, seen.reachable(new.voters)
     if there < need:
         why = (
@@ -140,7 +140,7 @@ def _record(read: Read, request: MemberRequest, status: Status, why: str) -> Mem
 
 
 class Members:
-    """Requests about the members at this node while it leads."""
+    """Answers requests about the members while this node leads."""
 
     def __init__(
         self,
@@ -158,12 +158,14 @@ class Members:
         self._raft = raft
         self._leadership = leadership
         self._effects = effects
-        self._pending: tuple[Index, Read] | None = None
+        self._pending: Read | None = None
+        """The request whose change is in the log, at `_pending_index`."""
+        self._pending_index = Index(0)
         self._told_behind: tuple[str, str, int, str] | None = None
-        """Who was refused last because a learner is behind, and which learner."""
+        """The client and the learner of the last refusal, if its cause was that the learner lags."""
 
     def turn(self, *, stamp_us: int, wall_us: int) -> None:
-        """Answer or propose what was confirmed: this node led when it came, and leads now."""
+        """Answer or propose the requests that a ReadIndex round has confirmed."""
         reads, self._leadership.member_requests = self._leadership.member_requests, []
         for read in reads:
             if isinstance(read.request, MemberRequest):
@@ -204,9 +206,9 @@ class Members:
     def _change(
         self, read: Read, request: MemberRequest, *, stamp_us: int, wall_us: int
     ) -> Answer | None:
-        """Begin a change, which is answered when it is applied (None), or return the answer."""
+        """Return the answer, or None if the change was proposed and is answered when applied."""
         raft = self._raft
-        # First of all: what the change before it comes to is not known yet, and so neither is what this one means.
+        # This comes first: a change's meaning depends on the outcome of the one before it.
         if self._pending is not None or not raft.membership_settled:
             return overloaded(request.id, "members", limits.MEMBERS_RETRY_MS)
         seen = Seen(self._node_id, {view.node_id: view for view in raft.peer_views()})
@@ -223,15 +225,15 @@ class Members:
             return overloaded(request.id, "members", limits.MEMBERS_RETRY_MS)
         except NotLeader:
             return NoQuorum(id=request.id, why="leadership is being handed over")
-        self._pending = (index, read)
-        # Behind the change in the log: there is no record of one that is not there. And not with the next batch, which
-        # waits for the disk: a leader that removes itself has handed over by then.
+        self._pending, self._pending_index = read, index
+        # The record follows the change, so it never describes one that is missing. It cannot wait
+        # for the next batch: a leader that removes itself has stepped down by then.
         data = alone(_record(read, request, Status.OK, ""))
         raft.propose(EntryKind.BATCH, data, stamp_us=stamp_us, wall_us=wall_us)
         return None
 
     def _note_refusal(self, read: Read, request: MemberRequest, refusal: Refusal) -> None:
-        """Let the log say who was refused, but not again who waits for a learner, and asks five times a second."""
+        """Log a refusal, except the repeats of a client that polls for a learner to catch up."""
         asked = (read.origin.principal, read.origin.address, request.node_id, request.incarnation)
         if refusal.cause == "behind" and asked == self._told_behind:
             return
@@ -240,7 +242,7 @@ class Members:
         self._leadership.batcher.command(record)
 
     def applied(self, entry: Entry) -> None:
-        """Answer the change that this entry is, if somebody here waits for it (R4)."""
+        """Handle an applied membership entry, and answer the request that proposed it (R4)."""
         members = decode_membership(entry.data)
         self._effects.notice(
             "members",
@@ -250,14 +252,12 @@ class Members:
         )
         if self._incarnation in members.removed[-1:]:
             self._effects.notice("removed", index=entry.index)
-        if self._pending is not None and self._pending[0] == entry.index:
-            read = self._pending[1]
-            self._pending = None
+        if self._pending is not None and self._pending_index == entry.index:
+            read, self._pending = self._pending, None
             self._leadership.finish(read, Answer(id=read.request.id))
 
     def end(self) -> None:
-        """Answer UNKNOWN for a change that was appended: leadership is lost (R4)."""
+        """Answer UNKNOWN to an appended change, after a loss of leadership (R4)."""
         if self._pending is not None:
-            read = self._pending[1]
-            self._pending = None
+            read, self._pending = self._pending, None
             self._leadership.finish(read, Unknown(id=read.request.id))

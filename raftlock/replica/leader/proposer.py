@@ -1,7 +1,4 @@
-"""What a leader asks of consensus: an entry for what has gathered, and a round for what waits to be read.
-
-It owns the batches that are in the log and not applied yet. It must not know what apply will make of them.
-"""
+"""Proposes a leader's batches to Raft, and starts its ReadIndex rounds."""
 
 from raftlock.locks import LockTable
 from raftlock.raft import Raft, Role
@@ -13,15 +10,18 @@ from raftlock_wire.entry import EntryKind
 from raftlock_wire.ids import Index
 
 STAMP_EVERY_US = 500_000
-"""While a stamp in the log ends something, it is never further behind the lease clock (L6)."""
+"""How far the log's last stamp may lag behind the lease clock while anything depends on it (L6)."""
 KEEP_ALIVE_ROUNDS_US = 75_000
-"""Keep-alives have a round of their own only if there was no round for so long: it takes a turn of every node, and a thousand
-sessions would ask for 300 a second. Else they go with the next heartbeat, entry or read, or in the first turn after that time."""
+"""The least time since the last round before keep-alives alone start another.
+
+A round costs a turn on every node, and a thousand sessions would ask for 300 a second. Until then,
+keep-alives share the round of the next heartbeat, entry or read.
+"""
 _NO_GROUPS = b"\x90"
 
 
 class Proposer:
-    """The proposals of this node's leadership."""
+    """Tracks a leader's batches from their proposal until they are applied."""
 
     def __init__(
         self,
@@ -37,10 +37,10 @@ class Proposer:
         self._counters = counters
         self._batches: dict[Index, Batch] = {}
         self._own_round_us = 0
-        """From when on keep-alives may have a round of their own again, on the lease clock."""
+        """When keep-alives may next start a round, on the lease clock."""
         self._trial_wanted = False
         self.on_trial = False
-        """Whether the last entry did not wait for the write before it, and the log is not written yet."""
+        """Whether the last entry is a trial: it was proposed during an unfinished log write."""
 
     def __len__(self) -> int:
         return len(self._batches)
@@ -48,7 +48,7 @@ class Proposer:
     @property
     def allowed(self) -> bool:
         """Return whether an entry may be proposed now."""
-        # While the log is being written the next batch gathers by itself (decision 1).
+        # Group commit: requests accumulate into the next batch while the log is being written.
         return (
             (self._log_writer.since_us is None or self._trial_wanted)
             and self._leadership.serves_from is not None
@@ -58,7 +58,7 @@ class Proposer:
 
     @property
     def wants_turn(self) -> bool:
-        """Return whether something has gathered that could be proposed, or asked of the majority, at once."""
+        """Return whether an entry could be proposed, or a round started, at once."""
         leadership = self._leadership
         if leadership.serving and leadership.reads.wants_round and leadership.reads.is_pressing:
             return True
@@ -67,11 +67,11 @@ class Proposer:
         )
 
     def want_trial(self) -> None:
-        """Let one entry go beside the write that is under way, if only an empty one: it shows whether the others can write."""
+        """Allow one entry, even an empty one, during this write, to test whether others can write."""
         self._trial_wanted = True
 
     def propose(self, table: LockTable, *, stamp_us: int, wall_us: int) -> None:
-        """Begin a round if one is wanted, and propose what has gathered, or else a stamp that is due."""
+        """Start a round if one is wanted, and propose the pending batch, or a stamp that is due."""
         leadership = self._leadership
         if leadership.serving and leadership.reads.wants_round and self._round_pays(stamp_us):
             self._begin_round(stamp_us)
@@ -109,7 +109,7 @@ class Proposer:
             self._counters.round_began(number)
 
     def _propose_batches(self, table: LockTable, stamp_us: int, wall_us: int) -> None:
-        """Propose as much as one write of the log takes: nearly always that is one entry."""
+        """Propose as much as one log write takes, which is nearly always one entry."""
         leadership, size = self._leadership, 0
         for _ in range(BATCHES_A_WRITE):
             batch = leadership.take_batch(table)
@@ -131,14 +131,14 @@ class Proposer:
         )
 
     def applied(self, index: Index) -> Batch | None:
-        """Return the batch of an entry that is being applied, if it is one of ours, and forget it."""
+        """Remove and return the batch of an entry, or None if this leader did not propose it."""
         batch = self._batches.pop(index, None)
         if batch is not None:
             self._leadership.batcher.applied(batch)
         return batch
 
     def end(self) -> list[Batch]:
-        """Return and forget what is not applied: leadership is lost."""
+        """Remove and return the unapplied batches, after a loss of leadership."""
         batches = list(self._batches.values())
         self._batches.clear()
         self._own_round_us = 0

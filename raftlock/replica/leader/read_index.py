@@ -61,7 +61,7 @@ class Renewal:
 
 
 class RenewItem(NamedTuple):
-    """One lease of a renewal, on its way."""
+    """One lease of a renewal in progress."""
 
     renewal: Renewal
     position: int
@@ -69,24 +69,24 @@ class RenewItem(NamedTuple):
     token: int
     receipt_us: int
     rev: int
-    """The lease's rev at the receipt: if it is another one at the answer, the lease is looked at anew."""
+    """The lease's rev at the receipt. If it has changed by the answer, the renewal starts over."""
 
 
 class GroupRenewal(NamedTuple):
-    """Leases of a renewal that go their way together, in columns."""
+    """Leases of a renewal that are handled together, as parallel sequences."""
 
     renewal: Renewal
     receipt_us: int
     positions: Sequence[int]
-    """In the request, in order."""
+    """Their positions in the request, ascending."""
     tokens: Sequence[int]
     terms: Sequence[Terms]
     """As they were at the receipt."""
     group: RenewalGroup
-    """What they were re-armed in."""
+    """The group whose timer they share."""
 
     def only(self, wanted: Sequence[object]) -> GroupRenewal:
-        """Return those for which `wanted` has something true."""
+        """Return the leases whose element of `wanted` is true."""
         if all(wanted):
             return self
         return self._replace(
@@ -104,7 +104,7 @@ class GroupRenewal(NamedTuple):
 
 
 class Read(NamedTuple):
-    """A request that is answered by the state when its round is confirmed."""
+    """A request that is answered from the state once its round is confirmed."""
 
     origin: ClientConnection
     request: Request
@@ -115,16 +115,16 @@ type Waiting = Read | RenewItem | GroupRenewal
 
 
 class Reads:
-    """What waits for quorum rounds, in order."""
+    """The requests that wait for ReadIndex rounds, in order."""
 
     def __init__(self) -> None:
         self._fresh: list[Waiting] = []
         self._asked: deque[tuple[int, list[Waiting]]] = deque()
         self.is_pressing = False
-        """Whether a caller waits for the next round. Nobody does for a keep-alive: it counts from when it was sent."""
+        """Whether the next round is urgent. A keep-alive is not: it counts from when it was sent."""
 
     def add(self, waiting: Waiting, *, pressing: bool = True) -> None:
-        """Let a request wait for the next round: one sent after now."""
+        """Queue a request for the next round that starts."""
         self._fresh.append(waiting)
         self.is_pressing |= pressing
 
@@ -142,7 +142,7 @@ class Reads:
         return bool(self._fresh) and not self._asked
 
     def round_begins(self, number: int) -> None:
-        """Bind all that came so far to a round that is sent after this."""
+        """Bind all queued requests to a round that is about to be sent."""
         self._asked.append((number, self._fresh))
         self._fresh, self.is_pressing = [], False
 
@@ -154,7 +154,7 @@ class Reads:
         return ready
 
     def drain(self) -> list[Waiting]:
-        """Remove and return everything: leadership is lost."""
+        """Remove and return everything, after a loss of leadership."""
         everything = [waiting for _, batch in self._asked for waiting in batch] + self._fresh
         self._asked.clear()
         self._fresh, self.is_pressing = [], False

@@ -1,6 +1,6 @@
-"""Where a leader sends the events of each session: to the connection that last spoke for it (rule R6).
+"""Where a leader sends each session's events: to the connection that last used it (R6).
 
-A hint, in memory only. It must not know what an event says.
+Routes are hints, and are kept in memory only.
 """
 
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from raftlock.replica.admission.connection import ClientConnection
 
 
 class Routes:
-    """Sessions and their connections, each findable from the other."""
+    """A two-way map between sessions and connections."""
 
     def __init__(self) -> None:
         self._origins: dict[int, ClientConnection] = {}
@@ -19,11 +19,11 @@ class Routes:
         return iter(self._origins)
 
     def of(self, session: int) -> ClientConnection | None:
-        """Return where a session's events go; None: nobody is known to wait for them."""
+        """Return the connection for a session's events, or None if none is known."""
         return self._origins.get(session)
 
     def lead(self, session: int, origin: ClientConnection) -> None:
-        """Send the events of a living session to this connection from now on."""
+        """Send the events of a live session to this connection from now on."""
         before = self._origins.get(session)
         if before is not origin:
             if before is not None:
@@ -44,7 +44,7 @@ class Routes:
         origin.routed.clear()
 
     def clear(self) -> None:
-        """Forget all: leadership is lost."""
+        """Forget all routes, after a loss of leadership."""
         for origin in self._origins.values():
             origin.routed.clear()
         self._origins.clear()

@@ -1,10 +1,9 @@
-"""A leader whose disk is full, or does not answer, lets another node lead (decision 17).
+"""Transfers leadership away from a leader whose disk is full or stuck.
 
-It owns when that was last tried. It must not know what is written.
-
-Nodes may share a disk, or a host that holds all their disks up. A hand-over then only costs an election. That the others
-have an entry which the leader is still writing proves nothing: they may have been done just before the stall, or be the first
-after it. So one more entry is proposed as a trial, and the leader goes only if they are well ahead with that one too.
+Nodes may share a disk, or a host that stalls all their disks, and a transfer then only costs an
+election. That followers have an entry which the leader is still writing proves nothing: they may
+have finished just before the stall, or first after it. So the leader proposes one more entry as a
+trial, and steps aside only if the followers are well ahead with that one too.
 """
 
 from raftlock.raft import Raft, Role
@@ -14,11 +13,11 @@ from raftlock.replica.leader.proposer import Proposer
 from raftlock_wire.ids import NO_NODE
 
 HAND_OVER_EVERY_US = 60_000_000
-"""A leader whose disk is full hands over at most so often: where all disks are full, nobody else can do better."""
+"""The least time between transfers for a full disk, since every disk may be full."""
 
 
 def hand_over(raft: Raft, now_us: int) -> bool:
-    """Begin to transfer leadership to the member that would serve soonest. Return whether there is one to try."""
+    """Start a transfer to the member that could serve soonest. Return False if there is none."""
     target = raft.transfer_target()
     if raft.role is not Role.LEADER or target == NO_NODE:
         return False
@@ -27,7 +26,7 @@ def hand_over(raft: Raft, now_us: int) -> bool:
 
 
 class DiskGuard:
-    """Watches the writes of the log. One that takes longer than `stuck_us` is stuck; half of that is well ahead."""
+    """Watches log writes. One is stuck after `stuck_us`, and a lead of half that is well ahead."""
 
     def __init__(
         self,
@@ -45,12 +44,12 @@ class DiskGuard:
         self._stuck_us = stuck_us
         self._handed_over_us: int | None = None
         self._counted_from_us = 0
-        """When the write under way would have begun without this node's stalls since; of no effect on a later write."""
+        """The start of the current write, moved forward by this node's own stalls since."""
         self._lags_since_us: int | None = None
-        """Since when all is committed without this leader's disk, without its stalls too."""
+        """Since when entries commit without this leader's disk, likewise moved forward."""
 
     def stalled(self, missed_us: int) -> None:
-        """Learn that this node was not running for so long: nor could it see the end of a write."""
+        """Discount a time in which this node was not running, and could not see a write finish."""
         since_us = self._log_writer.since_us
         if since_us is not None:
             self._counted_from_us = max(self._counted_from_us, since_us) + missed_us

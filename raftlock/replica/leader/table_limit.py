@@ -1,17 +1,18 @@
-"""The default limit on the table's size, which the leader derives from the members' memory and logs as a setting."""
+"""The default limit on the table's size, which the leader derives from the members' memory."""
 
 from collections.abc import Collection
 
 from raftlock.locks import SIZE_SINCE, LockTable
 
 RESERVED_SIZE = 256 << 20
-"""Memory that a node needs beside its table: the interpreter, the log since the last snapshot, and buffers."""
+"""Memory that a node needs beside its table: the interpreter, the recent log, and buffers."""
 
 
 def default_limit(memory_size: int) -> int:
     """Return the limit for members with this much memory, in bytes.
 
-    It is half of what the reserve leaves, because a node that installs a snapshot holds two tables for a while.
+    It is half of what the reserve leaves, because a node holds two tables while it installs a
+    snapshot.
     """
     return max((memory_size - RESERVED_SIZE) // 2, memory_size // 8)
 
@@ -27,7 +28,7 @@ class TableLimit:
         self._proposed = 0
 
     def to_propose(self, table: LockTable, memory_sizes: Collection[int]) -> int:
-        """Return a new limit, once, or 0. `memory_sizes` has a value for each member, 0 where it is unknown."""
+        """Return a new limit, once, or 0. `memory_sizes` has each member's memory, 0 if unknown."""
         smallest = min(filter(None, memory_sizes), default=0)
         if not smallest or table.version < SIZE_SINCE:
             return 0
@@ -35,7 +36,7 @@ class TableLimit:
             default_limit(smallest),
             self._proposed or table.settings.table_size_max_auto,
         )
-        # A member that is down may be the smallest, and must be able to load the table when it returns.
+        # A member that is down may be the smallest, and must be able to load the table later.
         if limit == current or (0 < current < limit and not all(memory_sizes)):
             return 0
         self._proposed = limit

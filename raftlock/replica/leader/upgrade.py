@@ -1,7 +1,4 @@
-"""Which versions of the state machine the members support, and when the leader raises the one in force (decision 7).
-
-It owns what each linked member has said. It must not know how it was said, nor what a version changes.
-"""
+"""Tracks the state machine versions that members support, to decide when the leader upgrades."""
 
 from collections.abc import Iterable
 
@@ -9,7 +6,7 @@ from raftlock_wire.ids import NodeId
 
 
 class MemberVersions:
-    """What the members have said that they support, each by the hello of a link that still stands."""
+    """The newest version that each member announced in the hello of a link that is still open."""
 
     def __init__(self, *, node_id: NodeId, version_max: int) -> None:
         """`version_max`: the highest version that this build knows."""
@@ -18,18 +15,21 @@ class MemberVersions:
         self._said: dict[NodeId, int] = {}
         self._said_last: dict[NodeId, int] = {}
         self.proposed = 0
-        """The version that this leadership has proposed last: it is on its way, or in force."""
+        """The last version that this leader proposed."""
 
     def said(self, peer: NodeId, version_max: int) -> None:
-        """Learn which version a member supports, from its hello or its answer to ours."""
+        """Record the version that a member announced."""
         self._said[peer] = self._said_last[peer] = version_max
 
     def last_said(self, peer: NodeId) -> int:
-        """Return the version in a member's last hello. Nothing reaches a member that has sent none, so any will do then."""
+        """Return the version in a member's last hello.
+
+        Nothing reaches a member that has sent none, so any version will do for it.
+        """
         return self._said_last.get(peer, self.version_max)
 
     def lost(self, peer: NodeId) -> None:
-        """Forget a member whose link is lost: the process that calls again may be of an older build."""
+        """Forget a member whose link is lost, since it may reconnect with an older build."""
         self._said.pop(peer, None)
 
     def begin(self) -> None:
@@ -37,7 +37,7 @@ class MemberVersions:
         self.proposed = 0
 
     def to_raise(self, members: Iterable[NodeId], active: int) -> int:
-        """Return the version that every member supports if it is higher than the one in force, else 0; each once."""
+        """Return, once, a version above `active` that every member supports. Otherwise return 0."""
         supported = self.version_max
         if supported <= active:
             return 0
