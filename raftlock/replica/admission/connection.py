@@ -9,6 +9,7 @@ from raftlock_wire import limits
 from raftlock_wire.answers import Answer, QuotaExceeded
 from raftlock_wire.codec import pack
 from raftlock_wire.ids import NO_NODE, NodeId
+from raftlock_wire.limits import CLIENT_WAITING_SIZE_MAX, REQUESTS_PER_CONNECTION_MAX
 from raftlock_wire.requests import Request
 
 
@@ -113,7 +114,7 @@ class ClientConnection:
     def wants_input(self) -> bool:
         """Return False while too much of its input is queued or unanswered."""
         return (
-            self.in_flight < limits.REQUESTS_PER_CONNECTION_MAX
-            and len(self.concealed) < limits.REQUESTS_PER_CONNECTION_MAX
-            and self.waiting_size < limits.CLIENT_WAITING_SIZE_MAX
+            self.in_flight < REQUESTS_PER_CONNECTION_MAX
+            and len(self.concealed) < REQUESTS_PER_CONNECTION_MAX
+            and self.waiting_size < CLIENT_WAITING_SIZE_MAX
         )
