@@ -130,7 +130,7 @@ class Replica:
             effects=self._effects,
             counters=counters,
         )
-        self.status = self.standing = ReplicaStatus(self)
+        self.status = ReplicaStatus(self)
         self.admission = Admission(
             node_id=config.node_id,
             raft=raft,

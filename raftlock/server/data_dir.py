@@ -93,11 +93,11 @@ class DataDir:
     ) -> None:
         self.store = store
         self.audit: AuditLog | None = None
-        """Set by `make_driver`, if the audit is on."""
+        """Set by `make_replica`, if the audit is on."""
         self._audit_disk = audit_disk
         self._audit_rule = audit_rule
         self._recovered: Recovered | None = recovered
-        """None once `make_driver` has handed it to the replica."""
+        """None once `make_replica` has handed it to the replica."""
         self.node_id = recovered.node_id
         self.incarnation = recovered.incarnation
         self.cluster_id: str | None = recovered.cluster_id
@@ -145,7 +145,7 @@ class DataDir:
         """Describe this node for judging an inbound handshake, given the current and the committed membership."""
         return Callee(self.node_id, self.incarnation, self.cluster_id, membership, committed)
 
-    def make_driver(
+    def make_replica(
         self,
         config: ServerConfig,
         *,

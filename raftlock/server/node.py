@@ -147,7 +147,7 @@ class Node:
 
     def start_replica(self) -> None:
         """Start participating in the cluster that the data directory belongs to."""
-        self._replica = self._store.make_driver(
+        self._replica = self._store.make_replica(
             self._config, now_us=self._now_us(), rng=self._rng, memory_size=memory_limit()
         )
         self._replica.reaches = self._peers.can_ask

@@ -121,7 +121,7 @@ def _process(found: Found, meter: Meter) -> None:
 
 def _consensus(found: Found, node: MeteredNode, replica: Replica) -> None:
     raft = replica.raft
-    found["raftlock_role"] = {(role,): int(replica.standing.role == role) for role in ROLES}
+    found["raftlock_role"] = {(role,): int(replica.status.role == role) for role in ROLES}
     found["raftlock_members"] = {
         ("voter",): len(raft.membership.voters),
         ("learner",): len(raft.membership.learners),
@@ -151,7 +151,7 @@ def _consensus(found: Found, node: MeteredNode, replica: Replica) -> None:
             (str(view.node_id),): int(view.rolled_back) for view in raft.peer_views()
         }
     found["raftlock_queue_length"] = {
-        (name,): length for name, length in replica.standing.queue_lengths().items()
+        (name,): length for name, length in replica.status.queue_lengths().items()
     }
     found["raftlock_wal_room"] = {_ONE: int(replica.log_writer.room)}
 

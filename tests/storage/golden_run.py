@@ -103,7 +103,7 @@ class LoneNode:
             )
             self.store.set_cluster(command)
         self._runner = JobRunner(self.store.store)
-        self.replica: Replica = self.store.make_driver(
+        self.replica: Replica = self.store.make_replica(
             self.config, now_us=self.now_us, rng=random.Random(1)
         )
         assert self.store.audit is not None

@@ -62,7 +62,7 @@ class Reloader:
             self._publish(self._replica, rules_changed=rules_changed)
 
     def _publish(self, replica: Replica, *, rules_changed: bool) -> None:
-        replica.standing.reload_failed = [name for name, failed in self.failed.items() if failed]
+        replica.status.reload_failed = [name for name, failed in self.failed.items() if failed]
         if self._access is not None and (rules_changed or self._revoked_left):
             self._revoked_left = replica.allow(self._access.access)
             self._wake()

@@ -125,13 +125,13 @@ def test_a_driver_goes_on_from_what_the_disk_holds() -> None:
     disk = SimDisk(rng=random.Random(1))
     store = bootstrapped(disk)
     runner = JobRunner(store.store)
-    replica = store.make_driver(CONFIG, now_us=0, rng=random.Random(1))
+    replica = store.make_replica(CONFIG, now_us=0, rng=random.Random(1))
     entries = tuple(Entry(Index(i), Term(4), EntryKind.NOOP, i, i, b"") for i in (1, 2))
     done = runner.run(WriteJob((Write(1, HardState(Term(4), NodeId(1)), entries),)))
     runner.run(SealJob())
     disk.crash()
 
-    again = opened(disk).make_driver(CONFIG, now_us=0, rng=random.Random(1))
+    again = opened(disk).make_replica(CONFIG, now_us=0, rng=random.Random(1))
 
     assert (replica.raft.term, done.number) == (0, 1)
     assert (
@@ -157,7 +157,7 @@ def test_what_a_start_read_is_let_go() -> None:
     disk.crash()
     del store, entries
     again = opened(disk)
-    replica = again.make_driver(CONFIG, now_us=0, rng=random.Random(1))
+    replica = again.make_replica(CONFIG, now_us=0, rng=random.Random(1))
 
     replica.raft.state.log.truncate(1)
 
@@ -196,7 +196,7 @@ def test_a_start_deletes_nothing_of_the_audit_before_it_knows_the_settings() -> 
     config = replace(CONFIG, audit_tier="file:///store")
     # Less than a file may say: these segments are small.
     object.__setattr__(config, "audit_size", before.kept.size // 2)
-    replica = again.make_driver(config, now_us=0, rng=random.Random(1))
+    replica = again.make_replica(config, now_us=0, rng=random.Random(1))
     assert again.audit is not None
     log, audit = JobRunner(again.store), AuditRunner(again.audit)
 

@@ -86,7 +86,7 @@ class Served:
         for i, store in stores.items():
             store.set_cluster(command)
             self._runners[i] = JobRunner(store.store)
-            replica = store.make_driver(configs[i], now_us=self.now_us, rng=random.Random(i))
+            replica = store.make_replica(configs[i], now_us=self.now_us, rng=random.Random(i))
             replica.config = dataclasses.replace(replica.config, pid=PID)
             self.replicas[i] = replica
             self._readers[i] = RecordsRunner(disks.get(i))

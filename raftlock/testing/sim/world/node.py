@@ -196,7 +196,7 @@ class SimNode:
                 self._world.note(f"n{self.node_id} waits: {self.out_of_service}")
                 return False
             self._runner = JobRunner(store.store, self.versions)
-            replica = store.make_driver(
+            replica = store.make_replica(
                 self._config, now_us=self.now_us(), rng=self._rng, versions=self.versions
             )
         except CrashPoint:

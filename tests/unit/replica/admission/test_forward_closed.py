@@ -23,7 +23,7 @@ def follower_of_node_2() -> Replica:
     )
     store.set_cluster(BootstrapSet("c" * 32, first.encode(), 60_000))
     config = config_from({"node_id": 1, "data_dir": "unused"})
-    replica = store.make_driver(config, now_us=0, rng=random.Random(1))
+    replica = store.make_replica(config, now_us=0, rng=random.Random(1))
     heartbeat = AppendEntries(
         term=Term(1),
         leader_id=NodeId(2),
