@@ -291,8 +291,20 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="an increment without a changed lock",
         breaks="after a restart, a changed lock reverts to the previous snapshot",
-        edits=(Edit(f"{_CHANGES}.before_resource", "self._page[resource] = None", "pass"),),
+        edits=(Edit(f"{_CHANGES}.before_resource", "recent[resource] = ", "_ = "),),
         directed="unit/locks/snapshot/test_increments.py::test_a_snapshot_and_its_increments_are_the_state",
+    ),
+    Mutant(
+        name="a saved lock taken for a short-lived one",
+        breaks="a lock that was released, granted again and released is held after a restart",
+        edits=(Edit(f"{_CHANGES}.before_resource", " and resource not in recent", ""),),
+        directed="unit/locks/snapshot/test_increments.py::test_an_increment_follows_every_short_history_of_a_lock",
+    ),
+    Mutant(
+        name="a changed lock dropped from the increment by its release",
+        breaks="a lock that was renewed and then released is held after a restart",
+        edits=(Edit(f"{_CHANGES}.before_resource", "recent.get(resource)", "resource in recent"),),
+        directed="unit/locks/snapshot/test_increments.py::test_an_increment_follows_every_short_history_of_a_lock",
     ),
     Mutant(
         name="an increment without a changed session",
@@ -367,7 +379,6 @@ BUGS: tuple[Mutant, ...] = (
             Edit(f"{_GRANTS}.number_of", "crc32(resource.encode())", "hash(resource)"),
             Edit(f"{_GRANTS}.get", "crc32(resource.encode())", "hash(resource)"),
             Edit(f"{_GRANTS}.stored", "crc32(name.encode())", "hash(name)"),
-            Edit(f"{_GRANTS}._bucket_to_change", "crc32(resource.encode())", "hash(resource)"),
         ),
         directed="sim/test_directed.py::test_a_bucket_is_that_of_the_bytes",
     ),

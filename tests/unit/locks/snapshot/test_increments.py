@@ -3,6 +3,7 @@
 import random
 import tracemalloc
 from collections.abc import Iterator
+from itertools import product
 from typing import Any
 from unittest.mock import patch
 
@@ -11,7 +12,8 @@ import pytest
 from raftlock.locks import LockTable
 from raftlock.locks.snapshot import dirty as changes
 from raftlock.locks.snapshot.chunks import CHANGED, NO_SESSION, QUEUE, SESSION
-from raftlock.locks.snapshot.dirty import PAGE_NAMES, increment_pays
+from raftlock.locks.snapshot.dirty import PAGE_NAMES, RECENT_MAX, increment_pays
+from raftlock.locks.store.ledger import MODIFIED
 from raftlock.locks.versions import INCREMENTS_SINCE
 from raftlock_wire import limits
 from raftlock_wire.codec import unpack
@@ -58,6 +60,7 @@ def test_a_snapshot_and_its_increments_are_the_state(seed: int) -> None:
     with (
         patch.object(logs, "NAMES", (*NEIGHBOURS, *"abcdefg")[: rng.choice((3, 10))]),
         patch.object(changes, "PAGE_NAMES", rng.choice((1, 3, 100))),
+        patch.object(changes, "RECENT_MAX", rng.choice((1, 3, 100))),
         patch("raftlock.locks.snapshot.chunks.STEP_WORK", rng.choice((2, 500))),
         patch.object(limits, "STEPS_PER_COMMAND_MAX", rng.choice((2, 500))),
     ):
@@ -88,12 +91,14 @@ def test_a_snapshot_and_its_increments_are_the_state(seed: int) -> None:
 
 
 def test_an_increment_holds_only_what_has_changed() -> None:
-    """It has no idle lock or session."""
+    """It has no idle lock or session, and no lock that came and went."""
     log = holding(100)
     busy, gone = log.open(), log.open()
     chunks_of(log.table)
     log.release("7", log.token("7"))
     log.acquire(busy, "new")
+    log.acquire(busy, "brief", slot=1)
+    log.release("brief", log.token("brief"))
     log.close(gone)
 
     _, _, (kind, names, stored), *sessions, _, _ = map(unpack, increment_of(log.table))
@@ -103,6 +108,37 @@ def test_an_increment_holds_only_what_has_changed() -> None:
         {"7": False, "new": True},
         [(SESSION, busy), (NO_SESSION, gone)],
     )
+
+
+def test_short_lived_locks_do_not_force_a_full_snapshot() -> None:
+    """However many come and go, the idle locks of a large table need not be saved again."""
+    log = holding(10)
+    chunks_of(log.table)
+    for number in range(100):
+        log.acquire(1, f"brief {number}", slot=1, n=number + 1)
+        log.release(f"brief {number}", log.token(f"brief {number}"))
+
+    assert increment_pays(log.table, 0)
+
+
+@pytest.mark.parametrize("held", [False, True])
+@pytest.mark.parametrize("recent_max", [1, 2, RECENT_MAX])
+@patch("raftlock.locks.store.grants.BUCKETS", 4)
+def test_an_increment_follows_every_short_history_of_a_lock(recent_max: int, *, held: bool) -> None:
+    """A lock may be left out only if it is as it was. "acquire" waits if the lock is held."""
+    for history in product(("acquire", "release", "renew", "another lock"), repeat=4):
+        log = holding(int(held))
+        whole = chunks_of(log.table)
+        with patch.object(changes, "RECENT_MAX", recent_max):
+            for slot, step in enumerate(history, 1):
+                if step == "release":
+                    log.release("0", log.token("0"))
+                elif step == "renew":
+                    log.renew("0", log.token("0"))
+                else:
+                    log.queue(1, "0" if step == "acquire" else f"other {slot}", slot=slot)
+
+        assert state_of(load(whole + increment_of(log.table))) == state_of(log.table), history
 
 
 def test_a_lock_that_was_saved_and_then_released_is_gone() -> None:
@@ -118,7 +154,7 @@ def test_a_lock_that_was_saved_and_then_released_is_gone() -> None:
 
 
 @pytest.mark.parametrize("when", ["after the snapshot", "within it"])
-@patch.object(changes, "PAGE_NAMES", 10)
+@patch.multiple(changes, PAGE_NAMES=10, RECENT_MAX=25)
 def test_many_leases_that_end_together_end_in_the_increment(when: str) -> None:
     """They fill several pages of the journal, and are still held in the snapshot before it."""
     log = holding(64)
@@ -174,7 +210,7 @@ def test_a_queue_is_saved_once_however_often_it_changed() -> None:
     """Its name stands on every page."""
     log = holding(1)
     chunks_of(log.table)
-    with patch.object(changes, "PAGE_NAMES", 1):
+    with patch.object(changes, "RECENT_MAX", 1):
         for slot in (1, 2, 3):
             log.queue(1, "0", slot=slot)
         kinds = [unpack(chunk)[0] for chunk in increment_of(log.table)]
@@ -227,12 +263,12 @@ def test_some_tables_are_saved_whole(why: str) -> None:
 
 def test_the_journal_takes_less_memory_than_the_text_of_its_names() -> None:
     """Millions of them may come while one snapshot is saved."""
-    names = [f"orders/europe/{number}" for number in range(10 * PAGE_NAMES)]
+    names = [f"orders/europe/{number}" for number in range(3 * RECENT_MAX)]
     journal = changes.Changes(0)
     tracemalloc.start()
     try:
         for name in names:
-            journal.before_resource(name)
+            journal.before_resource(name, MODIFIED)
         size, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
