@@ -1,8 +1,7 @@
-"""The strict msgpack dialect of the protocol and of the log: one decoder for both (decision 6).
+"""The strict msgpack dialect of the protocol and of stored data.
 
-No floats, no extension types, no duplicate map keys, no bad UTF-8, no trailing bytes. Arrays decode to tuples.
-Floats, and timestamps (extension -1, which msgpack decodes by itself), are refused by the field checks of `messages`,
-which name the exact type of every field.
+It has no extension types, duplicate map keys, invalid UTF-8 or trailing bytes. Arrays decode to
+tuples. Floats and timestamps do decode, but no field check accepts them.
 """
 
 from collections.abc import Iterable
@@ -31,8 +30,8 @@ def _unique(pairs: Iterable[tuple[Any, Any]]) -> dict[Any, Any]:
 def unpack(data: bytes | memoryview, *, array_count_max: int = FRAME_MESSAGES_MAX) -> Any:
     """Decode exactly one value. Raise BadFrame for anything that is not one strictly encoded value.
 
-    `array_count_max` bounds each array: the decoder allocates what an array's header announces, so that nested
-    headers could otherwise ask for far more memory than the frame has bytes.
+    `array_count_max` bounds each array. The decoder allocates what a header announces, so nested
+    headers could otherwise ask for far more memory than the data has bytes.
     """
     try:
         return msgpack.unpackb(
@@ -58,7 +57,7 @@ def pack(value: Any) -> bytes:
 
 
 def unpack_own(data: bytes) -> Any:
-    """Decode what this process encoded itself, or the one that saved its snapshot: nothing in it is checked again."""
+    """Decode what this process encoded itself, without the strict checks."""
     return msgpack.unpackb(data, use_list=False)
 
 
@@ -89,8 +88,8 @@ def array_count(data: bytes) -> int:
 def split_array(data: bytes) -> list[bytes]:
     """Return the encoding of each element of the array in `data`, unchanged and in order.
 
-    For the few frames whose messages do not all go the same way: decision 2 keeps the client's bytes. Raise BadFrame unless
-    `data` is one whole array; what its elements hold is not checked.
+    The log holds the client's own bytes, so a frame is split rather than re-encoded. Raise BadFrame
+    unless `data` is one whole array. Its elements are not checked.
     """
     unpacker = msgpack.Unpacker(max_buffer_size=0, read_size=len(data) or 1, strict_map_key=False)
     unpacker.feed(data)

@@ -1,8 +1,4 @@
-"""What applying a command did beyond its answer: the lock table notes it, the audit records it.
-
-It lives here because the table and the audit handle it and do not know each other. Only what no answer says is noted,
-and never on the hot path: every node must note the same, whichever way a command took through the table.
-"""
+"""What applying a command did that its answer does not say. The audit log records these effects."""
 
 from enum import IntEnum
 
@@ -13,7 +9,7 @@ class Effect(IntEnum):
     ENDED = 1
     """[1, group, position, resource, token, owner, session]: a grant ended, other than by its own release"""
     OFFERED = 2
-    """[2, group, position, resource, token, owner, session, slot, n]: a waiter came to its turn"""
+    """[2, group, position, resource, token, owner, session, slot, n]: a waiter got an offer"""
     UNQUEUED = 3
     """[3, group, position, resource, owner, session, slot, n]: a wait ended without an offer"""
     SESSION_ENDED = 4

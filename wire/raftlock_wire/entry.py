@@ -1,8 +1,4 @@
-"""The log entry: what consensus orders, the WAL stores and the lock table applies.
-
-It lives here because raft, storage and the peer links all handle it and do not know each other.
-It must not know what its data means.
-"""
+"""The log entry, which Raft orders, the WAL stores and the lock table applies."""
 
 from enum import IntEnum
 from typing import NamedTuple
@@ -27,7 +23,7 @@ class EntryKind(IntEnum):
 class Entry(NamedTuple):
     """One entry of the log.
 
-    `stamp_us` is the lease clock (rule L7) and `wall_us` the leader's wall clock (decision 10), both in
+    `stamp_us` is the lease clock (rule L7) and `wall_us` the leader's wall clock, both in
     microseconds and both never below those of the entry before.
     """
 
@@ -40,7 +36,7 @@ class Entry(NamedTuple):
 
 
 class HardState(NamedTuple):
-    """What a node must not forget of its votes (Raft figure 2): durable before any answer that rests on it."""
+    """A node's term and vote, which must be durable before any message that depends on them."""
 
     term: Term
     voted_for: NodeId
@@ -65,7 +61,7 @@ class SnapshotMeta(NamedTuple):
 
 
 class Write(NamedTuple):
-    """One numbered write of consensus to the disk (decision 11).
+    """One numbered write of Raft to the disk.
 
     `entries` replace whatever the log holds from the index of the first one on. Numbers grow by one; writes become
     durable in their order.

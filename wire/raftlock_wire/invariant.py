@@ -1,4 +1,4 @@
-"""Checks that stay on in production: a broken one is a bug, and the process stops (style, kinds of failure)."""
+"""Assertions that stay on in production. A failed one is a bug, and stops the process."""
 
 
 class InvariantViolation(AssertionError):

@@ -1,4 +1,4 @@
-"""Every bound of the protocol and of the server's queues, in one place (decision 16).
+"""Every bound of the protocol and of the server's queues.
 
 Sizes are bytes, counts are items, times are milliseconds unless the name says otherwise.
 """
@@ -8,21 +8,20 @@ PROTOCOL_VERSION = 1
 # Frames
 FRAME_HEADER_SIZE = 4
 FRAME_SIZE_MAX = 1 << 20
-"""A client's frame, header excluded."""
+"""A client's frame, without its header."""
 FRAME_TIMEOUT_MS = 60_000
-"""A client's frame that has begun is whole after so long: a megabyte over a line of 140 kbit/s. The time in which the
-server does not read from the client does not count."""
+"""The time to send one frame: a megabyte at 140 kbit/s. It pauses while the server is not reading."""
 FRAME_MESSAGES_MAX = 4_096
 """Requests in one frame."""
 PEER_FRAME_SIZE_MAX = 64 << 20
-"""A peer's frame: a message of entries, each of a batch of about a megabyte."""
+"""A peer's frame, which may hold many entries of about a megabyte each."""
 HELLO_TIMEOUT_MS = 5_000
 TLS_HANDSHAKES_MAX = 1_024
-"""Callers of one port whose TLS handshake is under way; the others wait in the system's queue."""
+"""Concurrent TLS handshakes on one port. Further connections wait in the listen backlog."""
 HELLO_FRAME_SIZE_MAX = 64 << 10
-"""A frame of one who has not been let in yet, on either port."""
+"""A frame before the hello is accepted, on either port."""
 CLIENT_SILENCE_MS = 30_000
-"""A client whose host answers nothing for so long, not even TCP's probes, is disconnected."""
+"""A client whose host answers nothing for this long, not even TCP keep-alives, is disconnected."""
 PEER_SILENCE_MS = 3_000
 """The same for a peer."""
 
@@ -33,7 +32,7 @@ METADATA_SIZE_MAX = 1_024
 METADATA_KEYS_MAX = 64
 REASON_SIZE_MAX = 1_024
 SETTING_SIZE_MAX = 64
-"""The name of a setting of the cluster, and its value as text."""
+"""The name of a cluster setting, and its value as text."""
 PRINCIPAL_SIZE_MAX = 256
 AUTH_SIZE_MAX = 4_096
 NONCE_SIZE = 16
@@ -46,11 +45,11 @@ WAIT_MS_MAX = 24 * 3_600_000
 RENEW_ITEMS_MAX = 1_000
 LIST_PAGE_MAX = 1_000
 AUDIT_PAGE_MAX = 1_000
-"""Records of a page of the audit."""
+"""Records in one page of the audit log."""
 AUDIT_PAGE_SIZE_MAX = 256 << 10
-"""Bytes of records after which such a page ends."""
+"""A page also ends after this many bytes of records."""
 OPERATION_SIZE_MAX = 32
-"""The name of an operation, as records have it."""
+"""The name of an operation in an audit query."""
 CURSOR_SIZE_MAX = 1_024
 SLOTS_MAX = 4_096
 NUMBER_MAX = (1 << 53) - 1
@@ -62,14 +61,14 @@ INCARNATION_SIZE_MAX = 64
 ADDRESS_SIZE_MAX = 261
 """A name of 253 bytes, a colon and a port; an IPv6 address in brackets is shorter."""
 MEMBERS_MAX = 32
-"""Members of a cluster, learners too: each gets every entry from the leader, and is named in each hello."""
+"""Members, including learners. Each gets every entry, and is listed in every hello."""
 REMOVED_KEPT_MAX = 64
-"""Incarnations of removed members that the membership remembers, so that they do not come back."""
+"""Incarnations of removed members that are remembered, so that they cannot rejoin."""
 PROMOTE_BEHIND_MAX = 64
-"""Entries that a learner may lack when it becomes a voter: a window of messages (RaftConfig), as any follower may that
-keeps up. One that lacks more would count in the quorum long before it can help to commit."""
+"""Entries that a learner may lack when it is promoted: one replication window. With more, it would
+count towards the quorum long before it could help to commit."""
 MEMBERS_RETRY_MS = 100
-"""While one change of the members is under way, another is to be asked for again after so long."""
+"""The retry hint while another membership change is in progress."""
 
 # Leases
 OFFER_MS_MAX = 2_000
@@ -78,11 +77,11 @@ LOGGED_RENEWAL_TTL_MS_DEFAULT = 60_000
 # Apply
 STEPS_PER_COMMAND_MAX = 500
 EXPIRIES_PER_ENTRY_MAX = 1_000
-"""Leases and sessions that an entry ends at most: what others ask for comes between such entries."""
+"""Leases and sessions that one entry may end, so that clients' requests get in between."""
 DUE_STEPS_PER_ENTRY_MAX = 500
-"""Sessions and waits that it ends, and waiters that it may pass over: each costs far more than a lease that nobody waits for."""
+"""Sessions, waits and dead waiters that one entry may remove. Each costs far more than a lease."""
 TIMEOUTS_PER_ENTRY_MIN = 100
-"""Waits that an entry ends however many leases are due: a TIMEOUT does not wait for a million of them."""
+"""Waits that an entry may end however many leases are due, so a mass expiry delays no TIMEOUT."""
 
 # Queues
 WAITERS_PER_RESOURCE_MAX = 100_000
@@ -90,99 +89,100 @@ SESSIONS_MAX = 1_000_000
 TABLE_SIZE_MIN = 1 << 20
 """The lowest `table_size_max`: a smaller number was probably meant in another unit."""
 REQUESTS_PER_CONNECTION_MAX = 8_192
-"""Requests of one connection without an answer; beyond it the server stops reading from it."""
+"""Unanswered requests of one connection, beyond which the server stops reading from it."""
 ORDINARY_REQUESTS_MAX = 65_536
-"""Requests of the ordinary budget without an answer, over all connections."""
+"""Unanswered sheddable requests, over all connections."""
 RESERVED_REQUESTS_MAX = 262_144
-"""What all other requests may add to that; each item of a renew counts as one."""
+"""The additional budget of all other requests. Each lease of a renew counts as one."""
 PAGES_PER_TURN_MAX = 16
-"""Pages of lists that one turn answers, over all connections; more get OVERLOADED."""
+"""Pages of lists that one turn answers, over all connections. Further ones get OVERLOADED."""
 PAGES_PER_CONNECTION_MAX = 4
-"""And of one connection: a page may take 2.5 MiB, and who has WRITE_BUFFER_CLOSE_SIZE before it can read is cut off."""
+"""The same for one connection. A page may take 2.5 MiB, and must not overflow its write buffer."""
 AUDIT_READS_MAX = 256
-"""Pages of the audit that wait to be read, over all connections; more get OVERLOADED."""
+"""Pending audit pages, over all connections. Further ones get OVERLOADED."""
 AUDIT_READS_PER_CONNECTION_MAX = 4
-"""And of one connection: one page after the other is read, so nobody has more of the queue."""
+"""The same for one connection. Pages are read one at a time, so this is its share of the queue."""
 AUDIT_SCAN_SIZE_MAX = 2 << 20
-"""Bytes of entries and results that are looked at for one page, and ..."""
+"""Bytes of entries and results that are scanned for one page, even if it is still empty."""
 AUDIT_SCAN_FILES_MAX = 64
-"""... files of which it takes or passes over anything; a page that finds nothing ends there too."""
+"""The same for files."""
 REFUSALS_EVERY_MS = 10_000
-"""What a node refused before the log is counted for so long, and then recorded, ..."""
+"""How long a node counts unlogged refusals before it reports them for the audit."""
 REFUSALS_NAMED_MAX = 64
-"""... so many of the largest counts by kind, principal and address, the rest by kind, ..."""
+"""Counts in a report that name a principal and an address. The rest are summed by kind."""
 REFUSALS_REPORTED_MAX = 128
-"""... both together in one report, ..."""
+"""All counts in one report."""
 REFUSALS_COUNTED_MAX = 1_024
-"""... and so many while they are counted: who comes after them is counted with the rest."""
+"""Distinct counters between two reports. Further clients are counted by kind alone."""
 REFUSAL_NAME_MAX = 256
-"""Characters of a reason, a principal or an address there."""
+"""Characters of a reason, a principal or an address in a report."""
 RENEWALS_COUNTED_MAX = 1 << 17
-"""Leases whose renewals outside of the log a leader counts at one time, at less than 100 bytes each."""
+"""Leases whose unlogged renewals a leader counts at one time, at under 100 bytes each."""
 AUDIT_UNDER_WAY_SIZE_MAX = 64 << 20
-"""Bytes that were applied and not yet recorded; beyond it apply waits for the audit."""
+"""Bytes that are applied but not yet recorded, beyond which apply waits for the audit."""
 AUDIT_FULL_UNSTATED = "drop_oldest"
 """What an identity, a hello or a bootstrap means when it does not state `audit_full`. Stored data depends on it."""
 AUDIT_FULL_CHOICES = (AUDIT_FULL_UNSTATED, "refuse_acquires")
-"""What happens when audit segments that the store lacks run out of room: chosen at bootstrap."""
+"""What happens when unshipped audit segments run out of room."""
 AUDIT_PART_SIZE_MAX = 256 << 10
-"""Bytes of an audit segment's file that a member gives another one at a time."""
+"""Bytes of an audit segment that one member sends to another at a time."""
 AUDIT_PARTS_MAX = 16
-"""Parts that members have asked for and that are not read yet: who asks for more is hung up on."""
+"""Pending requests for such parts. A member that asks for more is disconnected."""
 AUDIT_FETCH_BYTES_PER_S = 4 << 20
-"""How fast a node fetches the segments that it lacks from another one."""
+"""How fast a node fetches missing segments from another."""
 TURN_WORK_MAX = 1_000
-"""What one turn of a node takes on of clients' frames, in units of about a microsecond; the rest waits for the next."""
+"""The work of admission in one turn, in units of about a microsecond. The rest waits."""
 TURN_RENEWALS_MAX = 1_000
-"""So many leases a turn begins to renew, and so many it answers, about 10 us each: one frame may hold 70,000. The ordinary ones of a
-large request count a quarter."""
+"""Renewals that one turn starts, and that it answers. One frame may hold 70,000. Leases that are
+renewed as a group count a quarter."""
 TURN_FRAMES_FEW = 1_000
 TURN_SIZE_FEW = 192 << 10
-"""So many frames, of so many bytes in all, are about the work of one turn: they are handled in the order they came in, ..."""
+"""Up to this many frames and bytes are one turn's work, and are handled in order of arrival."""
 TURN_FRAMES_OF_ANYONE = 64
-"""... unless there are more than so many, and most of them are of connections that sent several."""
+"""Beyond this many frames, connections take turns all the same if most have sent several."""
 LEADERLESS_MS = 500
-"""So long after a node has lost its leader it keeps what needs one; an election takes a fraction of that. Then it says
-NO_QUORUM, at once from there on."""
+"""How long a node without a leader holds requests before it answers NO_QUORUM. An election takes
+less."""
 CLOSED_UNTOLD_MAX = 16_384
-"""Closed connections of which a follower tells its next leader; it forgets the oldest beyond."""
+"""Closed connections that a follower remembers to report to its next leader."""
 TURN_SHARE = 256
-"""The same, of one connection before the next connection has its turn, while there are others."""
+"""The work of admission for one connection before the next one has its turn."""
 LIGHT_REQUESTS_MAX = 256
-"""A connection with so few requests without an answer may use all of the ordinary budget; others leave a quarter."""
+"""A connection with at most this many unanswered requests may use the last quarter of the
+sheddable budget."""
 WAITING_SIZE_MAX = 64 << 20
-"""Bytes of frames that came and are not looked at yet: more is told OVERLOADED. What a new leader holds until it has
-applied an entry of its own term is among them."""
+"""Bytes of frames that await admission, including those that a new leader holds back. Further
+ones get OVERLOADED."""
 FRAME_KEPT_SIZE = 64
-"""What a frame that waits counts beside its bytes: a thousand small ones are no less to keep, and more to handle."""
+"""The overhead that each waiting frame counts, so that tiny frames are bounded too."""
 CLIENT_WAITING_SIZE_MAX = 16 << 10
-"""Bytes of one client's frames that wait; beyond it the server stops reading from it."""
+"""Bytes of one client's waiting frames, beyond which the server stops reading from it."""
 CONNECTIONS_MAX = 20_000
 PEER_CALLERS_MAX = 256
-"""Connections on the peer port of callers that are not known as members yet."""
+"""Connections on the peer port that have not been identified as members."""
 CLIENT_SEND_BUFFER_SIZE = 64 << 10
-"""What the system is asked to keep of a client's unread answers: its own choice grows to megabytes, each of which a
-client that never reads may fill before anybody notices."""
+"""A client socket's send buffer. The default grows to megabytes, which a client that never reads
+could fill unnoticed."""
 WRITE_BUFFER_PAUSE_SIZE = 32 << 10
-"""Unread answers of one client, beyond those, at which the server stops reading from it."""
+"""Further unread answers of one client, at which the server stops reading from it."""
 WRITE_BUFFER_CLOSE_SIZE = 16 << 20
 """A client that does not read its answers is disconnected at this backlog."""
 CLIENT_READ_SIZE_MAX = 16 << 10
-"""Bytes read from one client before all others, and the peers, had their turn, ..."""
+"""Bytes read from one client before the other sockets have their turn."""
 CLIENT_FRAMES_AT_ONCE = 64
-"""... and frames of that which are handed on: the smallest request is nine bytes."""
+"""The same in frames, since the smallest request has only nine bytes."""
 UNREAD_MS = 10_000
-"""One that has a backlog and reads nothing at all is disconnected after so long."""
+"""A client that has a backlog and reads nothing for this long is disconnected."""
 SESSIONS_PER_CONNECTION_MAX = 4_096
 
 # HTTP
 HTTP_BODY_SIZE_MAX = 16 << 10
 HTTP_CONNECTIONS_MAX = 4_096
 HTTP_REQUESTS_MAX = 2_048
-"""Requests under way on one node, withdrawals of callers who left included, at which a blocking acquire is refused."""
+"""Requests in progress on one node, including cancellations, at which blocking acquires are refused."""
 HTTP_HEADER_TIMEOUT_S = 10
-"""A request's first byte to its last header, and as long again for its body."""
+"""From a request's first byte to its last header, and as long again for its body."""
 HTTP_IDLE_TIMEOUT_S = 60
-"""A kept-alive connection without a request is closed."""
+"""A persistent connection without a request is closed after this time."""
 HTTP_WAIT_S_MAX = 3_600
 HTTP_IDEMPOTENCY_KEY_SIZE_MAX = 256

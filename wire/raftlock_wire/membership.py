@@ -1,4 +1,4 @@
-"""Who the members of a cluster are: shared by consensus, storage and the wiring (decision 13, thesis chapter 4)."""
+"""A cluster's membership (Raft thesis, chapter 4)."""
 
 import hashlib
 from collections.abc import Iterable
@@ -27,7 +27,7 @@ class Membership(NamedTuple):
 
     members: tuple[Member, ...] = ()
     removed: tuple[str, ...] = ()
-    """Incarnations of members that were removed, the last REMOVED_KEPT_MAX: their directories do not come back."""
+    """The incarnations of the last REMOVED_KEPT_MAX removed members, which may not rejoin."""
 
     @property
     def voters(self) -> frozenset[NodeId]:
@@ -96,6 +96,6 @@ _MEMBER = (int, str, str, str, bool)
 
 
 def cluster_id_of(first: Membership) -> str:
-    """Return the cluster id: a hash of the listed (id, incarnation) pairs (decision 13), 32 hex digits."""
+    """Return the cluster id: a hash of the listed (id, incarnation) pairs, as 32 hex digits."""
     pairs = pack([[m.node_id, m.incarnation] for m in first.members])
     return hashlib.sha256(b"raftlock cluster\x00" + pairs).hexdigest()[:32]

@@ -1,7 +1,7 @@
-"""The encoder of a node: the bytes of `codec.pack` in a third of the time.
+"""The server's encoder. It gives the bytes of `codec.pack` faster, and also encodes typed records.
 
-It is msgspec's, which comes with the extra `server`. Clients stay with `codec.pack`: msgspec makes text of a date or a UUID,
-where a caller should get an error. What has no fixed shape is decoded by msgpack, which can be made strict.
+Clients keep `codec.pack`: they do not depend on msgspec, which would also turn a date or a UUID
+into text where the caller should get an error.
 """
 
 from typing import Any
@@ -16,5 +16,5 @@ def pack_own(value: Any) -> bytes:
     try:
         return encode(value)
     except TypeError, RecursionError:
-        # A timestamp, or arrays a thousand deep: a member that lies may send them, and must not end this node by that.
+        # A faulty peer may send a timestamp or a very deep array, which must not crash this node.
         return pack(value)

@@ -1,4 +1,4 @@
-"""The statuses of an answer (semantics.md, "Statuses"). The numbers are the protocol's."""
+"""The statuses of an answer, with their numbers in the protocol."""
 
 from enum import IntEnum
 
@@ -32,11 +32,11 @@ class Status(IntEnum):
     TOO_LARGE = 16
     UNSUPPORTED_VERSION = 17
     REFUSED = 18
-    """What the cluster is in now does not allow it; the answer says why."""
+    """The cluster's current state does not allow it; the answer says why."""
 
     @classmethod
     def _missing_(cls, value: object) -> Status | None:
-        """Return a status of a later server as one that is not `known`."""
+        """Return a newer server's status as one that is not `known`."""
         if not isinstance(value, int):
             return None
         later = int.__new__(cls, value)
@@ -45,5 +45,5 @@ class Status(IntEnum):
 
     @property
     def known(self) -> bool:
-        """Return whether this version has it. One that is not known goes by `final` alone."""
+        """Return whether this version defines it. Otherwise only `final` tells what to do."""
         return self._name_ in type(self).__members__
