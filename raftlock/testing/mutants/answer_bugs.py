@@ -1,4 +1,4 @@
-"""Bugs that only show in what a client is told, or in when something ends: the model has to catch them."""
+"""Planted bugs that show only in answers, or in when something ends. The model must catch them."""
 
 from raftlock.testing.mutants.planting import Edit, Mutant
 
@@ -12,11 +12,11 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a check accepts a token that was granted for a different resource",
         edits=(
             Edit(
-                f"{_READS}:check_answer",
-                "grant = table.lookup(resource)",
-                "table.empty_nursery()\n"
-                "    held = [table.lookup(name) for bucket in table.buckets for name in bucket]\n"
-                "    grant = next((g for g in held if g and g.token == token), table.lookup(resource))",
+                f"{_READS}:check",
+                "grant = state.lookup(request.resource)",
+                "held = [state.lookup(name) for bucket in state.grants.buckets for name in bucket]\n"
+                "    grant = next((g for g in held if g and g.token == request.token), None)\n"
+                "    grant = grant or state.lookup(request.resource)",
             ),
         ),
     ),
@@ -25,10 +25,11 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a partitioned leader lists locks that its successor has ended (L4, L9)",
         edits=(
             Edit(
-                f"{_LEADING}._other",
+                f"{_LEADING}._admit_unlogged",
                 "self.reads.add(Read(origin, request, receipt_us))",
-                "at_once = code == Op.LIST and request[2] == 2\n"
-                "        (self._confirmed.append if at_once else self.reads.add)(Read(origin, request, receipt_us))",
+                "at_once = type(request) is List and request.by == 2\n"
+                "        add = self._confirmed.append if at_once else self.reads.add\n"
+                "        add(Read(origin, request, receipt_us))",
             ),
         ),
     ),
@@ -50,10 +51,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="the resource stays free while a live waiter is in its queue (guarantee 5)",
         edits=(
             Edit(
-                "raftlock.locks.handover:sweep_resource",
-                "hand_on(table, request[2], applied, STEPS_PER_COMMAND_MAX)",
-                "hand_on(table, request[2], applied, STEPS_PER_COMMAND_MAX)\n"
-                "        table.handing_on.pop(request[2], None)",
+                "raftlock.locks.commands.sweeps:sweep_resource",
+                "return Answer(id=0)",
+                "state.queues.pending_handoff.pop(request.resource, None)\n    return Answer(id=0)",
             ),
         ),
     ),
@@ -62,7 +62,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a check reports an offer as held before it is accepted (L10)",
         edits=(
             Edit(
-                f"{_READS}:check_answer",
+                f"{_READS}:check",
                 "Status.OFFERED if grant.offer else Status.OK",
                 "Status.OK",
             ),
@@ -73,8 +73,8 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a client can attach to another principal's session (R8)",
         edits=(
             Edit(
-                "raftlock.replica.leader.read_index:session_answer",
-                "if view.principal != read.origin.principal:",
+                "raftlock.replica.leader.queries:session_answer",
+                "if session.principal != principal:",
                 "if False:",
             ),
         ),
@@ -86,12 +86,13 @@ BUGS: tuple[Mutant, ...] = (
             Edit(
                 f"{_LEADING}._answer",
                 "self.forbidden.append((read.origin, answer))",
-                "self.forbidden.append((read.origin, answer))\n            self.routes.lead(request[2], read.origin)",
+                "self.forbidden.append((read.origin, answer))\n"
+                "                self.routes.lead(request.session, read.origin)",
             ),
         ),
     ),
     Mutant(
-        name="a cohort that ignores the resource",
+        name="a renewal group that ignores the resource",
         breaks="a renewal that names another resource extends the lease",
         edits=(
             Edit(
@@ -112,7 +113,13 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="an offer that lasts for its whole ttl",
         breaks="an unaccepted offer blocks the queue for longer than 2 s (L10)",
-        edits=(Edit(f"{_LEASES}._arm_grant", "min(lease_ms, OFFER_MS_MAX)", "lease_ms"),),
+        edits=(
+            Edit(
+                "raftlock.replica.leases.lease_end:lease_end_us",
+                "min(ttl_ms, OFFER_MS_MAX)",
+                "ttl_ms",
+            ),
+        ),
     ),
     Mutant(
         name="a get that keeps a lease alive",

@@ -159,7 +159,7 @@ BUGS: tuple[Mutant, ...] = (
         ),
     ),
     Mutant(
-        name="a refusal at the door to a retry reported as final",
+        name="a refused retry reported as final",
         breaks="a refused retry is reported as final while an earlier attempt can still take effect (R4)",
         edits=(Edit(f"{_ACQUIRE}._refused", "if answer[2] or ask.attempts == 1:", "if True:"),),
         directed="unit/client/core/test_client_counts.py::test_a_refusal_of_a_second_attempt_is_cancelled_before_it_is_reported",

@@ -8,17 +8,17 @@ _VOTES = "raftlock.storage.metadata:VoteFile"
 BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a record that is not synced",
-        breaks="a WAL record counts as durable without an fsync (decision 10)",
+        breaks="a WAL record counts as durable without an fsync",
         edits=(Edit(f"{_WAL}._record", "self._disk.fdatasync(segment.name)", "pass"),),
     ),
     Mutant(
         name="a vote that is not synced",
-        breaks="a vote counts as durable without an fsync (decision 13)",
+        breaks="a vote counts as durable without an fsync",
         edits=(Edit(f"{_VOTES}.write", "self._disk.fdatasync(name)", "pass"),),
     ),
     Mutant(
         name="one copy of the vote only",
-        breaks="a torn write leaves no valid copy of the vote (decision 13)",
+        breaks="a torn write leaves no valid copy of the vote",
         edits=(
             Edit(
                 f"{_VOTES}.write",
@@ -30,13 +30,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="the page cache trusted for the log",
-        breaks="log entries read at startup count as durable, though they may be only in the page cache (decision 12)",
+        breaks="log entries read at startup count as durable, though they may be only in the page cache",
         edits=(Edit(f"{_WAL}._rewrite_last", "    disk.fdatasync(REWRITE)", "    pass"),),
         profiles=("disk", "everything"),
     ),
     Mutant(
         name="the page cache trusted for the vote",
-        breaks="a vote read at startup counts as durable, though it may be only in the page cache (decision 12)",
+        breaks="a vote read at startup counts as durable, though it may be only in the page cache",
         edits=(
             Edit(
                 f"{_VOTES}.recover",
@@ -48,7 +48,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a torn tail kept",
-        breaks="a torn write is not truncated, so the next startup reports corruption (decision 10)",
+        breaks="a torn write is not truncated, so the next startup reports corruption",
         edits=(
             Edit(
                 f"{_WAL}._rewrite_last",
@@ -60,7 +60,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="damage in the middle cut",
-        breaks="one flipped bit silently discards the rest of the log (decision 10)",
+        breaks="one flipped bit silently discards the rest of the log",
         edits=(
             Edit(
                 f"{_WAL}._check_tail",
@@ -72,13 +72,13 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a segment whose name is not synced",
-        breaks="the directory is not synced, so a WAL segment disappears in a crash (decision 12)",
+        breaks="the directory is not synced, so a WAL segment disappears in a crash",
         edits=(Edit(f"{_WAL}._next_segment", "    disk.fsync_dir()", "    pass"),),
         directed="unit/storage/test_wal_segments.py::test_a_roll_syncs_the_directory_before_the_record",
     ),
     Mutant(
         name="a failed sync tried again",
-        breaks="a retried fsync reports success for data that was never written (decision 12)",
+        breaks="a retried fsync reports success for data that was never written",
         edits=(
             Edit(
                 f"{_WAL}._record",
@@ -90,7 +90,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an installed snapshot that is not synced",
-        breaks="a crash loses both a received snapshot and the log that it replaced (decision 14)",
+        breaks="a crash loses both a received snapshot and the log that it replaced",
         edits=(
             Edit(
                 "raftlock.storage.snapshots:SnapshotFiles.install",
@@ -102,7 +102,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an increment after one that failed",
-        breaks="the changes in a failed incremental snapshot are never saved (decision 14)",
+        breaks="the changes in a failed incremental snapshot are never saved",
         edits=(
             Edit(
                 "raftlock.replica.disk.snapshot_policy:Snapshots.ended",
@@ -128,7 +128,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an emptied directory let in",
-        breaks="a node that lost its votes and its log counts towards quorums (decision 13)",
+        breaks="a node that lost its votes and its log counts towards quorums",
         edits=(
             Edit(
                 "raftlock_wire.membership:Membership.lists",
@@ -152,7 +152,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a snapshot that does not wait for the audit",
-        breaks="the log is compacted before its audit records are on disk (decision 15)",
+        breaks="the log is compacted before its audit records are on disk",
         edits=(
             Edit(
                 "raftlock.replica.audit.recorder:AuditRecorder.awaits_checkpoint",
@@ -163,7 +163,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="an audit that is never synced",
-        breaks="a crash loses part of the audit log (decision 15)",
+        breaks="a crash loses part of the audit log",
         edits=(
             Edit(
                 "raftlock.audit.segments.writer:AuditLog._sync",
@@ -174,7 +174,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a hand-over without a trial",
-        breaks="nodes that share a disk lose their leader whenever it is busy (decision 17)",
+        breaks="nodes that share a disk lose their leader whenever it is busy",
         edits=(
             Edit(
                 "raftlock.replica.leader.slow_disk:DiskGuard._left_behind",

@@ -10,11 +10,15 @@ BUGS: tuple[Mutant, ...] = (
         name="a change of the members answered when it is appended",
         breaks="a membership change is acknowledged, and then truncated by the next leader (R4)",
         edits=(
-            Edit(f"{_MEMBERS}:Members._change", "self._pending = (index, read)", "pass"),
+            Edit(
+                f"{_MEMBERS}:Members._change",
+                "self._pending, self._pending_index = read, index",
+                "pass",
+            ),
             Edit(
                 f"{_MEMBERS}:Members._change",
                 "return None",
-                "return (request[1], int(Status.OK), True)",
+                "return Answer(id=request.id)",
             ),
         ),
         profiles=("membership",),
@@ -25,9 +29,11 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a leader without a quorum begins a membership change, or reports that none is needed (L4)",
         edits=(
             Edit(
-                "raftlock.replica.leader.leadership:Leadership._other",
+                "raftlock.replica.leader.leadership:Leadership._admit_unlogged",
                 "self.reads.add(Read(origin, request, receipt_us))",
-                "(self.of_members.append if code in OF_MEMBERS else self.reads.add)(Read(origin, request, receipt_us))",
+                "at_once = OPERATIONS[type(request)].route is Route.MEMBERS\n"
+                "        add = self.member_requests.append if at_once else self.reads.add\n"
+                "        add(Read(origin, request, receipt_us))",
             ),
         ),
         directed=f"{_DIRECTED}test_a_leader_that_lost_its_majority_begins_no_change",
@@ -69,7 +75,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a replaced disk that takes its id's old vote for its own",
-        breaks="a node with a replaced disk campaigns under its previous incarnation's membership (decision 13)",
+        breaks="a node with a replaced disk campaigns under its previous incarnation's membership",
         edits=(
             Edit(
                 "raftlock.raft.state:RaftState.is_voter",

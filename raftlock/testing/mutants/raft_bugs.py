@@ -18,7 +18,7 @@ _AT_ONCE = Edit(
 BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="a vote that is not persisted",
-        breaks="only the term is persisted, so a node can vote twice after a crash (Raft 5.2, decision 13)",
+        breaks="only the term is persisted, so a node can vote twice after a crash (Raft 5.2)",
         edits=(
             Edit(
                 f"{_STATE}.take_write",
@@ -29,7 +29,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a vote sent before it is durable",
-        breaks="a node grants its vote before the vote is on disk (decision 13)",
+        breaks="a node grants its vote before the vote is on disk",
         edits=(
             Edit(f"{_ELECTION}:_answer", "after_write=state.fence()", "after_write=0"),
             _AT_ONCE,
@@ -118,7 +118,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="entries acknowledged before they are durable",
-        breaks="a follower acknowledges entries before they are on disk (decision 3)",
+        breaks="a follower acknowledges entries before they are on disk",
         edits=(
             Edit(
                 f"{_REPLICATION}:on_append_entries",
@@ -129,7 +129,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a leader that counts its own disk too early",
-        breaks="the leader counts itself towards the quorum before its write is durable (decision 3)",
+        breaks="the leader counts itself towards the quorum before its write is durable",
         edits=(
             Edit(
                 f"{_REPLICATION}:advance_commit",
@@ -140,7 +140,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a notice for a replaced entry counted",
-        breaks="the completed write of a truncated entry marks its replacement as durable (decision 11)",
+        breaks="the completed write of a truncated entry marks its replacement as durable",
         edits=(
             Edit(
                 f"{_STATE}.note_durable",
@@ -193,7 +193,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a chunk for the answer to each copy of the one before",
-        breaks="snapshot chunks multiply with each timeout, and their reads delay the WAL (decision 16)",
+        breaks="snapshot chunks multiply with each timeout, and their reads delay the WAL",
         edits=(
             Edit(
                 "raftlock.raft.snapshots:on_install_result",
@@ -205,7 +205,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a chunk of each new snapshot, while one is stored",
-        breaks="a slow follower's disk queue grows with each new snapshot (decision 16)",
+        breaks="a slow follower's disk queue grows with each new snapshot",
         edits=(
             Edit(
                 "raftlock.raft.snapshots:on_install",
@@ -217,7 +217,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a read for each timeout, while one is under way",
-        breaks="a slow leader's disk queue grows with each timeout of a snapshot transfer (decision 16)",
+        breaks="a slow leader's disk queue grows with each timeout of a snapshot transfer",
         edits=(
             Edit(
                 "raftlock.replica.disk.completions:Completions.read",
@@ -252,7 +252,7 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a membership change before the one before it committed",
-        breaks="overlapping membership changes allow two disjoint quorums (thesis 4.1, decision 18)",
+        breaks="overlapping membership changes allow two disjoint quorums (thesis 4.1)",
         edits=(
             Edit(
                 f"{_CORE}.change_membership",
