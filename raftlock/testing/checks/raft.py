@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from zlib import crc32
 
 from raftlock.raft import Role
+from raftlock.replica import peer_messages
 from raftlock.replica.disk.jobs import WriteJob
 from raftlock.replica.effects import Effects
 from raftlock.replica.peer_messages import (
     REQUEST_VOTE,
     REQUEST_VOTE_RESULT,
 )
-from raftlock.replica.peer_messages import decode as decode_peer
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.sim.world.node import SimNode
 from raftlock.testing.sim.world.world import World
@@ -69,7 +69,7 @@ class RaftChecks:
             before = entry.term
 
     def _check_vote(self, node: SimNode, peer: int, payload: bytes) -> None:
-        message = decode_peer(payload)
+        message = peer_messages.decode(payload)
         pre_vote, granted = getattr(message, "pre_vote", False), getattr(message, "granted", None)
         term = int(getattr(message, "term", 0))
         if pre_vote:

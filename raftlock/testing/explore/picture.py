@@ -14,6 +14,8 @@ from functools import cache
 from types import FunctionType, GeneratorType, MethodType
 from typing import Any
 
+from msgspec import Raw
+
 type Way = Callable[["Painter", Any], Any]
 _PLAIN = frozenset({int, str, bytes, float, bool, type(None)})
 _UNSET = object()
@@ -65,6 +67,8 @@ def _value_way(kind: type) -> Way | None:
         return lambda painter, thing: tuple(sorted(map(painter.draw, thing), key=repr))
     if issubclass(kind, tuple):
         return lambda painter, thing: tuple(map(painter.draw, thing))
+    if kind is Raw:
+        return lambda _, thing: bytes(thing)
     if issubclass(kind, Enum):
         return lambda _, thing: str(thing)
     return (lambda _, thing: int(thing)) if issubclass(kind, int) else None

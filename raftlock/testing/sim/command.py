@@ -7,6 +7,7 @@ Exit codes: 0 passed, 127 crash, 128 liveness failure, 129 safety violation,
 """
 
 import argparse
+import gc
 import hashlib
 import json
 import os
@@ -115,16 +116,26 @@ def _arguments() -> argparse.Namespace:
     return options
 
 
+def _run(seed: int, profile: str, *, keep_trace: bool) -> SeedResult:
+    """Run a seed and then collect its garbage. Until it ends, nearly all its objects are alive."""
+    gc.disable()
+    try:
+        return run_seed(seed, profile, keep_trace=keep_trace)
+    finally:
+        gc.enable()
+        gc.collect()
+
+
 def _results(
     seeds: Iterable[int], *, profile: str, jobs: int, keep_trace: bool
 ) -> Iterator[SeedResult]:
     """Yield results in completion order."""
     if jobs <= 1:
         for seed in seeds:
-            yield run_seed(seed, profile, keep_trace=keep_trace)
+            yield _run(seed, profile, keep_trace=keep_trace)
         return
     with ProcessPoolExecutor(max_workers=jobs) as pool:
-        futures = [pool.submit(run_seed, seed, profile, keep_trace=keep_trace) for seed in seeds]
+        futures = [pool.submit(_run, seed, profile, keep_trace=keep_trace) for seed in seeds]
         for future in as_completed(futures):
             yield future.result()
 
