@@ -48,7 +48,7 @@ class Old(NamedTuple):
     """This node's entry in the last membership."""
 
 
-class Life(NamedTuple):
+class NewCluster(NamedTuple):
     """A new cluster of one node."""
 
     cluster_id: str
@@ -137,7 +137,7 @@ def begin(
     token_floor: int,
     refuse_us: int | None,
     wall_us: int,
-) -> Life:
+) -> NewCluster:
     """Write the data directory of a new one-node cluster. Raise StorageError or CannotRecover.
 
     Acquires are refused for `refuse_us` after the node starts. None accepts the risk that old and
@@ -184,7 +184,7 @@ def begin(
         audit_full=old.recovered.audit_full,
     )
     store.close()
-    return Life(cluster_id, index, floor)
+    return NewCluster(cluster_id, index, floor)
 
 
 def _save(store: Store, table: LockTable, term: Term, members: bytes) -> None:

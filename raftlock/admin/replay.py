@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
 from raftlock.audit import AUDIT_DIRECTORY
-from raftlock.audit.query.filter import Question
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.merge import INDEX_MAX, Disk
 from raftlock.audit.query.rows import iso
 from raftlock.audit.segments.format import Record
@@ -149,7 +149,7 @@ class Replay:
         self._look(entry.index)
 
     def _records_after(self, index: int) -> Iterator[Record]:
-        for span in self._disk.spans(Question(), after=index, before=INDEX_MAX):
+        for span in self._disk.spans(RowFilter(), after=index, before=INDEX_MAX):
             if span.record is not None:
                 yield span.record
 

@@ -8,7 +8,13 @@ from raftlock.audit.segments.chain import CutRule
 from raftlock.audit.segments.format import AuditDamaged, Recorded
 from raftlock.audit.segments.ports import AuditDisk
 from raftlock.audit.segments.results import encode_results
-from raftlock.audit.segments.retention import DROPPED, Finished, Held, Keep, Oldest
+from raftlock.audit.segments.retention import (
+    DROPPED,
+    Finished,
+    Oldest,
+    RetentionPolicy,
+    RetentionResult,
+)
 from raftlock.audit.segments.writer import AUDIT_DIRECTORY, AuditLog
 
 __all__ = [
@@ -19,9 +25,9 @@ __all__ = [
     "AuditLog",
     "CutRule",
     "Finished",
-    "Held",
-    "Keep",
     "Oldest",
     "Recorded",
+    "RetentionPolicy",
+    "RetentionResult",
     "encode_results",
 ]

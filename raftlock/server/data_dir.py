@@ -6,7 +6,7 @@ import secrets
 from collections.abc import Callable
 from pathlib import Path
 
-from raftlock.audit import AuditDisk, AuditLog, CutRule, Keep
+from raftlock.audit import AuditDisk, AuditLog, CutRule, RetentionPolicy
 from raftlock.locks import VERSIONS, LockTable, Versions
 from raftlock.raft import Diverged, Raft, RaftConfig, RolledBack
 from raftlock.replica.config import ReplicaConfig
@@ -192,7 +192,7 @@ class DataDir:
         self._recovered = None
         assert self.cluster_id is not None
         if self._audit_disk is not None:
-            keep = Keep(
+            keep = RetentionPolicy(
                 size=config.audit_size,
                 age_us=config.audit_hours * 3_600_000_000,
                 ships=bool(config.audit_tier),

@@ -5,6 +5,7 @@ from typing import Any, Protocol
 
 from raftlock.audit import AuditLog
 from raftlock.replica.leases.deadlines import Deadlines
+from raftlock.replica.leases.renewal_groups import LockTimers
 from raftlock.replica.leases.timers import Timers
 from raftlock.replica.replica import Replica
 from raftlock.replica.status import ROLES
@@ -169,7 +170,7 @@ def _table(found: Found, replica: Replica) -> None:
 
 def _leases(found: Found, replica: Replica) -> None:
     leases = replica.leadership.leases
-    timers: dict[str, Timers[Any]] = {
+    timers: dict[str, LockTimers | Timers[Any]] = {
         "lock": leases.locks,
         "session": leases.sessions,
         "wait": leases.waits,

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from raftlock.audit.shipping.shipper import Shipper
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.manifest import encode_cluster
 from raftlock.cli.audit.output.formats import said
 from raftlock.client import AsyncClient, AuditQuestion, Client
@@ -144,7 +144,7 @@ async def test_pages_and_a_shipped_prefix_are_one(clock: WallClock, tmp_path: Pa
             ),
             f"node {node_id} does not tell the last release",
         )
-    Shipper(directory(cluster, 1), FileTier(tmp_path / "tier")).run_once()
+    Shipper(directory(cluster, 1), FileStore(tmp_path / "tier")).run_once()
     question = ("--resource", "r7", "--format", "json")
 
     with Client([cluster.endpoint(2)]) as whole:

@@ -15,7 +15,7 @@ from raftlock.audit.shipping.worker import LEAD
 from raftlock.audit.stores.put_options import PutOptions
 from raftlock.audit.stores.rate_limit import Pacer
 from raftlock.audit.stores.s3 import open_tier
-from raftlock.audit.stores.store import Tier, TierRefused, sha256_of
+from raftlock.audit.stores.store import ObjectStore, StoreRefused, sha256_of
 from raftlock.cli.main import main
 from raftlock.server.audit.shipper_process import shipper_command
 from raftlock.server.config.load import config_from
@@ -32,7 +32,7 @@ ONE_DAY = files_of_days(length=20)
 KMS = PutOptions(encryption="aws:kms", kms_key="alias/audit", storage_class="GLACIER_IR")
 
 
-def tier_of(store: Store, bucket: str, put: PutOptions) -> Tier:
+def tier_of(store: Store, bucket: str, put: PutOptions) -> ObjectStore:
     """Return the bucket as a shipper opens it."""
     url = f"s3://{bucket}/prod"
     return open_tier(url, endpoint=store.endpoint, region="us-east-1", put=put)
@@ -126,7 +126,7 @@ def test_a_store_that_would_put_parts_over_what_is_there_is_found_out(s3: S3Stor
     tier = tier_of(s3, bucket, PutOptions(part_size=5 * MIB))
 
     with pytest.raises(
-        TierRefused, match="part_size: must be 0, because this store lets a multipart"
+        StoreRefused, match="part_size: must be 0, because this store lets a multipart"
     ):
         tier.put_new("k", os.urandom(6 * MIB))
 

@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 from raftlock.audit.shipping.shipper import Shipper
 from raftlock.audit.stores.manifest import Shipped
 from raftlock.audit.stores.restore import Thawing, thaw
-from raftlock.audit.stores.s3 import S3Tier
+from raftlock.audit.stores.s3 import BucketStore
 from raftlock.cli.main import main
 from raftlock.testing.s3_store import KEYS
 from tests.e2e.moto_store import MotoStore, moto
@@ -33,7 +33,7 @@ def frozen(moto: MotoStore, tmp_path: Path) -> int:
     """Three days in a bucket, the second of which went to DEEP_ARCHIVE. Return how many objects that day has."""
     client = moto.client()
     client.create_bucket(Bucket="cold")
-    Shipper(node(tmp_path), S3Tier(client, "cold", "prod/")).run_once()
+    Shipper(node(tmp_path), BucketStore(client, "cold", "prod/")).run_once()
     found = client.list_objects_v2(Bucket="cold", Prefix="prod/records/day=2026-11-26")["Contents"]
     for one in found:
         source = {"Bucket": "cold", "Key": one["Key"]}

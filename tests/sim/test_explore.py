@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from raftlock.client.core.acquire import Acquire
 from raftlock.client.core.leases import Leases
-from raftlock.client.core.retry import Asking
+from raftlock.client.core.retry import Calls
 from raftlock.client.core.session import Sessions
 from raftlock.locks import VERSIONS, Grant, queries
 from raftlock.locks.commands.acquire import NOTHING, cancel
@@ -141,7 +141,7 @@ def _extended_first(
 
 
 def _answered_now(
-    self: Asking, message: Any, now_us: int, inner: Callable[..., None] = Asking.answer
+    self: Calls, message: Any, now_us: int, inner: Callable[..., None] = Calls.answer
 ) -> None:
     ask = self._attempts.get(message[0])
     if ask is not None:
@@ -202,7 +202,7 @@ PLANTED: dict[str, Planted] = {
         "never early",
     ),
     "a client that counts from the answer": Planted(
-        lambda: [patch.object(Asking, "answer", _answered_now)],
+        lambda: [patch.object(Calls, "answer", _answered_now)],
         _leases([[OWN]], steps=3, slow=2),
         "never early",
     ),

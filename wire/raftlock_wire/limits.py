@@ -1,6 +1,7 @@
 """Every bound of the protocol and of the server's queues.
 
 Sizes are bytes, counts are items, times are milliseconds unless the name says otherwise.
+The limits on the fields of an acquire may never be lowered: stored logs are decoded against them.
 """
 
 PROTOCOL_VERSION = 1

@@ -17,7 +17,7 @@ from chaos.audit.store import Store
 from chaos.checks import Check
 from chaos.nodes import Nodes
 from raftlock.audit import AUDIT_DIRECTORY
-from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.merge import Disk, rows
 from raftlock.audit.query.parquet_scan import ShippedRecords
 from raftlock.audit.query.rows import Row
@@ -26,7 +26,7 @@ from raftlock.audit.segments.reader import Directory
 from raftlock.audit.shipping.shipper import Shipper
 from raftlock.audit.stores.manifest import RECORDS, Shipped, shipped
 from raftlock.audit.stores.s3 import open_tier
-from raftlock.audit.stores.store import Tier, TierUnavailable
+from raftlock.audit.stores.store import ObjectStore, StoreUnavailable
 
 AGREE = "ledger and audit agree"
 """The name of the comparison among the checks."""
@@ -46,7 +46,9 @@ class Judge:
         self._nodes, self._store, self._folder = nodes, store, folder
         # The store's keys are found by boto3 in the environment.
         os.environ.update(store.settings())
-        self._tier: Tier = open_tier(store.url, endpoint=store.endpoint or None, region="us-east-1")
+        self._tier: ObjectStore = open_tier(
+            store.url, endpoint=store.endpoint or None, region="us-east-1"
+        )
         self.results: dict[str, Any] = {}
 
     def _directory(self, node_id: int) -> Directory:
@@ -68,7 +70,7 @@ class Judge:
     def _waiting(self, node_id: int) -> int:
         try:
             return Shipper(self._directory(node_id), self._tier).lag().segments
-        except TierUnavailable:
+        except StoreUnavailable:
             return 1
 
     def all_checks(self, *, plant: str) -> list[Check]:
@@ -139,8 +141,8 @@ class Judge:
         objects = list(shipped(self._tier.list(RECORDS)))
         disks = [Disk(self._directory(n)) for n in self._nodes.ids]
         cost, counted = Cost(), Counted(objects[-1].last if objects else 0)
-        archive = ShippedRecords(self._tier, Question(), cost)
-        found = rows(Question(), cost, archive=archive, nodes=disks)
+        archive = ShippedRecords(self._tier, RowFilter(), cost)
+        found = rows(RowFilter(), cost, archive=archive, nodes=disks)
         with TemporaryDirectory(dir=self._folder) as shares:
             verdict = compare(
                 ledger.read(sorted(self._folder.glob("ledger-*"))),

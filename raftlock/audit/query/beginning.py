@@ -7,7 +7,7 @@ from typing import NamedTuple
 from raftlock.audit.segments.format import AuditDamaged, decode_header
 from raftlock.audit.segments.reader import Directory, Follower
 from raftlock.audit.stores.manifest import RECORDS, parse_key
-from raftlock.audit.stores.store import Tier
+from raftlock.audit.stores.store import ObjectStore
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -41,7 +41,7 @@ def beginning_of_directory(directory: Directory) -> Beginning | None:
     return None if record is None else beginning_at(record.entry.index, record.entry.wall_us)
 
 
-def beginning_of_tier(tier: Tier) -> Beginning | None:
+def beginning_of_tier(tier: ObjectStore) -> Beginning | None:
     """Return where the shipped records begin; None if there are none.
 
     Uses only the listing, because the oldest object may be archived and unreadable.

@@ -1,4 +1,4 @@
-"""Shipped records as a pyarrow dataset, so that engines such as DuckDB read through a `Tier`."""
+"""Shipped records as a pyarrow dataset, so that engines such as DuckDB read through an `ObjectStore`."""
 
 import gc
 import time
@@ -16,7 +16,7 @@ from raftlock.audit.query.filter import Cost
 from raftlock.audit.query.parquet_scan import RangeFile, ShippedRecords
 from raftlock.audit.query.schema import SCHEMA
 from raftlock.audit.stores.manifest import Shipped
-from raftlock.audit.stores.store import Tier
+from raftlock.audit.stores.store import ObjectStore
 
 DRAIN_TIMEOUT_S = 60.0
 """Longer than any single request to a store may take."""
@@ -65,7 +65,7 @@ class Readers:
 class PartFile(RangeFile):
     """A stored object that pyarrow's threads read."""
 
-    def __init__(self, tier: Tier, one: Shipped, cost: Cost, readers: Readers) -> None:
+    def __init__(self, tier: ObjectStore, one: Shipped, cost: Cost, readers: Readers) -> None:
         super().__init__(tier, one, cost)
         self._readers = readers
         readers.add(self)
@@ -76,11 +76,11 @@ class PartFile(RangeFile):
         return super().read(size)
 
 
-class TierFiles(fs.FileSystemHandler):  # type: ignore[misc]  # pyarrow has no types
-    """A read-only pyarrow file system over the given objects of a `Tier`."""
+class StoreFiles(fs.FileSystemHandler):  # type: ignore[misc]  # pyarrow has no types
+    """A read-only pyarrow file system over the given objects of an `ObjectStore`."""
 
     def __init__(
-        self, tier: Tier, objects: Sequence[Shipped], cost: Cost, readers: Readers
+        self, tier: ObjectStore, objects: Sequence[Shipped], cost: Cost, readers: Readers
     ) -> None:
         self._tier, self._cost, self._readers = tier, cost, readers
         readers.add(self)
@@ -158,7 +158,9 @@ class RecordsDataset(ds.FileSystemDataset):  # type: ignore[misc]  # pyarrow has
         return Scan(super().scanner(*arguments, **options), self._readers)
 
 
-def dataset_of(tier: Tier, archive: ShippedRecords, cost: Cost, readers: Readers) -> RecordsDataset:
+def dataset_of(
+    tier: ObjectStore, archive: ShippedRecords, cost: Cost, readers: Readers
+) -> RecordsDataset:
     """Return the objects in the query's time range as a dataset, each index once.
 
     An object that is not valid Parquet fails only when it is read.
@@ -166,7 +168,7 @@ def dataset_of(tier: Tier, archive: ShippedRecords, cost: Cost, readers: Readers
     objects = list(_distinct_objects(archive))
     cost.objects += len(objects)
     cost.size += sum(one.size for one in objects)
-    files = fs.PyFileSystem(TierFiles(tier, objects, cost, readers))
+    files = fs.PyFileSystem(StoreFiles(tier, objects, cost, readers))
     return RecordsDataset([one.key for one in objects], files, readers)
 
 

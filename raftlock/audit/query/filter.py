@@ -10,7 +10,7 @@ from raftlock.audit.segments.format import Header, Record
 
 
 @dataclass(frozen=True, kw_only=True)
-class Question:
+class RowFilter:
     """A filter on rows. A field that is None matches anything."""
 
     resource: str | None = None

@@ -7,7 +7,7 @@ remaining ranges, each node covering what the previous ones lack.
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, Protocol
 
-from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.rows import Row, rows_of
 from raftlock.audit.segments.format import AuditDamaged, Header, Record, parse_name
 from raftlock.audit.segments.reader import Directory, Follower
@@ -50,7 +50,7 @@ class NodeRecords(Protocol):
     def lacks(self) -> Sequence[tuple[int, int]]:
         """Index ranges that `spans` has found to be lost so far. An end of 0 means open-ended."""
 
-    def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
+    def spans(self, question: RowFilter, *, after: int, before: int) -> Iterator[Span]:
         """Yield the spans strictly between two indexes, in order. Raise AuditDamaged.
 
         Ranges that cannot match may be yielded without their records.
@@ -64,7 +64,7 @@ class Disk:
         self._directory = directory
         self.lacks: Sequence[tuple[int, int]] = ()
 
-    def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
+    def spans(self, question: RowFilter, *, after: int, before: int) -> Iterator[Span]:
         """Yield the spans between two indexes. Raise AuditDamaged for a damaged segment."""
         skipped: list[Header] = []
 
@@ -96,7 +96,7 @@ def _skipped_spans(headers: list[Header], before: int) -> Iterator[Span]:
 
 
 def rows(
-    question: Question, cost: Cost, *, archive: Archive | None, nodes: Sequence[NodeRecords]
+    question: RowFilter, cost: Cost, *, archive: Archive | None, nodes: Sequence[NodeRecords]
 ) -> Iterator[Row]:
     """Yield the matching rows in log order, each once, updating `cost` along the way.
 
@@ -125,7 +125,7 @@ def rows(
 
 
 def records(
-    question: Question, nodes: Sequence[NodeRecords], *, after: int, before: int
+    question: RowFilter, nodes: Sequence[NodeRecords], *, after: int, before: int
 ) -> Iterator[Span]:
     """Yield the spans between two indexes, each once. Later nodes fill the gaps of earlier ones.
 
@@ -167,7 +167,7 @@ def records(
 
 def _node_rows(
     nodes: Sequence[NodeRecords],
-    question: Question,
+    question: RowFilter,
     cost: Cost,
     after: int,
     before: int,

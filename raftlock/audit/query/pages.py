@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from raftlock.audit.query.filter import Question
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.rows import Row, rows_of
 from raftlock.audit.segments.format import (
     BLOCK_HEADER_SIZE,
@@ -88,7 +88,7 @@ class PageReader:
         self._offsets: list[int] = []
         """Block offsets of the segment that starts at `_first`. Finishing it does not move them."""
 
-    def read(self, question: Question, start: Place, bounds: Bounds) -> Page:
+    def read(self, question: RowFilter, start: Place, bounds: Bounds) -> Page:
         """Return a page. Raise AuditDamaged for a damaged segment, BadFrame for a bad entry."""
         builder = _PageBuilder(question, start, bounds)
         page = builder.page
@@ -189,7 +189,7 @@ class PageReader:
 class _PageBuilder:
     """The state of one page while it is being filled."""
 
-    def __init__(self, question: Question, start: Place, bounds: Bounds) -> None:
+    def __init__(self, question: RowFilter, start: Place, bounds: Bounds) -> None:
         self.question = question
         self.page = Page(next=start)
         self._bounds = bounds

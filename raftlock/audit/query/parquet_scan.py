@@ -17,13 +17,13 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from raftlock.audit.query import merge
-from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.prefetch import Prefetch
 from raftlock.audit.query.rows import Row
 from raftlock.audit.query.schema import rows_from_table
 from raftlock.audit.segments.format import AuditDamaged
 from raftlock.audit.stores.manifest import RECORDS, Shipped, shipped
-from raftlock.audit.stores.store import Tier
+from raftlock.audit.stores.store import ObjectStore
 
 SCANS_MAX = 8
 """Objects scanned concurrently, to hide the store's latency."""
@@ -33,9 +33,9 @@ TAIL_SIZE = 128 << 10
 
 
 class ShippedRecords:
-    """A `merge.Archive` over a store. Raises AuditDamaged, TierUnavailable or TierRefused."""
+    """A `merge.Archive` over a store. Raises AuditDamaged, StoreUnavailable or StoreRefused."""
 
-    def __init__(self, tier: Tier, question: Question, cost: Cost) -> None:
+    def __init__(self, tier: ObjectStore, question: RowFilter, cost: Cost) -> None:
         self._tier, self._question, self._cost = tier, question, cost
         self._scans: Prefetch[Shipped, _ObjectScan]
         self._found: list[Shipped] | None = None
@@ -84,7 +84,7 @@ class ShippedRecords:
             return _ObjectScan(RangeFile(self._tier, one, self._cost), _conditions(self._question))
 
 
-def answer(tier: Tier, question: Question, cost: Cost) -> Iterator[Row]:
+def answer(tier: ObjectStore, question: RowFilter, cost: Cost) -> Iterator[Row]:
     """Yield the matching shipped rows in log order, each once."""
     return merge.rows(question, cost, archive=ShippedRecords(tier, question, cost), nodes=())
 
@@ -92,7 +92,7 @@ def answer(tier: Tier, question: Question, cost: Cost) -> Iterator[Row]:
 class RangeFile(io.RawIOBase):
     """A stored object as a seekable file, read with range requests."""
 
-    def __init__(self, tier: Tier, one: Shipped, cost: Cost) -> None:
+    def __init__(self, tier: ObjectStore, one: Shipped, cost: Cost) -> None:
         super().__init__()
         self._tier, self._one, self._cost = tier, one, cost
         self._at = 0
@@ -225,7 +225,7 @@ def _equal(column: str, value: Any) -> _Condition:
     )
 
 
-def _conditions(question: Question) -> list[_Condition]:
+def _conditions(question: RowFilter) -> list[_Condition]:
     found = [
         _equal(name, value)
         for name in ("resource", "token", "owner", "operation")
@@ -271,7 +271,7 @@ def _day(moment: datetime | None) -> str:
     return "" if moment is None else f"{moment.astimezone(UTC):%Y-%m-%d}"
 
 
-def _hour_fits(one: Shipped, question: Question) -> bool:
+def _hour_fits(one: Shipped, question: RowFilter) -> bool:
     """Return whether an object's hour overlaps the query. A segment never spans two hours."""
     hour = f"{one.day}T{one.hour:02d}"
     if question.since and hour < f"{question.since.astimezone(UTC):%Y-%m-%dT%H}":
@@ -279,4 +279,4 @@ def _hour_fits(one: Shipped, question: Question) -> bool:
     return not (question.until and hour > f"{question.until.astimezone(UTC):%Y-%m-%dT%H}")
 
 
-__all__ = ["Cost", "Question", "RangeFile", "ShippedRecords", "answer"]
+__all__ = ["Cost", "RangeFile", "RowFilter", "ShippedRecords", "answer"]

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
-from raftlock.audit.query.filter import Question
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.merge import Span
 from raftlock.audit.query.rows import Row
 
@@ -37,7 +37,7 @@ class RemotePage(Protocol):
         """The matching rows."""
 
 
-type Ask = Callable[[Question, int, int], RemotePage]
+type Ask = Callable[[RowFilter, int, int], RemotePage]
 """Fetches the page of matching rows that starts at an index and position."""
 
 
@@ -73,7 +73,7 @@ class Remote:
         self.lacks: Sequence[tuple[int, int]] = ()
         """What the node had applied at the first request, but never served."""
 
-    def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
+    def spans(self, question: RowFilter, *, after: int, before: int) -> Iterator[Span]:
         """Yield the spans between two indexes. Errors of `ask` propagate."""
         index, position, applied_index = after + 1, 0, 0
         catch_up = CatchUpWait(self._wait)
@@ -101,7 +101,7 @@ def _spans(found: Sequence[tuple[int, int]], rows: Sequence[Row], before: int) -
 
 
 def last_rows(
-    ask: Ask, question: Question, lines: int, wait: Callable[[float], None] = time.sleep
+    ask: Ask, question: RowFilter, lines: int, wait: Callable[[float], None] = time.sleep
 ) -> tuple[list[Row], tuple[int, int], bool]:
     """Return the last matching rows, the next cursor, and whether the node served all it applied.
 

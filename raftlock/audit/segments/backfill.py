@@ -24,7 +24,7 @@ from raftlock.audit.segments.format import (
     segment_name,
 )
 from raftlock.audit.segments.ports import Files
-from raftlock.audit.segments.retention import FETCHED, GAP_SIZE_MAX, Keep, age_us_of
+from raftlock.audit.segments.retention import FETCHED, GAP_SIZE_MAX, RetentionPolicy, age_us_of
 from raftlock_wire.limits import AUDIT_PART_SIZE_MAX
 
 
@@ -109,7 +109,7 @@ def file_size_max(header: Header) -> int:
     return HEADER_SIZE + header.size + header.size // 255 + header.blocks * (BLOCK_HEADER_SIZE + 16)
 
 
-def fits(files: Files, header: Header, size: int, *, held: int, keep: Keep) -> bool:
+def fits(files: Files, header: Header, size: int, *, held: int, keep: RetentionPolicy) -> bool:
     """Return whether retention would keep a segment, so that it is worth fetching.
 
     `held` is `Kept.held`.

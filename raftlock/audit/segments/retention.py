@@ -41,7 +41,7 @@ years ahead would make every node delete its older records.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Keep:
+class RetentionPolicy:
     """The retention policy. Both limits apply, and the oldest segments are deleted first."""
 
     size: int = 10 << 30
@@ -66,7 +66,7 @@ class Finished(NamedTuple):
     reason: str = ""
 
 
-class Held(NamedTuple):
+class RetentionResult(NamedTuple):
     """The outcome of applying the retention limits."""
 
     dropped: list[Finished]
@@ -82,7 +82,7 @@ class Oldest(NamedTuple):
     wall_us: int
 
 
-class Kept(NamedTuple):
+class AuditUsage(NamedTuple):
     """Totals of an audit directory. Immutable, so that other threads can read it."""
 
     segments: int = 0
@@ -95,7 +95,7 @@ class Kept(NamedTuple):
 class FinishedSegments:
     """The finished files of an audit directory. Not thread-safe."""
 
-    def __init__(self, disk: AuditDisk, keep: Keep) -> None:
+    def __init__(self, disk: AuditDisk, keep: RetentionPolicy) -> None:
         self._disk = disk
         self.keep = keep
         self._files: list[str] = []
@@ -106,7 +106,7 @@ class FinishedSegments:
         self._shipped: Sequence[tuple[int, int]] | None = None
         """Index ranges that the store has or will never accept; None until the shipper reports."""
         self._dropped: list[Finished] = []
-        self.kept = Kept()
+        self.kept = AuditUsage()
         """Finished segments, gaps, and their bytes."""
         self.is_short = False
         """Whether free disk space was below the margin when it was last measured."""
@@ -242,7 +242,7 @@ class FinishedSegments:
     def _count(self) -> None:
         gaps = sum(name.endswith(".gap") for name in self._files)
         size = sum(self._sizes.values())
-        self.kept = Kept(len(self._files) - gaps, gaps, size, self.kept.held)
+        self.kept = AuditUsage(len(self._files) - gaps, gaps, size, self.kept.held)
 
     def ship(self, spans: Sequence[tuple[int, int]] | None) -> None:
         """Set the ranges that the store has (None if unknown), and apply the limits."""

@@ -33,12 +33,12 @@ from raftlock.audit.segments.retention import (
     FETCHED,
     GAP_SIZE_MAX,
     TEMPORARY,
+    AuditUsage,
     Finished,
     FinishedSegments,
-    Held,
-    Keep,
-    Kept,
     Oldest,
+    RetentionPolicy,
+    RetentionResult,
 )
 
 AUDIT_DIRECTORY = "audit"
@@ -59,12 +59,17 @@ class AuditLog:
     """A node's audit directory, open for writing. Not thread-safe."""
 
     def __init__(
-        self, disk: AuditDisk, *, cluster_id: str, rule: CutRule | None = None, keep: Keep | None
+        self,
+        disk: AuditDisk,
+        *,
+        cluster_id: str,
+        rule: CutRule | None = None,
+        keep: RetentionPolicy | None,
     ) -> None:
         self._disk = disk
         self._cluster_id = cluster_id
         self._rule = rule or CutRule()
-        self._segments = FinishedSegments(disk, keep or Keep())
+        self._segments = FinishedSegments(disk, keep or RetentionPolicy())
         self._chain = Chain(self._rule, cluster_id, first=1, previous=ZERO_DIGEST)
         self._missing: tuple[int, str] | None = None
         """Set while the open segment is hashed but not stored: the gap's first index and reason."""
@@ -81,12 +86,12 @@ class AuditLog:
         """False if this node has been full ever since the open segment began."""
 
     @property
-    def keep(self) -> Keep:
+    def keep(self) -> RetentionPolicy:
         """Return the retention policy."""
         return self._segments.keep
 
     @property
-    def kept(self) -> Kept:
+    def kept(self) -> AuditUsage:
         """Return the totals of the finished files. Safe to call from another thread."""
         return self._segments.kept
 
@@ -400,17 +405,17 @@ class AuditLog:
             # A later marker will cover both ranges.
             self._missing = (gap.first, gap.reason)
 
-    def ship(self, spans: Sequence[tuple[int, int]] | None) -> Held:
+    def ship(self, spans: Sequence[tuple[int, int]] | None) -> RetentionResult:
         """Set the ranges that the store has (None if unknown), and apply the limits."""
         self._segments.ship(spans)
         return self._held()
 
-    def at_limit(self, *, refuse: bool) -> Held:
+    def at_limit(self, *, refuse: bool) -> RetentionResult:
         """Set whether unshipped segments are protected from the size limit, and apply the limits."""
         self._segments.at_limit(refuse=refuse)
         return self._held()
 
-    def fit(self, spare_size: int) -> Held:
+    def fit(self, spare_size: int) -> RetentionResult:
         """Make room for the WAL, given that the audit log may grow by `spare_size` (or must
         shrink).
 
@@ -442,10 +447,10 @@ class AuditLog:
             gave_up or self._crowds_log or (segments.is_short and segments.has_unshipped)
         )
 
-    def _held(self) -> Held:
+    def _held(self) -> RetentionResult:
         full = self._is_full()
         self._may_hold_grants |= not full
-        return Held(self._segments.take_dropped(), full)
+        return RetentionResult(self._segments.take_dropped(), full)
 
     def fill(self, gap_first: int) -> Finished | None:
         """Install a segment fetched from a peer. See `FinishedSegments.fill`."""

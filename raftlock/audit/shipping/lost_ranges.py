@@ -20,7 +20,7 @@ from raftlock.audit.stores.manifest import (
     manifest_day,
     shipped,
 )
-from raftlock.audit.stores.store import Listed, Tier
+from raftlock.audit.stores.store import Listed, ObjectStore
 
 GAPS = "gaps/"
 _KEY = re.compile(r"gaps/(\d{20})-(\d{20})\.json")
@@ -78,7 +78,7 @@ def parse_gap_key(listed: Listed) -> ListedGap | None:
     )
 
 
-def list_gaps(tier: Tier) -> list[ListedGap]:
+def list_gaps(tier: ObjectStore) -> list[ListedGap]:
     """List a store's declarations without reading them."""
     return [one for one in map(parse_gap_key, tier.list(GAPS)) if one is not None]
 
@@ -94,7 +94,7 @@ def holes(objects: Iterable[Shipped], *, after: int | None = None) -> Iterator[M
         after = one.last
 
 
-def give_up(tier: Tier, gap: Gap) -> None:
+def give_up(tier: ObjectStore, gap: Gap) -> None:
     """Declare a range lost.
 
     Raise NotMissing if it is not exactly a gap, or if a manifest already covers it. Raise

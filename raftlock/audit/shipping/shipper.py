@@ -39,7 +39,7 @@ from raftlock.audit.stores.manifest import (
     parse_key,
     shipped,
 )
-from raftlock.audit.stores.store import Listed, Tier, TierUnavailable, sha256_of
+from raftlock.audit.stores.store import Listed, ObjectStore, StoreUnavailable, sha256_of
 
 SPANS_MAX = 256
 """Bounds the report to the node. Without gaps there is a single span."""
@@ -84,7 +84,7 @@ class PassResult:
 class Shipper:
     """One node's shipper. Not thread-safe."""
 
-    def __init__(self, directory: Directory, tier: Tier) -> None:
+    def __init__(self, directory: Directory, tier: ObjectStore) -> None:
         self._directory = directory
         self._tier = tier
         self._headers: dict[str, Header] = {}
@@ -120,7 +120,7 @@ class Shipper:
 
         With `holes_only`, as on a follower, ship only what the leader's shipper has skipped, and
         close nothing. `keep_going` is checked before each segment, and `on_shipped` receives the key of each
-        object written. Raise AuditConflict, TierUnavailable or TierRefused.
+        object written. Raise AuditConflict, StoreUnavailable or StoreRefused.
         """
         found = PassResult()
         names = self._refresh(found)
@@ -152,7 +152,7 @@ class Shipper:
         return found
 
     def lag(self) -> Lag:
-        """List the store and return the current lag. Raise TierUnavailable or TierRefused."""
+        """List the store and return the current lag. Raise StoreUnavailable or StoreRefused."""
         names = self._refresh(PassResult())
         self._list_manifests()
         self._list_days(names)
@@ -216,7 +216,7 @@ class Shipper:
     def _claim(self, cluster: str) -> None:
         """Claim the store for this cluster. Raise AuditConflict if it belongs to another.
 
-        Raise TierUnavailable if an earlier claim has vanished, because writing to an empty mount
+        Raise StoreUnavailable if an earlier claim has vanished, because writing to an empty mount
         point must not count as shipping.
         """
         data = encode_cluster(cluster)
@@ -227,7 +227,7 @@ class Shipper:
         except FileNotFoundError as error:
             if self._cluster == cluster:
                 problem = "has disappeared: the store was unmounted or emptied"
-                raise TierUnavailable(f"{where} {problem}") from error
+                raise StoreUnavailable(f"{where} {problem}") from error
             put(self._tier, CLUSTER_KEY, data)
         else:
             if there != data:
@@ -408,7 +408,7 @@ class Shipper:
         return Item(one.key, one.first, one.last, one.size, sha256)
 
 
-def put(tier: Tier, key: str, data: bytes) -> bool:
+def put(tier: ObjectStore, key: str, data: bytes) -> bool:
     """Write an object unless it exists, and return whether this call created it.
 
     Raise AuditConflict if the existing object differs.
@@ -418,7 +418,7 @@ def put(tier: Tier, key: str, data: bytes) -> bool:
     # Check even after a successful put: a versioned bucket may have accepted a second version.
     hashes = tier.hashes(key)
     if not hashes:
-        raise TierUnavailable(f"{tier.url}{key} is missing right after its upload")
+        raise StoreUnavailable(f"{tier.url}{key} is missing right after its upload")
     if hashes == {sha256}:
         return created
     if len(hashes) > 1:
@@ -440,14 +440,14 @@ def run_with_retries(
     *,
     backoff: Backoff,
     attempts_max: int | None,
-    on_retry: Callable[[TierUnavailable, float], None],
+    on_retry: Callable[[StoreUnavailable, float], None],
     sleep: Callable[[float], None] = time.sleep,
 ) -> PassResult:
-    """Complete one pass, retrying outages. Raise TierUnavailable after `attempts_max` failures."""
+    """Complete one pass, retrying outages. Raise StoreUnavailable after `attempts_max` failures."""
     while True:
         try:
             found = shipper.run_once()
-        except TierUnavailable as error:
+        except StoreUnavailable as error:
             wait_s = backoff.next_s()
             if attempts_max is not None and backoff.failures >= attempts_max:
                 raise

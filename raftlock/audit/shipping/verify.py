@@ -29,7 +29,7 @@ from raftlock.audit.stores.manifest import (
     parse_key,
     shipped,
 )
-from raftlock.audit.stores.store import HIDDEN, NO_CHANGES, Frozen, Listed, Tier, sha256_of
+from raftlock.audit.stores.store import HIDDEN, NO_CHANGES, Frozen, Listed, ObjectStore, sha256_of
 
 
 @dataclass(slots=True)
@@ -68,7 +68,7 @@ class ArchiveReport:
 
 
 def verify_archive(
-    tier: Tier,
+    tier: ObjectStore,
     *,
     since: str = "",
     anchor: str = "",
@@ -79,7 +79,7 @@ def verify_archive(
 
     Objects of days before `since` are ignored, as they may have expired. `anchor` is an earlier
     digest that must be in the manifest chain. `cold` also downloads objects in cold storage
-    classes. `progress` receives each key. Raise TierUnavailable or TierRefused.
+    classes. `progress` receives each key. Raise StoreUnavailable or StoreRefused.
     """
     report = ArchiveReport()
     after = f"{RECORDS}day={since}" if since else ""
@@ -110,7 +110,7 @@ def verify_archive(
     return report
 
 
-def compare_with_node(tier: Tier, directory: Directory, report: ArchiveReport) -> None:
+def compare_with_node(tier: ObjectStore, directory: Directory, report: ArchiveReport) -> None:
     """Compare a node's segments with their objects, in whatever storage class: both must hold the same records."""
     there = shipped(tier.list(RECORDS))
     keys = {one.key for one in there}
@@ -149,7 +149,7 @@ def compare_with_node(tier: Tier, directory: Directory, report: ArchiveReport) -
             report.compared += 1
 
 
-def _versions(tier: Tier, after: str, report: ArchiveReport) -> tuple[set[str], set[str]]:
+def _versions(tier: ObjectStore, after: str, report: ArchiveReport) -> tuple[set[str], set[str]]:
     """Return the keys behind delete markers and the overwritten records, and report overwritten manifests.
 
     Object Lock protects versions, not names: anybody who may write can cover an object with a marker or a new version.
@@ -173,7 +173,7 @@ def _versions(tier: Tier, after: str, report: ArchiveReport) -> tuple[set[str], 
     return hidden, set(records.overwritten)
 
 
-def _read_json(tier: Tier, key: str, report: ArchiveReport) -> bytes | None:
+def _read_json(tier: ObjectStore, key: str, report: ArchiveReport) -> bytes | None:
     """Read a manifest or declaration. An archived one is a problem, as other checks need it."""
     try:
         return tier.read(key)
@@ -183,7 +183,9 @@ def _read_json(tier: Tier, key: str, report: ArchiveReport) -> bytes | None:
         return None
 
 
-def _manifests(tier: Tier, report: ArchiveReport, anchor: str) -> tuple[list[Manifest], set[str]]:
+def _manifests(
+    tier: ObjectStore, report: ArchiveReport, anchor: str
+) -> tuple[list[Manifest], set[str]]:
     """Check the manifest chain. Return the manifests, and the keys of archived ones."""
     found: list[Manifest] = []
     unread: set[str] = set()
@@ -270,7 +272,7 @@ def _is_late(one: Shipped, manifests: Sequence[Manifest]) -> bool:
     return any(gap.first <= one.first and one.last <= gap.last for gap in gaps)
 
 
-def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> list[Gap]:
+def _gaps(tier: ObjectStore, manifests: Iterable[Manifest], report: ArchiveReport) -> list[Gap]:
     """Return all gap declarations, checking those that manifests list."""
     declarations: list[Gap] = []
     named = [item for manifest in manifests for item in manifest.gaps]
@@ -294,7 +296,9 @@ def _gaps(tier: Tier, manifests: Iterable[Manifest], report: ArchiveReport) -> l
     return declarations
 
 
-def _object(tier: Tier, one: Shipped, item: Item | None, report: ArchiveReport) -> Origin | None:
+def _object(
+    tier: ObjectStore, one: Shipped, item: Item | None, report: ArchiveReport
+) -> Origin | None:
     """Check one object. Return its metadata if its content is intact."""
     try:
         data = tier.read(one.key)
@@ -324,7 +328,7 @@ def _object(tier: Tier, one: Shipped, item: Item | None, report: ArchiveReport) 
     return origin
 
 
-def _one_cluster(tier: Tier, clusters: set[str], report: ArchiveReport) -> None:
+def _one_cluster(tier: ObjectStore, clusters: set[str], report: ArchiveReport) -> None:
     """Check that everything belongs to the cluster that claimed the store."""
     try:
         claim = tier.read(CLUSTER_KEY)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.shipping.backoff import Backoff
 from raftlock.audit.stores.put_options import PutOptions
-from raftlock.audit.stores.store import BadTier, TierRefused, TierUnavailable
+from raftlock.audit.stores.store import BadStoreLocation, StoreRefused, StoreUnavailable
 
 if TYPE_CHECKING:
     from raftlock.audit.shipping.shipper import Lag, PassResult
@@ -114,7 +114,7 @@ class Worker:
         every_s: float,
         backoff: Backoff,
     ) -> None:
-        """`make` opens the store. If it raises TierRefused, the next pass calls it again."""
+        """`make` opens the store. If it raises StoreRefused, the next pass calls it again."""
         self._make = make
         self._leadership = leadership
         self._report = report
@@ -159,9 +159,9 @@ class Worker:
                 keep_going=lambda: self._leadership.leads == leads,
                 on_shipped=on_shipped,
             )
-        except TierUnavailable as error:
+        except StoreUnavailable as error:
             return "unavailable", str(error), None
-        except (TierRefused, BadTier) as error:
+        except (StoreRefused, BadStoreLocation) as error:
             return "refused", str(error), None
         except AuditConflict as error:
             return "conflict", str(error), None

@@ -8,11 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from raftlock.audit.segments.paths import is_directory, is_file
-from raftlock.audit.stores.store import NO_CHANGES, Changes, Listed, TierUnavailable, sha256_of
+from raftlock.audit.stores.store import NO_CHANGES, Changes, Listed, StoreUnavailable, sha256_of
 
 
-class FileTier:
-    """A `Tier` in a directory.
+class FileStore:
+    """An `ObjectStore` in a directory.
 
     New files are private to the user, as segments are. If the root has the setgid bit, its group
     gets the same access to them as it has to the root.
@@ -42,7 +42,7 @@ class FileTier:
                     return False
             _sync_directory(target.parent)
         except OSError as error:
-            raise TierUnavailable(f"{target}: {error.strerror or error}") from error
+            raise StoreUnavailable(f"{target}: {error.strerror or error}") from error
         return True
 
     def hashes(self, key: str) -> frozenset[str]:
@@ -64,7 +64,7 @@ class FileTier:
                         key = path.relative_to(self.root).as_posix()
                         found.append(Listed(key, path.stat().st_size))
         except OSError as error:
-            raise TierUnavailable(
+            raise StoreUnavailable(
                 f"{error.filename or below}: {error.strerror or error}"
             ) from error
         yield from (one for one in sorted(found) if one.key.startswith(prefix) and one.key > after)
@@ -78,7 +78,7 @@ class FileTier:
         except FileNotFoundError:
             raise
         except OSError as error:
-            raise TierUnavailable(f"{self.root / key}: {error.strerror or error}") from error
+            raise StoreUnavailable(f"{self.root / key}: {error.strerror or error}") from error
 
     def changes(self, prefix: str, *, after: str = "") -> Changes:  # noqa: ARG002 - the protocol's
         """Report no changes, since a directory keeps no versions."""

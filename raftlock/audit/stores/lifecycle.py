@@ -12,7 +12,7 @@ from raftlock.audit.stores.ages import Ages, Retention
 from raftlock.audit.stores.manifest import RECORDS
 from raftlock.audit.stores.s3 import failure_of
 from raftlock.audit.stores.s3_writer import code_of
-from raftlock.audit.stores.store import TierRefused
+from raftlock.audit.stores.store import StoreRefused
 
 type Rule = Mapping[str, Any]
 RULE_PREFIX = "raftlock-audit "
@@ -66,7 +66,7 @@ def rule_for(prefix: str, ages: Ages) -> dict[str, Any]:
 def plan(client: Any, bucket: str, rule: Rule, lock: Retention | None = None) -> Plan:
     """Inspect a bucket and return the changes it needs.
 
-    Raise TierUnavailable, or TierRefused, also if the bucket does not support the requested lock.
+    Raise StoreUnavailable, or StoreRefused, also if the bucket does not support the requested lock.
     """
     exists, current, locked = True, {}, None
     try:
@@ -93,7 +93,7 @@ def merged(before: Sequence[Rule], rule: Rule) -> list[Rule]:
 
 
 def apply(client: Any, bucket: str, found: Plan) -> None:
-    """Carry a plan out. Raise TierUnavailable or TierRefused."""
+    """Carry a plan out. Raise StoreUnavailable or StoreRefused."""
     try:
         if not found.exists:
             # The region may come from the environment or a profile. S3 rejects an explicit
@@ -129,7 +129,7 @@ def _plain(rule: Rule) -> dict[str, Any]:
 def _get_object_lock(client: Any, bucket: str) -> Retention | None:
     """Return a bucket's default retention, or None if it has none.
 
-    Raise TierUnavailable, or TierRefused with advice if Object Lock is not enabled.
+    Raise StoreUnavailable, or StoreRefused with advice if Object Lock is not enabled.
     """
     try:
         found = client.get_object_lock_configuration(Bucket=bucket)["ObjectLockConfiguration"]
@@ -140,7 +140,7 @@ def _get_object_lock(client: Any, bucket: str) -> Retention | None:
             "the bucket was created without Object Lock. Let this command create a new bucket, or enable versioning "
             "and then Object Lock on this one (AWS allows that) and run the command again"
         )
-        raise TierRefused(f"s3://{bucket}: {problem}") from error
+        raise StoreRefused(f"s3://{bucket}: {problem}") from error
     except BotoCoreError as error:
         raise failure_of(error, f"s3://{bucket}: object lock") from error
     rule = found.get("Rule", {}).get("DefaultRetention")

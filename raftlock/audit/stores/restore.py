@@ -38,7 +38,7 @@ def thaw(
 ) -> Thawing:
     """Count objects by status and, if `ask`, request restores of the archived ones.
 
-    Raise TierUnavailable or TierRefused.
+    Raise StoreUnavailable or StoreRefused.
     """
     found = Thawing()
     for one in objects:

@@ -1,4 +1,4 @@
-"""An S3 bucket as a `Tier`, using boto3 and its default credential chain."""
+"""An S3 bucket as an `ObjectStore`, using boto3 and its default credential chain."""
 
 import os
 from collections.abc import Callable, Iterator
@@ -18,7 +18,7 @@ from botocore.exceptions import (
     ConnectionError as BotoConnectionError,
 )
 
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.manifest import RECORDS
 from raftlock.audit.stores.put_options import PutOptions
 from raftlock.audit.stores.rate_limit import begin_pacing
@@ -29,9 +29,9 @@ from raftlock.audit.stores.store import (
     Changes,
     Frozen,
     Listed,
-    Tier,
-    TierRefused,
-    TierUnavailable,
+    ObjectStore,
+    StoreRefused,
+    StoreUnavailable,
     parse_endpoint,
     parse_place,
     parse_region,
@@ -72,22 +72,22 @@ def open_tier(
     region: str | None = None,
     put: PutOptions = _NO_OPTIONS,
     attempts_max: int = ATTEMPTS_MAX,
-) -> Tier:
+) -> ObjectStore:
     """Open the store at a URL. `attempts_max` applies to each S3 request.
 
-    Raise BadTier for an invalid URL, BadPutOption for invalid options, or TierRefused if boto3
+    Raise BadStoreLocation for an invalid URL, BadPutOption for invalid options, or StoreRefused if boto3
     cannot create a client.
     """
     place = parse_place(url)
     put.check(place.scheme)
     if place.scheme == "file":
-        return FileTier(Path(place.prefix))
+        return FileStore(Path(place.prefix))
     client = connect(endpoint=endpoint, region=region, attempts_max=attempts_max)
-    return S3Tier(client, place.bucket, place.prefix, put)
+    return BucketStore(client, place.bucket, place.prefix, put)
 
 
 def connect(*, endpoint: str | None, region: str | None, attempts_max: int = ATTEMPTS_MAX) -> Any:
-    """Return an S3 client. Raise BadTier for a bad endpoint or region, or TierRefused."""
+    """Return an S3 client. Raise BadStoreLocation for a bad endpoint or region, or StoreRefused."""
     endpoint = parse_endpoint(endpoint or "")
     # The AWS CLI and the other SDKs read AWS_REGION. boto3 knows only AWS_DEFAULT_REGION and the profile.
     region = parse_region(region or "") or parse_region(os.environ.get("AWS_REGION", ""))
@@ -106,7 +106,7 @@ def connect(*, endpoint: str | None, region: str | None, attempts_max: int = ATT
         session = boto3.Session(botocore_session=core, region_name=region)
         client = session.client("s3", endpoint_url=endpoint, config=config)
     except (BotoCoreError, ValueError) as error:
-        raise TierRefused(str(error)) from error
+        raise StoreRefused(str(error)) from error
     client.meta.events.register("needs-retry.s3", credentials.retry_if_rejected)
     for operation in ("PutBucketLifecycleConfiguration", "PutObjectLockConfiguration"):
         client.meta.events.register(f"before-call.s3.{operation}", _add_content_md5)
@@ -118,8 +118,8 @@ def _add_content_md5(params: dict[str, Any], **_: object) -> None:
     params["headers"]["Content-MD5"] = content_md5(params["body"])
 
 
-class S3Tier:
-    """A `Tier` under a prefix of a bucket."""
+class BucketStore:
+    """An `ObjectStore` under a prefix of a bucket."""
 
     def __init__(
         self, client: Any, bucket: str, prefix: str, put: PutOptions = _NO_OPTIONS
@@ -138,11 +138,11 @@ class S3Tier:
             return self._writer.write(
                 self._prefix + key, data, metadata, record=key.startswith(RECORDS)
             )
-        except TierRefused as refusal:
+        except StoreRefused as refusal:
             # Strip the prefix that `_call` or the writer added, to name the object exactly once.
             reason = str(refusal).removeprefix(f"{self.url}: ")
             reason = reason.removeprefix(f"{self._prefix}{key}: ")
-            raise TierRefused(f"{self.url}{key}: {reason}") from refusal
+            raise StoreRefused(f"{self.url}{key}: {reason}") from refusal
 
     def hashes(self, key: str) -> frozenset[str]:
         """Return the hash in each version's metadata, or "" for a version without one."""
@@ -244,32 +244,32 @@ class S3Tier:
                 raise FileNotFoundError(f"{self.url}{key}") from error
             raise self._refused(error, key) from error
         except (BotoCoreError, HTTPClientError) as error:
-            raise TierUnavailable(f"{self.url}{key}: {error}") from error
+            raise StoreUnavailable(f"{self.url}{key}: {error}") from error
         return data
 
     def _call(self, operation: str, **arguments: Any) -> Any:
-        """Make a request. Raise TierUnavailable if it is retryable, ClientError if it was refused."""
+        """Make a request. Raise StoreUnavailable if it is retryable, ClientError if it was refused."""
         try:
             return getattr(self._client, operation)(Bucket=self._bucket, **arguments)
         except (ClientError, BotoCoreError) as error:
             failure = failure_of(error, f"{self.url}: {operation}")
-            if isinstance(error, ClientError) and isinstance(failure, TierRefused):
+            if isinstance(error, ClientError) and isinstance(failure, StoreRefused):
                 # The caller knows what a 404 or a 412 means.
                 raise
             raise failure from error
 
-    def _refused(self, error: ClientError, key: str) -> TierRefused:
+    def _refused(self, error: ClientError, key: str) -> StoreRefused:
         if code_of(error) == "InvalidObjectState":
             problem = "the object is archived: restore it with `raftlock audit thaw`"
             return Frozen(f"{self.url}{key}: {problem}")
-        return TierRefused(f"{self.url}{key}: {error}")
+        return StoreRefused(f"{self.url}{key}: {error}")
 
 
-def failure_of(error: Exception, what: str) -> TierRefused | TierUnavailable:
-    """Classify a boto3 error as retryable (TierUnavailable) or permanent (TierRefused)."""
+def failure_of(error: Exception, what: str) -> StoreRefused | StoreUnavailable:
+    """Classify a boto3 error as retryable (StoreUnavailable) or permanent (StoreRefused)."""
     retryable = isinstance(error, BotoConnectionError | HTTPClientError)
     if isinstance(error, ClientError):
         status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
         retryable = code_of(error) in _RETRYABLE or (status >= 500 and status != 501)
     # Other errors include missing credentials and invalid bucket or region names.
-    return (TierUnavailable if retryable else TierRefused)(f"{what}: {error}")
+    return (StoreUnavailable if retryable else StoreRefused)(f"{what}: {error}")

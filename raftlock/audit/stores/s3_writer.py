@@ -10,7 +10,7 @@ from botocore.exceptions import ClientError
 
 from raftlock.audit.stores.put_options import DEFAULT, STANDARD, PutOptions
 from raftlock.audit.stores.rate_limit import PacedBody, Pacer
-from raftlock.audit.stores.store import TierRefused, TierUnavailable
+from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
 
 ALREADY_EXISTS = frozenset({"412", "PreconditionFailed"})
 PROBE = b"raftlock looks whether a store puts a multipart upload over what is there\n"
@@ -20,7 +20,7 @@ type Call = Callable[..., Any]
 
 
 class Writer:
-    """Uploads through `call`, which raises ClientError, TierUnavailable or TierRefused."""
+    """Uploads through `call`, which raises ClientError, StoreUnavailable or StoreRefused."""
 
     def __init__(self, call: Call, options: PutOptions, *, prefix: str) -> None:
         """`prefix` is where the probe objects that test the store's behaviour are written."""
@@ -34,7 +34,7 @@ class Writer:
     def write(self, key: str, data: bytes, metadata: Mapping[str, str], *, record: bool) -> bool:
         """Upload an object. Return False, and change nothing, if the key exists.
 
-        Raise TierUnavailable, or TierRefused naming the options that the store may have rejected.
+        Raise StoreUnavailable, or StoreRefused naming the options that the store may have rejected.
         """
         options = self._options if record else self._options._replace(storage_class=STANDARD)
         arguments: dict[str, Any] = {
@@ -53,7 +53,7 @@ class Writer:
             if code_of(error) in ALREADY_EXISTS:
                 return False
             refused = f"; the upload requested {options.asked}" if options.asked else ""
-            raise TierRefused(f"{key}: {error}{refused}") from error
+            raise StoreRefused(f"{key}: {error}{refused}") from error
         return True
 
     def _write_whole(self, arguments: Mapping[str, Any], data: bytes) -> None:
@@ -78,14 +78,14 @@ class Writer:
                 IfNoneMatch="*",
                 **upload,
             )
-        except ClientError, TierUnavailable, TierRefused:
+        except ClientError, StoreUnavailable, StoreRefused:
             # Uploaded parts are billed. If the abort fails, the lifecycle rule removes them.
-            with suppress(ClientError, TierUnavailable, TierRefused):
+            with suppress(ClientError, StoreUnavailable, StoreRefused):
                 self._call("abort_multipart_upload", **upload)
             raise
 
     def _probe_encryption(self) -> None:
-        """Raise TierRefused if the store ignores encryption, before any record is stored in clear."""
+        """Raise StoreRefused if the store ignores encryption, before any record is stored in clear."""
         if self._encrypts:
             return
         options = self._options._replace(storage_class=STANDARD)
@@ -95,7 +95,7 @@ class Writer:
         self._encrypts = True
 
     def _probe_multipart(self) -> None:
-        """Raise TierRefused if the store lets a multipart upload overwrite an object, as some do."""
+        """Raise StoreRefused if the store lets a multipart upload overwrite an object, as some do."""
         if self._probed:
             return
         key = self._prefix + "multipart.probe"
@@ -113,13 +113,13 @@ class Writer:
             problem = (
                 "must be 0, because this store lets a multipart upload overwrite an existing object"
             )
-            raise TierRefused(f"part_size: {problem}")
+            raise StoreRefused(f"part_size: {problem}")
 
     def _check_encrypted(self, answer: Mapping[str, Any]) -> None:
-        """Raise TierRefused unless the response confirms the requested encryption."""
+        """Raise StoreRefused unless the response confirms the requested encryption."""
         asked = self._options.encryption
         if asked != DEFAULT and answer.get("ServerSideEncryption") != asked:
-            raise TierRefused(
+            raise StoreRefused(
                 f"encryption: the store accepted an object without confirming {asked} encryption"
             )
 

@@ -1,4 +1,4 @@
-"""`Tier`, the interface of a write-once object store, and the parsing of store URLs."""
+"""`ObjectStore`, the interface of a write-once object store, and the parsing of store URLs."""
 
 import hashlib
 import os
@@ -14,19 +14,19 @@ _BUCKET = re.compile(r"[A-Za-z0-9._-]{1,255}|arn:[A-Za-z0-9.:_-]+")
 _AWS_REGION = re.compile(r"[a-z]{2}(-[a-z]+)+-[0-9]+")
 
 
-class TierUnavailable(Exception):
+class StoreUnavailable(Exception):
     """The store did not respond, or asked for a retry. The same call may succeed later."""
 
 
-class TierRefused(Exception):
+class StoreRefused(Exception):
     """The store refused permanently: no such bucket, no permission, or an unsupported request."""
 
 
-class Frozen(TierRefused):
+class Frozen(StoreRefused):
     """The object is archived, and must be restored before it can be read."""
 
 
-class BadTier(ValueError):
+class BadStoreLocation(ValueError):
     """A store's URL, endpoint or region is invalid."""
 
 
@@ -61,8 +61,8 @@ class Place(NamedTuple):
     """For S3, empty or ending with a slash. For a directory, its path."""
 
 
-class Tier(Protocol):
-    """An object store. Any method may raise TierUnavailable or TierRefused."""
+class ObjectStore(Protocol):
+    """An object store. Any method may raise StoreUnavailable or StoreRefused."""
 
     url: str
 
@@ -91,20 +91,22 @@ def sha256_of(data: bytes) -> str:
 
 
 def parse_place(url: str) -> Place:
-    """Parse a store URL, or an absolute path as a directory. Raise BadTier."""
+    """Parse a store URL, or an absolute path as a directory. Raise BadStoreLocation."""
     url = url.strip()
     if not url.isprintable():
-        raise BadTier(f"{url!r} has an invisible character")
+        raise BadStoreLocation(f"{url!r} has an invisible character")
     path = os.path.expanduser(url)  # noqa: PTH111 - Path raises for an unknown user
     if Path(path).is_absolute():
         return Place("file", "", path)
     parts = _split(url)
     if "?" in url or "#" in url:
-        raise BadTier(f"{url}: an object store URL cannot contain ? or #")
+        raise BadStoreLocation(f"{url}: an object store URL cannot contain ? or #")
     if parts.scheme == "s3" and parts.netloc:
         if not _BUCKET.fullmatch(parts.netloc):
             problem = f"{parts.netloc!r} is not a bucket name"
-            raise BadTier(f"{problem}: use s3://BUCKET/PREFIX, and give a host as the endpoint")
+            raise BadStoreLocation(
+                f"{problem}: use s3://BUCKET/PREFIX, and give a host as the endpoint"
+            )
         prefix = parts.path.strip("/")
         return Place("s3", parts.netloc, f"{prefix}/" if prefix else "")
     hint = ""
@@ -115,13 +117,13 @@ def parse_place(url: str) -> Place:
         hint = ", with three slashes"
     elif parts.scheme in ("http", "https"):
         hint = ", and give the store's URL as the endpoint"
-    raise BadTier(
+    raise BadStoreLocation(
         f"{url!r} is not an object store URL: use s3://BUCKET/PREFIX or file:///ABSOLUTE/DIRECTORY{hint}"
     )
 
 
 def parse_endpoint(text: str) -> str | None:
-    """Return the URL of an S3-compatible store, or None for a blank text. Raise BadTier."""
+    """Return the URL of an S3-compatible store, or None for a blank text. Raise BadStoreLocation."""
     text = text.strip()
     if not text:
         return None
@@ -130,14 +132,16 @@ def parse_endpoint(text: str) -> str | None:
         # `port` raises for one that is not a number in range.
         if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0:
             return parts.geturl()
-    raise BadTier(f"the endpoint {text!r} is not https://HOST[:PORT] or http://HOST[:PORT]")
+    raise BadStoreLocation(
+        f"the endpoint {text!r} is not https://HOST[:PORT] or http://HOST[:PORT]"
+    )
 
 
 def parse_region(text: str) -> str | None:
-    """Return the name of a region, or None for a blank text. Raise BadTier."""
+    """Return the name of a region, or None for a blank text. Raise BadStoreLocation."""
     text = text.strip()
     if not re.fullmatch(r"[A-Za-z0-9-]*", text):
-        raise BadTier(f"the region {text!r} is not a name such as eu-central-1")
+        raise BadStoreLocation(f"the region {text!r} is not a name such as eu-central-1")
     # AWS's names are in lower case. Those of other stores are chosen by their operators, and case counts in a signature.
     return (text.lower() if _AWS_REGION.fullmatch(text.lower()) else text) or None
 
@@ -145,10 +149,10 @@ def parse_region(text: str) -> str | None:
 def _split(url: str) -> SplitResult:
     if re.match(r"(?i)(s3|https?)://([^/]*|[^/:]*:[^/\d].*)@", url):
         # Do not echo the URL, which would put the secret into logs.
-        raise BadTier(
+        raise BadStoreLocation(
             "the URL must not contain credentials: use AWS_ variables, a profile or a role"
         )
     try:
         return urlsplit(url)
     except ValueError as error:
-        raise BadTier(f"{url!r} is not a URL: {error}") from error
+        raise BadStoreLocation(f"{url!r} is not a URL: {error}") from error

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from raftlock.audit.stores.put_options import PutOptions
-from raftlock.audit.stores.store import TierRefused, TierUnavailable
+from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
 from raftlock.cli.audit.sources.store import cluster_of, open_archive, put_options, tier_options
 from raftlock.cli.output import EXIT_UNAVAILABLE, emit, fail
 from raftlock.cli.params import Text, json_option
@@ -78,9 +78,9 @@ def give_up_command(
             cluster_of(tier), first, last, reason.strip(), default_owner().rpartition(":")[0], at
         )
         give_up(tier, gap)
-    except TierUnavailable as error:
+    except StoreUnavailable as error:
         fail(str(error), EXIT_UNAVAILABLE)
-    except (TierRefused, NotMissing, AuditDamaged) as error:
+    except (StoreRefused, NotMissing, AuditDamaged) as error:
         fail(str(error))
     emit(
         as_json,

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.lock_history import (
     CANCELLED,
     EXPIRED,
@@ -90,7 +90,7 @@ def history(
       69  the object store or all nodes are unreachable
     """
     began, ended = span(since, until)
-    question = Question(resource=resource, since=began, until=ended)
+    question = RowFilter(resource=resource, since=began, until=ended)
     sources = open_sources(flags)
     cost, count = Cost(), 0
     with reading(f"reading the history of {resource!r}", cost) as update_progress:

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from raftlock.audit.stores.ages import DAYS_MAX, DEFAULT_MOVES, BadAge, parse_ages
-from raftlock.audit.stores.store import BadTier, TierRefused, TierUnavailable
+from raftlock.audit.stores.store import BadStoreLocation, StoreRefused, StoreUnavailable
 from raftlock.cli.audit.sources.store import need_extra, parse_bucket, tier_options
 from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, emit, fail
 from raftlock.cli.params import Integer, UserPath, json_option
@@ -122,11 +122,11 @@ def init_bucket(
         found = lifecycle.plan(client, place.bucket, rule, lock)
         if should_apply and found.changes:
             lifecycle.apply(client, place.bucket, found)
-    except BadTier as error:
+    except BadStoreLocation as error:
         fail(str(error), EXIT_USAGE)
-    except TierUnavailable as error:
+    except StoreUnavailable as error:
         fail(str(error), EXIT_UNAVAILABLE)
-    except TierRefused as error:
+    except StoreRefused as error:
         fail(str(error))
     values = {
         "exists": found.exists,

@@ -5,7 +5,7 @@ from typing import Any
 
 import click
 
-from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.rows import OPERATIONS
 from raftlock.cli.audit.output.formats import FORMATS, format_options, write_all, writing
 from raftlock.cli.audit.sources.nodes import operation_option
@@ -65,7 +65,7 @@ def query(
     """
     began, ended = span(since, until)
     sources = open_sources(flags)
-    question = Question(**flags, since=began, until=ended)
+    question = RowFilter(**flags, since=began, until=ended)
     spent = Cost()
     with reading("querying", spent) as update_progress:
         # Validate the query before the output's header is printed.

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.report import Tally
 from raftlock.audit.stores.whole_file import whole_file
 from raftlock.cli.audit.output.report_page import Cell, in_words, outcome, page
@@ -63,7 +63,7 @@ def report(
       69  the object store or all nodes are unreachable
     """
     began, ended = span(since, until)
-    question = Question(prefix=prefix, since=began, until=ended)
+    question = RowFilter(prefix=prefix, since=began, until=ended)
     sources, cost, tally = open_sources(flags), Cost(), Tally()
     with reading("summarizing", cost) as update_progress:
         for row in sources.rows(question, cost):

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftlock.audit.stores.put_options import PutOptions
-from raftlock.audit.stores.store import TierRefused, TierUnavailable
+from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
 from raftlock.cli.audit.sources.data_dir import data_option, find
 from raftlock.cli.audit.sources.store import open_store, put_options, tier_options
 from raftlock.cli.output import EXIT_UNAVAILABLE, counted, emit, fail, warn
@@ -92,7 +92,7 @@ def ship(
     shipper, counts = Shipper(directory, tier), ShipMetrics()
     backoff = Backoff(random.Random())
 
-    def on_retry(error: TierUnavailable, wait_s: float) -> None:
+    def on_retry(error: StoreUnavailable, wait_s: float) -> None:
         counts.failures += 1
         report_metrics()
         warn(f"{error}; retrying in {wait_s:.1f} s")
@@ -131,9 +131,9 @@ def ship(
         counts.conflicts += 1
         report_metrics()
         fail(str(error), EXIT_CONFLICT)
-    except TierUnavailable as error:
+    except StoreUnavailable as error:
         fail(str(error), EXIT_UNAVAILABLE)
-    except TierRefused as error:
+    except StoreRefused as error:
         fail(str(error))
     except KeyboardInterrupt:
         sys.exit(130)

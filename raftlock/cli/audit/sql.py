@@ -18,11 +18,11 @@ from typing import Any
 import click
 
 from raftlock.audit import AuditDamaged
-from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.prefetch import THREADS, result_of
 from raftlock.audit.query.rows import Row
 from raftlock.audit.stores.manifest import Shipped
-from raftlock.audit.stores.store import TierRefused, TierUnavailable
+from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
 from raftlock.cli.audit.output.escaping import csv_cell, json_text
 from raftlock.cli.audit.output.formats import format_options, writing
 from raftlock.cli.audit.query import cost_text
@@ -80,7 +80,7 @@ def sql(
         fail("this command needs duckdb: pip install 'raftlock[sql]'", EXIT_USAGE)
     need_extra()
     began, ended = span(since, until)
-    question = Question(since=began, until=ended)
+    question = RowFilter(since=began, until=ended)
     sources, spent = open_sources(flags), Cost()
     with ExitStack() as stack:
         update_progress = stack.enter_context(reading("querying", spent))
@@ -115,7 +115,7 @@ class Engine:
             return result_of(self._thread.submit(call, *arguments))
         except duckdb.Error as error:
             cause = self.readers.failure or error
-        if not isinstance(cause, TierUnavailable | TierRefused | AuditDamaged):
+        if not isinstance(cause, StoreUnavailable | StoreRefused | AuditDamaged):
             fail(str(cause))
         raise cause
 
@@ -139,7 +139,7 @@ class Engine:
 
 def start(
     sources: Sources,
-    question: Question,
+    question: RowFilter,
     cost: Cost,
     stack: ExitStack,
     update_progress: Callable[[], None],
@@ -175,7 +175,7 @@ def start(
     return engine
 
 
-def _times(question: Question) -> str:
+def _times(question: RowFilter) -> str:
     """Return the SQL condition for the query's time range."""
     sides = ((">=", question.since), ("<", question.until))
     conditions = [

@@ -12,7 +12,7 @@ import click
 
 from raftlock.audit import AuditDamaged
 from raftlock.audit.query.beginning import Beginning, beginning_of_directory
-from raftlock.audit.query.filter import Question
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.remote import last_rows as last_rows_of_node
 from raftlock.audit.query.rows import OPERATIONS, TIMERS, rows_of
 from raftlock.audit.segments.reader import Directory, Follower, missing_text
@@ -97,7 +97,7 @@ def tail(
     """
     # `fail` reads this flag from the context.
     del as_json
-    question = Question(**filters, since=moment_or_none(since, "since"))  # type: ignore[arg-type]
+    question = RowFilter(**filters, since=moment_or_none(since, "since"))  # type: ignore[arg-type]
     if filters["operation"] in TIMERS and not everything:
         raise click.UsageError(f"--operation {filters['operation']} requires --data and --all")
     try:
@@ -113,7 +113,7 @@ def tail(
 
 
 def _tail_of_disk(
-    data: Path, lines: int, question: Question, *, follow: bool, everything: bool
+    data: Path, lines: int, question: RowFilter, *, follow: bool, everything: bool
 ) -> None:
     directory = find(data)
     try:
@@ -137,7 +137,7 @@ def _tail_of_disk(
         fail(f"{directory.path}: {error}")
 
 
-def _warn_truncated(beginning: Beginning | None, question: Question) -> None:
+def _warn_truncated(beginning: Beginning | None, question: RowFilter) -> None:
     """Say why fewer records were printed than asked for, if older ones are gone."""
     if beginning is not None and beginning.truncates(question.since):
         warn(beginning_text(beginning))
@@ -151,7 +151,7 @@ def warn_missing(directory: Directory, gaps: Sequence[tuple[int, int]]) -> None:
 
 
 def _tail_of_nodes(
-    nodes: AnyNode, lines: int, question: Question, *, timeout_s: float, follow: bool
+    nodes: AnyNode, lines: int, question: RowFilter, *, timeout_s: float, follow: bool
 ) -> None:
     check_question(question)
     try:
@@ -181,7 +181,7 @@ def _tail_of_nodes(
 
 
 def last_rows(
-    directory: Directory, lines: int, question: Question, *, everything: bool
+    directory: Directory, lines: int, question: RowFilter, *, everything: bool
 ) -> tuple[deque[dict[str, Any]], Follower]:
     """Return the last matching rows and a follower after them, reading back only as needed."""
     segments = directory.segments()
@@ -199,7 +199,7 @@ def last_rows(
 
 
 def rows_from(
-    follower: Follower, question: Question, *, everything: bool
+    follower: Follower, question: RowFilter, *, everything: bool
 ) -> Iterator[dict[str, Any]]:
     """Yield the matching rows of new records."""
     for record in follower.poll():

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftlock.audit.query.filter import Cost, Question
-from raftlock.audit.stores.store import TierRefused, TierUnavailable
+from raftlock.audit.query.filter import Cost, RowFilter
+from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
 from raftlock.cli.audit.sources.store import open_archive, parse_bucket, tier_options
 from raftlock.cli.output import EXIT_UNAVAILABLE, counted, emit, fail
 from raftlock.cli.params import Integer, json_option
@@ -73,7 +73,7 @@ def thaw(
     """
     place = parse_bucket(url)
     began, ended = span(since, until)
-    question = Question(since=began, until=ended)
+    question = RowFilter(since=began, until=ended)
     tier = open_archive(url, endpoint, region)
     from raftlock.audit.query.parquet_scan import ShippedRecords
     from raftlock.audit.stores import restore as thawing
@@ -96,9 +96,9 @@ def thaw(
                 ask=should_apply,
                 progress=update_progress,
             )
-    except TierUnavailable as error:
+    except StoreUnavailable as error:
         fail(str(error), EXIT_UNAVAILABLE)
-    except TierRefused as error:
+    except StoreRefused as error:
         fail(str(error))
     emit(
         as_json,

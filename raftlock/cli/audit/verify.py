@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from raftlock.audit.query.filter import Question
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.segments.format import AuditDamaged, decode_header
 from raftlock.audit.segments.reader import Directory, missing_text
 from raftlock.audit.segments.verify import Report, verify
-from raftlock.audit.stores.store import Tier, TierRefused, TierUnavailable
+from raftlock.audit.stores.store import ObjectStore, StoreRefused, StoreUnavailable
 from raftlock.audit.stores.whole_file import whole_file
 from raftlock.cli.audit.sources.data_dir import data_option, find
 from raftlock.cli.audit.sources.store import open_archive, tier_options
@@ -141,7 +141,7 @@ def last_before(directory: Directory, moment: datetime) -> int:
     The newest is never skipped, since the open segment is checked against it. Damaged headers are
     ignored here, and reported by `verify` if they are in range.
     """
-    asked = Question(since=moment)
+    asked = RowFilter(since=moment)
     for _, last, name in reversed(directory.segments()[:-1]):
         with suppress(AuditDamaged, FileNotFoundError):
             if not asked.may_fit_segment(decode_header(directory.head(name), file=name)):
@@ -232,7 +232,7 @@ class AnchorFile:
 
 
 def verify_shipped(
-    tier: Tier,
+    tier: ObjectStore,
     directory: Directory | None,
     *,
     since: str | None,
@@ -255,9 +255,9 @@ def verify_shipped(
             )
             if directory is not None:
                 compare_with_node(tier, directory, report)
-    except TierUnavailable as error:
+    except StoreUnavailable as error:
         fail(str(error), EXIT_UNAVAILABLE)
-    except (TierRefused, FileNotFoundError) as error:
+    except (StoreRefused, FileNotFoundError) as error:
         fail(str(error))
     values = asdict(report) | {
         "ok": not report.problems,

@@ -10,7 +10,7 @@ from enum import Enum, auto
 from typing import Any, Protocol
 
 from raftlock.client.core.handles import Handle, margin_us
-from raftlock.client.core.retry import NOT_ALLOWED, Answer, Ask, Asking, failure, rejection
+from raftlock.client.core.retry import NOT_ALLOWED, Answer, Call, Calls, failure, rejection
 from raftlock.client.core.session import SessionView
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable, refusal
 from raftlock_wire.messages import Event, GrantState, Op
@@ -50,7 +50,7 @@ def check_taken(result: AcquireResult) -> None:
 class AcquireClient(Protocol):
     """What an acquire needs from its client. `ClientSession` documents each member."""
 
-    asking: Asking
+    asking: Calls
     closing: bool
 
     @property
@@ -105,7 +105,7 @@ class Acquire:
         self._state = _State.NEW
         self._client: AcquireClient | None = None
         self._session: SessionView | None = None
-        self._ask: Ask | None = None
+        self._ask: Call | None = None
         self._report: AcquireResult | RaftlockError | None = None
         self._refusal = ""
         self._overloaded = ("", 0.0)
@@ -134,7 +134,7 @@ class Acquire:
                 self.resource, self.owner, self.ttl_ms, self.wait_ms, self.metadata,
             )  # fmt: skip
 
-        self._start(Ask(build, self._answered, self._at_limit, self.limit_us, session_id), now_us)
+        self._start(Call(build, self._answered, self._at_limit, self.limit_us, session_id), now_us)
 
     def give_up(self, now_us: int) -> None:
         """Abandon the acquire. The cancel is retried until answered, so no grant is orphaned."""
@@ -189,14 +189,14 @@ class Acquire:
 
     # Requesting
 
-    def _start(self, ask: Ask, now_us: int) -> None:
+    def _start(self, ask: Call, now_us: int) -> None:
         if self._ask is not None and not self._ask.over:
             self.client.asking.finish(self._ask)
         self._ask = ask
         ask.on_rejected = self._rejected
         self.client.asking.start(ask, now_us)
 
-    def _answered(self, ask: Ask, answer: Answer, sent_us: int) -> bool:
+    def _answered(self, ask: Call, answer: Answer, sent_us: int) -> bool:
         del sent_us
         status = Status(answer[1])
         overloaded = status is Status.OVERLOADED
@@ -247,7 +247,7 @@ class Acquire:
             self._finish(AcquireResult(status=status))
         return True
 
-    def _granted(self, ask: Ask, answer: Answer) -> bool:
+    def _granted(self, ask: Call, answer: Answer) -> bool:
         token, rev, now_us = answer[4], answer[5], self.client.now_us
         ttl_us = self.ttl_ms * 1_000
         if not ttl_us:
@@ -263,7 +263,7 @@ class Acquire:
             self._make_handle(token, rev, deadline_us, next_renew_us)
         return True
 
-    def _refused(self, ask: Ask, answer: Answer) -> bool:
+    def _refused(self, ask: Call, answer: Answer) -> bool:
         if not answer[2] and answer[1] == Status.BAD_REQUEST and answer[3] == "session":
             # The session is not attached to this connection. Attach it, then retry.
             self.client.attach_again(self.session)
@@ -276,7 +276,7 @@ class Acquire:
             self._cancel(error, self.client.now_us)
         return True
 
-    def _at_limit(self, ask: Ask) -> None:
+    def _at_limit(self, ask: Call) -> None:
         if self._state is _State.REQUESTING and self._refusal in ("", Status.NO_QUORUM.name):
             error = failure(ask, "")
             if isinstance(error, Unavailable):
@@ -294,7 +294,7 @@ class Acquire:
         )
         self._cancel(report, self.client.now_us)
 
-    def _rejected(self, ask: Ask, error: RaftlockError) -> None:
+    def _rejected(self, ask: Call, error: RaftlockError) -> None:
         """Fail the caller now and cancel in the background: cancels need a valid API key too."""
         on_done, self._on_done = self._on_done, lambda _: None
         if self._state is _State.REQUESTING:
@@ -310,7 +310,7 @@ class Acquire:
         self._state = _State.ACCEPTING
         items = [(self.resource, token)]
 
-        def renewed(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def renewed(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask
             if answer[1] != Status.OK:
                 return False
@@ -339,7 +339,7 @@ class Acquire:
 
         until_us = max(self.limit_us, now_us + 1)
         self._start(
-            Ask(lambda i: (int(Op.RENEW), i, items), renewed, self._at_limit, until_us), now_us
+            Call(lambda i: (int(Op.RENEW), i, items), renewed, self._at_limit, until_us), now_us
         )
 
     def _make_handle(self, token: int, rev: int, deadline_us: int, next_renew_us: int) -> None:
@@ -370,7 +370,7 @@ class Acquire:
         self._report = report
         session_id, slot, n = self.session.session_id, self.slot, self.n
 
-        def cancelled(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def cancelled(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
             if answer[1] == Status.SESSION_EXPIRED:
                 self._find_orphan(self.client.now_us)
@@ -382,7 +382,9 @@ class Acquire:
             self._finish(report)
             return True
 
-        ask = Ask(lambda i: (int(Op.CANCEL), i, session_id, slot, n), cancelled, session=session_id)
+        ask = Call(
+            lambda i: (int(Op.CANCEL), i, session_id, slot, n), cancelled, session=session_id
+        )
         self._start(ask, now_us)
 
     def _find_orphan(self, now_us: int) -> None:
@@ -391,7 +393,7 @@ class Acquire:
         key = (self.session.session_id, self.slot, self.n)
         report = self._report or AcquireResult(status=Status.SESSION_EXPIRED)
 
-        def seen(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def seen(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
             if answer[1] in NOT_ALLOWED:
                 self._finish(self._unverifiable())
@@ -405,17 +407,17 @@ class Acquire:
                 self._finish(report)
             return True
 
-        self._start(Ask(lambda i: (int(Op.GET), i, self.resource, False), seen), now_us)
+        self._start(Call(lambda i: (int(Op.GET), i, self.resource, False), seen), now_us)
 
     def _release(self, token: int, report: AcquireResult | RaftlockError) -> None:
-        def released(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def released(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
             if not answer[2] and answer[1] not in NOT_ALLOWED:
                 return False
             self._finish(report if answer[2] else self._unverifiable())
             return True
 
-        ask = Ask(lambda i: (int(Op.RELEASE), i, self.resource, token), released)
+        ask = Call(lambda i: (int(Op.RELEASE), i, self.resource, token), released)
         self._start(ask, self.client.now_us)
 
     def _unverifiable(self) -> OutcomeUnknown:

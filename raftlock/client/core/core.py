@@ -10,7 +10,7 @@ from typing import Any
 
 from raftlock.client.core.acquire import Acquire, AcquireResult
 from raftlock.client.core.handles import Handle
-from raftlock.client.core.retry import REQUESTS_MAX, Answer, Ask, Asking, Result, Rng
+from raftlock.client.core.retry import REQUESTS_MAX, Answer, Call, Calls, Result, Rng
 from raftlock.client.core.session import Sessions, SessionView
 from raftlock.client.errors import RaftlockError, TooManyRequests
 from raftlock_wire.limits import PROTOCOL_VERSION, SLOTS_MAX
@@ -22,7 +22,7 @@ class ClientSession:
     """One client. `now_us` must be read before the resulting requests are sent."""
 
     def __init__(self, *, rng: Rng, nonces: Callable[[], bytes], session_ttl_ms: int) -> None:
-        self.asking = Asking(rng)
+        self.asking = Calls(rng)
         self._sessions = Sessions(
             self.asking,
             nonces=nonces,
@@ -198,7 +198,7 @@ class ClientSession:
         """Retry a request that needs no session. `done` gets the final response or an error."""
         self.asking.now_us = now_us
 
-        def answered(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
             status = Status(answer[1])
             again = status in (Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED)

@@ -11,8 +11,8 @@ from raftlock.client.core.retry import (
     BACKOFF_MAX_US,
     NOT_ALLOWED,
     Answer,
-    Ask,
-    Asking,
+    Call,
+    Calls,
     Result,
     failure,
 )
@@ -29,7 +29,7 @@ class Leases:
     """The held handles. A lock that is tied to a session shares the session's deadline."""
 
     def __init__(
-        self, asking: Asking, *, session_ttl_ms: int, session_alive_us: Callable[[int], int]
+        self, asking: Calls, *, session_ttl_ms: int, session_alive_us: Callable[[int], int]
     ) -> None:
         """`session_alive_us` returns the deadline of the session with a given ID."""
         self._asking = asking
@@ -139,12 +139,12 @@ class Leases:
     def _renew(self, handles: list[Handle], now_us: int) -> None:
         items = [(h.resource, h.token) for h in handles]
 
-        def renewed(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def renewed(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask
             ended(answer[3] if answer[1] == Status.OK else no_outcomes, sent_us)
             return True
 
-        def timed_out(ask: Ask) -> None:
+        def timed_out(ask: Call) -> None:
             ended(no_outcomes, ask.sent_us)
 
         def ended(outcomes: Sequence[Answer], sent_us: int) -> None:
@@ -164,7 +164,7 @@ class Leases:
             handle.renewing = True
         # One attempt only. A retry could renew leases that were lost in the meantime, and keep them
         # from their waiters.
-        ask = Ask(lambda i: (int(Op.RENEW), i, items), renewed, timed_out, once=True)
+        ask = Call(lambda i: (int(Op.RENEW), i, items), renewed, timed_out, once=True)
         self._asking.start(ask, now_us)
 
     def _pause_us(self, *, failed: bool) -> int:
@@ -227,7 +227,7 @@ class Leases:
     def _ask_release(
         self, resource: str, token: int, done: Result | None, now_us: int, until_us: int
     ) -> None:
-        def answered(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
             if not answer[2] and answer[1] not in NOT_ALLOWED:
                 return False
@@ -235,12 +235,12 @@ class Leases:
                 done(answer)
             return True
 
-        def timed_out(ask: Ask) -> None:
+        def timed_out(ask: Call) -> None:
             if done is not None:
                 done(failure(ask, f"the release of {resource!r} timed out"))
 
         self._asking.start(
-            Ask(
+            Call(
                 lambda i: (int(Op.RELEASE), i, resource, token),
                 answered,
                 timed_out,
@@ -255,7 +255,7 @@ class Leases:
         """Change the TTL of a lock that has its own lease."""
         ttl_us = ttl_ms * 1_000
 
-        def answered(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask
             if not answer[2] and answer[1] not in NOT_ALLOWED:
                 return False

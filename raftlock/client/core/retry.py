@@ -1,6 +1,6 @@
 """Retries with backoff, and the matching of responses to requests.
 
-A call (`Ask`, after `ask(req, until)` in wire/PROTOCOL.md) is one request, attempted until it gets
+A call (`Call`, after `ask(req, until)` in wire/PROTOCOL.md) is one request, attempted until it gets
 a final response or times out.
 
 Each attempt has its own request ID and send time. The time is read before the
@@ -42,21 +42,21 @@ class Rng(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class Ask:
+class Call:
     """One request, retried until it gets a final response or times out."""
 
     build: Callable[[int], Request]
     """Builds the request, given a request ID."""
-    on_answer: Callable[[Ask, Answer, int], bool]
+    on_answer: Callable[[Call, Answer, int], bool]
     """Takes the call, a response and that attempt's send time. Returns whether the call is over."""
-    on_expired: Callable[[Ask], None] | None = None
+    on_expired: Callable[[Call], None] | None = None
     until_us: int | None = None
     """When to give up, on the client's clock, or None for never."""
     session: int = 0
     """The session that must be attached to the connection first, or 0."""
     once: bool = False
     """Expire instead of retrying when an attempt gets no response."""
-    on_rejected: Callable[[Ask, RaftlockError], None] | None = None
+    on_rejected: Callable[[Call, RaftlockError], None] | None = None
     """Tells a waiting caller that the nodes reject this client's API key."""
     first_us: int = 0
     """When the first attempt was sent."""
@@ -76,14 +76,14 @@ class Ask:
     sent_us: int = 0
 
 
-def failure(ask: Ask, unknown: str) -> RaftlockError:
+def failure(ask: Call, unknown: str) -> RaftlockError:
     """Return the error for a call that timed out. Its message is empty if nothing was sent."""
     if ask.attempts > ask.refused_attempts:
         return OutcomeUnknown(unknown)
     return Unavailable(ask.why)
 
 
-def rejection(ask: Ask, error: RaftlockError) -> RaftlockError:
+def rejection(ask: Call, error: RaftlockError) -> RaftlockError:
     """Return the error for a rejected API key. An earlier attempt may have taken effect."""
     if ask.attempts > ask.refused_attempts:
         return OutcomeUnknown(
@@ -92,15 +92,15 @@ def rejection(ask: Ask, error: RaftlockError) -> RaftlockError:
     return error
 
 
-class Asking:
+class Calls:
     """One client's unfinished calls, and the state of the connection that carries them."""
 
     def __init__(self, rng: Rng) -> None:
         self._rng = rng
-        self._asks: dict[Ask, None] = {}
-        self._due: Timers[Ask] = Timers()
+        self._asks: dict[Call, None] = {}
+        self._due: Timers[Call] = Timers()
         """Each call's `_due_us`, kept current by `_reschedule`."""
-        self._attempts: dict[int, Ask] = {}
+        self._attempts: dict[int, Call] = {}
         self._next_id = 1
         self.connected = False
         self._heard_us = self._arriving_us = 0
@@ -120,7 +120,7 @@ class Asking:
     def __len__(self) -> int:
         return len(self._asks)
 
-    def start(self, ask: Ask, now_us: int) -> Ask:
+    def start(self, ask: Call, now_us: int) -> Call:
         """Start a call, and queue its first attempt if the connection is ready."""
         ask.due_us = now_us
         self._asks[ask] = None
@@ -131,7 +131,7 @@ class Asking:
     def bounded(
         self,
         build: Callable[[int], tuple[Any, ...]],
-        answered: Callable[[Ask, Answer, int], bool],
+        answered: Callable[[Call, Answer, int], bool],
         until_us: int,
         done: Result,
         now_us: int,
@@ -145,16 +145,16 @@ class Asking:
                 f"this client already has {REQUESTS_MAX} pending requests, the maximum"
             )
 
-        def timed_out(ask: Ask) -> None:
+        def timed_out(ask: Call) -> None:
             done(failure(ask, "the request timed out, and may or may not have taken effect"))
 
-        def rejected(ask: Ask, error: RaftlockError) -> None:
+        def rejected(ask: Call, error: RaftlockError) -> None:
             self.finish(ask)
             done(rejection(ask, error))
 
-        self.start(Ask(build, answered, timed_out, until_us, on_rejected=rejected), now_us)
+        self.start(Call(build, answered, timed_out, until_us, on_rejected=rejected), now_us)
 
-    def finish(self, ask: Ask) -> None:
+    def finish(self, ask: Call) -> None:
         """End a call. Later responses to it are ignored."""
         ask.over = True
         self._asks.pop(ask, None)
@@ -162,7 +162,7 @@ class Asking:
         self._attempts.pop(ask.request_id, None)
         ask.request_id = 0
 
-    def again(self, ask: Ask, now_us: int) -> None:
+    def again(self, ask: Call, now_us: int) -> None:
         """Abandon the attempt in flight, if any, and send another now."""
         if not ask.over:
             self._attempts.pop(ask.request_id, None)
@@ -172,14 +172,14 @@ class Asking:
             self._send_if_due(ask, now_us)
             self._reschedule(ask)
 
-    def park(self, ask: Ask) -> None:
+    def park(self, ask: Call) -> None:
         """Stop retrying a call while it waits for an event."""
         ask.parked = True
         self._attempts.pop(ask.request_id, None)
         ask.request_id = 0
         self._reschedule(ask)
 
-    def _send_if_due(self, ask: Ask, now_us: int) -> None:
+    def _send_if_due(self, ask: Call, now_us: int) -> None:
         if ask.request_id or ask.due_us > now_us or not self._can_send(ask):
             return
         request_id = self._next_id
@@ -191,12 +191,12 @@ class Asking:
         self._attempts[request_id] = ask
         self.outbox.append(ask.build(request_id))
 
-    def _can_send(self, ask: Ask) -> bool:
+    def _can_send(self, ask: Call) -> bool:
         """Return whether an attempt could be sent now."""
         carried = not ask.session or ask.session in self._attached
         return self.connected and not ask.parked and carried
 
-    def _due_us(self, ask: Ask) -> int | None:
+    def _due_us(self, ask: Call) -> int | None:
         """Return the earliest of the call's timeout, its attempt's timeout and its next retry."""
         end_us = ask.until_us
         if ask.request_id:
@@ -207,7 +207,7 @@ class Asking:
             return end_us
         return next_us if end_us is None else min(next_us, end_us)
 
-    def _reschedule(self, ask: Ask) -> None:
+    def _reschedule(self, ask: Call) -> None:
         if not ask.over:
             self._due.schedule(ask, self._due_us(ask))
 
@@ -224,7 +224,7 @@ class Asking:
             self._back_off(ask, message, now_us)
             self._reschedule(ask)
 
-    def _back_off(self, ask: Ask, message: Answer, now_us: int) -> None:
+    def _back_off(self, ask: Call, message: Answer, now_us: int) -> None:
         pause_us = ask.backoff_us
         if message[1] == Status.OVERLOADED:
             pause_us = max(pause_us, min(int(message[3]) * 1_000, BACKOFF_MAX_US))
@@ -331,7 +331,7 @@ class Asking:
             self._reschedule(ask)
 
     @staticmethod
-    def _unanswered(ask: Ask, now_us: int) -> None:
+    def _unanswered(ask: Call, now_us: int) -> None:
         """Make the next attempt due now, or expire the call if it allows only one."""
         ask.request_id = 0
         ask.due_us = now_us

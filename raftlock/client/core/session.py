@@ -12,7 +12,7 @@ from typing import Protocol
 
 from raftlock.client.core.handles import margin_us
 from raftlock.client.core.leases import Leases
-from raftlock.client.core.retry import NOT_ALLOWED, Answer, Ask, Asking
+from raftlock.client.core.retry import NOT_ALLOWED, Answer, Call, Calls
 from raftlock.client.core.slots import Slots
 from raftlock.client.errors import RaftlockError, refusal
 from raftlock_wire.limits import LIST_PAGE_MAX
@@ -59,11 +59,11 @@ class SessionView:
     """The highest event count in any response or event (L9)."""
     seen: int = 0
     next_keep_alive_us: int = 0
-    keeping: Ask | None = None
+    keeping: Call | None = None
     resyncing: bool = False
-    opening: Ask | None = None
-    attaching: Ask | None = None
-    closing: Ask | None = None
+    opening: Call | None = None
+    attaching: Call | None = None
+    closing: Call | None = None
     slots: Slots[PendingAcquire] = field(default_factory=Slots)
 
 
@@ -72,7 +72,7 @@ class Sessions:
 
     def __init__(
         self,
-        asking: Asking,
+        asking: Calls,
         *,
         nonces: Callable[[], bytes],
         ttl_ms: int,
@@ -122,7 +122,7 @@ class Sessions:
         session = SessionView(nonce=self._nonces())
         self.current = session
 
-        def opened(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def opened(ask: Call, answer: Answer, sent_us: int) -> bool:
             if session is not self.current:
                 return True
             if answer[1] != Status.OK:
@@ -147,7 +147,7 @@ class Sessions:
             return True
 
         session.opening = self._asking.start(
-            Ask(lambda i: (int(Op.OPEN_SESSION), i, session.nonce, self._ttl_ms), opened), now_us
+            Call(lambda i: (int(Op.OPEN_SESSION), i, session.nonce, self._ttl_ms), opened), now_us
         )
         return session
 
@@ -156,7 +156,7 @@ class Sessions:
         if session.attaching is not None:
             self._asking.finish(session.attaching)
 
-        def attached(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def attached(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
             if not answer[2]:
                 return False
@@ -171,7 +171,7 @@ class Sessions:
             return True
 
         nonce, session_id = session.nonce, session.session_id
-        session.attaching = Ask(lambda i: (int(Op.ATTACH), i, session_id, nonce), attached)
+        session.attaching = Call(lambda i: (int(Op.ATTACH), i, session_id, nonce), attached)
         self._asking.start(session.attaching, now_us)
 
     def attach_again(self, session: SessionView) -> None:
@@ -183,7 +183,7 @@ class Sessions:
     def _keep_alive(self, session: SessionView, now_us: int) -> None:
         ttl_us = self._ttl_ms * 1_000
 
-        def kept(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def kept(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask
             if not answer[2]:
                 if answer[1] == Status.BAD_REQUEST:
@@ -206,7 +206,7 @@ class Sessions:
         session_id = session.session_id
         # No timeout of its own: `tick` ends it at the session's deadline, which can move while it
         # is in flight.
-        session.keeping = Ask(
+        session.keeping = Call(
             lambda i: (int(Op.KEEP_ALIVE), i, session_id), kept, session=session_id
         )
         self._asking.start(session.keeping, now_us)
@@ -245,7 +245,7 @@ class Sessions:
     def _close(self, session: SessionView) -> None:
         session_id = session.session_id
 
-        def closed(ask: Ask, answer: Answer, sent_us: int) -> bool:
+        def closed(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
             if answer[2]:
                 self.over(session, expired=True)
@@ -253,7 +253,7 @@ class Sessions:
                 self.attach_again(session)
             return bool(answer[2])
 
-        session.closing = Ask(
+        session.closing = Call(
             lambda i: (int(Op.CLOSE_SESSION), i, session_id), closed, session=session_id
         )
         self._asking.start(session.closing, self._asking.now_us)
@@ -290,7 +290,7 @@ class Sessions:
             session.alive_us = max(session.alive_us, alive_us)
 
         def page(cursor: str) -> None:
-            def listed(ask: Ask, answer: Answer, sent_us: int) -> bool:
+            def listed(ask: Call, answer: Answer, sent_us: int) -> bool:
                 del ask, sent_us
                 if not answer[2]:
                     return False
@@ -303,13 +303,13 @@ class Sessions:
                     done()
                 return True
 
-            def timed_out(ask: Ask) -> None:
+            def timed_out(ask: Call) -> None:
                 del ask
                 session.resyncing = False
 
             session_id = session.session_id
             self._asking.start(
-                Ask(
+                Call(
                     lambda i: (
                         int(Op.LIST),
                         i,

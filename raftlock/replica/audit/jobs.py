@@ -7,7 +7,7 @@ among themselves, but are ordered against disk jobs only where the replica waits
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftlock.audit import AuditLog, Held, Oldest, Recorded
+from raftlock.audit import AuditLog, Oldest, Recorded, RetentionResult
 
 
 class RecordJob(NamedTuple):
@@ -63,7 +63,7 @@ class FitJob(NamedTuple):
 class Fitted(NamedTuple):
     """The result of a FitJob."""
 
-    held: Held
+    held: RetentionResult
     oldest: Oldest | None
 
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec import Raw
 
 from raftlock.audit import AuditDamaged
-from raftlock.audit.query.filter import Question
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.pages import Bounds, Files, PageReader, Place
 from raftlock.audit.segments.backfill import Part, read_part
 from raftlock_wire.answers import AuditPage, Refused
@@ -107,9 +107,9 @@ def refused(request_id: int, cause: str, why: str) -> RecordsRead:
     return RecordsRead(Status.REFUSED, pack_own([Refused(id=request_id, cause=cause, why=why)]))
 
 
-def question_of(request: AuditRead) -> Question:
+def question_of(request: AuditRead) -> RowFilter:
     """Return the filter that a request describes."""
-    return Question(
+    return RowFilter(
         resource=request.resource,
         prefix=request.prefix,
         owner=request.owner,

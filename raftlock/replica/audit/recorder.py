@@ -5,7 +5,15 @@ The backlog is bounded: apply pauses when the audit thread falls too far behind.
 
 from typing import Any
 
-from raftlock.audit import DROPPED, CutRule, Finished, Held, Oldest, Recorded, encode_results
+from raftlock.audit import (
+    DROPPED,
+    CutRule,
+    Finished,
+    Oldest,
+    Recorded,
+    RetentionResult,
+    encode_results,
+)
 from raftlock.locks import Applied
 from raftlock.replica.audit.jobs import (
     AtLimitJob,
@@ -150,7 +158,7 @@ class AuditRecorder:
                 pass
         return []
 
-    def _take_held(self, held: Held) -> list[Finished]:
+    def _take_held(self, held: RetentionResult) -> list[Finished]:
         self.full = held.full and self._limit_known
         return self._count(held.dropped)
 

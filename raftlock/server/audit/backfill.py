@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from raftlock.audit import AuditDamaged, Finished, Keep
+from raftlock.audit import AuditDamaged, Finished, RetentionPolicy
 from raftlock.audit.segments.backfill import (
     Part,
     Wanted,
@@ -27,7 +27,7 @@ from raftlock.audit.segments.backfill import (
 )
 from raftlock.audit.segments.format import Header
 from raftlock.audit.segments.reader import Directory
-from raftlock.audit.segments.retention import FETCHED, Kept
+from raftlock.audit.segments.retention import FETCHED, AuditUsage
 from raftlock.replica import handshake
 from raftlock.replica.audit.jobs import FillJob
 from raftlock.telemetry import logs
@@ -53,7 +53,7 @@ type Ask = Callable[[int, int, int, int], Part]
 class BackfillView(NamedTuple):
     """The node's state as backfill needs it. Produced on the event loop and read by the backfill thread."""
 
-    kept: Kept
+    kept: AuditUsage
     others: Mapping[NodeId, str]
     """The other members and their peer addresses."""
 
@@ -111,7 +111,7 @@ class Backfiller:
         directory: Path,
         *,
         cluster_id: str,
-        keep: Keep,
+        keep: RetentionPolicy,
         ask: Ask,
         fill: Callable[[int], Finished | None],
         throttle: Callable[[int], None],
@@ -149,7 +149,7 @@ class Backfiller:
             logs.event(log, "audit_fetch_refused", level=logging.WARNING, why=str(damage))
         return False
 
-    def _fetch_from(self, peer: NodeId, wanted: Wanted, kept: Kept) -> bool:
+    def _fetch_from(self, peer: NodeId, wanted: Wanted, kept: AuditUsage) -> bool:
         """Fetch the last segment of a gap from a member. Return whether it was installed."""
         try:
             part = self._ask(peer, 0, wanted.gap.last, 0)
@@ -181,7 +181,7 @@ class Backfiller:
         logs.event(log, "audit_filled", first=finished.first, last=finished.last, peer=peer)
         return True
 
-    def _has_room(self, header: Header, size: int, kept: Kept) -> bool:
+    def _has_room(self, header: Header, size: int, kept: AuditUsage) -> bool:
         return self._spool.free_bytes() >= size + DISK_FREE_MIN and fits(
             self._files, header, size, held=kept.held, keep=self._keep
         )
@@ -218,7 +218,7 @@ class BackfillThread:
         *,
         make_request: Callable[[int, int, int], handshake.AuditAsk],
         cluster_id: str,
-        keep: Keep,
+        keep: RetentionPolicy,
         view: Callable[[], BackfillView],
         submit: Callable[[FillJob], None],
         tls: Callable[[], ssl.SSLContext | None],

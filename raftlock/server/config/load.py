@@ -97,12 +97,12 @@ class ServerConfig:
                 raise ConfigError(name, problem)
 
     def _check_store_access(self) -> None:
-        from raftlock.audit.stores.store import BadTier, parse_endpoint, parse_region
+        from raftlock.audit.stores.store import BadStoreLocation, parse_endpoint, parse_region
 
         for name, parse in (("audit_endpoint", parse_endpoint), ("audit_region", parse_region)):
             try:
                 parse(getattr(self, name))
-            except BadTier as error:
+            except BadStoreLocation as error:
                 raise ConfigError(name, str(error)) from error
 
     def _check_ages(self) -> None:
@@ -183,13 +183,13 @@ def check_tier(url: str, *, audit: str, put: PutOptions) -> None:
     """Validate the audit tier's URL and upload options, or raise ConfigError."""
     # Imported late, so that the client's commands work where only the client is installed.
     from raftlock.audit.stores.put_options import BadPutOption
-    from raftlock.audit.stores.store import BadTier, parse_place
+    from raftlock.audit.stores.store import BadStoreLocation, parse_place
 
     if audit == "off":
         raise ConfigError("audit_tier", "there is nothing to ship while audit is off")
     try:
         put.check(parse_place(url).scheme)
-    except BadTier as error:
+    except BadStoreLocation as error:
         raise ConfigError("audit_tier", str(error)) from error
     except BadPutOption as error:
         raise ConfigError(f"audit_{error.option}", error.problem) from error

@@ -6,7 +6,7 @@ from raftlock.client.core.acquire import Acquire, AcquireResult
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.core.leases import Leases
-from raftlock.client.core.retry import Asking
+from raftlock.client.core.retry import Calls
 from raftlock.client.core.slots import Slots
 from raftlock.client.errors import RaftlockError
 from raftlock.testing.explore.parts import Input
@@ -16,7 +16,7 @@ from raftlock_wire.messages import Op
 
 LIMIT_US = 3_600_000_000
 WAYS: dict[type, Way] = {
-    Asking: without("now_us", "_due"),
+    Calls: without("now_us", "_due"),
     Leases: without("_of_token", "_living", "_deadlines", "_renewals"),
     Slots: without("_free"),
 }

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 
-from raftlock.audit import AuditLog, CutRule, Keep, Recorded, encode_results
+from raftlock.audit import AuditLog, CutRule, Recorded, RetentionPolicy, encode_results
 from raftlock.audit.segments.format import HEADER_SIZE, parse_name
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.segments.verify import Report, verify
@@ -43,7 +43,11 @@ def sim_disk(seed: int = 0, *, capacity: int | None = None) -> SimDisk:
 
 
 def audit_on(
-    disk: SimDisk, *, snapshot_index: int = 0, state: bytes | None = None, keep: Keep | None = None
+    disk: SimDisk,
+    *,
+    snapshot_index: int = 0,
+    state: bytes | None = None,
+    keep: RetentionPolicy | None = None,
 ) -> AuditLog:
     """Open a directory, as a node does at its start."""
     log = AuditLog(disk, cluster_id=CLUSTER, rule=RULE, keep=keep)

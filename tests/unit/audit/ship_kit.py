@@ -11,8 +11,8 @@ from raftlock.audit.stores.store import (
     NO_CHANGES,
     Changes,
     Listed,
-    Tier,
-    TierUnavailable,
+    ObjectStore,
+    StoreUnavailable,
     sha256_of,
 )
 from tests.unit.audit.kit import CLUSTER, finished_files, records, sim_disk
@@ -54,7 +54,7 @@ def node(folder: Path, files: dict[str, bytes] | None = None) -> Directory:
     return Directory(folder)
 
 
-def contents(tier: Tier) -> dict[str, bytes]:
+def contents(tier: ObjectStore) -> dict[str, bytes]:
     """Return every object of a store."""
     return {listed.key: tier.read(listed.key) for listed in tier.list("")}
 
@@ -68,65 +68,65 @@ class MemoryTier:
         self._versions = versions
 
     def put_new(self, key: str, data: bytes) -> bool:
-        """See Tier."""
+        """See ObjectStore."""
         if key in self.objects and not self._versions:
             return False
         self.objects.setdefault(key, []).append(data)
         return True
 
     def hashes(self, key: str) -> frozenset[str]:
-        """See Tier."""
+        """See ObjectStore."""
         return frozenset(map(sha256_of, self.objects.get(key, ())))
 
     def list(self, prefix: str, *, after: str = "") -> Iterator[Listed]:
-        """See Tier."""
+        """See ObjectStore."""
         for key in sorted(self.objects):
             if key.startswith(prefix) and key > after:
                 yield Listed(key, len(self.objects[key][-1]))
 
     def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
-        """See Tier."""
+        """See ObjectStore."""
         if key not in self.objects:
             raise FileNotFoundError(key)
         return self.objects[key][-1][start : None if size is None else start + size]
 
     def changes(self, prefix: str, *, after: str = "") -> Changes:
-        """See Tier."""
+        """See ObjectStore."""
         return NO_CHANGES
 
 
 class ShakyTier:
     """A store of which each call may fail, before it has an effect or behind it, as `fails` says."""
 
-    def __init__(self, inner: Tier, fails: Callable[[], str]) -> None:
+    def __init__(self, inner: ObjectStore, fails: Callable[[], str]) -> None:
         self._inner, self._fails = inner, fails
         self.url = inner.url
 
     def _call[Value](self, call: Callable[[], Value]) -> Value:
         how = self._fails()
         if how == "before":
-            raise TierUnavailable("it does not answer")
+            raise StoreUnavailable("it does not answer")
         result = call()
         if how == "behind":
-            raise TierUnavailable("the answer was lost")
+            raise StoreUnavailable("the answer was lost")
         return result
 
     def put_new(self, key: str, data: bytes) -> bool:
-        """See Tier."""
+        """See ObjectStore."""
         return self._call(lambda: self._inner.put_new(key, data))
 
     def hashes(self, key: str) -> frozenset[str]:
-        """See Tier."""
+        """See ObjectStore."""
         return self._call(lambda: self._inner.hashes(key))
 
     def list(self, prefix: str, *, after: str = "") -> Iterator[Listed]:
-        """See Tier."""
+        """See ObjectStore."""
         return iter(self._call(lambda: list(self._inner.list(prefix, after=after))))
 
     def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
-        """See Tier."""
+        """See ObjectStore."""
         return self._call(lambda: self._inner.read(key, start=start, size=size))
 
     def changes(self, prefix: str, *, after: str = "") -> Changes | None:
-        """See Tier."""
+        """See ObjectStore."""
         return self._call(lambda: self._inner.changes(prefix, after=after))

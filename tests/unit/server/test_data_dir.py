@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftlock.audit import AuditLog, Held, Keep
+from raftlock.audit import AuditLog, RetentionPolicy, RetentionResult
 from raftlock.replica.audit.jobs import AtLimitJob, AuditRunner, ShippedJob
 from raftlock.replica.disk.jobs import JobRunner, SealJob, WriteJob
 from raftlock.replica.handshake import BootstrapSet
@@ -182,7 +182,10 @@ def test_a_start_deletes_nothing_of_the_audit_before_it_knows_the_settings() -> 
     JobRunner(store.store).run(WriteJob((Write(1, HardState(Term(4), NodeId(1)), entries),)))
     store.close()
     before = AuditLog(
-        audit_disk, cluster_id=cluster_id_of(first()), rule=RULE, keep=Keep(ships=True, refuse=True)
+        audit_disk,
+        cluster_id=cluster_id_of(first()),
+        rule=RULE,
+        keep=RetentionPolicy(ships=True, refuse=True),
     )
     before.recover(snapshot_index=0, state=None)
     before.append(records())
@@ -200,7 +203,7 @@ def test_a_start_deletes_nothing_of_the_audit_before_it_knows_the_settings() -> 
     assert again.audit is not None
     log, audit = JobRunner(again.store), AuditRunner(again.audit)
 
-    looks: list[Held] = []
+    looks: list[RetentionResult] = []
     for now_us in range(0, 1_000_000, 10_000):
         effects = replica.turn(now_us, now_us)
         for job in effects.jobs:

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from raftlock.audit.query.beginning import Beginning, beginning_at
-from raftlock.audit.query.filter import Question
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.query.merge import Span
 from raftlock.audit.query.remote import Remote
 from raftlock.cli.connect import access_key, parse_endpoints
@@ -44,7 +44,7 @@ class NodeSource:
         """Close the connection."""
         self._pages.close()
 
-    def spans(self, question: Question, *, after: int, before: int) -> Iterator[Span]:
+    def spans(self, question: RowFilter, *, after: int, before: int) -> Iterator[Span]:
         """Yield the node's spans. On an error, record it and leave the rest to other nodes."""
         if self.failure:
             return
@@ -58,7 +58,7 @@ class NodeSource:
             self.failure = text if text.startswith(where) else f"{where}: {text}"
             self.forbids = isinstance(error, Forbidden)
 
-    def ask(self, question: Question, index: int, position: int) -> AuditPage:
+    def ask(self, question: RowFilter, index: int, position: int) -> AuditPage:
         """Ask for a page. Raise RaftlockError."""
         return self._pages.page(to_ask(question), from_index=index, from_position=position)
 
@@ -72,7 +72,7 @@ class AnyNode:
         self._last = ""
         """The address of the node that answered last."""
 
-    def ask(self, question: Question, index: int, position: int) -> AuditPage:
+    def ask(self, question: RowFilter, index: int, position: int) -> AuditPage:
         """Ask for a page. If all nodes fail, raise the last error."""
         left = dict(self._nodes)
         address = self._last
@@ -186,7 +186,7 @@ def operation_option(operations: Sequence[str]) -> Callable[[Callable[..., Any]]
     )
 
 
-def check_question(question: Question) -> None:
+def check_question(question: RowFilter) -> None:
     """Exit with a usage error if nodes would reject the query."""
     try:
         audit_request(to_ask(question), limit=1)
@@ -196,7 +196,7 @@ def check_question(question: Question) -> None:
         fail(f"{error}" if is_argument else f"--{error}", EXIT_USAGE)
 
 
-def to_ask(question: Question) -> AuditQuestion:
+def to_ask(question: RowFilter) -> AuditQuestion:
     """Convert a filter to the client's type."""
     return AuditQuestion(**{f.name: getattr(question, f.name) for f in fields(AuditQuestion)})
 

@@ -11,12 +11,12 @@ from click.core import ParameterSource
 
 from raftlock.audit import AuditDamaged
 from raftlock.audit.query.beginning import Beginning, beginning_of_directory, beginning_of_tier
-from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.merge import Archive, Disk, NodeRecords, rows
 from raftlock.audit.query.rows import Row
 from raftlock.audit.segments.format import decode_header
 from raftlock.audit.segments.reader import Directory, missing_text
-from raftlock.audit.stores.store import Tier, TierRefused, TierUnavailable
+from raftlock.audit.stores.store import ObjectStore, StoreRefused, StoreUnavailable
 from raftlock.cli.audit.sources.data_dir import find
 from raftlock.cli.audit.sources.nodes import (
     NodeSource,
@@ -39,7 +39,7 @@ from raftlock_wire.errors import BadFrame
 class Sources:
     """The sources that the options name."""
 
-    tier: Tier | None
+    tier: ObjectStore | None
     directories: tuple[Directory, ...] = ()
     asked: tuple[NodeSource, ...] = ()
     timeout_s: float = 0.0
@@ -57,7 +57,7 @@ class Sources:
         """Whether nodes were asked and all of them failed."""
         return bool(self.asked) and all(node.failure for node in self.asked)
 
-    def rows(self, question: Question, cost: Cost) -> Iterator[Row]:
+    def rows(self, question: RowFilter, cost: Cost) -> Iterator[Row]:
         """Yield the matching rows in log order, each once."""
         archive: Archive | None = None
         if self.tier is not None:
@@ -66,7 +66,7 @@ class Sources:
             archive = ShippedRecords(self.tier, question, cost)
         return self.rows_with(archive, question, cost)
 
-    def rows_with(self, archive: Archive | None, question: Question, cost: Cost) -> Iterator[Row]:
+    def rows_with(self, archive: Archive | None, question: RowFilter, cost: Cost) -> Iterator[Row]:
         """Like `rows`, but with the given view of the shipped records."""
         if self.asked:
             check_question(question)
@@ -74,7 +74,7 @@ class Sources:
                 probe_nodes(self.asked, self.timeout_s)
         return _exit_on_read_error(rows(question, cost, archive=archive, nodes=self.nodes))
 
-    def beginning(self, question: Question, cost: Cost) -> Beginning | None:
+    def beginning(self, question: RowFilter, cost: Cost) -> Beginning | None:
         """Return the oldest record if the query reaches back past it.
 
         Call this after reading the rows, inside `reading`.
@@ -219,7 +219,7 @@ def reading(what: str, cost: Cost) -> Iterator[Callable[[], None]]:
 
         try:
             yield update_progress
-        except TierUnavailable as error:
+        except StoreUnavailable as error:
             fail(str(error), EXIT_UNAVAILABLE)
-        except (TierRefused, AuditDamaged, BadFrame) as error:
+        except (StoreRefused, AuditDamaged, BadFrame) as error:
             fail(str(error))

@@ -22,11 +22,11 @@ from raftlock.audit.stores.put_options import (
 )
 from raftlock.audit.stores.store import (
     HIDDEN,
-    BadTier,
+    BadStoreLocation,
+    ObjectStore,
     Place,
-    Tier,
-    TierRefused,
-    TierUnavailable,
+    StoreRefused,
+    StoreUnavailable,
     parse_place,
 )
 from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, fail
@@ -121,7 +121,7 @@ def check_tier(url: str) -> None:
     need_extra()
     try:
         parse_place(url)
-    except BadTier as error:
+    except BadStoreLocation as error:
         fail(str(error), EXIT_USAGE)
 
 
@@ -132,7 +132,7 @@ def open_store(
     put: PutOptions = _NO_OPTIONS,
     *,
     attempts_max: int = 5,
-) -> Tier:
+) -> ObjectStore:
     """Open a store, or exit if its URL or upload options are invalid.
 
     `attempts_max` applies to each request. Callers that retry by themselves pass 1.
@@ -144,27 +144,27 @@ def open_store(
         return open_tier(url, endpoint=endpoint, region=region, put=put, attempts_max=attempts_max)
     except BadPutOption as error:
         fail(f"--{error.option.replace('_', '-')}: {error.problem}", EXIT_USAGE)
-    except BadTier as error:
+    except BadStoreLocation as error:
         fail(str(error), EXIT_USAGE)
-    except TierRefused as error:
+    except StoreRefused as error:
         fail(str(error))
 
 
 def open_archive(
     url: str, endpoint: str | None, region: str | None, put: PutOptions = _NO_OPTIONS
-) -> Tier:
+) -> ObjectStore:
     """Open a store that has been shipped to, or exit: a wrong prefix is not an empty audit log."""
     tier = open_store(url, endpoint, region, put)
     try:
         _check_shipped(tier, url)
-    except TierUnavailable as error:
+    except StoreUnavailable as error:
         fail(str(error), EXIT_UNAVAILABLE)
-    except TierRefused as error:
+    except StoreRefused as error:
         fail(str(error))
     return tier
 
 
-def _check_shipped(tier: Tier, url: str) -> None:
+def _check_shipped(tier: ObjectStore, url: str) -> None:
     try:
         tier.read(CLUSTER_KEY)
     except FileNotFoundError:
@@ -176,7 +176,7 @@ def _check_shipped(tier: Tier, url: str) -> None:
         )
 
 
-def cluster_of(tier: Tier) -> str:
+def cluster_of(tier: ObjectStore) -> str:
     """Return the ID of the cluster that a store belongs to."""
     try:
         return str(json.loads(tier.read(CLUSTER_KEY))["cluster"])
@@ -190,7 +190,7 @@ def parse_bucket(url: str) -> Place:
     """Parse an S3 URL, or exit with a usage error."""
     try:
         place = parse_place(url)
-    except BadTier as error:
+    except BadStoreLocation as error:
         fail(str(error), EXIT_USAGE)
     if place.scheme != "s3":
         fail(f"{url}: this command needs an S3 bucket, not a directory", EXIT_USAGE)

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from raftlock.audit import AuditLog
 from raftlock.audit.query.merge import Disk, rows
 from raftlock.audit.query.merge import records as union_records
-from raftlock.audit.query.parquet_scan import Cost, Question, ShippedRecords
+from raftlock.audit.query.parquet_scan import Cost, RowFilter, ShippedRecords
 from raftlock.audit.segments.format import AuditDamaged
 from raftlock.audit.segments.reader import Directory
 from raftlock.audit.shipping.shipper import Shipper
@@ -54,7 +54,7 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> Directory:
 @pytest.fixture(scope="module")
 def everything(whole: Directory) -> list[dict[str, Any]]:
     """All rows, from that node alone."""
-    return list(rows(Question(), Cost(), archive=None, nodes=[Disk(whole)]))
+    return list(rows(RowFilter(), Cost(), archive=None, nodes=[Disk(whole)]))
 
 
 def shipped(files: Sequence[tuple[str, bytes]], folder: Path) -> MemoryTier:
@@ -65,7 +65,7 @@ def shipped(files: Sequence[tuple[str, bytes]], folder: Path) -> MemoryTier:
 
 
 def asked(
-    question: Question, tier: MemoryTier | None, nodes: Sequence[Directory]
+    question: RowFilter, tier: MemoryTier | None, nodes: Sequence[Directory]
 ) -> tuple[list[dict[str, Any]], Cost]:
     """Return the answer and its cost."""
     cost = Cost()
@@ -87,7 +87,7 @@ def test_what_was_shipped_and_a_node_are_one(
     """The store ends in the middle, and the node goes on: each row once, in order, whoever told it."""
     tier = shipped(FILES[: len(FILES) // 2], tmp_path)
 
-    found, cost = asked(Question(), tier, [whole])
+    found, cost = asked(RowFilter(), tier, [whole])
 
     assert (found, cost.missing) == (everything, [])
     assert (cost.objects_opened, cost.records > 0) == (len(FILES) // 2, True)
@@ -99,7 +99,7 @@ class Going(MemoryTier):
     gone: frozenset[str] = frozenset()
 
     def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
-        """See Tier."""
+        """See ObjectStore."""
         if key in self.gone:
             raise FileNotFoundError(key)
         return super().read(key, start=start, size=size)
@@ -129,8 +129,8 @@ def test_what_goes_away_meanwhile_is_no_empty_answer(
     tier.gone = frozenset(objects[i].key for i in which)
     lost = {i for at in which for i in range(objects[at].first, objects[at].last + 1)}
 
-    alone, cost = asked(Question(), tier, [])
-    filled, nothing = asked(Question(), tier, [whole])
+    alone, cost = asked(RowFilter(), tier, [])
+    filled, nothing = asked(RowFilter(), tier, [whole])
 
     there = [row for row in everything if objects[0].first <= row["index"] <= objects[-1].last]
     assert alone == [row for row in there if row["index"] not in lost]
@@ -154,9 +154,9 @@ def test_a_damaged_segment_is_told_by_who_has_it_whole(
 
     if not others:
         with pytest.raises(AuditDamaged):
-            asked(Question(), None, nodes)
+            asked(RowFilter(), None, nodes)
         nodes.append(whole)
-    found, cost = asked(Question(), None, nodes)
+    found, cost = asked(RowFilter(), None, nodes)
 
     assert (found, cost.missing) == (everything, [])
 
@@ -169,7 +169,7 @@ def test_a_damaged_segment_is_asked_for_in_part(whole: Directory, tmp_path: Path
     data[-20] ^= 1
     (damaged.path / name).write_bytes(data)
 
-    spans = union_records(Question(), [Disk(damaged), Disk(whole)], after=0, before=last)
+    spans = union_records(RowFilter(), [Disk(damaged), Disk(whole)], after=0, before=last)
 
     assert [span.first for span in spans] == list(range(first, last))
 
@@ -192,7 +192,7 @@ def test_holes_are_filled_by_whoever_can(
     since = question.draw(
         st.none() | st.integers(0, 3_000).map(lambda m: START + timedelta(minutes=m))
     )
-    asks = Question(resource=question.draw(st.sampled_from((None, "a", "b"))), since=since)
+    asks = RowFilter(resource=question.draw(st.sampled_from((None, "a", "b"))), since=since)
 
     found, cost = asked(asks, None, nodes)
 
@@ -212,9 +212,9 @@ def test_times_leave_segments_unread(whole: Directory, everything: list[dict[str
     """Segments of other hours are passed over by their headers, and are not called missing."""
     since, until = START + timedelta(hours=20), START + timedelta(hours=21)
 
-    found, cost = asked(Question(since=since, until=until), None, [whole])
+    found, cost = asked(RowFilter(since=since, until=until), None, [whole])
 
-    assert found == [row for row in everything if fits(row, Question(since=since, until=until))]
+    assert found == [row for row in everything if fits(row, RowFilter(since=since, until=until))]
     assert (cost.missing, cost.records < 60) == ([], True)
 
 
@@ -232,6 +232,6 @@ def test_objects_that_overlap_in_part_tell_each_index_once() -> None:
         def rows(self, one: Shipped) -> Iterator[dict[str, Any]]:
             yield from ({"index": index} for index in range(one.first, one.last + 1))
 
-    found = rows(Question(), Cost(), archive=Overlapping(), nodes=())
+    found = rows(RowFilter(), Cost(), archive=Overlapping(), nodes=())
 
     assert [row["index"] for row in found] == list(range(1, 9))

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftlock.audit import AuditDamaged, AuditLog, CutRule
-from raftlock.audit.query.filter import Cost, Question
+from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.merge import Disk, rows
 from raftlock.audit.query.pages import Bounds, Page, PageReader, Place
 from raftlock.audit.query.remote import POLLS_MAX, Remote, last_rows
@@ -39,12 +39,12 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> Directory:
 def last_index(whole: Directory) -> int:
     """Where what that node has ends."""
     everything = Cost()
-    list(rows(Question(), everything, archive=None, nodes=[Disk(whole)]))
+    list(rows(RowFilter(), everything, archive=None, nodes=[Disk(whole)]))
     return everything.index
 
 
 QUESTIONS = st.builds(
-    Question,
+    RowFilter,
     resource=st.sampled_from((None, "a", "b", "nobody")),
     prefix=st.sampled_from((None, "a")),
     operation=st.sampled_from((None, "acquire", "expire")),
@@ -67,7 +67,7 @@ def bounds(draw: st.DrawFn) -> Bounds:
     )
 
 
-def pages_of(directory: Directory, question: Question, of: Callable[[], Bounds]) -> Iterator[Page]:
+def pages_of(directory: Directory, question: RowFilter, of: Callable[[], Bounds]) -> Iterator[Page]:
     """Ask for page after page, with a reader that may not remember the one before."""
     place, complete, reader = Place(1), False, PageReader(directory)
     while not complete:
@@ -84,7 +84,7 @@ def decoded(page: Page) -> list[Row]:
 
 def asked_of(
     directory: Directory, of: Bounds, applied_index: int
-) -> Callable[[Question, int, int], Any]:
+) -> Callable[[RowFilter, int, int], Any]:
     """Return what asks this directory as a node is asked that has applied so much."""
     reader = PageReader(directory)
 
@@ -107,7 +107,7 @@ def as_wire(found: list[Row]) -> list[Row]:
 @settings(max_examples=examples(40))
 @given(question=QUESTIONS, of=bounds())
 def test_wherever_pages_end_the_records_are_the_same(
-    whole: Directory, last_index: int, question: Question, of: Bounds
+    whole: Directory, last_index: int, question: RowFilter, of: Bounds
 ) -> None:
     """All rows that the disk tells, once and in order; the spans are all of its indexes, each once."""
     expected = as_wire(list(rows(question, Cost(), archive=None, nodes=[Disk(whole)])))
@@ -122,7 +122,7 @@ def test_wherever_pages_end_the_records_are_the_same(
 @settings(max_examples=examples(20))
 @given(question=QUESTIONS, of=bounds(), seed=st.integers(0, 1 << 20))
 def test_nodes_far_away_are_a_source_like_disks(
-    tmp_path_factory: pytest.TempPathFactory, question: Question, of: Bounds, seed: int
+    tmp_path_factory: pytest.TempPathFactory, question: RowFilter, of: Bounds, seed: int
 ) -> None:
     """Two nodes with holes, asked for pages: the same rows and the same missing indexes as of their disks."""
     rng = random.Random(seed)
@@ -147,7 +147,7 @@ def test_the_last_rows_are_the_last(
     whole: Directory, last_index: int, lines: int, resource: str | None, of: Bounds
 ) -> None:
     """As many as asked for, or all there are; what comes next begins behind them."""
-    question = Question(resource=resource)
+    question = RowFilter(resource=resource)
     everything = as_wire(list(rows(question, Cost(), archive=None, nodes=[Disk(whole)])))
 
     found, place, _ = last_rows(asked_of(whole, of, last_index), question, lines)
@@ -164,15 +164,15 @@ def test_a_node_that_was_just_started_is_waited_for(
     finished, waited = node(tmp_path, dict(FILES)), []
     early, late = (asked_of(one, Bounds(), last_index) for one in (finished, whole))
 
-    def ask(question: Question, index: int, position: int) -> Any:
+    def ask(question: RowFilter, index: int, position: int) -> Any:
         return (early if len(waited) < looks else late)(question, index, position)
 
     cost = Cost()
-    found = list(rows(Question(), cost, archive=None, nodes=[Remote(ask, waited.append)]))
+    found = list(rows(RowFilter(), cost, archive=None, nodes=[Remote(ask, waited.append)]))
     waited.clear()
-    last, _, is_all = last_rows(ask, Question(), 2, waited.append)
+    last, _, is_all = last_rows(ask, RowFilter(), 2, waited.append)
 
-    everything = as_wire(list(rows(Question(), Cost(), archive=None, nodes=[Disk(whole)])))
+    everything = as_wire(list(rows(RowFilter(), Cost(), archive=None, nodes=[Disk(whole)])))
     end = finished.segments()[-1][1]
     if looks <= POLLS_MAX:
         assert (found, cost.missing, last, is_all) == (everything, [], everything[-2:], True)
@@ -186,7 +186,7 @@ def test_a_node_that_nobody_leads_says_what_it_does_not_show(tmp_path: Path) -> 
     directory, cost = node(tmp_path, dict(FILES)), Cost()
     remote = Remote(asked_of(directory, Bounds(), 0), lambda _: None)
 
-    list(rows(Question(), cost, archive=None, nodes=[remote]))
+    list(rows(RowFilter(), cost, archive=None, nodes=[remote]))
 
     assert cost.missing == [(directory.segments()[-1][1] + 1, 0)]
 
@@ -213,10 +213,10 @@ def test_a_page_in_the_middle_reads_little(tmp_path: Path) -> None:
             read.append(len(data) if size > BLOCK_HEADER_SIZE else 0)
             return data
 
-    PageReader(Counting(whole.path)).read(Question(), Place(1), Bounds())
+    PageReader(Counting(whole.path)).read(RowFilter(), Place(1), Bounds())
     total = sum(read)
     read.clear()
-    page = PageReader(Counting(whole.path)).read(Question(), Place(290), Bounds())
+    page = PageReader(Counting(whole.path)).read(RowFilter(), Place(290), Bounds())
 
     assert page.spans[0][0] == 290
     assert sum(read) < total / 3
@@ -225,7 +225,7 @@ def test_a_page_in_the_middle_reads_little(tmp_path: Path) -> None:
 def test_the_block_that_is_not_full_is_told(tmp_path: Path) -> None:
     """Where nothing fills a block, everything is in it."""
     page = PageReader(one_segment(tmp_path / "audit", block_size=1 << 30)).read(
-        Question(), Place(1), Bounds(records=1 << 30, size=1 << 30)
+        RowFilter(), Place(1), Bounds(records=1 << 30, size=1 << 30)
     )
 
     assert (page.complete, page.spans) == (True, [(1, len(records()))])
@@ -236,11 +236,11 @@ def test_the_last_rows_are_looked_for_back_to_the_first(
     whole: Directory, last_index: int, of: Bounds
 ) -> None:
     """A record of long ago is found, however few are asked for, and however many pages lie between."""
-    everything = as_wire(list(rows(Question(), Cost(), archive=None, nodes=[Disk(whole)])))
+    everything = as_wire(list(rows(RowFilter(), Cost(), archive=None, nodes=[Disk(whole)])))
     last_of = {row["token"]: row for row in everything if row.get("token")}
     oldest = min(last_of.values(), key=lambda row: int(row["index"]))
 
-    found, *_ = last_rows(asked_of(whole, of, last_index), Question(token=oldest["token"]), 1)
+    found, *_ = last_rows(asked_of(whole, of, last_index), RowFilter(token=oldest["token"]), 1)
 
     assert (found, oldest["index"] < 250) == ([oldest], True)
 
@@ -248,10 +248,10 @@ def test_the_last_rows_are_looked_for_back_to_the_first(
 def test_the_last_rows_are_looked_for_beyond_a_hole(tmp_path: Path) -> None:
     """Older records that a node has are found, although it lacks some in between."""
     directory = node(tmp_path, dict([*FILES[:5], *FILES[-2:]]))
-    first = next(rows(Question(operation="offer"), Cost(), archive=None, nodes=[Disk(directory)]))
+    first = next(rows(RowFilter(operation="offer"), Cost(), archive=None, nodes=[Disk(directory)]))
 
     ask = asked_of(directory, Bounds(), directory.segments()[-1][1])
-    found, *_ = last_rows(ask, Question(token=first["token"]), 50)
+    found, *_ = last_rows(ask, RowFilter(token=first["token"]), 50)
 
     assert as_wire([first]) == found[:1]
 
@@ -262,11 +262,11 @@ def test_what_grows_is_there_in_the_next_page(tmp_path: Path) -> None:
     name, data = FILES[0]
     directory = node(tmp_path, {name: data})
     reader = PageReader(directory)
-    first = reader.read(Question(), Place(1), Bounds())
+    first = reader.read(RowFilter(), Place(1), Bounds())
     for other, content in list(files.items())[1:3]:
         (directory.path / other).write_bytes(content)
 
-    second = reader.read(Question(), first.next, Bounds())
+    second = reader.read(RowFilter(), first.next, Bounds())
 
     last = int(FILES[2][0][27:47])
     assert (first.complete, first.spans) == (True, [(1, int(name[27:47]))])
@@ -283,5 +283,5 @@ def test_a_damaged_segment_is_named(tmp_path: Path) -> None:
 
     for _ in range(2):
         with pytest.raises(AuditDamaged, match=name):
-            reader.read(Question(), Place(1), Bounds())
-    assert reader.read(Question(), Place(1), Bounds(files=1)).rows
+            reader.read(RowFilter(), Place(1), Bounds())
+    assert reader.read(RowFilter(), Place(1), Bounds(files=1)).rows

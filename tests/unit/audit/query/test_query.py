@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlock.audit import AuditDamaged
-from raftlock.audit.query.parquet_scan import SCANS_MAX, Cost, Question, answer
+from raftlock.audit.query.parquet_scan import SCANS_MAX, Cost, RowFilter, answer
 from raftlock.audit.shipping.shipper import Shipper
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.manifest import RECORDS, shipped
 from tests.unit.audit.ship_kit import START_US, MemoryTier, node
 
@@ -33,10 +33,10 @@ def tier(tmp_path_factory: pytest.TempPathFactory) -> MemoryTier:
 @pytest.fixture(scope="module")
 def everything(tier: MemoryTier) -> list[dict[str, Any]]:
     """All records."""
-    return list(answer(tier, Question(), Cost()))
+    return list(answer(tier, RowFilter(), Cost()))
 
 
-def fits(row: dict[str, Any], question: Question) -> bool:
+def fits(row: dict[str, Any], question: RowFilter) -> bool:
     """Say in the plainest way what a question asks."""
     when = datetime.fromisoformat(row["time"])
     return (
@@ -54,7 +54,7 @@ def fits(row: dict[str, Any], question: Question) -> bool:
 
 moments = st.none() | st.integers(-100, 3_200).map(lambda m: START + timedelta(minutes=m))
 questions = st.builds(
-    Question,
+    RowFilter,
     resource=st.none() | st.sampled_from(("a", "b", "c", "d", "")),
     prefix=st.none() | st.sampled_from(("a", "", "b", "ab")),
     owner=st.none() | st.sampled_from(("o1", "o2", "o7", "nobody")),
@@ -67,7 +67,7 @@ questions = st.builds(
 
 @given(question=questions)
 def test_it_gives_what_fits_and_nothing_else(
-    tier: MemoryTier, everything: list[dict[str, Any]], question: Question
+    tier: MemoryTier, everything: list[dict[str, Any]], question: RowFilter
 ) -> None:
     """Whatever is asked: the same rows, in the log's order, as one who reads all and keeps what fits."""
     found = list(answer(tier, question, Cost()))
@@ -80,7 +80,7 @@ def test_times_leave_objects_unopened(tier: MemoryTier) -> None:
     cost = Cost()
     since = START + timedelta(hours=24)
 
-    rows = list(answer(tier, Question(since=since, until=since + timedelta(minutes=5)), cost))
+    rows = list(answer(tier, RowFilter(since=since, until=since + timedelta(minutes=5)), cost))
 
     assert (len({row["index"] for row in rows}), cost.objects_opened <= 2) == (1, True)
     assert cost.read_size < sum(one.size for one in shipped(tier.list(RECORDS))) / 10
@@ -90,7 +90,7 @@ def test_statistics_leave_groups_unread(tier: MemoryTier) -> None:
     """A name that lies outside every group's is answered from the footers: two requests an object at most."""
     cost = Cost()
 
-    rows = list(answer(tier, Question(resource="zzz"), cost))
+    rows = list(answer(tier, RowFilter(resource="zzz"), cost))
 
     assert (rows, cost.groups_read, cost.requests <= 2 * cost.objects_opened) == ([], 0, True)
 
@@ -99,7 +99,7 @@ def test_a_small_object_is_one_request(tier: MemoryTier) -> None:
     """Its footer and its rows come together."""
     cost = Cost()
 
-    rows = list(answer(tier, Question(resource="a"), cost))
+    rows = list(answer(tier, RowFilter(resource="a"), cost))
 
     assert (len(rows) > 0, cost.requests) == (True, cost.objects_opened)
 
@@ -107,7 +107,7 @@ def test_a_small_object_is_one_request(tier: MemoryTier) -> None:
 def test_no_more_is_read_than_there_is(tier: MemoryTier) -> None:
     """Who takes one record and goes has looked at the next objects too: their sizes count as what was read of them does."""
     cost = Cost()
-    rows = answer(tier, Question(), cost)
+    rows = answer(tier, RowFilter(), cost)
 
     next(rows)
     rows.close()  # type: ignore[attr-defined]
@@ -131,10 +131,10 @@ def test_objects_are_looked_at_side_by_side(tmp_path: Path) -> None:
     tier = Together()
     tier.first = False
     Shipper(node(tmp_path), tier).run_once()
-    alone = list(answer(tier, Question(owner="o1"), Cost()))
+    alone = list(answer(tier, RowFilter(owner="o1"), Cost()))
     tier.first = True
 
-    assert (list(answer(tier, Question(owner="o1"), Cost())), len(alone) > 0) == (alone, True)
+    assert (list(answer(tier, RowFilter(owner="o1"), Cost())), len(alone) > 0) == (alone, True)
 
 
 def test_a_seam_is_told_once(tmp_path: Path, everything: list[dict[str, Any]]) -> None:
@@ -144,7 +144,7 @@ def test_a_seam_is_told_once(tmp_path: Path, everything: list[dict[str, Any]]) -
     key = sorted(tier.objects)[5]
     tier.put_new(key.replace(key[-72:-8], "0" * 64), tier.objects[key][0])
 
-    assert list(answer(tier, Question(), Cost())) == everything
+    assert list(answer(tier, RowFilter(), Cost())) == everything
 
 
 def test_an_object_that_is_none_is_named(tmp_path: Path) -> None:
@@ -155,26 +155,26 @@ def test_an_object_that_is_none_is_named(tmp_path: Path) -> None:
     tier.objects[key] = [b"PAR1 and nothing else"]
 
     with pytest.raises(AuditDamaged, match=key.rpartition("/")[2]):
-        list(answer(tier, Question(), Cost()))
+        list(answer(tier, RowFilter(), Cost()))
 
 
 SILENT = """
 import sys, threading
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.directory import FileStore
 from raftlock.cli.main import main
-read = FileTier.read
+read = FileStore.read
 def silent(self, key, *, start=0, size=None):
     if key.endswith(".parquet") and "/00000000000000000001-" not in key:
         threading.Event().wait()
     return read(self, key, start=start, size=size)
-FileTier.read = silent
+FileStore.read = silent
 main(sys.argv[1:])
 """
 
 
 def test_ctrl_c_ends_a_query_of_a_store_that_says_nothing(tmp_path: Path) -> None:
     """The first object is told, and the next ones are asked for by threads that wait for ever."""
-    store = FileTier(tmp_path / "store")
+    store = FileStore(tmp_path / "store")
     Shipper(node(tmp_path / "node"), store).run_once()
     arguments = ["audit", "query", "--from", store.url, "--format", "jsonl"]
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from raftlock.audit.query.parquet_scan import Cost, Question, answer
+from raftlock.audit.query.parquet_scan import Cost, RowFilter, answer
 from raftlock.audit.shipping.shipper import Shipper
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.directory import FileStore
 from tests.unit.audit.ship_kit import node
 
 TEXT = """date_format(time, "yyyy-MM-dd'T'HH:mm:ss.SSSSSS'Z'")"""
@@ -40,14 +40,14 @@ def spark(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
 @pytest.mark.filterwarnings("ignore")
 def test_spark_reads_every_record(spark: Any, tmp_path: Path) -> None:
     """Numbers, texts, times and metadata, with day and hour as columns from the names of the directories."""
-    tier = FileTier(tmp_path)
+    tier = FileStore(tmp_path)
     Shipper(node(tmp_path / "node"), tier).run_once()
     names = ("index", "position", "operation", "status", "resource", "owner", "token", "metadata")
 
     frame = spark.read.parquet(f"{tmp_path}/records").orderBy("index", "position")
     found = [row.asDict() for row in frame.selectExpr("*", f"{TEXT} AS said").collect()]
 
-    expected = list(answer(tier, Question(), Cost()))
+    expected = list(answer(tier, RowFilter(), Cost()))
     assert [tuple(row[name] for name in names) for row in found] == [
         tuple(row.get(name) for name in names) for row in expected
     ]

@@ -14,10 +14,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from raftlock.audit.query.dataset import Readers, dataset_of
-from raftlock.audit.query.parquet_scan import Cost, Question, ShippedRecords
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.query.parquet_scan import Cost, RowFilter, ShippedRecords
+from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.manifest import RECORDS, shipped
-from raftlock.audit.stores.store import TierRefused, TierUnavailable
+from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
 from raftlock.cli.audit.sources.options import Sources
 from raftlock.cli.main import main
 from tests.unit.audit.ship_kit import files_of_days, node
@@ -193,21 +193,21 @@ def test_an_object_that_is_none_is_named(places: tuple[str, Path], tmp_path: Pat
 
 
 @pytest.mark.parametrize(
-    ("kind", "code"), [(TierUnavailable, 69), (TierRefused, 1), (FileNotFoundError, 1)]
+    ("kind", "code"), [(StoreUnavailable, 69), (StoreRefused, 1), (FileNotFoundError, 1)]
 )
 def test_a_store_that_fails_under_a_statement_is_said(
     places: tuple[str, Path], monkeypatch: pytest.MonkeyPatch, kind: type[Exception], code: int
 ) -> None:
     """In its own words and with its own exit code, though the engine passes on only a text. No read is left over."""
     pytest.importorskip("duckdb", reason="duckdb is not installed")
-    read, leave, left = FileTier.read, Readers.leave, []
+    read, leave, left = FileStore.read, Readers.leave, []
 
-    def failing(tier: FileTier, key: str, **part: Any) -> bytes:
+    def failing(tier: FileStore, key: str, **part: Any) -> bytes:
         if key.endswith(".parquet"):
             raise kind("it is away")
         return read(tier, key, **part)
 
-    monkeypatch.setattr(FileTier, "read", failing)
+    monkeypatch.setattr(FileStore, "read", failing)
     monkeypatch.setattr(Readers, "leave", lambda *arguments: left.append(leave(*arguments)))
 
     result = run("sql", "select sum(token) from records", "--from", places[0])
@@ -229,8 +229,8 @@ def test_without_duckdb_it_says_what_to_install(
 
 def test_a_dataset_reads_columns_and_not_objects(places: tuple[str, Path], tmp_path: Path) -> None:
     """One column of one operation: less is read than the objects hold, and every row that fits is there."""
-    tier, cost = FileTier(tmp_path / "store"), Cost()
-    dataset = dataset_of(tier, ShippedRecords(tier, Question(), cost), cost, Readers())
+    tier, cost = FileStore(tmp_path / "store"), Cost()
+    dataset = dataset_of(tier, ShippedRecords(tier, RowFilter(), cost), cost, Readers())
 
     rows = dataset.to_table(columns=["owner", "operation"]).to_pylist()
 
@@ -245,7 +245,7 @@ def test_an_object_that_is_there_twice_counts_once(
     places: tuple[str, Path], tmp_path: Path
 ) -> None:
     """Two names of one range, which `verify` reports, do not double what is counted."""
-    tier, question = FileTier(tmp_path / "store"), Question()
+    tier, question = FileStore(tmp_path / "store"), RowFilter()
     archive = ShippedRecords(tier, question, Cost())
     before = dataset_of(tier, archive, Cost(), Readers()).count_rows()
     key = shipped(tier.list(RECORDS))[3].key
@@ -256,18 +256,18 @@ def test_an_object_that_is_there_twice_counts_once(
 
 SLOW = """
 import atexit, os, sys, time
-from raftlock.audit.stores.directory import FileTier
-from raftlock.audit.stores.store import TierUnavailable
+from raftlock.audit.stores.directory import FileStore
+from raftlock.audit.stores.store import StoreUnavailable
 from raftlock.cli.main import main
 # What a thread of the engine's does now and then when the interpreter is taken down.
 atexit.register(os.abort)
-read = FileTier.read
+read = FileStore.read
 def slowly(self, key, *, start=0, size=None):
     if key.endswith(".parquet"):
         # As a store far away does: other reads are under way when the answer is complete.
         time.sleep(0.05)
     return read(self, key, start=start, size=size)
-FileTier.read = slowly
+FileStore.read = slowly
 main(sys.argv[1:])
 """
 
@@ -291,9 +291,9 @@ def test_the_process_ends_well_with_reads_under_way(
 
 SILENT = """
 import os, signal, sys, threading
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.directory import FileStore
 from raftlock.cli.main import main
-read = FileTier.read
+read = FileStore.read
 def silently(self, key, *, start=0, size=None):
     if key.endswith(".parquet"):
         os.write(2, b"asked\\n")
@@ -301,7 +301,7 @@ def silently(self, key, *, start=0, size=None):
             signal.pthread_kill(threading.get_ident(), signal.SIGINT)
         threading.Event().wait()
     return read(self, key, start=start, size=size)
-FileTier.read = silently
+FileStore.read = silently
 main(sys.argv[1:])
 """
 
@@ -371,14 +371,14 @@ def test_nobody_leaves_while_a_read_is_under_way(places: tuple[str, Path], tmp_p
     """`leave` comes back when the last read has; what begins after it fails at once."""
     began, goes_on = threading.Event(), threading.Event()
 
-    class Waiting(FileTier):
+    class Waiting(FileStore):
         def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
             began.set()
             goes_on.wait(30)
             return super().read(key, start=start, size=size)
 
     tier, readers = Waiting(tmp_path / "store"), Readers()
-    archive = ShippedRecords(tier, Question(), Cost())
+    archive = ShippedRecords(tier, RowFilter(), Cost())
     batches = dataset_of(tier, archive, Cost(), readers).scanner(use_threads=True).to_reader()
     assert began.wait(30)
     del batches
@@ -392,12 +392,12 @@ def test_nobody_leaves_while_a_read_is_under_way(places: tuple[str, Path], tmp_p
 def test_a_store_that_fails_is_not_waited_for(places: tuple[str, Path], tmp_path: Path) -> None:
     """The failed read is in the traceback of the error that is told, and is over all the same."""
 
-    class Failing(FileTier):
+    class Failing(FileStore):
         def read(self, key: str, *, start: int = 0, size: int | None = None) -> bytes:
-            raise TierUnavailable("it is away")
+            raise StoreUnavailable("it is away")
 
     tier, readers = Failing(tmp_path / "store"), Readers()
-    archive = ShippedRecords(tier, Question(), Cost())
+    archive = ShippedRecords(tier, RowFilter(), Cost())
 
     with pytest.raises(Exception, match="it is away") as raised:
         dataset_of(tier, archive, Cost(), readers).to_table()

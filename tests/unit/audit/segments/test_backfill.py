@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftlock.audit import AuditDamaged, AuditLog, Keep
+from raftlock.audit import AuditDamaged, AuditLog, RetentionPolicy
 from raftlock.audit.segments.backfill import (
     Part,
     check_blocks,
@@ -40,7 +40,9 @@ def whole() -> SimDisk:
     return disk
 
 
-def with_gap(disk: SimDisk, *, had: int = 40, keep: Keep | None = None) -> tuple[AuditLog, bytes]:
+def with_gap(
+    disk: SimDisk, *, had: int = 40, keep: RetentionPolicy | None = None
+) -> tuple[AuditLog, bytes]:
     """Make a node that had some entries and then got a snapshot. Return its log and the snapshot's state."""
     other = audit_on(sim_disk())
     other.append(records()[:150])
@@ -134,14 +136,14 @@ def test_a_segment_that_has_no_place_any_more_is_thrown_away() -> None:
 def test_what_the_limits_would_delete_is_not_taken() -> None:
     """Beyond the size nothing is taken in, and what is too old or too large is not even asked for."""
     disk = sim_disk()
-    with_gap(disk, keep=Keep(size=1 << 40))
+    with_gap(disk, keep=RetentionPolicy(size=1 << 40))
     wanted = next(gaps_to_fill(disk))
     header = decode_header(read_part(whole(), 0, wanted.gap.last, 0).data, file="it")
     newest_us = max(h.last_wall_us for h in map(_header, twin_files().values()))
     age_us = newest_us - header.last_wall_us
 
     def keeps(held: int = 0, **keep: int) -> bool:
-        return fits(disk, header, 100, held=held, keep=Keep(**keep))
+        return fits(disk, header, 100, held=held, keep=RetentionPolicy(**keep))
 
     newer = sum(disk.size(name) for name in finished_files(disk) if int(name[6:26]) > header.last)
     assert [keeps(size=newer + 100), keeps(size=newer + 99)] == [True, False]
@@ -154,7 +156,7 @@ def test_at_the_size_limit_what_is_older_goes_for_a_gap(shipped: bool | None) ->
     """A node that is full keeps the newest without a hole; but nothing goes that its store lacks."""
     size = with_gap(sim_disk())[0].kept.size
     disk = sim_disk()
-    log, _ = with_gap(disk, keep=Keep(size=size, ships=shipped is not None))
+    log, _ = with_gap(disk, keep=RetentionPolicy(size=size, ships=shipped is not None))
     log.ship([(1, 300)] if shipped else ())
     before = finished_files(disk)
 

@@ -4,8 +4,8 @@ import contextlib
 
 import pytest
 
-from raftlock.audit import DROPPED, AuditLog, Held, Keep
-from raftlock.audit.segments.retention import GAP_MARKERS_MAX, Kept
+from raftlock.audit import DROPPED, AuditLog, RetentionPolicy, RetentionResult
+from raftlock.audit.segments.retention import GAP_MARKERS_MAX, AuditUsage
 from raftlock.testing.disks.simulated import CrashPoint, SimDisk
 from tests.unit.audit.kit import (
     audit_on,
@@ -27,7 +27,7 @@ def node(
 ) -> tuple[SimDisk, AuditLog]:
     """Return a node whose store is away, and that has recorded more than its limit."""
     disk = disk or sim_disk()
-    log = audit_on(disk, keep=Keep(size=size, ships=True, refuse=refuse))
+    log = audit_on(disk, keep=RetentionPolicy(size=size, ships=True, refuse=refuse))
     log.ship(())
     log.append(records())
     return disk, log
@@ -40,7 +40,7 @@ def _segments(disk: SimDisk) -> list[str]:
 def test_the_oldest_go_and_each_leaves_a_note() -> None:
     """What was dropped is named by its indexes and its digest: the chain goes through it, and nothing else is missing."""
     disk = sim_disk()
-    log = audit_on(disk, keep=Keep(size=HALF, ships=True))
+    log = audit_on(disk, keep=RetentionPolicy(size=HALF, ships=True))
     log.ship(())
 
     dropped = [one for one in log.append(records()) if one.reason]
@@ -60,7 +60,7 @@ def test_the_oldest_go_and_each_leaves_a_note() -> None:
 def test_what_the_store_has_goes_first_and_leaves_no_note() -> None:
     """The shipped front is deleted as without a store; what is kept begins behind it."""
     disk = sim_disk()
-    log = audit_on(disk, keep=Keep(size=HALF, ships=True))
+    log = audit_on(disk, keep=RetentionPolicy(size=HALF, ships=True))
     log.ship([(1, SPANS[-1][1])])
 
     dropped = [one for one in log.append(records()) if one.reason]
@@ -80,7 +80,11 @@ def test_under_refuse_unshipped_segments_stay_beyond_the_size_limit() -> None:
     back = log.ship([(1, SPANS[len(SPANS) * 2 // 3][1])])
 
     assert (kept[:3], kept.held) == ((len(SPANS), 0, sum(SIZES)), sum(SIZES))
-    assert (away, back, report_of(disk).gaps) == (Held([], full=False), Held([], full=False), [])
+    assert (away, back, report_of(disk).gaps) == (
+        RetentionResult([], full=False),
+        RetentionResult([], full=False),
+        [],
+    )
     assert log.kept.size <= HALF
     assert problems(report_of(disk)) == []
 
@@ -105,20 +109,20 @@ def test_a_start_at_the_limit_waits_for_what_the_store_has(refuse: bool) -> None
     """Until the shipper has looked, nothing that may be shipped is noted as lost, and no acquire is refused for it."""
     disk = sim_disk()
     audit_on(disk).append(records())
-    log = audit_on(disk, keep=Keep(size=sum(SIZES) - 1, ships=True, refuse=refuse))
+    log = audit_on(disk, keep=RetentionPolicy(size=sum(SIZES) - 1, ships=True, refuse=refuse))
 
     unknown, there = log.ship(None), log.kept.segments
     known = log.ship([(1, SPANS[-1][1])])
 
-    assert (unknown, known) == (Held([], full=False), Held([], full=False))
-    assert (there, log.kept) == (len(SPANS), Kept(len(SPANS) - 1, 0, sum(SIZES[1:])))
+    assert (unknown, known) == (RetentionResult([], full=False), RetentionResult([], full=False))
+    assert (there, log.kept) == (len(SPANS), AuditUsage(len(SPANS) - 1, 0, sum(SIZES[1:])))
 
 
 def test_a_shipper_that_never_sees_the_store_leaves_the_disk_bounded() -> None:
     """An eighth beyond the limit, what is not known to be shipped counts as not shipped."""
     disk = sim_disk()
     audit_on(disk).append(records())
-    log = audit_on(disk, keep=Keep(size=HALF, ships=True))
+    log = audit_on(disk, keep=RetentionPolicy(size=HALF, ships=True))
 
     held = log.ship(None)
 
@@ -130,7 +134,7 @@ def test_a_shipper_that_never_sees_the_store_leaves_the_disk_bounded() -> None:
 def test_age_takes_only_what_the_store_has(refuse: bool) -> None:
     """Within the size, what is too old waits for the store under either setting."""
     disk = sim_disk()
-    log = audit_on(disk, keep=Keep(age_us=1, ships=True, refuse=refuse))
+    log = audit_on(disk, keep=RetentionPolicy(age_us=1, ships=True, refuse=refuse))
     log.append(records())
     before = len(_segments(disk))
 
@@ -149,7 +153,7 @@ def test_notes_go_with_what_follows_them() -> None:
         log.ship([(1, span[1])])
     log.ship([(1, SPANS[-1][1])])
     size = SIZES[-1]
-    smaller = audit_on(disk, keep=Keep(size=size, ships=True))
+    smaller = audit_on(disk, keep=RetentionPolicy(size=size, ships=True))
     smaller.ship([(1, SPANS[-1][1])])
 
     assert (problems(report_of(disk)), report_of(disk).gaps) == ([], [])
@@ -172,7 +176,7 @@ def test_a_crash_while_a_segment_is_dropped_loses_no_index(calls: int, seed: int
     """Killed between any two calls of the disk, each index is in a segment or in a note."""
     disk = sim_disk(seed)
     audit_on(disk).append(records())
-    log = audit_on(disk, keep=Keep(size=HALF, ships=True))
+    log = audit_on(disk, keep=RetentionPolicy(size=HALF, ships=True))
     disk.crash_after(calls)
 
     try:
@@ -180,7 +184,7 @@ def test_a_crash_while_a_segment_is_dropped_loses_no_index(calls: int, seed: int
     except CrashPoint:
         disk.crash()
     disk.crash_after(None)
-    audit_on(disk, keep=Keep(size=sum(SIZES), ships=True))
+    audit_on(disk, keep=RetentionPolicy(size=sum(SIZES), ships=True))
 
     report = report_of(disk)
     assert (problems(report), report.first) == ([], 1)
@@ -204,7 +208,7 @@ def test_a_full_disk_takes_what_may_go(refuse: bool) -> None:
 def test_a_segment_that_was_given_up_is_noted_when_there_is_room_again() -> None:
     """Without room for the note, one note later says all that is missing, and the chain goes on behind it."""
     disk = sim_disk()
-    log = audit_on(disk, keep=Keep(ships=True, refuse=True))
+    log = audit_on(disk, keep=RetentionPolicy(ships=True, refuse=True))
     log.append(records()[:150])
     disk.capacity = 0
     log.append(records()[150:250])

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftlock.audit import Keep
+from raftlock.audit import RetentionPolicy
 from raftlock.audit.segments import retention as shelf
 from raftlock.audit.segments.format import parse_name
 from raftlock.testing.disks.simulated import CrashPoint, SimDisk
@@ -242,7 +242,7 @@ def test_the_oldest_go_first() -> None:
     """Beyond the size limit the oldest segments are deleted, never the newest; the rest verifies."""
     disk = sim_disk()
 
-    audit_on(disk, keep=Keep(size=8_000)).append(records())
+    audit_on(disk, keep=RetentionPolicy(size=8_000)).append(records())
 
     report, kept = report_of(disk), finished_files(disk)
     assert problems(report) == []
@@ -255,7 +255,7 @@ def test_the_age_is_the_logs() -> None:
     """A segment goes when it is older than the newest by more than the limit, in the log's own time."""
     disk = sim_disk()
 
-    audit_on(disk, keep=Keep(age_us=200_000)).append(records())
+    audit_on(disk, keep=RetentionPolicy(age_us=200_000)).append(records())
 
     kept = finished_files(disk)
     assert list(kept) == list(twin_files())[-len(kept) :]
@@ -270,7 +270,9 @@ def test_a_clock_that_jumps_ahead_deletes_nothing() -> None:
         for r in records()[150:]
     ]
 
-    audit_on(disk, keep=Keep(age_us=2 * 86_400_000_000)).append([*records()[:150], *ahead])
+    audit_on(disk, keep=RetentionPolicy(age_us=2 * 86_400_000_000)).append(
+        [*records()[:150], *ahead]
+    )
 
     assert (problems(report_of(disk)), report_of(disk).first) == ([], 1)
 

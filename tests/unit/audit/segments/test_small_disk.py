@@ -5,7 +5,15 @@ from dataclasses import replace
 
 import pytest
 
-from raftlock.audit import DROPPED, AuditLog, Finished, Held, Keep, Oldest, Recorded
+from raftlock.audit import (
+    DROPPED,
+    AuditLog,
+    Finished,
+    Oldest,
+    Recorded,
+    RetentionPolicy,
+    RetentionResult,
+)
 from raftlock.audit.segments.retention import DISK_FULL
 from raftlock.testing.disks.simulated import SimDisk
 from tests.unit.audit.kit import (
@@ -23,13 +31,13 @@ from tests.unit.audit.kit import (
 ROOM = sum(map(len, twin_files().values())) // 2
 """What the log leaves of the disk: half of what the records need, and far less than `Keep.size`."""
 EVERYTHING = [(1, len(records()))]
-PROTECTS = Keep(ships=True, refuse=True)
+PROTECTS = RetentionPolicy(ships=True, refuse=True)
 
 
 class Node:
     """An audit whose disk is measured after each record."""
 
-    def __init__(self, keep: Keep, *, room: int = ROOM) -> None:
+    def __init__(self, keep: RetentionPolicy, *, room: int = ROOM) -> None:
         self.disk: SimDisk = sim_disk()
         self.log: AuditLog = audit_on(self.disk, keep=keep)
         self.room = room
@@ -42,7 +50,7 @@ class Node:
         """Return the bytes of all audit files."""
         return sum(map(self.disk.size, self.disk.list()))
 
-    def fit(self) -> Held:
+    def fit(self) -> RetentionResult:
         """Measure the disk."""
         return self.log.fit(self.room - self.used)
 
@@ -58,9 +66,11 @@ class Node:
 
 
 @pytest.mark.parametrize(
-    "keep", [Keep(), Keep(refuse=True), PROTECTS], ids=["no store", "no store, refuse", "shipped"]
+    "keep",
+    [RetentionPolicy(), RetentionPolicy(refuse=True), PROTECTS],
+    ids=["no store", "no store, refuse", "shipped"],
 )
-def test_old_segments_make_room_before_the_log_needs_it(keep: Keep) -> None:
+def test_old_segments_make_room_before_the_log_needs_it(keep: RetentionPolicy) -> None:
     """The newest segments stay, without a gap, and no acquire is refused."""
     node = Node(keep)
     node.log.ship(EVERYTHING)
@@ -85,7 +95,7 @@ def test_unshipped_segments_fill_the_disk_and_then_acquires_wait_for_the_store()
 
     assert (kept, node.noted) == (list(twin_files())[: len(kept)], [])
     assert ROOM - RULE.segment_size < used < ROOM
-    assert node.fit() == Held([], full=False)
+    assert node.fit() == RetentionResult([], full=False)
 
 
 def test_records_that_go_on_coming_to_a_full_node_never_take_the_room_of_the_log() -> None:
@@ -116,12 +126,12 @@ def test_a_disk_that_others_fill_costs_no_unshipped_record() -> None:
     node.room = -1
 
     assert files[-1].endswith(".open")
-    assert (node.fit(), node.disk.list()) == (Held([], full=True), files)
+    assert (node.fit(), node.disk.list()) == (RetentionResult([], full=True), files)
 
 
 def test_drop_oldest_makes_room_with_a_note_for_each_unshipped_segment() -> None:
     """Locks go on, and the chain says what was lost."""
-    node = Node(Keep(ships=True))
+    node = Node(RetentionPolicy(ships=True))
     node.log.ship(())
 
     node.record(records())
@@ -135,7 +145,7 @@ def test_drop_oldest_makes_room_with_a_note_for_each_unshipped_segment() -> None
 
 def test_without_a_store_even_the_newest_records_give_way_and_the_chain_goes_on() -> None:
     """On a disk that the log needs whole no acquire is refused; with room again the segments are everybody's."""
-    node = Node(Keep(refuse=True), room=0)
+    node = Node(RetentionPolicy(refuse=True), room=0)
     node.record(records()[:200])
     size = node.used_max
 
@@ -153,18 +163,18 @@ def test_a_small_audit_is_not_deleted_for_a_disk_that_others_have_filled() -> No
     """Deleting it would not give the log a segment."""
     disk = sim_disk()
     rule = replace(RULE, segment_size=1 << 20)
-    log = AuditLog(disk, cluster_id=CLUSTER, rule=rule, keep=Keep())
+    log = AuditLog(disk, cluster_id=CLUSTER, rule=rule, keep=RetentionPolicy())
     log.recover(snapshot_index=0, state=None)
     log.append(records())
     files = disk.list()
 
     assert log.kept.segments > 2
-    assert (log.fit(-1 << 30), disk.list()) == (Held([], full=False), files)
+    assert (log.fit(-1 << 30), disk.list()) == (RetentionResult([], full=False), files)
 
 
 def test_the_oldest_record_is_known_before_and_after_segments_are_deleted() -> None:
     """From the first record on, and after a restart."""
-    node = Node(Keep())
+    node = Node(RetentionPolicy())
     empty = node.log.oldest()
     node.record(records()[:1])
     first = node.log.oldest()

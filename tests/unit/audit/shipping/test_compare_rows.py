@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from raftlock.audit.shipping.parquet import encode_segment
 from raftlock.audit.shipping.shipper import AuditConflict, Shipper, put
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.manifest import key_of
 from raftlock.cli.main import main
 from tests.unit.audit.ship_kit import MemoryTier, files_of_days, node
@@ -66,7 +66,7 @@ FORGERIES = pytest.mark.parametrize(
 def compare(folder: Path, stored: bytes) -> tuple[int, int, list[dict[str, str]]]:
     """Ship, replace the newest object, and return the exit code, the count and the problems of `verify --compare`."""
     store = folder / "store"
-    Shipper(node(folder / "audit", SEGMENTS), FileTier(store)).run_once()
+    Shipper(node(folder / "audit", SEGMENTS), FileStore(store)).run_once()
     (store / KEY).write_bytes(stored)
     where = ["--from", store.as_uri(), "--data", str(folder)]
     done = CliRunner().invoke(main, ["audit", "verify", "--compare", "--json", *where])

@@ -2,21 +2,23 @@
 
 import pytest
 
-from raftlock.audit import AuditLog, Keep
-from raftlock.audit.segments.retention import Kept
+from raftlock.audit import AuditLog, RetentionPolicy
+from raftlock.audit.segments.retention import AuditUsage
 from raftlock.testing.disks.simulated import SimDisk
 from tests.unit.audit.kit import audit_on, finished_files, records, sim_disk, twin_files
 
 
-def in_directory(disk: SimDisk) -> Kept:
+def in_directory(disk: SimDisk) -> AuditUsage:
     """Count what there is."""
     files = finished_files(disk)
     gaps = sum(name.endswith(".gap") for name in files)
-    return Kept(len(files) - gaps, gaps, sum(map(len, files.values())))
+    return AuditUsage(len(files) - gaps, gaps, sum(map(len, files.values())))
 
 
-@pytest.mark.parametrize("keep", [Keep(), Keep(size=4_000), Keep(age_us=1)])
-def test_what_is_kept_is_what_lies_there(keep: Keep) -> None:
+@pytest.mark.parametrize(
+    "keep", [RetentionPolicy(), RetentionPolicy(size=4_000), RetentionPolicy(age_us=1)]
+)
+def test_what_is_kept_is_what_lies_there(keep: RetentionPolicy) -> None:
     """After each record, however much is deleted, and again after a restart."""
     disk = sim_disk()
     log = audit_on(disk, keep=keep)
@@ -29,8 +31,8 @@ def test_what_is_kept_is_what_lies_there(keep: Keep) -> None:
 
     assert said == there
     assert (again, again.segments > 0) == (there[-1], True)
-    assert (again == Kept(len(twin_files()), 0, sum(map(len, twin_files().values())))) == (
-        keep == Keep()
+    assert (again == AuditUsage(len(twin_files()), 0, sum(map(len, twin_files().values())))) == (
+        keep == RetentionPolicy()
     )
 
 

@@ -19,9 +19,9 @@ from raftlock.audit.shipping.shipper import (
     run_with_retries,
 )
 from raftlock.audit.shipping.verify import verify_archive
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.manifest import MANIFESTS, RECORDS, shipped
-from raftlock.audit.stores.store import Listed, Tier, TierUnavailable
+from raftlock.audit.stores.store import Listed, ObjectStore, StoreUnavailable
 from tests.properties import examples
 from tests.unit.audit.ship_kit import FEW, MemoryTier, ShakyTier, contents, files_of_days, node
 
@@ -98,7 +98,7 @@ def test_whatever_fails_the_store_ends_the_same(
             which = rng.randrange(nodes)
             try:
                 shippers[which].run_once()
-            except TierUnavailable:
+            except StoreUnavailable:
                 if rng.random() < 0.3:
                     shippers[which] = Shipper(directories[which], shaky)
             else:
@@ -255,7 +255,7 @@ def test_a_bucket_with_versions_is_not_overwritten_unseen(
 class BlindTier(ShakyTier):
     """A store whose listing is behind."""
 
-    def __init__(self, inner: Tier) -> None:
+    def __init__(self, inner: ObjectStore) -> None:
         super().__init__(inner, lambda: "")
 
     def list(self, prefix: str, *, after: str = "") -> Iterator[Listed]:
@@ -315,7 +315,7 @@ def test_what_goes_to_a_bare_mount_point_does_not_count_as_shipped(
 ) -> None:
     """Segments do not count as shipped while the target directory is unmounted, or the node would delete its only copy."""
     files, mount = dict(sorted(files_of_days().items())), tmp_path / "mount"
-    tier = FileTier(mount)
+    tier = FileStore(mount)
     shipper = Shipper(node(tmp_path / "node", dict(list(files.items())[:8])), tier)
     shipper.run_once()
     node(tmp_path / "node", files)
@@ -326,7 +326,7 @@ def test_what_goes_to_a_bare_mount_point_does_not_count_as_shipped(
 
     if when == "between two passes":
         unmount()
-    with pytest.raises(TierUnavailable, match="has disappeared"):
+    with pytest.raises(StoreUnavailable, match="has disappeared"):
         shipper.run_once(on_shipped=unmount)
     there = shipper.waiting()[1]
     mount.rename(tmp_path / "bare")
@@ -389,7 +389,7 @@ def test_patience_waits_longer_each_time_and_gives_up_when_told(tmp_path: Path) 
     shipper = Shipper(node(tmp_path / "node"), ShakyTier(MemoryTier(), lambda: "before"))
     waits: list[float] = []
 
-    with pytest.raises(TierUnavailable):
+    with pytest.raises(StoreUnavailable):
         run_with_retries(
             shipper,
             backoff=Backoff(random.Random(1)),

@@ -10,7 +10,7 @@ import pytest
 from raftlock.audit.shipping.backoff import Backoff
 from raftlock.audit.shipping.shipper import AuditConflict, Shipper
 from raftlock.audit.shipping.worker import LEAD, STAND_BY, STANDBY_EVERY_S, Leadership, Worker
-from raftlock.audit.stores.store import TierRefused, TierUnavailable
+from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
 from tests.unit.audit.ship_kit import MemoryTier, ShakyTier, contents, files_of_days, node
 
 
@@ -76,8 +76,8 @@ def test_who_does_not_lead_any_more_stops_between_two_segments(tmp_path: Path) -
 @pytest.mark.parametrize(
     ("error", "kind"),
     [
-        (TierUnavailable("x"), "unavailable"),
-        (TierRefused("x"), "refused"),
+        (StoreUnavailable("x"), "unavailable"),
+        (StoreRefused("x"), "refused"),
         (AuditConflict("x"), "conflict"),
     ],
 )

@@ -18,7 +18,7 @@ from raftlock.audit.stores.put_options import (
 )
 from raftlock.audit.stores.rate_limit import PacedBody, Pacer
 from raftlock.audit.stores.s3_writer import Writer
-from raftlock.audit.stores.store import TierRefused
+from raftlock.audit.stores.store import StoreRefused
 from raftlock.cli.main import main
 from raftlock.server.config.load import config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError
@@ -165,7 +165,7 @@ def test_a_store_that_passes_over_the_encryption_gets_no_record() -> None:
 
     for _ in range(2):
         with pytest.raises(
-            TierRefused, match="encryption: the store accepted an object without confirming AES256"
+            StoreRefused, match="encryption: the store accepted an object without confirming AES256"
         ):
             writer.write("k", b"x", {}, record=True)
     assert put == ["p/encryption.probe"] * 2
@@ -187,7 +187,7 @@ def test_parts_that_do_not_end_well_are_given_up() -> None:
     writer._options = PutOptions(part_size=100)
     writer._probe_multipart()
     writer._options = PutOptions(part_size=3)
-    with pytest.raises(TierRefused, match="AccessDenied"):
+    with pytest.raises(StoreRefused, match="AccessDenied"):
         writer.write("k", b"abcdefgh", {}, record=True)
 
     assert asked[-3:] == ["upload_part", "upload_part", "abort_multipart_upload"]

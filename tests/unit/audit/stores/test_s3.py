@@ -14,8 +14,8 @@ from botocore.exceptions import (
 )
 
 from raftlock.audit.stores.put_options import PutOptions
-from raftlock.audit.stores.s3 import S3Tier, failure_of, open_tier
-from raftlock.audit.stores.store import TierRefused, TierUnavailable
+from raftlock.audit.stores.s3 import BucketStore, failure_of, open_tier
+from raftlock.audit.stores.store import StoreRefused, StoreUnavailable
 
 
 def answered(code: str, status: int) -> ClientError:
@@ -29,17 +29,17 @@ def answered(code: str, status: int) -> ClientError:
 @pytest.mark.parametrize(
     ("error", "kind"),
     [
-        (answered("SlowDown", 503), TierUnavailable),
-        (answered("InternalError", 500), TierUnavailable),
-        (answered("BadGateway", 502), TierUnavailable),
-        (answered("ConditionalRequestConflict", 409), TierUnavailable),
-        (answered("AccessDenied", 403), TierRefused),
-        (answered("NoSuchBucket", 404), TierRefused),
-        (answered("NotImplemented", 501), TierRefused),
-        (ConnectTimeoutError(endpoint_url="x"), TierUnavailable),
-        (EndpointConnectionError(endpoint_url="x"), TierUnavailable),
-        (ReadTimeoutError(endpoint_url="x"), TierUnavailable),
-        (NoCredentialsError(), TierRefused),
+        (answered("SlowDown", 503), StoreUnavailable),
+        (answered("InternalError", 500), StoreUnavailable),
+        (answered("BadGateway", 502), StoreUnavailable),
+        (answered("ConditionalRequestConflict", 409), StoreUnavailable),
+        (answered("AccessDenied", 403), StoreRefused),
+        (answered("NoSuchBucket", 404), StoreRefused),
+        (answered("NotImplemented", 501), StoreRefused),
+        (ConnectTimeoutError(endpoint_url="x"), StoreUnavailable),
+        (EndpointConnectionError(endpoint_url="x"), StoreUnavailable),
+        (ReadTimeoutError(endpoint_url="x"), StoreUnavailable),
+        (NoCredentialsError(), StoreRefused),
     ],
 )
 def test_no_answer_and_later_are_tried_again_and_no_is_not(
@@ -61,9 +61,9 @@ def test_a_refused_write_names_its_object_once(answer: object, says: str) -> Non
     """Whether boto3, the store or the writer refused: the address is that of the object, and the reason follows."""
     client = Mock()
     client.put_object.side_effect = answer
-    tier = S3Tier(client, "locks-audit", "prod/", PutOptions("AES256"))
+    tier = BucketStore(client, "locks-audit", "prod/", PutOptions("AES256"))
 
-    with pytest.raises(TierRefused) as refusal:
+    with pytest.raises(StoreRefused) as refusal:
         tier.put_new("records/1", b"x")
 
     assert str(refusal.value).startswith(f"s3://locks-audit/prod/records/1: {says}")
@@ -92,6 +92,6 @@ def test_one_failed_request_ends_no_command(monkeypatch: pytest.MonkeyPatch) -> 
         endpoint = f"http://127.0.0.1:{server.server_port}"
 
         assert open_tier("s3://b", endpoint=endpoint, region="x").read("k") == b"x"
-        with pytest.raises(TierUnavailable, match="503"):
+        with pytest.raises(StoreUnavailable, match="503"):
             open_tier("s3://b", endpoint=endpoint, region="x", attempts_max=1).read("k")
         server.shutdown()

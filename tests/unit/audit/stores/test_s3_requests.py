@@ -17,7 +17,7 @@ from click.testing import CliRunner, Result
 
 from raftlock.audit.stores.put_options import PutOptions
 from raftlock.audit.stores.s3 import open_tier
-from raftlock.audit.stores.store import Tier, TierRefused
+from raftlock.audit.stores.store import ObjectStore, StoreRefused
 from raftlock.cli.main import main
 
 MINIMUM_SIZE = "x-amz-transition-default-minimum-object-size"
@@ -54,7 +54,7 @@ class Store(HTTPServer):
             f"[default]\naws_access_key_id={key}\naws_secret_access_key=s\n"
         )
 
-    def tier(self, region: str | None = None, bandwidth: int = 0) -> Tier:
+    def tier(self, region: str | None = None, bandwidth: int = 0) -> ObjectStore:
         """Open it as a shipper does."""
         put = PutOptions(bandwidth=bandwidth)
         return open_tier("s3://b", endpoint=self.endpoint, region=region, put=put, attempts_max=1)
@@ -152,7 +152,7 @@ def test_credentials_that_appear_after_the_start_are_used(store: Store) -> None:
     """A sidecar may write the file later than the shipper first looks for it."""
     store.credentials.unlink()
     tier = store.tier()
-    with pytest.raises(TierRefused, match="Unable to locate credentials"):
+    with pytest.raises(StoreRefused, match="Unable to locate credentials"):
         tier.read("a")
     store.issue("late")
 
@@ -165,7 +165,7 @@ def test_a_key_that_stays_rejected_is_tried_twice(store: Store) -> None:
     """Then the store's answer is the error."""
     store.revoked["old"] = (403, "InvalidAccessKeyId")
 
-    with pytest.raises(TierRefused, match="InvalidAccessKeyId"):
+    with pytest.raises(StoreRefused, match="InvalidAccessKeyId"):
         store.tier().read("a")
     assert store.keys() == ["old", "old"]
 

@@ -18,13 +18,13 @@ from hypothesis import strategies as st
 from raftlock.audit.shipping.metrics import ShipMetrics
 from raftlock.audit.shipping.shipper import Lag
 from raftlock.audit.stores.ages import CLASSES, Ages, BadAge, Step, parse_ages
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.directory import FileStore
 from raftlock.audit.stores.lifecycle import merged, rule_for
 from raftlock.audit.stores.store import (
-    BadTier,
+    BadStoreLocation,
     Listed,
     Place,
-    TierUnavailable,
+    StoreUnavailable,
     parse_place,
     sha256_of,
 )
@@ -41,7 +41,7 @@ def any_file_system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPa
 @pytest.mark.usefixtures("any_file_system")
 def test_a_name_is_written_once(tmp_path: Path) -> None:
     """The second put of a name changes nothing and says so; no temporary file stays."""
-    tier = FileTier(tmp_path)
+    tier = FileStore(tmp_path)
 
     puts = [tier.put_new("a/b", b"one"), tier.put_new("a/b", b"two")]
 
@@ -68,7 +68,7 @@ def test_without_hard_links_a_second_writer_waits_for_the_first(
 
     monkeypatch.setattr(os, "rename", renames := Mock(side_effect=locked_rename))
 
-    assert (FileTier(tmp_path).put_new("a", b"one"), renames.call_count) == (True, 1)
+    assert (FileStore(tmp_path).put_new("a", b"one"), renames.call_count) == (True, 1)
 
 
 def test_without_hard_links_and_locks_nothing_is_written(
@@ -78,18 +78,18 @@ def test_without_hard_links_and_locks_nothing_is_written(
     monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.ENOSYS, "not implemented")))
     monkeypatch.setattr(fcntl, "flock", Mock(side_effect=OSError(errno.ENOLCK, "no locks")))
 
-    with pytest.raises(TierUnavailable, match="neither hard links nor file locks"):
-        FileTier(tmp_path).put_new("a", b"one")
-    assert list(FileTier(tmp_path).list("")) == []
+    with pytest.raises(StoreUnavailable, match="neither hard links nor file locks"):
+        FileStore(tmp_path).put_new("a", b"one")
+    assert list(FileStore(tmp_path).list("")) == []
 
 
 KILLED = """
 import os, signal, sys
 from pathlib import Path
-from raftlock.audit.stores.directory import FileTier
+from raftlock.audit.stores.directory import FileStore
 
 os.fsync = lambda _: os.kill(os.getpid(), signal.SIGKILL)
-FileTier(Path(sys.argv[1])).put_new("a/b", b"one")
+FileStore(Path(sys.argv[1])).put_new("a/b", b"one")
 """
 
 
@@ -101,7 +101,7 @@ def test_what_a_killed_writer_left_is_removed(tmp_path: Path) -> None:
     killed = subprocess.run([sys.executable, "-c", KILLED, str(tmp_path)], check=False)
     left = len(list(folder.iterdir()))
 
-    FileTier(tmp_path).put_new("a/b", b"one")
+    FileStore(tmp_path).put_new("a/b", b"one")
 
     assert (killed.returncode, left) == (-signal.SIGKILL, 2)
     assert sorted(path.name for path in folder.iterdir()) == [".theirs.tmp", "b"]
@@ -109,7 +109,7 @@ def test_what_a_killed_writer_left_is_removed(tmp_path: Path) -> None:
 
 def test_what_another_writes_is_left_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """However long it takes: its file is locked."""
-    tier, others = FileTier(tmp_path), FileTier(tmp_path)
+    tier, others = FileStore(tmp_path), FileStore(tmp_path)
     tier.put_new("a/first", b"")
     sync = os.fsync
 
@@ -128,11 +128,11 @@ def test_a_file_that_was_taken_for_a_leftover_is_made_anew(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another shipper may come between its making and its lock."""
-    tier, lock = FileTier(tmp_path), fcntl.flock
+    tier, lock = FileStore(tmp_path), fcntl.flock
 
     def late(file: Any, operation: int) -> None:
         monkeypatch.setattr(fcntl, "flock", lock)
-        FileTier(tmp_path).put_new("other", b"two")
+        FileStore(tmp_path).put_new("other", b"two")
         lock(file, operation)
 
     monkeypatch.setattr(fcntl, "flock", late)
@@ -142,7 +142,7 @@ def test_a_file_that_was_taken_for_a_leftover_is_made_anew(
 
 def test_a_key_follows_the_address(tmp_path: Path) -> None:
     """Messages put a key behind it, so it ends with a slash, as a bucket's does."""
-    assert [FileTier(path).url for path in (tmp_path, Path("/"))] == [
+    assert [FileStore(path).url for path in (tmp_path, Path("/"))] == [
         f"file://{tmp_path}/",
         "file:///",
     ]
@@ -151,7 +151,7 @@ def test_a_key_follows_the_address(tmp_path: Path) -> None:
 @pytest.mark.usefixtures("any_file_system")
 def test_of_many_at_once_one_writes(tmp_path: Path) -> None:
     """Whoever comes first has written it whole; the others are told."""
-    tier, start = FileTier(tmp_path), Barrier(8)
+    tier, start = FileStore(tmp_path), Barrier(8)
     results: list[tuple[bool, bytes]] = []
 
     def put(data: bytes) -> None:
@@ -169,7 +169,7 @@ def test_of_many_at_once_one_writes(tmp_path: Path) -> None:
 
 def test_a_listing_is_by_prefix_and_behind(tmp_path: Path) -> None:
     """Keys come in order, with their sizes; a prefix may end in the middle of a name."""
-    tier = FileTier(tmp_path)
+    tier = FileStore(tmp_path)
     for key in ("r/d=1/b", "r/d=1/a", "r/d=2/a", "x"):
         tier.put_new(key, key.encode())
 
@@ -188,7 +188,7 @@ def test_a_listing_survives_a_file_that_goes_meanwhile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Old objects of a directory are deleted by whoever keeps it, also while somebody asks."""
-    tier = FileTier(tmp_path)
+    tier = FileStore(tmp_path)
     for key in ("r/a", "r/b", "r/c"):
         tier.put_new(key, b"x")
     stat = Path.stat
@@ -207,12 +207,12 @@ def test_a_folder_that_may_not_be_read_is_not_empty(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Who may not look into a day's folder is told so: its records are there."""
-    tier = FileTier(tmp_path)
+    tier = FileStore(tmp_path)
     for key in ("r/d=1/a", "r/d=2/b"):
         tier.put_new(key, b"x")
     forbid(tmp_path / "r/d=2", monkeypatch)
 
-    with pytest.raises(TierUnavailable, match="d=2: Permission denied"):
+    with pytest.raises(StoreUnavailable, match="d=2: Permission denied"):
         list(tier.list("r/"))
 
 
@@ -221,17 +221,17 @@ def test_what_may_not_be_looked_at_is_not_missing(
     below: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Since Python 3.14 `Path.is_dir` and `is_file` answer no to every error."""
-    tier = FileTier(tmp_path)
+    tier = FileStore(tmp_path)
     tier.put_new("r/d=1/a", b"x")
     forbid(tmp_path / below, monkeypatch)
 
-    with pytest.raises(TierUnavailable, match=f"{below}: Permission denied"):
+    with pytest.raises(StoreUnavailable, match=f"{below}: Permission denied"):
         list(tier.list("r/"))
 
 
 def test_a_part_is_read(tmp_path: Path) -> None:
     """From an offset, so many bytes; what is not there is FileNotFoundError."""
-    tier = FileTier(tmp_path)
+    tier = FileStore(tmp_path)
     tier.put_new("a", b"0123456789")
 
     assert tier.read("a", start=3, size=4) == b"3456"
@@ -258,7 +258,9 @@ def test_addresses(url: str, place: Place) -> None:
 )
 def test_what_is_no_address_is_refused_with_what_is_allowed(url: str) -> None:
     """The message says the two forms, or what must not be in one."""
-    with pytest.raises(BadTier, match=r"s3://BUCKET/PREFIX or file:///|cannot contain \? or #"):
+    with pytest.raises(
+        BadStoreLocation, match=r"s3://BUCKET/PREFIX or file:///|cannot contain \? or #"
+    ):
         parse_place(url)
 
 

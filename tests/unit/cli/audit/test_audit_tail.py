@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner, Result
 
-from raftlock.audit.query.filter import Question
+from raftlock.audit.query.filter import RowFilter
 from raftlock.audit.segments.format import HEADER_SIZE, open_name
 from raftlock.cli.audit.sources import nodes as audit_nodes
 from raftlock.cli.audit.sources.nodes import AnyNode, open_nodes
@@ -188,7 +188,7 @@ def test_another_node_takes_over(recorders: dict[str, Recorder]) -> None:
     with closing(AnyNode(open_nodes(",".join(recorders), 10.0), 10.0)) as nodes:
 
         def asked() -> list[str]:
-            nodes.ask(Question(), 1, 0)
+            nodes.ask(RowFilter(), 1, 0)
             return [address for address, node in recorders.items() if node.seen(Op.AUDIT_READ)]
 
         first, again = asked(), asked()

@@ -6,17 +6,17 @@ from typing import Any
 import pytest
 
 from raftlock.client.core.acquire import AcquireResult
-from raftlock.client.core.retry import ATTEMPT_TIMEOUT_US, Ask, Asking
+from raftlock.client.core.retry import ATTEMPT_TIMEOUT_US, Call, Calls
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.client.scripted import SECOND, SESSION, SESSION_TTL_US, Scripted
 
 
-def asking_at_zero() -> Asking:
+def asking_at_zero() -> Calls:
     """Return one request under way, sent at time 0."""
-    asking = Asking(random.Random(1))
+    asking = Calls(random.Random(1))
     asking.got_connection()
-    asking.start(Ask(build=lambda i: (12, i, "x", False), on_answer=lambda *_: True), 0)
+    asking.start(Call(build=lambda i: (12, i, "x", False), on_answer=lambda *_: True), 0)
     return asking
 
 
@@ -42,7 +42,7 @@ def test_a_connection_that_brings_other_things_is_slow_but_not_silent() -> None:
 def test_silence_counts_from_the_last_word_or_the_oldest_attempt() -> None:
     """Whatever was heard ends it; while nothing is asked there is none."""
     asking = asking_at_zero()
-    asking.start(Ask(build=lambda i: (12, i, "y", False), on_answer=lambda *_: True), 50)
+    asking.start(Call(build=lambda i: (12, i, "y", False), on_answer=lambda *_: True), 50)
     first = asking.silence_us(70)
     asking.heard(60)
     asking.answer((1, 0, True), 60)

@@ -1,6 +1,6 @@
 """The replica's side of the audit: what is on its way, and what was recorded, for the metrics."""
 
-from raftlock.audit import DROPPED, Finished, Held
+from raftlock.audit import DROPPED, Finished, RetentionResult
 from raftlock.locks import Applied
 from raftlock.replica.audit.jobs import AtLimitJob, RecordJob, ShippedJob
 from raftlock.replica.audit.recorder import SHOW_AFTER_US, AuditRecorder
@@ -67,12 +67,12 @@ def test_what_was_dropped_is_counted_apart_and_told() -> None:
     """
     recorder, dropped = AuditRecorder(on=True, ships=True), [Finished(1, 2, b"d" * 32, DROPPED)]
 
-    recorder.job_done(ShippedJob(None), Held([], full=True))
+    recorder.job_done(ShippedJob(None), RetentionResult([], full=True))
     before = recorder.full
-    recorder.job_done(AtLimitJob(refuse=True), Held([], full=True))
-    told = recorder.job_done(ShippedJob(()), Held(dropped, full=True))
+    recorder.job_done(AtLimitJob(refuse=True), RetentionResult([], full=True))
+    told = recorder.job_done(ShippedJob(()), RetentionResult(dropped, full=True))
     was_full = recorder.full
-    recorder.job_done(ShippedJob(()), Held([], full=False))
+    recorder.job_done(ShippedJob(()), RetentionResult([], full=False))
 
     assert (told, recorder.finished["dropped"]) == (dropped, 1)
     assert (before, was_full, recorder.full) == (False, True, False)

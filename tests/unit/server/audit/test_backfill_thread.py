@@ -8,10 +8,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftlock.audit import Keep
+from raftlock.audit import RetentionPolicy
 from raftlock.audit.segments.backfill import Part, read_part
 from raftlock.audit.segments.reader import Directory
-from raftlock.audit.segments.retention import FETCHED, Kept
+from raftlock.audit.segments.retention import FETCHED, AuditUsage
 from raftlock.audit.segments.verify import verify
 from raftlock.replica.audit.query_jobs import PartJob, RecordsRunner
 from raftlock.replica.handshake import AuditAsk, Callee, judge_ask
@@ -47,7 +47,7 @@ class Lacking:
         self.filler = Backfiller(
             folder,
             cluster_id=CLUSTER,
-            keep=Keep(),
+            keep=RetentionPolicy(),
             ask=self.ask,
             fill=self.log.fill,
             throttle=self.rest,
@@ -133,7 +133,7 @@ def test_a_gap_that_nobody_fills_stays_noted(node: Lacking, how: str) -> None:
 
 def test_what_the_others_still_have_is_fetched(node: Lacking) -> None:
     """They have deleted their oldest: the gap ends where theirs begins."""
-    keep = Keep(size=sum(map(len, twin_files().values())) * 2 // 3)
+    keep = RetentionPolicy(size=sum(map(len, twin_files().values())) * 2 // 3)
     audit_on(node.has[2], keep=keep).append(records())
 
     steps = node.fill_up()
@@ -156,7 +156,7 @@ def test_a_disk_with_little_room_takes_nothing_in(
 def test_what_has_no_place_is_not_fetched(node: Lacking) -> None:
     """What this node keeps for its store fills the limit: the header is asked for, and no segment moves in vain."""
     audit_on(node.has[2]).append(records())
-    kept = node.log.kept._replace(held=Keep().size)
+    kept = node.log.kept._replace(held=RetentionPolicy().size)
 
     moved = node.filler.step(BackfillView(kept, PEERS))
 
@@ -236,8 +236,8 @@ def test_a_node_ends_while_a_name_is_looked_up(
             NodeId(1), "1", NodeId(0), "c", first, last, offset
         ),
         cluster_id="c",
-        keep=Keep(),
-        view=lambda: BackfillView(Kept(gaps=1), {NodeId(2): "n2:7411"}),
+        keep=RetentionPolicy(),
+        view=lambda: BackfillView(AuditUsage(gaps=1), {NodeId(2): "n2:7411"}),
         submit=Mock(),
         tls=lambda: None,
     )
