@@ -172,7 +172,7 @@ def test_a_start_deletes_nothing_of_the_audit_before_it_knows_the_settings() -> 
     store = bootstrapped(disk)
     commands = (
         (int(Op.GENESIS), 0, 1_000, 60_000),
-        (int(Op.SET_VERSION), 0, 4),
+        (int(Op.SET_VERSION), 0, 6),
         (int(Op.CHANGE_SETTING), 7, "audit_full", "refuse_acquires", "we are audited"),
     )
     entries = tuple(

@@ -47,6 +47,8 @@ class SimCluster:
         """
         self._handshakes: dict[tuple[NodeId, NodeId], tuple[tuple[object, ...], bool]] = {}
         """(source, target) to the inputs and the result of their last handshake."""
+        self._outages: dict[tuple[NodeId, NodeId], list[range]] = {}
+        """(node, peer) to the times at which the node knows that their link is down."""
         sizes = Sizes(
             segment=setup.segment_size,
             snapshot_log=setup.snapshot_log_size,
@@ -235,8 +237,21 @@ class SimCluster:
         self.world.saw("a node with an emptied directory is refused")
 
     def _link_breaks(self, a: SimNode, b: SimNode) -> None:
-        self._links_lost(a, b, self.network.delay_us(50, 5_000))
-        self._links_lost(b, a, self.network.delay_us(50, 5_000))
+        a_us, b_us = self.network.delay_us(50, 5_000), self.network.delay_us(50, 5_000)
+        # A connection is replaced only after both ends have dropped it.
+        restored_us = self.world.now_us + max(a_us, b_us) + 1
+        for node, peer, delay_us in ((a, b, a_us), (b, a, b_us)):
+            self._links_lost(node, peer, delay_us)
+            down = range(self.world.now_us + delay_us, restored_us)
+            self._outages.setdefault((node.node_id, peer.node_id), []).append(down)
+
+    def reaches(self, node_id: NodeId, peer: NodeId) -> bool:
+        """Return whether a node believes that both of its connections with a peer are up."""
+        outages = self._outages.get((node_id, peer))
+        if not outages:
+            return True
+        outages[:] = [down for down in outages if self.world.now_us < down.stop]
+        return not any(self.world.now_us in down for down in outages)
 
     def _links_lost(self, node: SimNode, peer: SimNode, delay_us: int) -> None:
         def lost() -> None:

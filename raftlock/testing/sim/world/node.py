@@ -57,6 +57,9 @@ class Surroundings(Protocol):
     def crashed(self, node: SimNode) -> None:
         """Handle the end of a node's process."""
 
+    def reaches(self, node_id: NodeId, peer: NodeId) -> bool:
+        """Return whether a node believes that both of its connections with a peer are up."""
+
     def started(self, node: SimNode) -> None:
         """Check the disk of a node that has recovered and is about to join the cluster."""
 
@@ -224,6 +227,7 @@ class SimNode:
         self._job_running = False
         self._around.started(self)
         self.replica = replica
+        replica.reaches = partial(self._around.reaches, self.node_id)
         assert store.audit is not None
         self._audit_runner = AuditRunner(store.audit)
         self._audit_jobs.clear()

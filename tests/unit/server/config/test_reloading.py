@@ -37,7 +37,7 @@ def test_a_failed_reload_is_in_the_status_until_it_is_mended(
     """Also when the very file that is in use is put back, so that there is nothing to reload."""
     config, now_s, nodes = guarded_config(tmp_path), [0.0], Nodes(1)
     reloader = Reloader(config, wake=lambda: None, clock=lambda: now_s[0])
-    reloader.attach(nodes.drivers[nodes.lead()])
+    reloader.attach(nodes.replicas[nodes.lead()])
     conn = nodes.connect(1)
 
     def reported() -> str | None:
