@@ -16,6 +16,14 @@ CLOSED_LOOPS = {
     "closed_64": "64 connections",
     "closed_1": "One connection",
 }
+TURNOVER_COLUMNS = {
+    "operations_per_second": "ops/s",
+    "p50_ms": "p50, ms",
+    "p99_ms": "p99, ms",
+    "nodes_us_per_operation": "CPU µs per operation",
+    "peak_mb": "Peak RSS, MB",
+    "longest_stall_ms": "Longest stall, ms",
+}
 FAULTS = {"kill": "`kill -9`", "stop": "SIGSTOP", "cut": "Partition"}
 SCALE_ROWS = (
     ("locks", 100_000, "locks"),
@@ -47,14 +55,15 @@ def _figure(value: float | None) -> str:
     return f"{rounded:,g}" if rounded < 100 else f"{rounded:,.0f}"
 
 
-def _closed_loops(name: str) -> str:
-    latency = _results(name)["latency"]
+def _closed_loops() -> str:
+    latency = _results("throughput")["latency"]
+    systems = [system for system in SYSTEMS if system in latency["pipelined"]]
     rows = []
     for workload, label in CLOSED_LOOPS.items():
-        runs = [latency[workload][system] for system in SYSTEMS]
+        runs = [latency[workload][system] for system in systems]
         cells = [f"{_figure(r['operations_per_second'])} ({_figure(r['p50_ms'])})" for r in runs]
         rows.append([label, *cells])
-    return table(["ops/s (p50 in ms)", *SYSTEMS.values()], rows)
+    return table(["ops/s (p50 in ms)", *map(SYSTEMS.__getitem__, systems)], rows)
 
 
 def _waiting() -> str:
@@ -131,10 +140,11 @@ def _scale() -> str:
 
 
 def _turnover() -> str:
-    run = _results("turnover")
-    keys = ("operations_per_second", "p50_ms", "p99_ms", "peak_mb")
-    row = [f"{run['locks']:,} †", *(_figure(run[key]) for key in keys)]
-    return table(["Locks held", "ops/s", "p50, ms", "p99, ms", "Peak RSS, MB"], [row])
+    rows = []
+    for label, name in (("1,000,000", "turnover-1m"), ("10,000,000", "turnover-10m")):
+        figures = _results(name)["figures"]["turnover"]
+        rows.append([label, *(_figure(figures[key]["here"]) for key in TURNOVER_COLUMNS)])
+    return table(["Locks held", *TURNOVER_COLUMNS.values()], rows)
 
 
 def _soak() -> str:
@@ -155,8 +165,7 @@ def _soak() -> str:
 def sections() -> dict[str, str]:
     """Return the tables by section name."""
     return {
-        "throughput": _closed_loops("compare"),
-        "throughput-fast-hour": _closed_loops("compare-fast-hour"),
+        "throughput": _closed_loops(),
         "waiting": _waiting(),
         "timed-workloads": _timed_workloads(),
         "failover": _failover(),
