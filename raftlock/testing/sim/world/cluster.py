@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
+from itertools import permutations
 from pathlib import Path
 
 from raftlock.locks import VERSIONS, UnknownVersion
@@ -237,13 +238,18 @@ class SimCluster:
         self.world.saw("a node with an emptied directory is refused")
 
     def _link_breaks(self, a: SimNode, b: SimNode) -> None:
-        a_us, b_us = self.network.delay_us(50, 5_000), self.network.delay_us(50, 5_000)
-        # A connection is replaced only after both ends have dropped it.
-        restored_us = self.world.now_us + max(a_us, b_us) + 1
-        for node, peer, delay_us in ((a, b, a_us), (b, a, b_us)):
-            self._links_lost(node, peer, delay_us)
-            down = range(self.world.now_us + delay_us, restored_us)
-            self._outages.setdefault((node.node_id, peer.node_id), []).append(down)
+        pairs = (a.node_id, b.node_id), (b.node_id, a.node_id)
+        self._replace_links({pair: self.network.delay_us(50, 5_000) for pair in pairs})
+
+    def _replace_links(self, delays_us: dict[tuple[NodeId, NodeId], int]) -> None:
+        """Let each (node, peer) notice the loss of their link after its delay, and reconnect."""
+        now_us = self.world.now_us
+        for (node_id, peer), delay_us in delays_us.items():
+            self._links_lost(self.nodes[node_id], self.nodes[peer], delay_us)
+            # A connection is replaced only after both ends have dropped it.
+            restored_us = now_us + max(delay_us, delays_us[peer, node_id]) + 1
+            down = range(now_us + delay_us, restored_us)
+            self._outages.setdefault((node_id, peer), []).append(down)
 
     def reaches(self, node_id: NodeId, peer: NodeId) -> bool:
         """Return whether a node believes that both of its connections with a peer are up."""
@@ -386,10 +392,8 @@ class SimCluster:
         """Remove all partitions."""
         self.world.note("the network heals")
         self.network.heal()
-        for a in self.nodes.values():
-            for b in self.nodes.values():
-                if a is not b:
-                    self._links_lost(a, b, self.network.delay_us(100, 20_000))
+        pairs = permutations((node.node_id for node in self.nodes.values()), 2)
+        self._replace_links({pair: self.network.delay_us(100, 20_000) for pair in pairs})
         for client in self.clients:
             client.reconnect_perhaps()
 
