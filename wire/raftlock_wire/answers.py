@@ -11,6 +11,7 @@ from typing import Any, Self
 
 from msgspec import Raw, Struct
 
+from raftlock_wire.cycles import Wait
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
 
@@ -33,6 +34,18 @@ class Answer(Record, kw_only=True):
     id: int
     status: int = int(Status.OK)
     final: bool = True
+
+
+class Forcing(Record, kw_only=True):
+    """Who force-released a grant, and why."""
+
+    token: int
+    owner: str
+    """Of the grant."""
+    principal: str
+    address: str
+    reason: str
+    wall_us: int
 
 
 # Refusals of any request
@@ -132,6 +145,10 @@ class Granted(Answer, kw_only=True):
     rev: int
 
 
+class ClaimsGranted(Granted, kw_only=True):
+    """The same for ACQUIRE_CLAIMS, whose answers the audit does not store in the compact form."""
+
+
 class StillGranted(Granted, kw_only=True):
     """OK or OFFERED: a repeated acquire's grant is still current."""
 
@@ -156,6 +173,21 @@ class Held(Answer, kw_only=True):
     owner: str
     token: int
     since_wall_us: int
+
+
+class ClaimHeld(Held, kw_only=True):
+    """The same for ACQUIRE_CLAIMS."""
+
+    resource: str
+    """The first name that could not be granted. The other fields are of its oldest holder."""
+
+
+class Deadlocked(Answer, kw_only=True):
+    """A repeated acquire has ended in a deadlock."""
+
+    status: int = int(Status.DEADLOCK)
+    count: int
+    cycle: Sequence[Wait]
 
 
 class WaitOver(Answer, kw_only=True):
@@ -183,6 +215,16 @@ class NotHeld(Answer, kw_only=True):
     status: int = int(Status.NOT_HELD)
     token: int
     """Of the current grant, or 0."""
+
+
+class ForcedOut(NotHeld, kw_only=True):
+    forcing: Forcing
+
+
+class MetadataSerial(Answer, kw_only=True):
+    """OK: the grant has this metadata. HELD: it does not, because the serial was used already."""
+
+    serial: int
 
 
 class LeaseTerms(Answer, kw_only=True):
@@ -226,9 +268,17 @@ class LeaseState(LeaseAnswer, kw_only=True):
     """Only the leader knows it. The audit records -1."""
 
 
+class LeaseEnding(LeaseState, kw_only=True):
+    forcing: Forcing
+
+
 class LeaseNotHeld(LeaseAnswer, kw_only=True):
     status: int = int(Status.NOT_HELD)
     token: int
+
+
+class LeaseForcedOut(LeaseNotHeld, kw_only=True):
+    forcing: Forcing
 
 
 class LeaseForbidden(LeaseAnswer, kw_only=True):
@@ -263,6 +313,33 @@ class LockInfo(Record, kw_only=True):
     metadata: dict[str, str] | None
     waiters: int
     expires_in_ms: int | None = None
+
+
+class ClaimInfo(LockInfo, kw_only=True):
+    """A grant or a waiter with its claim on this resource, as DESCRIBE and the newer lists show it."""
+
+    weight: int
+    limit: int
+    names: int
+    """How many resources it has claimed. The others are not named: the reader may lack the right."""
+    offer: bool
+    """It has not been taken up. That can also be so of a grant that is ENDING."""
+
+
+class Description(Answer, kw_only=True):
+    """The answer to a describe. The totals include what ended sessions have left to be swept."""
+
+    age_ms: int
+    holders: int
+    weight: int
+    limit: int
+    """The smallest that a holder has stated, or 0."""
+    waiters: int
+    locks: Sequence[ClaimInfo]
+    """The holders, oldest first, and then the queue."""
+    cursor: str
+    forcings: Sequence[Forcing]
+    """The latest first."""
 
 
 class LockFound(Answer, kw_only=True):
@@ -364,6 +441,13 @@ class TimeoutEvent(SessionEvent, kw_only=True):
     n: int
 
 
+class DeadlockEvent(SessionEvent, kw_only=True):
+    code: int = int(Event.DEADLOCK)
+    slot: int
+    n: int
+    cycle: Sequence[Wait]
+
+
 class SessionEndedEvent(SessionEvent, kw_only=True):
     code: int = int(Event.SESSION_ENDED)
     count: int = 0
@@ -374,3 +458,7 @@ class LockEvent(SessionEvent, kw_only=True):
 
     resource: str
     token: int
+
+
+class ForcedEvent(LockEvent, kw_only=True):
+    forcing: Forcing

@@ -99,6 +99,42 @@ def _leases(field: str, value: Any, _previous: Any) -> None:
         _number("token", token, None)
 
 
+_weight = _integer(1, limits.CLAIM_LIMIT_MAX)
+_limit = _integer(0, limits.CLAIM_LIMIT_MAX)
+
+
+def _items(field: str, value: Any, low: int, parts: tuple[str, ...]) -> tuple[Any, ...]:
+    """Return the elements of a list of claims or grants, each of which is an array of `parts`."""
+    if type(value) is not tuple:
+        raise BadField(field, f"{_show(value)} is not a list")
+    if not low <= len(value) <= limits.CLAIMS_MAX:
+        raise BadField(field, f"{len(value)} given, but must be {low} to {limits.CLAIMS_MAX}")
+    for item in value:
+        if type(item) is not tuple or len(item) != len(parts):
+            raise BadField(field, f"{_show(item)} is not an array of {', '.join(parts)}")
+    return value
+
+
+def _claims(field: str, value: Any, _previous: Any) -> None:
+    seen: set[str] = set()
+    for resource, weight, limit in _items(field, value, 1, ("resource", "weight", "limit")):
+        _resource("resource", resource, None)
+        _limit("limit", limit, None)
+        _weight("weight", weight, None)
+        if weight > (limit or 1):
+            whose = f"the limit of {_show(resource)}" if limit else "as a shared lock has no weight"
+            raise BadField("weight", f"{weight} is not from 1 to {limit or 1}, {whose}")
+        if resource in seen:
+            raise BadField(field, f"{_show(resource)} is named twice, but names must be distinct")
+        seen.add(resource)
+
+
+def _holding(field: str, value: Any, _previous: Any) -> None:
+    for resource, token in _items(field, value, 0, ("resource", "token")):
+        _resource("resource", resource, None)
+        _number("token", token, None)
+
+
 def _metadata(field: str, value: Any, _previous: Any) -> None:
     if value is None:
         return
@@ -119,6 +155,17 @@ def _metadata(field: str, value: Any, _previous: Any) -> None:
 
 _ACQUIRE_KEY = {"session": _number, "slot": _integer(0, limits.SLOTS_MAX - 1), "n": _number}
 _GRANT = {"resource": _resource, "token": _number}
+_TERMS = {
+    "owner": _owner,
+    "ttl_ms": _ttl_or_zero,
+    "wait_ms": _integer(0, limits.WAIT_MS_MAX),
+    "metadata": _metadata,
+}
+_PAGE = {
+    "cursor": _text(0, limits.CURSOR_SIZE_MAX),
+    "limit": _integer(1, limits.LIST_PAGE_MAX),
+    "stale": _boolean,
+}
 _MEMBER = {
     "node_id": _integer(1, limits.NODE_ID_MAX),
     "incarnation": _text(1, limits.INCARNATION_SIZE_MAX),
@@ -139,27 +186,14 @@ FIELDS: dict[int, dict[str, Rule]] = {
     Op.ATTACH: {"session": _number, "nonce": _nonce},
     Op.KEEP_ALIVE: {"session": _number},
     Op.CLOSE_SESSION: {"session": _number},
-    Op.ACQUIRE: {
-        **_ACQUIRE_KEY,
-        "resource": _resource,
-        "owner": _owner,
-        "ttl_ms": _ttl_or_zero,
-        "wait_ms": _integer(0, limits.WAIT_MS_MAX),
-        "metadata": _metadata,
-    },
+    Op.ACQUIRE: {**_ACQUIRE_KEY, "resource": _resource, **_TERMS},
     Op.CANCEL: _ACQUIRE_KEY,
     Op.RENEW: {"leases": _leases},
     Op.CHANGE_TTL: {**_GRANT, "ttl_ms": _ttl, "rev": _number},
     Op.RELEASE: _GRANT,
     Op.CHECK: _GRANT,
     Op.GET: {"resource": _resource, "stale": _boolean},
-    Op.LIST: {
-        "by": _integer(0, len(ListBy) - 1),
-        "what": _what,
-        "cursor": _text(0, limits.CURSOR_SIZE_MAX),
-        "limit": _integer(1, limits.LIST_PAGE_MAX),
-        "stale": _boolean,
-    },
+    Op.LIST: {"by": _integer(0, len(ListBy) - 1), "what": _what, **_PAGE},
     Op.FORCE_RELEASE: {**_GRANT, "reason": _reason, "now": _boolean},
     Op.NODE_STATUS: {},
     Op.MEMBERS: {},
@@ -189,6 +223,9 @@ FIELDS: dict[int, dict[str, Rule]] = {
         "reason": _reason,
     },
     Op.SHORTEN_RECOVERY_WAIT: {"remaining_ms": _integer(0, limits.TTL_MS_MAX), "reason": _reason},
+    Op.ACQUIRE_CLAIMS: {**_ACQUIRE_KEY, "claims": _claims, **_TERMS, "holding": _holding},
+    Op.CHANGE_METADATA: {**_GRANT, "serial": _number, "metadata": _metadata},
+    Op.DESCRIBE: {"resource": _resource, **_PAGE},
 }
 """For each request that a client may send: the fields after its code and id, in order."""
 
@@ -219,6 +256,11 @@ def check_request(request: Any) -> None:
 def check_resource(value: Any) -> None:
     """Raise BadField unless `value` is a resource name: 1 to 512 bytes of UTF-8."""
     _resource("resource", value, None)
+
+
+def check_claims(value: Any) -> None:
+    """Raise BadField unless `value` is a tuple of 1 to 64 (resource, weight, limit)."""
+    _claims("claims", value, None)
 
 
 def check_owner(value: Any) -> None:

@@ -4,7 +4,10 @@ from enum import IntEnum
 
 
 class Effect(IntEnum):
-    """Codes of effects: [code, group, position, *fields], where group and position name the command in its entry."""
+    """Codes of effects: [code, group, position, *fields], where group and position name the command in its entry.
+
+    An effect with a resource is recorded once for each name of its grant or waiter.
+    """
 
     ENDED = 1
     """[1, group, position, resource, token, owner, session]: a grant ended, other than by its own release"""
@@ -14,3 +17,7 @@ class Effect(IntEnum):
     """[3, group, position, resource, owner, session, slot, n]: a wait ended without an offer"""
     SESSION_ENDED = 4
     """[4, group, position, session, principal, address]"""
+    OTHER_NAMES = 5
+    """[5, group, position, names]: the command acted on a grant that also has these names"""
+    DEADLOCK = 6
+    """[6, group, position, resource, owner, session, slot, n, cycle]: a wait ended for a deadlock"""

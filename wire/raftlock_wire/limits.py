@@ -53,6 +53,10 @@ OPERATION_SIZE_MAX = 32
 """The name of an operation in an audit query."""
 CURSOR_SIZE_MAX = 1_024
 SLOTS_MAX = 4_096
+CLAIMS_MAX = 64
+"""Names in one acquire, and the grants that it may say its caller holds."""
+CLAIM_LIMIT_MAX = 1_000_000_000
+"""A claim's limit, and therefore its weight."""
 NUMBER_MAX = (1 << 53) - 1
 """Tokens, ids and counters fit in a double (rule T1)."""
 
@@ -77,6 +81,14 @@ LOGGED_RENEWAL_TTL_MS_DEFAULT = 60_000
 
 # Apply
 STEPS_PER_COMMAND_MAX = 500
+HOLDERS_PER_RESOURCE_MAX = 200_000
+"""Beyond this many holders no claim fits, whatever the limits."""
+FORCINGS_KEPT_MAX = 1_000
+"""The table remembers who forced out the holders of this many names, the latest ones."""
+FORCINGS_SHOWN_MAX = 8
+"""How many of them a DESCRIBE shows for its resource."""
+CYCLE_WAITERS_MAX = 32
+"""The longest deadlock that is reported."""
 EXPIRIES_PER_ENTRY_MAX = 1_000
 """Leases and sessions that one entry may end, so that clients' requests get in between."""
 DUE_STEPS_PER_ENTRY_MAX = 500

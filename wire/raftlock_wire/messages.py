@@ -45,6 +45,11 @@ class Op(IntEnum):
     CHANGE_SETTING = 22
     SHORTEN_RECOVERY_WAIT = 23
     """End the wait that follows a recovery (T2) within a given time."""
+    ACQUIRE_CLAIMS = 24
+    """Acquire a shared lock, a semaphore or several names (P1 to P3)."""
+    CHANGE_METADATA = 25
+    DESCRIBE = 26
+    """All holders of a resource, its queue, and who was forced out of it."""
 
     # Commands that only a leader writes to the log. `requests` describes them.
     EXPIRE_LOCK = 32
@@ -60,6 +65,7 @@ class Op(IntEnum):
     REFUSALS = 42
     RENEWALS = 43
     MEMBER_CHANGE = 44
+    END_DEADLOCK = 45
 
 
 class Event(IntEnum):
@@ -76,14 +82,21 @@ class Event(IntEnum):
     SESSION_ENDED = 6
     GOODBYE = 7
     """`[0, 7, code, text]`: the server is closing this connection."""
+    DEADLOCK = 8
+    """A wait was ended because it closed a cycle (P6)."""
 
 
 class ListBy(IntEnum):
     """What a LIST selects by."""
 
     PREFIX = 0
+    """The oldest holder of each name."""
     OWNER = 1
     SESSION = 2
+    HOLDERS_BY_PREFIX = 3
+    """Every holder of each name. From here on, the infos also state their claims."""
+    HOLDERS_BY_OWNER = 4
+    WAITERS_BY_OWNER = 5
 
 
 class GrantState(IntEnum):
@@ -93,3 +106,27 @@ class GrantState(IntEnum):
     OFFERED = 1
     ENDING = 2
     WAITING = 3
+
+
+class Transition(IntEnum):
+    """What happens to a grant, as a watch reports it (P7)."""
+
+    GRANTED = 1
+    OFFERED = 2
+    TAKEN_UP = 3
+    METADATA_CHANGED = 4
+    ENDING = 5
+    """An administrator lets its lease run out."""
+
+    # The grant is over.
+    RELEASED = 6
+    EXPIRED = 7
+    SESSION_ENDED = 8
+    CANCELLED = 9
+    FORCED = 10
+    """An administrator ended it at once, or the lease that was left to run out has expired."""
+
+    @property
+    def is_end(self) -> bool:
+        """Return whether the grant is over."""
+        return self >= Transition.RELEASED

@@ -22,6 +22,10 @@ from raftlock_wire.messages import Op
 
 type Number = Annotated[int, Meta(ge=1, le=limits.NUMBER_MAX)]
 type Name = Annotated[str, Meta(min_length=1)]
+type Slot = Annotated[int, Meta(ge=0, lt=limits.SLOTS_MAX)]
+type TtlMs = Annotated[int, Meta(ge=0, le=limits.TTL_MS_MAX)]
+type WaitMs = Annotated[int, Meta(ge=0, le=limits.WAIT_MS_MAX)]
+type Metadata = Annotated[dict[str, str], Meta(max_length=limits.METADATA_KEYS_MAX)]
 
 # A character takes at most four bytes, so texts of these lengths are within their limits.
 _SHORT_RESOURCE = limits.RESOURCE_SIZE_MAX // 4
@@ -79,17 +83,32 @@ class CloseSession(Request, tag=int(Op.CLOSE_SESSION)):
 # Locks
 
 
+class Claim(Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True):
+    """What an acquire asks of one resource (P1)."""
+
+    resource: Name
+    weight: Annotated[int, Meta(ge=1, le=limits.CLAIM_LIMIT_MAX)]
+    limit: Annotated[int, Meta(ge=0, le=limits.CLAIM_LIMIT_MAX)]
+    """The most that all holders may weigh together. 0: no limit, which is a shared lock."""
+
+
 class Acquire(Request, tag=int(Op.ACQUIRE)):
+    """An acquire of one exclusive lock."""
+
     id: Number
     session: Number
-    slot: Annotated[int, Meta(ge=0, lt=limits.SLOTS_MAX)]
+    slot: Slot
     n: Number
     resource: Name
     owner: Name
-    ttl_ms: Annotated[int, Meta(ge=0, le=limits.TTL_MS_MAX)]
+    ttl_ms: TtlMs
     """0: the lock lives with its session."""
-    wait_ms: Annotated[int, Meta(ge=0, le=limits.WAIT_MS_MAX)]
-    metadata: Annotated[dict[str, str], Meta(max_length=limits.METADATA_KEYS_MAX)] | None
+    wait_ms: WaitMs
+    metadata: Metadata | None
+
+    @property
+    def claims(self) -> tuple[Claim, ...]:
+        return (Claim(self.resource, 1, 1),)
 
     def check(self) -> None:
         if (
@@ -99,6 +118,48 @@ class Acquire(Request, tag=int(Op.ACQUIRE)):
             or (self.metadata and len(encode(self.metadata)) > limits.METADATA_SIZE_MAX)
         ):
             check_request(self.fields())
+
+
+class AcquireClaims(Request, tag=int(Op.ACQUIRE_CLAIMS)):
+    id: Number
+    session: Number
+    slot: Slot
+    n: Number
+    claims: Annotated[tuple[Claim, ...], Meta(min_length=1, max_length=limits.CLAIMS_MAX)]
+    owner: Name
+    ttl_ms: TtlMs
+    wait_ms: WaitMs
+    metadata: Metadata | None
+    holding: Annotated[tuple[tuple[Name, Number], ...], Meta(max_length=limits.CLAIMS_MAX)]
+    """(resource, token) of the grants that the caller keeps while it waits (P6)."""
+
+    @property
+    def resource(self) -> str:
+        """Return the first name, by which events and lists of the session show the grant."""
+        return self.claims[0].resource
+
+    def fields(self) -> tuple[Any, ...]:
+        claims = tuple(map(astuple, self.claims))
+        terms = (self.owner, self.ttl_ms, self.wait_ms, self.metadata, self.holding)
+        return (self.code, self.id, self.session, self.slot, self.n, claims, *terms)
+
+    def check(self) -> None:
+        names = {
+            claim.resource
+            for claim in self.claims
+            if len(claim.resource) <= _SHORT_RESOURCE and claim.weight <= (claim.limit or 1)
+        }
+        if (
+            len(names) < len(self.claims)
+            or len(self.owner) > _SHORT_OWNER
+            or 0 < self.ttl_ms < limits.TTL_MS_MIN
+            or self.metadata
+            or self.holding
+        ):
+            check_request(self.fields())
+
+
+type AnyAcquire = Acquire | AcquireClaims
 
 
 class Cancel(Request, tag=int(Op.CANCEL)):
@@ -125,6 +186,12 @@ class Release(LeaseRequest, tag=int(Op.RELEASE)):
 class ChangeTtl(LeaseRequest, tag=int(Op.CHANGE_TTL)):
     ttl_ms: int
     rev: int
+
+
+class ChangeMetadata(LeaseRequest, tag=int(Op.CHANGE_METADATA)):
+    serial: int
+    """The holder numbers its changes from 1, so that a delayed duplicate undoes nothing."""
+    metadata: Metadata | None
 
 
 class ForceRelease(LeaseRequest, tag=int(Op.FORCE_RELEASE)):
@@ -184,6 +251,13 @@ class Get(Request, tag=int(Op.GET)):
 class List(Request, tag=int(Op.LIST)):
     by: int
     what: str | int
+    cursor: str
+    limit: int
+    stale: bool
+
+
+class Describe(Request, tag=int(Op.DESCRIBE)):
+    resource: str
     cursor: str
     limit: int
     stale: bool
@@ -284,6 +358,22 @@ class SweepResource(Request, tag=int(Op.SWEEP_RESOURCE)):
     resource: str
 
 
+class Edge(Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True):
+    """Why the acquire (session, slot, n) waits for the next one in a cycle (P6)."""
+
+    session: int
+    slot: int
+    n: int
+    resource: str
+    token: int
+    """The grant of the resource that the next one holds. 0: that one is ahead in its queue."""
+
+
+class EndDeadlock(Request, tag=int(Op.END_DEADLOCK)):
+    cycle: Annotated[tuple[Edge, ...], Meta(min_length=1, max_length=limits.CYCLE_WAITERS_MAX)]
+    """It begins with the waiter to end."""
+
+
 class LoggedRenew(LeaseRequest, tag=int(Op.LOGGED_RENEW)):
     """The first renewal of an offer (L10), or a renewal of a long lease (L6)."""
 
@@ -371,4 +461,9 @@ def from_fields(fields: Sequence[Any]) -> Request:
     if code == Op.RENEW:
         request_id, leases = values
         return Renew(request_id, Raw(encode(leases)))
-    return TYPES[code](*values)
+    request = TYPES[code](*values)
+    if isinstance(request, AcquireClaims):
+        request.claims = tuple([Claim(*claim) for claim in values[4]])
+    elif isinstance(request, EndDeadlock):
+        request.cycle = tuple([Edge(*edge) for edge in values[1]])
+    return request

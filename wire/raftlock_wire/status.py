@@ -33,6 +33,8 @@ class Status(IntEnum):
     UNSUPPORTED_VERSION = 17
     REFUSED = 18
     """The cluster's current state does not allow it; the answer says why."""
+    DEADLOCK = 19
+    """The wait closed a cycle of waits, which the answer lists (P6)."""
 
     @classmethod
     def _missing_(cls, value: object) -> Status | None:
