@@ -45,6 +45,7 @@ class Counters:
         self.forwarded = 0
         self.expiries = {"lock": 0, "session": 0, "wait": 0}
         self.sweeps = 0
+        self.deadlocks = 0
         self.batch_requests = Histogram(COUNT)
         self.batch_bytes = Histogram(SIZE)
         self.log_requests = Histogram(DURATION_US)

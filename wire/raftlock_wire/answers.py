@@ -419,6 +419,26 @@ class Goodbye(Pushed, kw_only=True):
     text: str
 
 
+class WatchedEvent(Pushed, kw_only=True):
+    """The next changes of a watch (P7). `watching` has the client's view of it."""
+
+    code: int = int(Event.WATCHED)
+    watch: int
+    reset: str
+    synced: bool
+    index: int
+    position: int
+    changes: Raw
+    """An encoded array, so that a change is encoded once for all its watchers."""
+
+
+class WatchEndedEvent(Pushed, kw_only=True):
+    code: int = int(Event.WATCH_ENDED)
+    watch: int
+    cause: str
+    why: str
+
+
 class SessionEvent(Pushed, kw_only=True):
     """`[0, code, session, count, *fields]`: something that others did to a session."""
 

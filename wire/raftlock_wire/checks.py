@@ -153,6 +153,19 @@ def _metadata(field: str, value: Any, _previous: Any) -> None:
         )
 
 
+def _watched_name(field: str, value: Any, is_prefix: bool) -> None:
+    _text(0 if is_prefix else 1, limits.RESOURCE_SIZE_MAX)(field, value, None)
+
+
+def _cursor(field: str, value: Any, _previous: Any) -> None:
+    if type(value) is not tuple or len(value) != 3:
+        raise BadField(field, f"{_show(value)} is not an array of cluster_id, index, position")
+    cluster_id, index, position = value
+    _text(1, limits.CLUSTER_ID_SIZE_MAX)(field, cluster_id, None)
+    _number(field, index, None)
+    _integer(0)(field, position, None)
+
+
 _ACQUIRE_KEY = {"session": _number, "slot": _integer(0, limits.SLOTS_MAX - 1), "n": _number}
 _GRANT = {"resource": _resource, "token": _number}
 _TERMS = {
@@ -175,7 +188,7 @@ FIELDS: dict[int, dict[str, Rule]] = {
     Op.HELLO: {
         "version_min": _integer(1, _VERSION_MAX),
         "version_max": _version_max,
-        "cluster_id": _or_nil(_text(1, 64)),
+        "cluster_id": _or_nil(_text(1, limits.CLUSTER_ID_SIZE_MAX)),
         "auth": _or_nil(_auth),
         "client_name": _text(0, 256),
     },
@@ -226,6 +239,13 @@ FIELDS: dict[int, dict[str, Rule]] = {
     Op.ACQUIRE_CLAIMS: {**_ACQUIRE_KEY, "claims": _claims, **_TERMS, "holding": _holding},
     Op.CHANGE_METADATA: {**_GRANT, "serial": _number, "metadata": _metadata},
     Op.DESCRIBE: {"resource": _resource, **_PAGE},
+    Op.WATCH: {
+        "watch": _number,
+        "prefix": _boolean,
+        "name": _watched_name,
+        "after": _or_nil(_cursor),
+    },
+    Op.WATCH_ACK: {"watch": _number, "more": _boolean},
 }
 """For each request that a client may send: the fields after its code and id, in order."""
 
@@ -261,6 +281,11 @@ def check_resource(value: Any) -> None:
 def check_claims(value: Any) -> None:
     """Raise BadField unless `value` is a tuple of 1 to 64 (resource, weight, limit)."""
     _claims("claims", value, None)
+
+
+def check_cursor(value: Any) -> None:
+    """Raise BadField unless `value` is a watch's cursor: (cluster id, index, position)."""
+    _cursor("after", value, None)
 
 
 def check_owner(value: Any) -> None:

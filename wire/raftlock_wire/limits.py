@@ -61,6 +61,7 @@ NUMBER_MAX = (1 << 53) - 1
 """Tokens, ids and counters fit in a double (rule T1)."""
 
 # Members
+CLUSTER_ID_SIZE_MAX = 64
 NODE_ID_MAX = 65_535
 INCARNATION_SIZE_MAX = 64
 ADDRESS_SIZE_MAX = 261
@@ -187,6 +188,27 @@ CLIENT_FRAMES_AT_ONCE = 64
 UNREAD_MS = 10_000
 """A client that has a backlog and reads nothing for this long is disconnected."""
 SESSIONS_PER_CONNECTION_MAX = 4_096
+
+# Watches
+WATCHES_PER_CONNECTION_MAX = 1_024
+WATCHES_MAX = 50_000
+"""On one node."""
+WATCH_CHANGES_MAX = 1_000
+"""Changes in one event."""
+WATCH_UNACKNOWLEDGED_SIZE_MAX = 4 << 20
+"""An event ends after its watch's share of this, so that a connection's write buffer holds all."""
+WATCH_BACKLOG_SIZE_MAX = 8 << 20
+"""Changes that wait for one watch, beyond which it gets the holders anew."""
+WATCH_BACKLOGS_SIZE_MAX = 64 << 20
+"""The same for all watches of a node. Watches of the same name or prefix share their backlog."""
+WATCH_HISTORY_SIZE_MAX = 4 << 20
+"""The latest changes, which every node keeps so that a watch can resume there."""
+WATCH_PROGRESS_MS = 5_000
+"""A watch gets an event at least this often."""
+WATCH_SILENCE_MS = 12_000
+"""A client that gets no event of a watch for this long resumes it on another node."""
+WATCH_CUT_OFF_MS = 3_000
+"""A node that has not been up to date with a leader for this long closes its watches."""
 
 # HTTP
 HTTP_BODY_SIZE_MAX = 16 << 10

@@ -50,6 +50,9 @@ class Op(IntEnum):
     CHANGE_METADATA = 25
     DESCRIBE = 26
     """All holders of a resource, its queue, and who was forced out of it."""
+    WATCH = 27
+    WATCH_ACK = 28
+    """Ask for a watch's next changes, or close it."""
 
     # Commands that only a leader writes to the log. `requests` describes them.
     EXPIRE_LOCK = 32
@@ -84,6 +87,9 @@ class Event(IntEnum):
     """`[0, 7, code, text]`: the server is closing this connection."""
     DEADLOCK = 8
     """A wait was ended because it closed a cycle (P6)."""
+    WATCHED = 9
+    """The next changes of a watch (P7)."""
+    WATCH_ENDED = 10
 
 
 class ListBy(IntEnum):

@@ -263,6 +263,20 @@ class Describe(Request, tag=int(Op.DESCRIBE)):
     stale: bool
 
 
+class Watch(Request, tag=int(Op.WATCH)):
+    watch: int
+    prefix: bool
+    name: str
+    after: tuple[str, int, int] | None
+    """The cursor to resume from: (cluster id, index, position)."""
+
+
+class WatchAck(Request, tag=int(Op.WATCH_ACK)):
+    watch: int
+    more: bool
+    """False closes the watch."""
+
+
 class AuditRead(Request, tag=int(Op.AUDIT_READ)):
     from_index: int
     from_position: int
