@@ -1,0 +1,1 @@
+"""Watches and elections, for both clients."""
