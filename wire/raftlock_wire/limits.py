@@ -211,7 +211,10 @@ WATCH_CUT_OFF_MS = 3_000
 """A node that has not been up to date with a leader for this long closes its watches."""
 
 # HTTP
-HTTP_BODY_SIZE_MAX = 16 << 10
+HTTP_BODY_SIZE_MAX = 256 << 10
+"""Room for 64 names of the largest size with every byte written as a JSON escape."""
+HTTP_WATCHES_MAX = 1_024
+"""Open event streams on one node. Each also counts as a request in progress."""
 HTTP_CONNECTIONS_MAX = 4_096
 HTTP_REQUESTS_MAX = 2_048
 """Requests in progress on one node, including cancellations, at which blocking acquires are refused."""
