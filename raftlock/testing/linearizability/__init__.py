@@ -4,8 +4,9 @@
 no code with the service, and sees only what clients observed.
 """
 
-from raftlock.testing.linearizability.check import Report, check_history, check_lock
+from raftlock.testing.linearizability.check import Report, check_history, check_lock, linked_groups
 from raftlock.testing.linearizability.history import (
+    Claim,
     HistoryError,
     Operation,
     Outcome,
@@ -15,6 +16,7 @@ from raftlock.testing.linearizability.history import (
 from raftlock.testing.linearizability.search import Limits, Verdict
 
 __all__ = [
+    "Claim",
     "HistoryError",
     "Limits",
     "Operation",
@@ -23,6 +25,7 @@ __all__ = [
     "Verdict",
     "check_history",
     "check_lock",
+    "linked_groups",
     "operations",
     "read_history",
 ]

@@ -23,7 +23,7 @@ def main() -> int:
         "--seconds",
         type=float,
         default=60.0,
-        help="time limit for each resource's search (default: 60)",
+        help="time limit for the search of each group of linked names (default: 60)",
     )
     options = parser.parse_args()
     failed = 0

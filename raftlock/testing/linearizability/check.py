@@ -3,14 +3,14 @@
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import partial
 
-from raftlock.testing.linearizability.history import Operation, Outcome
+from raftlock.testing.linearizability.evidence import is_placed
+from raftlock.testing.linearizability.history import Operation
 from raftlock.testing.linearizability.lock_model import (
+    LockModel,
     LockState,
-    has_no_effect,
+    TooManyWays,
     may_act_later,
-    step,
 )
 from raftlock.testing.linearizability.orders import CHECKS
 from raftlock.testing.linearizability.search import Found, Limits, Search, Verdict
@@ -61,42 +61,47 @@ class Report:
 
 
 def check_history(operations: Sequence[Operation], limits: Limits | None = None) -> Report:
-    """Check a history one resource at a time, which is valid because locks are independent (Lowe 2017, 4)."""
+    """Check a history one group of names at a time, which is valid because groups are independent (Lowe 2017, 4)."""
     limits = limits or Limits()
-    report = Report(operations=len(operations), empty=not any(map(_is_evidence, operations)))
-    by_resource: dict[str, list[Operation]] = defaultdict(list)
-    for op in operations:
-        by_resource[op.resource].append(op)
-    report.resources = len(by_resource)
-    for resource, resource_ops in by_resource.items():
-        found = check_lock(resource_ops, limits)
+    report = Report(operations=len(operations), empty=not any(map(is_placed, operations)))
+    for names, group in linked_groups(operations).items():
+        found = check_lock(group, limits)
+        report.resources += len(names)
         report.configurations += found.configurations
         if found.verdict is Verdict.UNDECIDED:
-            report.undecided.append(resource)
+            report.undecided.append(" + ".join(names))
         elif found.verdict is Verdict.VIOLATION:
-            report.violations.append(_describe_violation(resource, found))
+            report.violations.append(_describe_violation(" + ".join(names), found))
     for name, check in CHECKS.items():
         report.violations += [f"{name}: {text}" for text in check(operations)]
     return report
 
 
-def _is_evidence(op: Operation) -> bool:
-    return op.outcome is not Outcome.INFO and not has_no_effect(op)
+def linked_groups(operations: Sequence[Operation]) -> dict[tuple[str, ...], list[Operation]]:
+    """Split a history by names, keeping together the names that any acquire asks for together."""
+    linked: dict[str, tuple[str, ...]] = {}
+    for names in {op.names for op in operations}:
+        joined = tuple(sorted({other for name in names for other in linked.get(name, (name,))}))
+        linked.update(dict.fromkeys(joined, joined))
+    groups: dict[tuple[str, ...], list[Operation]] = defaultdict(list)
+    for op in operations:
+        groups[linked[op.resource]].append(op)
+    return dict(groups)
 
 
 def check_lock(operations: Sequence[Operation], limits: Limits) -> Found:
-    """Search for a linearization of one resource's operations."""
-    known = frozenset(
-        op.token for op in operations if op.f == "acquire" and op.outcome is Outcome.OK
-    )
+    """Search for a linearization of the operations on one name, or on one of the `linked_groups`."""
     search = Search(
-        [op for op in operations if not has_no_effect(op)],
+        list(filter(is_placed, operations)),
         initial=LockState(),
-        step=partial(step, known=known),
+        step=LockModel(operations).step,
         limits=limits,
         may_act_later=may_act_later,
     )
-    return search.run()
+    try:
+        return search.run()
+    except TooManyWays:
+        return Found(verdict=Verdict.UNDECIDED, configurations=0)
 
 
 def _describe_violation(resource: str, found: Found) -> str:

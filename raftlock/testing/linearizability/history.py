@@ -9,9 +9,13 @@ operation may take effect at any later time, or never. `f` is one of FUNCTIONS. 
 An invocation's `value` has `resource` and, where they apply, `owner`, `session`, `slot`, `n`, `token`, `ttl_ms` (null for a
 lock in a session) and `wait_ms`. A release adds `held_until_ns`: until when its client relied on the lock.
 
+An acquire may have `claims`, a list of [resource, weight, limit] whose first name is `resource`; a limit of 0 means none.
+Without it, the acquire is exclusive. The other operations on a grant may use any of its names.
+
 A response's `value` has `status` and, where they apply, `token`, `holder_token`, `deadline_ns` (until when the client relies on
 the lock; guarantee 10), `queued_ns` (when it learned that it was queued) and `keys` (how many request keys an acquire may have
-used; 1 by default).
+used; 1 by default). A refused acquire of several names adds the `resource` that `holder_token` holds. For a get,
+`holder_token` is the oldest holder, and `holder_tokens` may list them all.
 """
 
 import json
@@ -19,10 +23,13 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 NEVER_NS = 1 << 62
 """The return time of an operation whose outcome is unknown."""
+
+NO_LIMIT = 1 << 62
+"""The limit of a shared claim."""
 
 FUNCTIONS = frozenset(
     ("acquire", "renew", "change_ttl", "release", "cancel", "check", "get", "force_release")
@@ -46,6 +53,14 @@ class Outcome(Enum):
     INFO = "info"
 
 
+class Claim(NamedTuple):
+    """What an acquire asks of one name. The default is exclusive."""
+
+    resource: str
+    weight: int = 1
+    limit: int = 1
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
     """One operation, from its invocation to its response."""
@@ -65,8 +80,19 @@ class Operation:
 
     @property
     def resource(self) -> str:
-        """Return the name of the lock."""
+        """Return the name of the lock, or the first of several."""
         return str(self.asked["resource"])
+
+    @property
+    def claims(self) -> tuple[Claim, ...]:
+        """Return what an acquire asks for."""
+        claims = self.asked.get("claims") or [(self.resource, 1, 1)]
+        return tuple(Claim(name, weight, limit or NO_LIMIT) for name, weight, limit in claims)
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """Return every name in the request."""
+        return tuple(claim.resource for claim in self.claims)
 
     @property
     def status(self) -> str:
@@ -92,6 +118,7 @@ class Operation:
         end = "?" if self.return_ns == NEVER_NS else f"{self.return_ns / 1e6:.3f}"
         told = ", ".join(f"{name}={value}" for name, value in self.told.items())
         named = f" token={self.asked['token']}" if self.asked.get("token") else ""
+        named += f" claims={self.asked['claims']}" if self.asked.get("claims") else ""
         return (
             f"[{self.call_ns / 1e6:.3f} to {end} ms] process {self.process}: {self.f} {self.resource!r}{named}"
             f" -> {self.outcome.value} {told}".rstrip()
@@ -127,6 +154,7 @@ def operations(events: Iterable[Any]) -> list[Operation]:
                 raise HistoryError(number, f"process {process} invokes twice without an answer")
             if not isinstance(event["value"].get("resource"), str):
                 raise HistoryError(number, "an invocation names its resource: value.resource")
+            _check_claims(number, event["value"])
             open_calls[process] = (count, event)
             count += 1
             continue
@@ -157,6 +185,24 @@ def _check_event(number: int, event: Any) -> None:
         raise HistoryError(number, f"type is {event['type']!r}: one of {', '.join(sorted(_TYPES))}")
     if event["f"] not in FUNCTIONS:
         raise HistoryError(number, f"f is {event['f']!r}: one of {', '.join(sorted(FUNCTIONS))}")
+
+
+def _check_claims(number: int, value: dict[str, Any]) -> None:
+    claims = value.get("claims", [(value["resource"], 1, 1)])
+    if not isinstance(claims, list | tuple) or not claims:
+        raise HistoryError(number, f"claims is {claims!r}: a list of [resource, weight, limit]")
+    for claim in claims:
+        match claim:
+            case [str(), int(weight), int(limit)] if 1 <= weight <= (limit or 1):
+                pass
+            case _:
+                raise HistoryError(
+                    number,
+                    f"a claim is {claim!r}: [resource, weight, limit], with a weight from 1 to the limit",
+                )
+    names = [claim[0] for claim in claims]
+    if names[0] != value["resource"] or len(set(names)) < len(names):
+        raise HistoryError(number, f"claims names {names}: distinct names, value.resource first")
 
 
 def _operation(place: int, call: dict[str, Any], answer: dict[str, Any] | None) -> Operation:

@@ -1,178 +1,201 @@
-"""The sequential specification of one lock, against which a resource's history is checked.
+"""The sequential specification of locks, against which a history is checked.
 
-A state is the holder, its deadline and the largest token so far. Leases expire without an
-operation, so most steps may also find the lock free, but only if the holder's deadline may have
-passed. No step allows a lease to end before its client's own deadline (guarantees 3 and 10).
+A state is the holders with their deadlines, and the largest token so far. A grant has one token
+and one lease for all its names (P3), and is made only if each of its claims fits (P1).
+
+Leases expire without an operation, so a step may also remove the holders that are in its way, but
+only those whose deadlines may have passed. No step allows a lease to end before its client's own
+deadline (guarantees 3 and 10). A token that no acquire returned is granted as late as possible.
 """
 
+import bisect
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from raftlock.testing.linearizability.history import Operation, Outcome
+from raftlock.testing.linearizability.evidence import ends_at_once, gather, shown_name, shown_tokens
+from raftlock.testing.linearizability.history import Claim, Operation, Outcome
 
-FREE = 0
+WAYS_MAX = 2_000
+"""How many sets of expired leases one grant may have to choose from."""
+
+
+class TooManyWays(Exception):
+    """A grant has more than WAYS_MAX ways to make room, so the history cannot be decided."""
+
+
+class Holder(NamedTuple):
+    """A grant that has not ended."""
+
+    token: int
+    deadline_ns: int = 0
+    """Until when its client may rely on it, or 0 if it was promised nothing."""
 
 
 class LockState(NamedTuple):
-    """One lock between two operations."""
+    """A group of names between two operations."""
 
-    holder: int = FREE
-    """The holder's token, or FREE."""
-    deadline_ns: int = 0
-    """Until when the holder may rely on the lock, or 0 if it was promised nothing."""
+    holders: tuple[Holder, ...] = ()
+    """Oldest first."""
     token_max: int = 0
     not_before_ns: int = 0
     """When a lease was assumed to have expired. Later operations must take effect after this."""
 
 
-NO_EFFECT = frozenset(
-    ("BAD_REQUEST", "FORBIDDEN", "QUOTA_EXCEEDED", "UNAUTHENTICATED", "OVERLOADED", "NO_QUORUM")
-)
-"""Refusals that a client reports as final only when no attempt took effect (R4)."""
+def fit_together(claims: Sequence[Claim]) -> bool:
+    """Return whether claims on one name may all be held at once (P1)."""
+    weight = sum(claim.weight for claim in claims)
+    return all(weight <= claim.limit for claim in claims)
 
 
-def has_no_effect(op: Operation) -> bool:
-    """Return whether an operation neither changes nor reveals the lock's state."""
-    if op.f == "cancel":
-        # Its effect appears in the outcome of the acquire that it cancels.
-        return True
-    if op.outcome is Outcome.INFO:
-        # An unanswered renewal promised nothing. An unanswered acquire matters only once its token
-        # is observed.
-        return op.f in ("acquire", "renew", "check", "get")
-    if op.outcome is Outcome.FAIL and op.status in NO_EFFECT:
-        return True
-    if op.f == "acquire":
-        return op.outcome is Outcome.FAIL and op.status != "HELD"
-    return op.f == "get" and bool(op.asked.get("stale"))
+def may_act_later(op: Operation) -> bool:
+    """Return whether an operation that leaves a state unchanged could allow more if it came later."""
+    return op.f == "change_ttl" and op.outcome is Outcome.OK
 
 
-def unheard_grants(op: Operation) -> int:
-    """Return how many grants or offers an acquire may have received without its client learning of them.
+class LockModel:
+    """The steps that are possible in one history."""
 
-    That is one for each request key that it abandoned, and one for its last key unless the response
-    rules it out.
-    """
-    if op.f != "acquire":
-        return 0
-    ruled_out = op.outcome is Outcome.OK or (
-        op.outcome is Outcome.FAIL and op.status in (*NO_EFFECT, "HELD")
+    def __init__(self, operations: Sequence[Operation]) -> None:
+        self._grants = gather(operations)
+        self._tokens = list(self._grants)
+
+    def step(self, state: LockState, op: Operation) -> tuple[LockState, ...]:
+        """Return the possible states after `op`, or none if it is impossible in `state`."""
+        if op.return_ns < state.not_before_ns:
+            return ()
+        # If this operation began after that time, real-time order already implies the constraint.
+        return tuple(
+            s._replace(not_before_ns=0) if s.not_before_ns <= op.call_ns else s
+            for s in self._step(state, op)
+        )
+
+    def _step(self, state: LockState, op: Operation) -> Iterable[LockState]:
+        if op.f == "acquire" and op.outcome is Outcome.OK:
+            return self._acquired(state, op)
+        states = self._showing(state, op)
+        if op.f == "acquire":
+            # A refusal needs no holder in its way: there may be waiters.
+            return states
+        if op.f == "get":
+            return [after for s in states for after in self._listed(s, op)]
+        if op.outcome is Outcome.FAIL and op.status not in ("ENDING", "HELD"):
+            return [after for s in states for after in self._not_held(s, op)]
+        if op.outcome is Outcome.OK and ends_at_once(op):
+            return [_without(s, {op.token}) for s in states]
+        return [_renewed(s, op) for s in states]
+
+    # grants
+
+    def _acquired(self, state: LockState, op: Operation) -> Iterator[LockState]:
+        if op.token > state.token_max:
+            for before in self._caught_up(state, op, op.token - 1):
+                yield from self._granted(before, op, Holder(op.token, op.deadline_ns))
+
+    def _caught_up(self, state: LockState, op: Operation, token: int) -> set[LockState]:
+        """Return the states after all grants up to `token`, or none if one needs its own acquire first."""
+        states = {state}
+        first = bisect.bisect(self._tokens, state.token_max)
+        for position in range(first, bisect.bisect(self._tokens, token)):
+            holder = Holder(self._tokens[position])
+            if self._grants[holder.token].answered:
+                return set()
+            states = {after for s in states for after in self._granted(s, op, holder)}
+        return states
+
+    def _granted(self, state: LockState, op: Operation, new: Holder) -> Iterator[LockState]:
+        """Yield the state after a grant, for each way to make room for it."""
+        # Leases that are over and are never seen again would only multiply the states.
+        over = {
+            h.token
+            for h in state.holders
+            if max(self._expiry_ns(h), self._grants[h.token].last_shown_ns) < op.call_ns
+        }
+        claims = self._grants[new.token].claims.values()
+        states = {_without(state, over)}
+        while states:
+            fewer: set[LockState] = set()
+            for s in states:
+                in_the_way = next(filter(None, (self._in_the_way(s, op, c) for c in claims)), [])
+                if not in_the_way:
+                    yield LockState((*s.holders, new), new.token, s.not_before_ns)
+                fewer.update(after for h in in_the_way for after in self._expired(s, op, [h]))
+            if len(fewer) > WAYS_MAX:
+                raise TooManyWays
+            states = fewer
+
+    def _in_the_way(self, state: LockState, op: Operation, claim: Claim) -> list[Holder]:
+        """Return holders of which one must go before `claim` can fit, or none if it fits."""
+        held = {
+            h: self._grants[h.token].claims[claim.resource]
+            for h in self._holders(state, claim.resource)
+        }
+        if fit_together([claim, *held.values()]):
+            return []
+        for holder, other in held.items():
+            if not fit_together([claim, other]):
+                return [holder]
+        # Of holders with equal claims that are never seen again, the first to expire stands for all.
+        choices: dict[object, Holder] = {}
+        for holder in sorted(held, key=self._expiry_ns):
+            grant = self._grants[holder.token]
+            seen_again = grant.last_shown_ns >= op.call_ns
+            choices.setdefault(holder if seen_again else tuple(grant.claims.values()), holder)
+        return list(choices.values())
+
+    # expiry
+
+    def _expiry_ns(self, holder: Holder) -> int:
+        """Return the earliest time at which a grant can end without an answered release."""
+        grant = self._grants[holder.token]
+        return max(min(holder.deadline_ns, grant.given_up_ns), grant.held_until_ns)
+
+    def _expired(self, state: LockState, op: Operation, gone: list[Holder]) -> list[LockState]:
+        """Return the state in which `gone` ended before `op` returned, or none if one cannot have."""
+        ended_ns = max([state.not_before_ns, *map(self._expiry_ns, gone)])
+        if op.return_ns < ended_ns:
+            return []
+        return [_without(state, {h.token for h in gone})._replace(not_before_ns=ended_ns)]
+
+    # what a response shows
+
+    def _holders(self, state: LockState, name: str) -> list[Holder]:
+        return [h for h in state.holders if name in self._grants[h.token].claims]
+
+    def _showing(self, state: LockState, op: Operation) -> list[LockState]:
+        """Return the states in which every token that the response shows holds its name."""
+        shown = shown_tokens(op)
+        return [
+            s
+            for s in self._caught_up(state, op, max(shown, default=0))
+            if {h.token for h in self._holders(s, shown_name(op))}.issuperset(shown)
+        ]
+
+    def _listed(self, state: LockState, op: Operation) -> list[LockState]:
+        """Return the state without the holders that a get would have shown."""
+        shown = shown_tokens(op)
+        gone = [h for h in self._holders(state, op.resource) if h.token not in shown]
+        if shown and "holder_tokens" not in op.told:
+            gone = [h for h in gone if h.token < shown[0]]
+        return self._expired(state, op, gone)
+
+    def _not_held(self, state: LockState, op: Operation) -> list[LockState]:
+        """Return the state in which the token that `op` names does not hold its name."""
+        token = op.asked.get("token")
+        gone = [h for h in self._holders(state, op.resource) if h.token == token]
+        return [] if token == op.holder_token else self._expired(state, op, gone)
+
+
+def _without(state: LockState, tokens: set[int]) -> LockState:
+    return state._replace(holders=tuple(h for h in state.holders if h.token not in tokens))
+
+
+def _renewed(state: LockState, op: Operation) -> LockState:
+    """Apply the deadline in a response. Only a change of the TTL can shorten a lease."""
+    changed = op.f == "change_ttl" and op.outcome is Outcome.OK
+    holders = (
+        Holder(h.token, op.deadline_ns if changed else max(h.deadline_ns, op.deadline_ns))
+        if h.token == op.token
+        else h
+        for h in state.holders
     )
-    return max(0, int(op.told.get("keys", 1)) - ruled_out)
-
-
-def shown_token(op: Operation) -> int:
-    """Return the token that a response shows to hold the lock, or 0."""
-    if op.outcome is Outcome.INFO:
-        return 0
-    if op.f == "acquire":
-        return op.token if op.outcome is Outcome.OK else op.holder_token
-    if op.f == "get":
-        return op.holder_token or int(op.told.get("token") or 0)
-    return op.token if op.outcome is Outcome.OK else op.holder_token
-
-
-def may_act_later(state: LockState, op: Operation) -> bool:
-    """Return whether `op` names a token not yet granted, on which an earlier attempt of it may still act."""
-    return op.f in ("release", "force_release", "change_ttl") and op.token > state.token_max
-
-
-def step(state: LockState, op: Operation, known: frozenset[int]) -> tuple[LockState, ...]:
-    """Return the possible states after `op`, or none if it is impossible in `state`.
-
-    `known` holds the tokens of answered acquires. Any other token belongs to an acquire of unknown
-    outcome or to an unaccepted offer, and may appear and disappear at any time.
-    """
-    if op.return_ns < state.not_before_ns:
-        return ()
-    found = _step(state, op, known)
-    # If this operation began after that time, real-time order already implies the constraint.
-    return tuple(s._replace(not_before_ns=0) if s.not_before_ns <= op.call_ns else s for s in found)
-
-
-def _step(state: LockState, op: Operation, known: frozenset[int]) -> list[LockState]:
-    if op.outcome is Outcome.INFO:
-        return [state, *_unanswered(state, op)]
-    match op.f:
-        case "acquire" if op.outcome is Outcome.OK:
-            return [
-                LockState(op.token, op.deadline_ns, op.token, s.not_before_ns)
-                for s in _free(state, op)
-                if op.token > s.token_max
-            ]
-        case "acquire":
-            # Token 0 means that nobody holds the lock, but a handover to the queue is pending.
-            return _shows(state, op, op.holder_token, known) if op.holder_token else [state]
-        case "get":
-            shown = shown_token(op)
-            return _shows(state, op, shown, known) if shown else _free(state, op)
-        case "force_release" if op.outcome is Outcome.OK:
-            held = _shows(state, op, op.token, known)
-            return [_freed(s) for s in held] if op.asked.get("now") else held
-        case "release" if op.outcome is Outcome.OK:
-            return [_freed(s) for s in _shows(state, op, op.token, known)]
-        case "release" | "force_release":
-            # An earlier attempt whose answer was lost may have released it.
-            at_once = op.f == "release" or op.asked.get("now")
-            if at_once and state.holder == op.token and op.told.get("attempts", 2) > 1:
-                return [_freed(state)]
-            return _not_held(state, op, known)
-        case "change_ttl" if op.outcome is Outcome.OK:
-            return [
-                s._replace(deadline_ns=op.deadline_ns) for s in _shows(state, op, op.token, known)
-            ]
-        case "change_ttl" if op.status == "NOT_HELD" and state.holder == op.token:
-            # An earlier attempt whose answer was lost may have shortened the lease, which then ended.
-            return _not_held(_shortened(state, op), op, known)
-        case _ if op.outcome is Outcome.OK or op.status in ("ENDING", "HELD"):
-            held = _shows(state, op, op.token, known)
-            return [s._replace(deadline_ns=max(s.deadline_ns, op.deadline_ns)) for s in held]
-        case _:
-            return _not_held(state, op, known)
-
-
-def _unanswered(state: LockState, op: Operation) -> list[LockState]:
-    if state.holder != op.token:
-        return []
-    if op.f == "release" or (op.f == "force_release" and op.asked.get("now")):
-        return [_freed(state)]
-    return [_shortened(state, op)] if op.f == "change_ttl" else []
-
-
-def _shortened(state: LockState, change: Operation) -> LockState:
-    """Apply a TTL change from the time it was sent (L8), less the client's margin of 1% and 5 ms
-    (guarantee 10).
-    """
-    ttl_ns = int(change.asked.get("ttl_ms") or 0) * 1_000_000
-    counts_until_ns = change.call_ns + ttl_ns - ttl_ns // 100 - 5_000_000
-    return state._replace(deadline_ns=min(state.deadline_ns, counts_until_ns))
-
-
-def _freed(state: LockState) -> LockState:
-    return state._replace(holder=FREE, deadline_ns=0)
-
-
-def _free(state: LockState, op: Operation) -> list[LockState]:
-    """Return the state in which the lock is free during `op`, or none if its holder still relies on it."""
-    if state.holder == FREE:
-        return [state]
-    if op.return_ns < state.deadline_ns:
-        return []
-    ended = max(state.not_before_ns, state.deadline_ns)
-    return [LockState(FREE, 0, state.token_max, ended)]
-
-
-def _shows(state: LockState, op: Operation, token: int, known: frozenset[int]) -> list[LockState]:
-    """Return the state in which `token` holds the lock."""
-    if state.holder == token:
-        return [state]
-    if token in known or token <= state.token_max:
-        return []
-    return [s._replace(holder=token, token_max=token) for s in _free(state, op)]
-
-
-def _not_held(state: LockState, op: Operation, known: frozenset[int]) -> list[LockState]:
-    """Return the states in which the token that `op` names is not the holder, and any that it reports is."""
-    without = _free(state, op) if state.holder == int(op.asked.get("token") or 0) else [state]
-    if not op.holder_token:
-        return without
-    return [shown for s in without for shown in _shows(s, op, op.holder_token, known)]
+    return state._replace(holders=tuple(holders))

@@ -7,13 +7,21 @@ import heapq
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from raftlock.testing.linearizability.evidence import shown_name, shown_tokens, unheard_grants
 from raftlock.testing.linearizability.history import Operation, Outcome
-from raftlock.testing.linearizability.lock_model import shown_token, unheard_grants
 
 
 def _acquired(operations: Sequence[Operation]) -> list[Operation]:
     found = [op for op in operations if op.f == "acquire" and op.outcome is Outcome.OK]
     return sorted(found, key=lambda op: op.call_ns)
+
+
+def _by_name(operations: Sequence[Operation]) -> dict[str, list[Operation]]:
+    found: dict[str, list[Operation]] = defaultdict(list)
+    for op in operations:
+        for name in op.names:
+            found[name].append(op)
+    return found
 
 
 def tokens_grow(operations: Sequence[Operation]) -> Iterator[str]:
@@ -40,12 +48,9 @@ def queues_are_fair(operations: Sequence[Operation]) -> Iterator[str]:
     """Yield each acquire that overtook a waiter known to be queued before it was requested (guarantee 5).
 
     `queued_ns` is when the client learned that it was queued. Without it, an acquire's position is
-    unknown.
+    unknown. The rule holds for every kind of claim, in the queue of each name (P2).
     """
-    by_resource: dict[str, list[Operation]] = defaultdict(list)
-    for op in _acquired(operations):
-        by_resource[op.resource].append(op)
-    for acquires in by_resource.values():
+    for acquires in _by_name(_acquired(operations)).values():
         queued: list[tuple[int, int, Operation]] = []
         for op in acquires:
             queued_ns = int(op.told.get("queued_ns") or 0)
@@ -86,26 +91,20 @@ def tokens_have_an_origin(operations: Sequence[Operation]) -> Iterator[str]:
     token observed after it was invoked. A token that was force-released immediately is exempt: it
     may have been an offer whose client then retried.
     """
-    by_resource: dict[str, list[Operation]] = defaultdict(list)
-    for op in operations:
-        by_resource[op.resource].append(op)
-    for resource_ops in by_resource.values():
-        known = {op.token for op in _acquired(resource_ops)}
-        known |= {
-            op.token for op in resource_ops if op.f == "force_release" and op.asked.get("now")
-        }
+    forced = {op.token for op in operations if op.f == "force_release" and op.asked.get("now")}
+    for name, resource_ops in _by_name(operations).items():
+        known = forced | {op.token for op in _acquired(resource_ops)}
         first_seen: dict[int, Operation] = {}
         for op in resource_ops:
-            token = shown_token(op)
-            if token and token not in known:
+            for token in shown_tokens(op) if shown_name(op) == name else ():
                 seen = first_seen.get(token)
-                if seen is None or op.return_ns < seen.return_ns:
+                if token not in known and (seen is None or op.return_ns < seen.return_ns):
                     first_seen[token] = op
         silent = sorted(op.call_ns for op in resource_ops for _ in range(unheard_grants(op)))
         used = 0
-        for op in sorted(first_seen.values(), key=lambda op: op.return_ns):
+        for token, op in sorted(first_seen.items(), key=lambda item: item[1].return_ns):
             if used >= len(silent) or silent[used] > op.return_ns:
-                yield f"token {shown_token(op)} was never granted: {op}"
+                yield f"token {token} was never granted: {op}"
             else:
                 used += 1
 

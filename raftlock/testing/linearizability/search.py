@@ -1,6 +1,7 @@
 """The search for a linearization: Wing and Gong's algorithm with Lowe's memoisation, bounded in time and size.
 
-It is generic: it uses only the operations' intervals and the model's `step` function.
+It is generic: it uses only the operations' intervals and the model's `step` function. Every operation
+must be placed, so the model accounts for those of unknown outcome itself.
 """
 
 import time
@@ -25,7 +26,7 @@ class Verdict(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """The limits on the search of one resource."""
+    """The limits on one search."""
 
     configurations_max: int = 2_000_000
     """A configuration is a set of placed operations with its possible states, and takes about 200 bytes."""
@@ -54,13 +55,12 @@ class _Frame[State: Hashable](NamedTuple):
 
 
 class _Placed(NamedTuple):
-    """The set of operations placed in the order, as bitmaps."""
+    """The set of operations placed in the order, as a bitmap."""
 
     first: int
-    """All answered operations before this position are placed."""
+    """All operations before this position are placed."""
     window: int
-    """The bitmap of answered operations from `first` on."""
-    unanswered: int
+    """The bitmap of operations from `first` on."""
 
 
 class Search[State: Hashable]:
@@ -73,30 +73,26 @@ class Search[State: Hashable]:
         initial: State,
         step: Step[State],
         limits: Limits,
-        may_act_later: Callable[[State, Operation], bool] = lambda _, __: False,
+        may_act_later: Callable[[Operation], bool] = lambda _: False,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """`may_act_later` says whether an operation that leaves a state unchanged could change a later one."""
         self._may_act_later = may_act_later
-        ops = sorted(operations, key=lambda op: (op.call_ns, op.id))
-        self._ops = [op for op in ops if op.return_ns != NEVER_NS]
-        # Unanswered operations stay open forever, so they are kept apart to avoid rescanning them.
-        # Their positions follow those of the answered ones.
-        self._unanswered = [op for op in ops if op.return_ns == NEVER_NS]
+        self._ops = sorted(operations, key=lambda op: (op.call_ns, op.id))
         self._initial = frozenset((initial,))
         self._step = step
         self._limits = limits
         self._clock = clock
 
     def run(self) -> Found:
-        """Look for an order in which every answered operation takes effect between its call and its return."""
+        """Look for an order in which every operation takes effect between its call and its return."""
         until = self._clock() + self._limits.seconds_max
         seen: set[tuple[_Placed, frozenset[State]]] = set()
         order: list[int] = []
         best: list[int] = []
         frames: list[_Frame[State]] = []
         states = self._initial
-        placed = self._settle(_Placed(0, 0, 0), states, order)
+        placed = self._settle(_Placed(0, 0), states, order)
         while placed.first < len(self._ops):
             if (placed, states) not in seen:
                 seen.add((placed, states))
@@ -120,27 +116,21 @@ class Search[State: Hashable]:
             placed = self._settle(self._with(frame.placed, position), states, order)
         return Found(verdict=Verdict.LINEARIZABLE, configurations=len(seen))
 
-    def _operation(self, position: int) -> Operation:
-        count = len(self._ops)
-        return self._ops[position] if position < count else self._unanswered[position - count]
-
     def _with(self, placed: _Placed, position: int) -> _Placed:
-        first, window, unanswered = placed
-        if position >= len(self._ops):
-            return _Placed(first, window, unanswered | 1 << (position - len(self._ops)))
+        first, window = placed
         window |= 1 << (position - first)
         while window & 1:
             first += 1
             window >>= 1
-        return _Placed(first, window, unanswered)
+        return _Placed(first, window)
 
-    def _open(self, placed: _Placed) -> tuple[list[int], int]:
-        """Return the answered operations that may come next, and their earliest return time.
+    def _open(self, placed: _Placed) -> list[int]:
+        """Return the operations that may come next.
 
         An operation may come next if it was called before any other unplaced one returned.
         """
         ops = self._ops
-        first, window, _ = placed
+        first, window = placed
         found: list[int] = []
         earliest = NEVER_NS
         for position in range(first, len(ops)):
@@ -150,7 +140,7 @@ class Search[State: Hashable]:
             if not window >> (position - first) & 1:
                 found.append(position)
                 earliest = min(earliest, op.return_ns)
-        return found, earliest
+        return found
 
     def _settle(self, placed: _Placed, states: frozenset[State], order: list[int]) -> _Placed:
         """Greedily place every open operation that changes nothing, to avoid trying its permutations.
@@ -162,11 +152,9 @@ class Search[State: Hashable]:
         again = True
         while again:
             again = False
-            for position in self._open(placed)[0]:
+            for position in self._open(placed):
                 op = self._ops[position]
-                if self._after(states, op) == states and not any(
-                    self._may_act_later(state, op) for state in states
-                ):
+                if self._after(states, op) == states and not self._may_act_later(op):
                     placed = self._with(placed, position)
                     order.append(position)
                     again = True
@@ -176,31 +164,19 @@ class Search[State: Hashable]:
         self, placed: _Placed, states: frozenset[State]
     ) -> list[tuple[int, frozenset[State]]]:
         """Return the possible next operations with their resulting states, the most promising last."""
-        answered, earliest = self._open(placed)
-        answered.sort(key=lambda position: -self._ops[position].return_ns)
-        count = len(self._ops)
-        unanswered = [
-            count + number
-            for number, op in enumerate(self._unanswered)
-            if op.call_ns <= earliest and not placed.unanswered >> number & 1
-        ]
-        found = []
-        for position in (*unanswered, *answered):
-            after = self._after(states, self._operation(position))
-            if after and (after != states or position < count):
-                found.append((position, after))
-        return found
+        positions = sorted(self._open(placed), key=lambda position: -self._ops[position].return_ns)
+        return [(p, after) for p in positions if (after := self._after(states, self._ops[p]))]
 
     def _after(self, states: frozenset[State], op: Operation) -> frozenset[State]:
         return frozenset(after for state in states for after in self._step(state, op))
 
     def _violation(self, best: list[int], configurations: int) -> Found:
-        placed = _Placed(0, 0, 0)
+        placed = _Placed(0, 0)
         for position in best:
             placed = self._with(placed, position)
         return Found(
             verdict=Verdict.VIOLATION,
             configurations=configurations,
-            longest=tuple(self._operation(p) for p in best),
-            stuck=tuple(self._ops[p] for p in self._open(placed)[0]),
+            longest=tuple(self._ops[p] for p in best),
+            stuck=tuple(self._ops[p] for p in self._open(placed)),
         )

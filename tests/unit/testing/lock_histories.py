@@ -8,55 +8,79 @@ SECOND = 1_000_000_000
 
 
 @dataclass
-class HonestLock:
-    """One lock, as simple as it can be: every operation happens at one moment."""
+class Grant:
+    claims: dict[str, tuple[int, int]]
+    deadline_ns: int
 
-    holder: int = 0
-    deadline_ns: int = 0
+
+@dataclass
+class HonestLock:
+    """A lock table, as simple as it can be: every operation happens at one moment."""
+
+    rng: random.Random
+    grants: dict[int, Grant] = field(default_factory=dict)
     token: int = 100
-    rng: random.Random = field(default_factory=random.Random)
 
     def at(self, now_ns: int, call_ns: int, f: str, asked: dict[str, Any]) -> dict[str, Any]:
         """Do an operation at `now_ns` and return the answer's value. What has run out ends now or later."""
-        if self.holder and now_ns >= self.deadline_ns and self.rng.random() < 0.7:
-            self.holder = 0
+        for token, grant in list(self.grants.items()):
+            if now_ns >= grant.deadline_ns and self.rng.random() < 0.7:
+                del self.grants[token]
+        holders = self.holders(asked["resource"])
+        if "token" in asked and asked["token"] not in holders:
+            return {"status": "NOT_HELD", "holder_token": min(holders, default=0), "attempts": 1}
         return getattr(self, f)(call_ns, asked)
 
+    def holders(self, name):
+        return {token: g.claims[name] for token, g in self.grants.items() if name in g.claims}
+
+    def fits(self, held, weight, limit):
+        total = weight + sum(w for w, _ in held)
+        return all(total <= stated for _, stated in [*held, (weight, limit)] if stated)
+
     def acquire(self, call_ns: int, asked: dict[str, Any]) -> dict[str, Any]:
-        if self.holder:
-            return {"status": "HELD", "holder_token": self.holder}
+        claims = {name: (w, limit) for name, w, limit in asked.get("claims", [("r", 1, 1)])}
+        for name, claim in claims.items():
+            holders = self.holders(name)
+            if not self.fits(holders.values(), *claim):
+                return {"status": "HELD", "holder_token": min(holders), "resource": name}
         self.token += 1
-        self.holder = self.token
-        self.deadline_ns = call_ns + asked["ttl_ms"] * 1_000_000
-        return {"status": "OK", "token": self.token, "deadline_ns": self.deadline_ns}
+        self.grants[self.token] = Grant(claims, 0)
+        return self.renew(call_ns, asked | {"token": self.token})
 
     def renew(self, call_ns: int, asked: dict[str, Any]) -> dict[str, Any]:
-        if self.holder != asked["token"]:
-            return {"status": "NOT_HELD", "holder_token": self.holder}
-        self.deadline_ns = max(self.deadline_ns, call_ns + asked["ttl_ms"] * 1_000_000)
-        return {"status": "OK", "token": self.holder, "deadline_ns": self.deadline_ns}
+        grant = self.grants[asked["token"]]
+        grant.deadline_ns = max(grant.deadline_ns, call_ns + asked["ttl_ms"] * 1_000_000)
+        return {"status": "OK", "token": asked["token"], "deadline_ns": grant.deadline_ns}
 
     def release(self, call_ns: int, asked: dict[str, Any]) -> dict[str, Any]:
-        if self.holder != asked["token"]:
-            return {"status": "NOT_HELD", "holder_token": self.holder, "attempts": 1}
-        self.holder = 0
+        del self.grants[asked["token"]]
         return {"status": "OK", "attempts": 1}
 
     def check(self, call_ns: int, asked: dict[str, Any]) -> dict[str, Any]:
-        if self.holder != asked["token"]:
-            return {"status": "NOT_HELD", "holder_token": self.holder}
-        return {"status": "OK", "token": self.holder}
+        return {"status": "OK", "token": asked["token"]}
 
     def get(self, call_ns: int, asked: dict[str, Any]) -> dict[str, Any]:
-        return {"status": "OK", "holder_token": self.holder}
+        holders = list(self.holders(asked["resource"]))
+        listed = {"holder_tokens": holders} if self.rng.random() < 0.5 else {}
+        return {"status": "OK", "holder_token": min(holders, default=0), **listed}
+
+
+def any_claims(rng):
+    """Return claims of every kind, on one or two of three names."""
+    kinds = [(1, 1), (1, 0), (1, 0), (1, 2), (1, 4), (2, 4), (3, 5)]
+    return [[name, *rng.choice(kinds)] for name in rng.sample("rst", rng.randint(1, 2))]
 
 
 def honest_history(
-    seed: int, *, processes: int, count: int, unknown: float = 0.0
+    seed: int, *, processes: int, count: int, unknown: float = 0.0, claims=None, table=HonestLock
 ) -> list[dict[str, Any]]:
-    """Return the events of `count` operations by `processes`, which overlap; some lose their answers."""
+    """Return the events of `count` operations by `processes`, which overlap; some lose their answers.
+
+    `claims` draws what an acquire asks for; the default is "r", exclusively.
+    """
     rng = random.Random(seed)
-    lock = HonestLock(rng=rng)
+    lock = table(rng)
     plan: list[tuple[int, int, int, int]] = []
     free_at = dict.fromkeys(range(processes), 0)
     for _ in range(count):
@@ -67,11 +91,18 @@ def honest_history(
         free_at[process] = end
         plan.append((point, call, end, process))
     mine: dict[int, int] = {}
+    names: dict[int, list[str]] = {}
     events: list[tuple[int, dict[str, Any]]] = []
     for point, call, end, process in sorted(plan):
         token = mine.get(process, 0)
         f = rng.choice(["renew", "release", "check", "get"]) if token else "acquire"
         asked: dict[str, Any] = {"resource": "r", "ttl_ms": rng.choice([100, 300, 1_000])}
+        if claims and f == "acquire":
+            asked["claims"] = claims(rng)
+            names[process] = [claim[0] for claim in asked["claims"]]
+            asked["resource"] = names[process][0]
+        elif claims:
+            asked["resource"] = rng.choice(names[process])
         if f not in ("acquire", "get"):
             asked["token"] = token
         told = lock.at(point, call, f, asked)

@@ -2,7 +2,6 @@
 
 import itertools
 import json
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,9 +21,9 @@ from raftlock.testing.linearizability import (
 )
 from raftlock.testing.linearizability.__main__ import main
 from raftlock.testing.linearizability.check import check_lock
+from raftlock.testing.linearizability.evidence import is_placed
 from raftlock.testing.linearizability.history import FUNCTIONS, NEVER_NS
-from raftlock.testing.linearizability.lock_model import LockState, has_no_effect, step
-from raftlock.testing.linearizability.search import Search
+from raftlock.testing.linearizability.lock_model import LockModel, LockState
 from tests.properties import examples
 from tests.unit.testing.lock_histories import honest_history
 
@@ -61,20 +60,15 @@ def acquired(place: int, call: int, end: int, token: int, deadline: int, **told:
 
 def by_trying_all(ops: list[Operation]) -> bool:
     """Return whether any order of the operations is possible: the twin of the search."""
-    known = frozenset(o.token for o in ops if o.f == "acquire" and o.outcome is Outcome.OK)
-    ops = [o for o in ops if not has_no_effect(o)]
-    answered = [o for o in ops if o.return_ns != NEVER_NS]
-    unanswered = [o for o in ops if o.return_ns == NEVER_NS]
-    for count in range(len(unanswered) + 1):
-        for chosen in itertools.combinations(unanswered, count):
-            for order in itertools.permutations([*answered, *chosen]):
-                if any(b.return_ns < a.call_ns for a, b in itertools.combinations(order, 2)):
-                    continue
-                states = {LockState()}
-                for o in order:
-                    states = {after for s in states for after in step(s, o, known)}
-                if states:
-                    return True
+    step = LockModel(ops).step
+    for order in itertools.permutations(filter(is_placed, ops)):
+        if any(b.return_ns < a.call_ns for a, b in itertools.combinations(order, 2)):
+            continue
+        states = {LockState()}
+        for o in order:
+            states = {after for s in states for after in step(s, o)}
+        if states:
+            return True
     return False
 
 
@@ -356,12 +350,8 @@ def test_the_search_agrees_with_trying_every_order(ops: list[Operation]) -> None
 def test_a_search_that_reaches_its_bounds_is_undecided() -> None:
     """What was not decided is not passed."""
     ops = [acquired(0, 0, 10, 5, 1_000), acquired(1, 0, 10, 6, 1_000)]
-    search = Search(
-        ops, initial=LockState(), step=partial(step, known=frozenset({5, 6})),
-        limits=Limits(configurations_max=1),
-    )  # fmt: skip
 
-    assert search.run().verdict is Verdict.UNDECIDED
+    assert check_lock(ops, Limits(configurations_max=1)).verdict is Verdict.UNDECIDED
 
 
 def test_a_history_is_read_from_lines(tmp_path: Path) -> None:
