@@ -9,6 +9,7 @@ import operator
 import re
 import ssl
 from collections.abc import Callable, Iterable, Mapping
+from datetime import timedelta
 from numbers import Integral, Real
 from typing import Any, cast
 
@@ -23,6 +24,7 @@ DEFAULT_ENDPOINTS = ("127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403")
 _BOM = "\N{BYTE ORDER MARK}"
 
 type Tls = ssl.SSLContext | Callable[[], ssl.SSLContext] | None
+type Seconds = float | timedelta
 
 
 def plain[Value](value: Value) -> Value:
@@ -97,9 +99,14 @@ def _ipv6(text: str) -> str | None:
     return bare
 
 
-def milliseconds(name: str, seconds: float, low_ms: int, high_ms: int) -> int:
-    """Convert seconds to milliseconds, and check the bounds."""
-    if isinstance(seconds, bool) or not isinstance(seconds, Real):
+def milliseconds(name: str, seconds: Seconds, low_ms: int, high_ms: int) -> int:
+    """Convert seconds or a timedelta to milliseconds, and check the bounds."""
+    if isinstance(seconds, timedelta):
+        seconds = seconds.total_seconds()
+    # The exact types come first, because an abstract class is slow to check.
+    if type(seconds) not in (float, int) and (
+        isinstance(seconds, bool) or not isinstance(seconds, Real)
+    ):
         raise ValueError(
             f"{name}: {seconds!r} is not a number of seconds"
             f" from {low_ms / 1_000:g} to {high_ms / 1_000:g}"
@@ -112,17 +119,22 @@ def milliseconds(name: str, seconds: float, low_ms: int, high_ms: int) -> int:
     return value_ms
 
 
-def ttl_milliseconds(ttl: float | None) -> int:
+def seconds(value: Seconds) -> float:
+    """Return a time that needs no bounds as a number of seconds."""
+    return value.total_seconds() if isinstance(value, timedelta) else value
+
+
+def ttl_milliseconds(ttl: Seconds | None) -> int:
     """Return a lock's TTL in milliseconds, or 0 for a lock that is tied to its session."""
     return 0 if ttl is None else milliseconds("ttl", ttl, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
 
 
-def wait_milliseconds(wait: float) -> int:
-    """Return the longest wait in milliseconds."""
-    try:
-        return milliseconds("wait", wait, 0, limits.WAIT_MS_MAX)
-    except ValueError as error:
-        raise ValueError(f"{error}; use 0 not to wait (there is no unlimited wait)") from None
+def integer(name: str, value: int, low: int, high: int, remark: str = "") -> int:
+    """Return a valid integer."""
+    value = plain(value)
+    if type(value) is not int or not low <= value <= high:
+        raise ValueError(f"{name}: {value!r} is not an integer from {low} to {high}{remark}")
+    return value
 
 
 def flag(name: str, value: bool) -> None:
@@ -213,10 +225,7 @@ def utf8(name: str, value: str) -> None:
 
 def node_id(value: int) -> int:
     """Return a valid node ID."""
-    value = plain(value)
-    if type(value) is not int or not 1 <= value <= limits.NODE_ID_MAX:
-        raise ValueError(f"node_id: {value!r} is not an integer from 1 to {limits.NODE_ID_MAX}")
-    return value
+    return integer("node_id", value, 1, limits.NODE_ID_MAX)
 
 
 def checked[Value](check: Callable[[], Value]) -> Value:

@@ -12,31 +12,40 @@ import warnings
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from types import TracebackType
-from typing import Any, NoReturn, cast
+from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack, cast
 
-from raftlock.client import arguments
-from raftlock.client.arguments import DEFAULT_ENDPOINTS, Tls
+from raftlock.client import arguments, environment
+from raftlock.client.arguments import DEFAULT_ENDPOINTS, Seconds, Tls
+from raftlock.client.blocks import Holding
 from raftlock.client.clock import client_now_us
-from raftlock.client.core.acquire import Acquire, AcquireResult, check_taken
+from raftlock.client.core.acquire import Acquire, by_strictness
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle, HandleState
+from raftlock.client.core.results import AcquireResult, check_taken, not_acquired
+from raftlock.client.environment import ClientOptions
 from raftlock.client.errors import (
     ClientClosed,
     LockLost,
-    NotAcquired,
     OutcomeUnknown,
     RaftlockError,
     Unavailable,
     refusal,
 )
-from raftlock.client.lock import Holding, Lock
+from raftlock.client.lock import Lock, Reentry
+from raftlock.client.nesting import Caller, Nesting, current_caller
 from raftlock.client.net.connection import fetch_status
 from raftlock.client.net.reconnect import Link
 from raftlock.client.owners import default_owner
 from raftlock.client.pending_calls import PendingCalls, resolver
 from raftlock.client.queries import Queries
+from raftlock.client.terms import Names, Options, Terms, terms
+from raftlock.client.values import lock_info
 from raftlock_wire import limits
 from raftlock_wire.status import Status
+
+if TYPE_CHECKING:
+    from raftlock.client.observe.election import Election
+    from raftlock.client.observe.watch import Watch, Watches
 
 __all__ = ["DEFAULT_ENDPOINTS", "AsyncClient", "Lock", "client_now_us", "fetch_status"]
 
@@ -46,6 +55,8 @@ CLOSE_TIMEOUT_S = 2.0
 HOLDER_TIMEOUT_S = 1.0
 GIVE_UP_S = 2.0
 """How long to wait for the cancel of a timed-out acquire before raising OutcomeUnknown."""
+_PLACE_LOST = (Status.SESSION_EXPIRED, Status.NOT_HELD)
+"""An acquire loses its place in the queue if its session expires or it misses an offer."""
 
 
 class AsyncClient(Queries):
@@ -75,9 +86,9 @@ class AsyncClient(Queries):
         self,
         endpoints: str | Iterable[str] = DEFAULT_ENDPOINTS,
         *,
-        session_ttl: float = limits.SESSION_TTL_MS_DEFAULT / 1_000,
+        session_ttl: Seconds = limits.SESSION_TTL_MS_DEFAULT / 1_000,
         owner: str | None = None,
-        request_timeout: float = REQUEST_TIMEOUT_S,
+        request_timeout: Seconds = REQUEST_TIMEOUT_S,
         tls: Tls = None,
         access_key: str | None = None,
     ) -> None:
@@ -115,8 +126,25 @@ class AsyncClient(Queries):
         )
         self._pid = os.getpid()
         self._link = Link(self._core, rng.sample(addresses, len(addresses)), rng, tls, access_key)
+        self._dialing = (addresses, rng, tls, access_key)
+        self._watches: Watches | None = None
+        self._session_ttl_ms = session_ttl_ms
+        self._nesting = Nesting()
         self._waiting = PendingCalls()
         self._closing: asyncio.Task[None] | None = None
+
+    @classmethod
+    def from_env(cls, **options: Unpack[ClientOptions]) -> Self:
+        """Create a client from the environment variables that the command line reads.
+
+        They are `RAFTLOCK_ENDPOINTS`, `RAFTLOCK_TLS_CA`, `RAFTLOCK_TLS_CERT`, `RAFTLOCK_TLS_KEY`,
+        and `RAFTLOCK_ACCESS_KEY_FILE` or else `RAFTLOCK_ACCESS_KEY`. It also takes the constructor's
+        arguments, which override them.
+
+        Raises:
+            ValueError: A variable or an argument is invalid, or a file cannot be used.
+        """
+        return cls(**environment.completed(options))
 
     # Lifecycle
 
@@ -156,15 +184,17 @@ class AsyncClient(Queries):
         self._check_loop()
         self._link.start()
 
-    async def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:  # noqa: ASYNC109 - it bounds only the cleanup
+    async def close(self, *, timeout: Seconds = CLOSE_TIMEOUT_S) -> None:  # noqa: ASYNC109 - it bounds only the cleanup
         """Release all locks and close the session, waiting at most `timeout` seconds.
+
+        A lock whose `min_hold` is not over stays taken until it is.
 
         Locks that could not be released by then are left to expire. A block that still holds a lock
         is cancelled and raises LockLost.
         """
         if self._closing is None:
             self._check_loop()
-            self._closing = self._begin_close(timeout)
+            self._closing = self._begin_close(arguments.seconds(timeout))
         # Shielded, because closing cancels the caller if it is inside a lock's block.
         await asyncio.shield(self._closing)
 
@@ -178,52 +208,37 @@ class AsyncClient(Queries):
             self._link.flush()
             await self._link.settle(timeout_s)
         finally:
+            if self._watches is not None:
+                await self._watches.close()
             await self._link.stop()
             self._waiting.close()
 
     # Locks
 
-    def lock(
-        self,
-        resource: str,
-        *,
-        ttl: float | None = None,
-        wait: float = 0.0,
-        owner: str | None = None,
-        metadata: Mapping[str, str] | None = None,
-    ) -> Holding:
+    def lock(self, resource: Names, **options: Unpack[Options]) -> Holding:
         """Return an async context manager that acquires a lock, yields a `Lock` and releases it.
 
-        If the lock is lost, the block is cancelled and raises LockLost. The arguments and errors
-        are those of `Client.lock`.
+        If the lock is lost, the block is cancelled and raises LockLost. The result also decorates
+        `async def` functions. The arguments and errors are those of `Client.lock`.
         """
+        wanted = terms(resource, True, True, **options)
 
-        async def acquired() -> Lock:
-            result = await self._acquire(
-                resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata
-            )
+        async def acquired(kind: type[Lock]) -> Lock:
+            result = await self.take(wanted, current_caller(), kind)
             if isinstance(result, AcquireResult):
-                raise NotAcquired(
-                    resource, result.status, result.holder, result.holder_token, result.why
-                )
+                raise not_acquired(result)
             return result
 
         return Holding(acquired)
 
     async def acquire(
-        self,
-        resource: str,
-        *,
-        ttl: float | None = None,
-        wait: float = 0.0,
-        owner: str | None = None,
-        metadata: Mapping[str, str] | None = None,
-        renew: bool = True,
+        self, resource: Names, *, renew: bool = True, **options: Unpack[Options]
     ) -> Lock | None:
-        """Acquire a lock. Return None if someone else still holds it after `wait` seconds.
+        """Acquire a lock. Return None if it is still taken after `wait` seconds.
 
         It takes the arguments of `lock`, and `renew`. Release the result with `release()`, or use
-        it as a context manager.
+        it as a context manager. Unlike a block of `lock`, it is not counted when deadlocks are
+        looked for, since any thread or task may release it.
 
         Args:
             renew: With False, which requires a `ttl`, the lease is not renewed and `close` does not
@@ -231,81 +246,82 @@ class AsyncClient(Queries):
                 and `on_lost` do not.
 
         Raises:
+            Deadlock: Waiting inside the caller's blocks would never end.
             Unavailable: The cluster did not accept the request in time.
             OutcomeUnknown: No node responded in time. The acquire is cancelled in the background.
         """
-        result = await self._acquire(
-            resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
-        )
+        result = await self.try_acquire(resource, renew=renew, **options)
         if isinstance(result, Lock):
             return result
         check_taken(result)
         return None
 
     async def try_acquire(
-        self,
-        resource: str,
-        *,
-        ttl: float | None = None,
-        wait: float = 0.0,
-        owner: str | None = None,
-        metadata: Mapping[str, str] | None = None,
-        renew: bool = True,
+        self, resource: Names, *, renew: bool = True, **options: Unpack[Options]
     ) -> Lock | AcquireResult:
-        """Like `acquire`, including `wait`, but return an `AcquireResult` with the reason instead of None."""
-        return await self._acquire(
-            resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
-        )
+        """Like `acquire`, including `wait`, but return an `AcquireResult` instead of None or `Deadlock`."""
+        return await self.take(terms(resource, False, renew, **options), current_caller())
 
-    async def _acquire(self, resource: str, *, wait: float, **wanted: Any) -> Lock | AcquireResult:
-        began_us, wait_us = client_now_us(), arguments.wait_milliseconds(wait) * 1_000
-        while True:
-            result = await self._acquire_once(resource, wait=wait, **wanted)
-            past_us = client_now_us() - began_us
-            # An acquire loses its place in the queue if its session expires or it misses an offer.
-            # Neither means that the lock is held or that the wait is over, so try again.
-            if (
-                isinstance(result, Lock)
-                or result.status not in (Status.SESSION_EXPIRED, Status.NOT_HELD)
-                or past_us >= wait_us + self._timeout_ms * 1_000
-            ):
-                return result
-            wait = max(0, wait_us - past_us) / 1e6
-
-    async def _acquire_once(
-        self,
-        resource: str,
-        *,
-        ttl: float | None,
-        wait: float,
-        owner: str | None,
-        metadata: Mapping[str, str] | None,
-        renew: bool = True,
+    async def take(
+        self, wanted: Terms, caller: Caller, kind: type[Lock] = Lock
     ) -> Lock | AcquireResult:
+        """Internal: acquire or re-enter a lock for a thread or task."""
         self._check_process()
-        ttl_ms = arguments.ttl_milliseconds(ttl)
-        wait_ms = arguments.wait_milliseconds(wait)
-        resource = arguments.resource(resource)
-        name = self._owner if owner is None else arguments.owner(owner)
-        metadata = arguments.metadata(metadata)
-        arguments.flag("renew", renew)
-        if ttl is None and not renew:
-            raise ValueError(
-                "renew: False requires a ttl, because a lock without one is tied to the session"
-            )
+        known = self._nesting.settle(caller, wanted, wanted.owner or self._owner)
+        if isinstance(known, Lock):
+            known.raise_if_lost()
+            return Reentry(self, known)
+        if known is not None:
+            return known
+        if wanted.wait_ms is None:
+            result = await self._acquire_for_ever(wanted, caller)
+        else:
+            result = await self._acquire_within(wanted, caller, wanted.wait_ms)
+        if result.handle is not None:
+            lock = kind(self, result.handle)
+            self._nesting.enter(caller, lock, wanted)
+            return lock
+        if not result.resource:
+            result = replace(result, resource=wanted.claims[0][0])
+        return result if wanted.wait_ms == 0 else await self._with_holder(wanted, result)
+
+    async def _acquire_within(self, wanted: Terms, caller: Caller, wait_ms: int) -> AcquireResult:
+        end_us = client_now_us() + wait_ms * 1_000
+        while True:
+            result = await self._acquire_once(wanted, caller, wait_ms)
+            if result.status not in _PLACE_LOST:
+                return result
+            left_ms = round((end_us - client_now_us()) / 1_000)
+            if left_ms <= -self._timeout_ms:
+                return result
+            wait_ms = max(0, left_ms)
+
+    async def _acquire_for_ever(self, wanted: Terms, caller: Caller) -> AcquireResult:
+        """Wait as long as the protocol allows, again and again. Only a refusal is an error."""
+        while True:
+            with contextlib.suppress(Unavailable, OutcomeUnknown):
+                result = await self._acquire_once(wanted, caller, limits.WAIT_MS_MAX)
+                if result.status not in (*_PLACE_LOST, Status.TIMEOUT, Status.ENDING):
+                    return result
+
+    async def _acquire_once(self, asked: Terms, caller: Caller, wait_ms: int) -> AcquireResult:
+        self._check_open()
         future: asyncio.Future[AcquireResult | RaftlockError]
         future = asyncio.get_running_loop().create_future()
         now_us = client_now_us()
         wanted = Acquire(
-            resource=resource,
-            owner=name,
-            ttl_ms=ttl_ms,
+            claims=asked.claims,
+            owner=asked.owner or self._owner,
+            # A minimum hold must outlive the session, so it needs a lease of its own.
+            ttl_ms=asked.ttl_ms or (self._session_ttl_ms if asked.min_hold_ms else 0),
             wait_ms=wait_ms,
-            metadata=metadata,
+            metadata=asked.metadata,
             # The server times the wait. This limit covers a cluster that does not respond.
             limit_us=now_us + (wait_ms + self._timeout_ms) * 1_000,
             on_done=resolver(future),
-            renews=renew,
+            renews=asked.renew,
+            holding=self._nesting.holding(caller) if wait_ms else (),
+            min_hold_ms=asked.min_hold_ms,
         )
         self._core.acquire(wanted, now_us)
         self._waiting.add(future)
@@ -318,7 +334,7 @@ class AsyncClient(Queries):
             # The caller is gone. Release or cancel in the background, so no grant is orphaned.
             result = future.result() if future.done() else None
             if isinstance(result, AcquireResult) and result.handle is not None:
-                self._core.release(result.handle, client_now_us())
+                self.abandon(Lock(self, result.handle))
             wanted.give_up(client_now_us())
             self._link.flush()
             raise
@@ -326,30 +342,43 @@ class AsyncClient(Queries):
             if not wanted.begun:
                 wanted.give_up(client_now_us())
                 raise Unavailable(self._unreachable)
-            raise OutcomeUnknown(f"the acquire of {resource!r} timed out")
+            raise OutcomeUnknown(f"the acquire of {wanted.resource!r} timed out")
         answer = future.result()
         if isinstance(answer, RaftlockError):
             raise self._explained(answer)
-        if answer.handle is not None:
-            return Lock(self, answer.handle)
-        self._check_open()
-        return await self._with_holder(resource, answer) if wait_ms else answer
+        if answer.handle is None:
+            self._check_open()
+        return answer
 
-    async def _with_holder(self, resource: str, result: AcquireResult) -> AcquireResult:
-        """Add the current holder to a TIMEOUT, which does not name one. It is only a hint."""
-        if result.status is not Status.TIMEOUT:
+    async def _with_holder(self, wanted: Terms, result: AcquireResult) -> AcquireResult:
+        """Add a current holder to a TIMEOUT, which does not name one. It is only a hint."""
+        if result.status is not Status.TIMEOUT or result.overloaded == "version":
             return result
         with contextlib.suppress(TimeoutError, RaftlockError):
             async with asyncio.timeout(HOLDER_TIMEOUT_S):
-                if (info := await self.get(resource)) is not None:
-                    return replace(result, holder=info.owner, holder_token=info.token)
+                for resource, _, _ in by_strictness(wanted.claims):
+                    if (found := await self._oldest_holder(resource)) is not None:
+                        info = lock_info(found)
+                        return replace(
+                            result, resource=resource, holder=info.owner, holder_token=info.token
+                        )
         return result
+
+    def abandon(self, lock: Lock) -> None:
+        """Internal: give back a lock that its caller never received, despite its `min_hold`."""
+        if not isinstance(lock, Reentry):
+            lock.handle.hold = None
+        self.release_later(lock)
 
     async def release(self, lock: Lock) -> None:
         """Release a lock, as `lock.release()` does."""
-        await self._release(lock.handle)
+        if isinstance(lock, Reentry):
+            lock.leave()
+        else:
+            await self._release(lock.handle)
 
     async def _release(self, handle: Handle) -> tuple[Any, ...]:
+        self._nesting.leave(handle)
         try:
             async with asyncio.timeout(self._timeout_ms / 1_000):
                 return await self._call(
@@ -361,11 +390,15 @@ class AsyncClient(Queries):
 
     def release_later(self, lock: Lock) -> None:
         """Release a lock in the background. If the client is closed, the lock is left to expire."""
+        if isinstance(lock, Reentry):
+            lock.leave()
+            return
+        self._nesting.leave(lock.handle)
         if self._link.started:
             self._core.release(lock.handle, client_now_us())
             self._link.flush()
 
-    async def change_ttl(self, lock: Lock, ttl: float) -> None:
+    async def change_ttl(self, lock: Lock, ttl: Seconds) -> None:
         """Change a lock's TTL, in seconds, as `lock.change_ttl(ttl)` does."""
         ttl_ms = arguments.milliseconds("ttl", ttl, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
         if lock.handle.in_session:
@@ -382,9 +415,22 @@ class AsyncClient(Queries):
             if answer[1] != Status.HELD or answer[4] == ttl_ms:
                 break
         if answer[1] == Status.NOT_HELD:
-            raise LockLost(
-                lock.resource, lock.token, "the cluster reports that it is no longer held"
+            raise _not_held(lock)
+        if answer[1] not in (Status.OK, Status.HELD):
+            raise refusal(Status(answer[1]), tuple(answer[3:]))
+
+    async def change_metadata(self, lock: Lock, metadata: Mapping[str, str] | None) -> None:
+        """Replace a lock's metadata, as `lock.change_metadata(metadata)` does."""
+        pairs = arguments.metadata(metadata)
+        lock.raise_if_lost()
+        until_us = client_now_us() + self._timeout_ms * 1_000
+        answer = await self._call(
+            lambda done: self._core.change_metadata(
+                lock.handle, pairs, client_now_us(), until_us, done
             )
+        )
+        if answer[1] in (Status.NOT_HELD, Status.ENDING):
+            raise _not_held(lock, ending=answer[1] == Status.ENDING)
         if answer[1] not in (Status.OK, Status.HELD):
             raise refusal(Status(answer[1]), tuple(answer[3:]))
 
@@ -392,10 +438,11 @@ class AsyncClient(Queries):
         """Release a lock by its token, from any process. Return whether the token held the lock.
 
         Use this only for your own locks: a holder keeps working until it notices. To take a lock
-        from someone else, use `force_release`.
+        from someone else, use `force_release`. It also ends a `min_hold`.
         """
         resource, token = arguments.grant(resource, token)
         if (handle := self._core.held_under(resource, token)) is not None:
+            handle.hold = None
             answer = await self._release(handle)
         else:
             until_us = client_now_us() + self._timeout_ms * 1_000
@@ -411,6 +458,38 @@ class AsyncClient(Queries):
     def deadline_us(self, handle: Handle) -> int:
         """Internal: return a handle's deadline on the client's clock."""
         return self._core.deadline_us(handle) if handle.state is HandleState.HELD else 0
+
+    # Watches and elections. Their modules are imported on first use, to keep start-up short.
+
+    def watch(
+        self, name: str | None = None, *, prefix: str | None = None, cursor: str | None = None
+    ) -> Watch:
+        """Return an iterator of the changes of one lock, or of all locks under a prefix.
+
+        It begins with the current holders, and then yields each `Change` once, in log order. If its
+        node fails, it resumes on another by itself. A watch shows the past, so it proves no ownership.
+
+        Args:
+            name: The lock's name.
+            prefix: Instead of `name`, the start of the names. An empty prefix matches all.
+            cursor: Continue after this `cursor` of a change or a watch, without the holders.
+
+        Raises:
+            Unavailable: From the iterator: no node accepted the watch within `request_timeout`.
+            Forbidden: From the iterator: the client may not read these names.
+        """
+        from raftlock.client.observe.watch import Watches
+
+        self._check_process()
+        if self._watches is None:
+            self._watches = Watches(*self._dialing, self._timeout_ms)
+        return self._watches.open(name, prefix, cursor)
+
+    def election(self, name: str) -> Election:
+        """Return the election on the lock `name`, to campaign in it or to find its leader."""
+        from raftlock.client.observe.election import Election
+
+        return Election(self, name)
 
     # Requests
 
@@ -470,6 +549,14 @@ class AsyncClient(Queries):
     def _check_open(self) -> None:
         if self._closing is not None:
             raise ClientClosed("the client is closed")
+
+
+def _not_held(lock: Lock, *, ending: bool = False) -> LockLost:
+    """Return the error for a change that the cluster refused because the lock is over or ending."""
+    if lock.forcing is not None:
+        return lock.loss()
+    why = "it was force-released" if ending else "the cluster reports that it is no longer held"
+    return LockLost(lock.resource, lock.token, why)
 
 
 def renews_locks(client: AsyncClient) -> bool:

@@ -1,8 +1,36 @@
 """The exceptions that the client raises."""
 
-from typing import Any
+from typing import Any, NamedTuple
 
+from raftlock_wire.cycles import Wait
 from raftlock_wire.status import Status
+
+
+class Forcing(NamedTuple):
+    """Who force-released a grant, and why. `str()` gives it in words."""
+
+    token: int
+    """The grant's token."""
+    owner: str
+    """The label of the holder that was forced out."""
+    principal: str
+    """The authenticated name of whoever forced it out, or an empty string."""
+    address: str
+    """Their network address."""
+    reason: str
+    """The reason that they gave."""
+    time: float
+    """When, in seconds since the Unix epoch. For display only."""
+
+    def __str__(self) -> str:
+        who = f"{self.principal!r} at {self.address}" if self.principal else self.address
+        return f"force-released by {who}: {self.reason!r}"
+
+
+def forcing_of(fields: tuple[Any, ...]) -> Forcing:
+    """Decode the protocol's forcing."""
+    token, owner, principal, address, reason, wall_us, *_ = fields
+    return Forcing(token, owner, principal, address, reason, wall_us / 1e6)
 
 
 class RaftlockError(Exception):
@@ -12,12 +40,12 @@ class RaftlockError(Exception):
 class LockLost(RaftlockError):
     """The lock has ended, or can no longer be confirmed. Stop the work that it protects.
 
-    It has `resource`, `token` and `why`.
+    It has `resource`, `token` and `why`. After a force-release, `forcing` says by whom and why.
     """
 
-    def __init__(self, resource: str, token: int, why: str) -> None:
-        super().__init__(resource, token, why)
-        self.resource, self.token, self.why = resource, token, why
+    def __init__(self, resource: str, token: int, why: str, forcing: Forcing | None = None) -> None:
+        super().__init__(resource, token, why, forcing)
+        self.resource, self.token, self.why, self.forcing = resource, token, why, forcing
 
     def __str__(self) -> str:
         return f"lock {self.resource!r} (token {self.token}) was lost: {self.why}"
@@ -41,6 +69,24 @@ class NotAcquired(RaftlockError):
         held = f": held by {self.holder!r} (token {self.token})" if self.token else ""
         reason = held or (self.why and f": {self.why}")
         return f"lock {self.resource!r} was not acquired ({self.status.name}){reason}"
+
+
+class Deadlock(NotAcquired):
+    """The lock on `resource` can never be granted while the caller keeps the locks that it holds.
+
+    `why` has the cycle in words. Each step of `cycle` has `resource`, `owner` (who waits), `other`
+    (for whom) and `token` (the other's grant, or 0 if the other is ahead in the queue). Leave the
+    enclosing blocks before trying again.
+    """
+
+    def __init__(self, resource: str, cycle: tuple[Wait, ...], why: str) -> None:
+        first = cycle[0]
+        super().__init__(resource, Status.DEADLOCK, first.other, first.token, why)
+        self.args = (resource, cycle, why)
+        self.cycle = cycle
+
+    def __str__(self) -> str:
+        return f"lock {self.resource!r} was not acquired because of a deadlock: {self.why}"
 
 
 class Refused(RaftlockError):

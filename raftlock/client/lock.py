@@ -2,13 +2,15 @@
 
 import asyncio
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Mapping
 from types import TracebackType
-from typing import Any, Protocol
+from typing import Any, Protocol, Self
 
+from raftlock.client.arguments import Seconds
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.handles import Handle, HandleState
-from raftlock.client.errors import LockLost, RaftlockError
+from raftlock.client.errors import Forcing, LockLost, RaftlockError
+from raftlock.client.terms import Claim, claim_of
 
 
 class LockClient(Protocol):
@@ -23,8 +25,11 @@ class LockClient(Protocol):
     def release_later(self, lock: Lock) -> None:
         """Release a lock without waiting for the response."""
 
-    async def change_ttl(self, lock: Lock, ttl: float) -> None:
+    async def change_ttl(self, lock: Lock, ttl: Seconds) -> None:
         """Change a lock's TTL."""
+
+    async def change_metadata(self, lock: Lock, metadata: Mapping[str, str] | None) -> None:
+        """Replace a lock's metadata."""
 
 
 class Lock:
@@ -43,12 +48,15 @@ class Lock:
         self._lost: asyncio.Event | None = None
         """Created on demand, because an Event is larger than the rest of the lock."""
         self._callbacks: tuple[Callable[[Lock], None], ...] = ()
-        handle.on_lost = self._on_lost
         self._body: asyncio.Task[Any] | None = None
         self._cancelling = 0
         self._cancelled = False
+        self._listen()
 
-    async def __aenter__(self) -> Lock:
+    def _listen(self) -> None:
+        self._handle.on_lost = self._on_lost
+
+    async def __aenter__(self) -> Self:
         if self._body is not None:
             raise RuntimeError(
                 "this lock is already in use by a `with` block, which will release it"
@@ -56,7 +64,7 @@ class Lock:
         if not self.held:
             # No block will run, so release now for the sake of any waiters.
             self.release_later()
-            raise LockLost(self.resource, self.token, self.why_lost)
+            raise self.loss()
         body = asyncio.current_task()
         assert body is not None
         self._body, self._cancelling = body, body.cancelling()
@@ -94,9 +102,9 @@ class Lock:
             if (isinstance(error, asyncio.CancelledError) and outer) or isinstance(error, LockLost):
                 return
             if error is None or isinstance(error, asyncio.CancelledError):
-                raise LockLost(self.resource, self.token, self.why_lost) from None
+                raise self.loss() from None
             if isinstance(error, Exception):
-                raise LockLost(self.resource, self.token, self.why_lost) from error
+                raise self.loss() from error
             return
         try:
             await asyncio.shield(self.release())
@@ -112,8 +120,18 @@ class Lock:
 
     @property
     def resource(self) -> str:
-        """The lock's name."""
+        """The lock's name, or the first of its names."""
         return self._handle.resource
+
+    @property
+    def claims(self) -> tuple[Claim, ...]:
+        """What the grant holds of each of its names."""
+        return tuple(claim_of(*claim) for claim in self._handle.claims)
+
+    @property
+    def forcing(self) -> Forcing | None:
+        """Who force-released the lock and why, once this client has been told."""
+        return self._handle.forcing
 
     @property
     def token(self) -> int:
@@ -123,15 +141,13 @@ class Lock:
     @property
     def held(self) -> bool:
         """Whether the lock is still held. It reads the clock, so it is correct even if renewals are stuck."""
-        return (
-            self._handle.state is HandleState.HELD
-            and self.remaining > 0
-            and os.getpid() == self._pid
-        )
+        return self.remaining > 0 and os.getpid() == self._pid
 
     @property
     def remaining(self) -> float:
         """Seconds until the lock is lost unless it is renewed, or 0 if it is not held."""
+        if self._handle.state is not HandleState.HELD or self._released:
+            return 0.0
         return max(0.0, (self._client.deadline_us(self._handle) - client_now_us()) / 1e6)
 
     @property
@@ -153,22 +169,34 @@ class Lock:
     def raise_if_lost(self) -> None:
         """Raise LockLost unless the lock is still held."""
         if self._is_lost or not self.held:
-            raise LockLost(self.resource, self.token, self.why_lost)
+            raise self.loss()
 
     @property
     def overtaken(self) -> bool:
         """Whether the lock ended without being released. It can be true before `lost` is set."""
-        return self._handle.state is not HandleState.RELEASED and not self.held
+        return not self._released and not self.held
+
+    @property
+    def _released(self) -> bool:
+        return self._handle.state is HandleState.RELEASED
 
     @property
     def why_lost(self) -> str:
         """Why the lock ended. It has no meaning while the lock is held."""
-        if self._handle.state is HandleState.RELEASED:
+        if self._released:
             return "it was released"
+        if self.forcing is not None:
+            return f"it was {self.forcing}"
         return self._handle.why_lost or "its deadline passed"
+
+    def loss(self) -> LockLost:
+        """Internal: return the exception that says why the lock ended."""
+        return LockLost(self.resource, self.token, self.why_lost, self.forcing)
 
     async def release(self) -> None:
         """Release the lock. This does nothing if it was already released.
+
+        Before its `min_hold` is over, the name stays taken until then.
 
         Raises:
             OutcomeUnknown: No node responded within `request_timeout`. The release is retried in
@@ -181,7 +209,7 @@ class Lock:
         """Release the lock in the background, without waiting for the response."""
         self._client.release_later(self)
 
-    async def change_ttl(self, ttl: float) -> None:
+    async def change_ttl(self, ttl: Seconds) -> None:
         """Set the lease's TTL to `ttl` seconds, counted from now.
 
         Raises:
@@ -189,6 +217,15 @@ class Lock:
             LockLost: The lock is no longer held.
         """
         await self._client.change_ttl(self, ttl)
+
+    async def change_metadata(self, metadata: Mapping[str, str] | None) -> None:
+        """Replace the lock's metadata. The change is logged, and leaves the lease as it is.
+
+        Raises:
+            LockLost: The lock is no longer held, or was force-released and is expiring.
+            OutcomeUnknown: No node responded in time. The change may still take effect.
+        """
+        await self._client.change_metadata(self, metadata)
 
     def _on_lost(self, handle: Handle) -> None:
         del handle
@@ -212,37 +249,27 @@ class Lock:
         return self._handle
 
 
-class Holding:
-    """The context manager that `AsyncClient.lock` returns."""
+class Reentry(Lock):
+    """A lock that was entered again. It shares the outer lock's grant, and never releases it."""
 
-    def __init__(self, acquire: Callable[[], Coroutine[Any, Any, Lock]]) -> None:
-        self._acquire = acquire
-        self._in_use = False
-        self._lock: Lock | None = None
+    def __init__(self, client: LockClient, outer: Lock) -> None:
+        self._outer = outer
+        self._left = False
+        super().__init__(client, outer.handle)
 
-    async def __aenter__(self) -> Lock:
-        # Check before acquiring, or two tasks that share this object would release each other's
-        # locks.
-        if self._in_use:
-            raise RuntimeError(
-                "this context manager is in use: call client.lock() once for each block"
-            )
-        self._in_use = True
-        try:
-            self._lock = await self._acquire()
-            return await self._lock.__aenter__()
-        except BaseException:
-            self._in_use = False
-            raise
+    def _listen(self) -> None:
+        self._outer.on_lost(self._outer_lost)
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        assert self._lock is not None
-        try:
-            await self._lock.__aexit__(kind, error, trace)
-        finally:
-            self._in_use = False
+    def _outer_lost(self, outer: Lock) -> None:
+        self._on_lost(outer.handle)
+
+    @property
+    def _released(self) -> bool:
+        return self._left or super()._released
+
+    def leave(self) -> None:
+        """End the re-entry."""
+        # One that was lost stays lost, as a lock does that is released too late.
+        self._left = self._left or self.held
+        outer = self._outer
+        outer._callbacks = tuple(each for each in outer._callbacks if each != self._outer_lost)

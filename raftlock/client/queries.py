@@ -6,7 +6,8 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 from raftlock.client import arguments
-from raftlock.client.errors import OutcomeUnknown, refusal
+from raftlock.client.arguments import Seconds
+from raftlock.client.errors import BadRequest, OutcomeUnknown, forcing_of, refusal
 from raftlock.client.records import (
     AuditPage,
     AuditQuestion,
@@ -15,10 +16,21 @@ from raftlock.client.records import (
     audit_request,
     check_no_gap,
 )
-from raftlock.client.values import LockInfo, Members, lock_info, members_info
+from raftlock.client.values import (
+    Description,
+    LockDetails,
+    LockInfo,
+    Members,
+    lock_details,
+    lock_info,
+    members_info,
+)
 from raftlock_wire import limits
-from raftlock_wire.messages import ListBy, Op
+from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
+
+_BEFORE_CLAIMS = {ListBy.HOLDERS_BY_PREFIX: ListBy.PREFIX, ListBy.HOLDERS_BY_OWNER: ListBy.OWNER}
+"""The same lists on a node whose version has only exclusive locks."""
 
 
 class Queries(ABC):
@@ -45,7 +57,7 @@ class Queries(ABC):
         return status is Status.OK
 
     async def check(self, resource: str, token: int) -> bool:
-        """Return whether `token` is the current grant of `resource`.
+        """Return whether `token` is a current grant of `resource`.
 
         The read is linearizable, but the result can be out of date when it arrives, so it does not
         replace fencing.
@@ -54,14 +66,78 @@ class Queries(ABC):
         answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token))
         return bool(answer[1] == Status.OK)
 
-    async def get(self, resource: str, *, stale: bool = False) -> LockInfo | None:
-        """Return the lock's current grant, or None if it is free.
+    async def get(self, resource: str, *, stale: bool = False) -> LockDetails | None:
+        """Return a name's oldest holder, with all its `holders` and its `queue`, or None if it is free.
 
         With `stale`, the connected node responds from its own table, which may be out of date.
         """
-        arguments.resource(resource)
+        return lock_details(await self.describe(resource, stale=stale))
+
+    async def describe(
+        self, resource: str, *, stale: bool = False, entries_max: int | None = None
+    ) -> Description:
+        """Return a name's holders, queue and recent force-releases, even if it is free.
+
+        Entries are fetched in pages of up to 1,000. Each page is consistent, but the name may change
+        between pages.
+
+        Args:
+            stale: As for `get`.
+            entries_max: Fetch at most this many entries, holders before waiters.
+        """
+        resource = arguments.resource(resource)
+        left = limits.NUMBER_MAX
+        if entries_max is not None:
+            left = arguments.integer("entries_max", entries_max, 1, left)
+        try:
+            first = page = await self._describe_page(resource, "", left, stale)
+        except BadRequest as error:
+            if error.field != "code":
+                raise
+            return await self._describe_exclusive(resource, stale)
+        # By the acquire's key, because a waiter can be repeated from one page to the next.
+        found = {info[5:8]: info for info in page[8]}
+        while page[9] and len(found) < left:
+            page = await self._describe_page(resource, page[9], left - len(found), stale)
+            found |= {info[5:8]: info for info in page[8]}
+        infos = [lock_info(info) for info in found.values()]
+        holder_count, weight, limit, waiters = first[4:8]
+        return Description(
+            resource=resource,
+            holders=tuple(info for info in infos if info.state is not GrantState.WAITING),
+            queue=tuple(info for info in infos if info.state is GrantState.WAITING),
+            forcings=tuple(map(forcing_of, first[10])),
+            holder_count=holder_count,
+            waiters=waiters,
+            weight=weight,
+            limit=limit or None,
+        )
+
+    async def _describe_page(
+        self, resource: str, cursor: str, count: int, stale: bool
+    ) -> tuple[Any, ...]:
+        count = min(count, limits.LIST_PAGE_MAX)
+        return await self._request(lambda i: (int(Op.DESCRIBE), i, resource, cursor, count, stale))
+
+    async def _describe_exclusive(self, resource: str, stale: bool) -> Description:
+        """Describe a name as well as a node that does not know DESCRIBE can."""
+        info = await self._oldest_holder(resource, stale)
+        holders = () if info is None else (lock_info(info, exclusive=True),)
+        return Description(
+            resource=resource,
+            holders=holders,
+            queue=(),
+            forcings=(),
+            holder_count=len(holders),
+            waiters=sum(holder.waiters for holder in holders),
+            weight=len(holders),
+            limit=len(holders) or None,
+        )
+
+    async def _oldest_holder(self, resource: str, stale: bool = False) -> tuple[Any, ...] | None:
         answer = await self._request(lambda i: (int(Op.GET), i, resource, stale))
-        return None if answer[4] is None else lock_info(answer[4])
+        info: tuple[Any, ...] | None = answer[4]
+        return info
 
     async def list(
         self,
@@ -69,14 +145,18 @@ class Queries(ABC):
         prefix: str = "",
         owner: str | None = None,
         session: int | None = None,
+        waiting: bool = False,
         stale: bool = False,
     ) -> list[LockInfo]:
-        """Return all locks, filtered by at most one of `prefix`, `owner` and `session`.
+        """Return every holder of every name, filtered by at most one of `prefix`, `owner` and `session`.
 
-        A session's list includes its offers and waiters. Locks are fetched in pages of up to 1,000.
-        Each page is consistent, but the table may change between pages.
+        With `owner` and `waiting=True`, return that owner's waiters instead. A session's list
+        includes its offers and waiters, each under its first name only. Locks are fetched in pages
+        of up to 1,000. Each page is consistent, but the table may change between pages.
         """
-        pages = self.list_pages(prefix=prefix, owner=owner, session=session, stale=stale)
+        pages = self.list_pages(
+            prefix=prefix, owner=owner, session=session, waiting=waiting, stale=stale
+        )
         return [info async for page in pages for info in page]
 
     async def list_pages(
@@ -85,30 +165,40 @@ class Queries(ABC):
         prefix: str = "",
         owner: str | None = None,
         session: int | None = None,
+        waiting: bool = False,
         stale: bool = False,
     ) -> AsyncIterator[builtins.list[LockInfo]]:
         """Yield the result of `list` one page at a time. A page may be empty."""
         if (prefix != "") + (owner is not None) + (session is not None) > 1:
             raise ValueError("list: pass at most one of prefix, owner and session")
-        by: ListBy = ListBy.PREFIX
+        arguments.flag("waiting", waiting)
+        if waiting and owner is None:
+            raise ValueError("waiting: True requires an owner; `get` shows the queue of a name")
+        by: ListBy = ListBy.HOLDERS_BY_PREFIX
         what: str | int = prefix
         if owner is not None:
-            by, what = ListBy.OWNER, owner
+            by, what = ListBy.WAITERS_BY_OWNER if waiting else ListBy.HOLDERS_BY_OWNER, owner
         elif session is not None:
             by, what = ListBy.SESSION, session
         if type(arguments.plain(what)) is not (int if by is ListBy.SESSION else str):
             raise ValueError(
-                f"{by.name.lower()}: {what!r} is not {'an integer' if by is ListBy.SESSION else 'a string'}"
+                f"{by.name.lower().rpartition('_')[2]}: {what!r} is not {'an integer' if by is ListBy.SESSION else 'a string'}"
             )
         cursor = ""
         while True:
             page = cursor
 
-            def build(i: int, page: str = page) -> tuple[Any, ...]:
+            def build(i: int, by: ListBy = by, page: str = page) -> tuple[Any, ...]:
                 return (int(Op.LIST), i, int(by), what, page, limits.LIST_PAGE_MAX, stale)
 
-            answer = await self._request(build)
-            yield [lock_info(info) for info in answer[4]]
+            try:
+                answer = await self._request(build)
+            except BadRequest as error:
+                if error.field != "by" or cursor or by not in _BEFORE_CLAIMS:
+                    raise
+                by = _BEFORE_CLAIMS[by]
+                continue
+            yield [lock_info(info, exclusive=by in _BEFORE_CLAIMS.values()) for info in answer[4]]
             cursor = answer[5]
             if not cursor:
                 return
@@ -240,7 +330,7 @@ class Queries(ABC):
         text = str(arguments.plain(value))
         await self._request(lambda i: (int(Op.CHANGE_SETTING), i, setting, text, reason))
 
-    async def shorten_recovery_wait(self, remaining: float, *, reason: str) -> float:
+    async def shorten_recovery_wait(self, remaining: Seconds, *, reason: str) -> float:
         """Cut the wait after `raftlock recover` to `remaining` seconds. Return the seconds left.
 
         It never lengthens the wait. It is safe only if every lock and session of the old cluster

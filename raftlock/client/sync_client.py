@@ -3,34 +3,40 @@
 Each process that uses a Client starts its own Engine, which holds that thread.
 """
 
-import builtins
 import os
 import sys
 import warnings
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
-from raftlock.client import arguments
-from raftlock.client.arguments import DEFAULT_ENDPOINTS, Tls
+from raftlock.client import arguments, environment
+from raftlock.client.arguments import DEFAULT_ENDPOINTS, Seconds, Tls
 from raftlock.client.async_client import CLOSE_TIMEOUT_S, REQUEST_TIMEOUT_S, AsyncClient
-from raftlock.client.core.acquire import AcquireResult, check_taken
-from raftlock.client.errors import ClientClosed, NotAcquired
+from raftlock.client.core.results import AcquireResult, check_taken, not_acquired
+from raftlock.client.environment import ClientOptions
+from raftlock.client.errors import ClientClosed
 from raftlock.client.lock import Lock
-from raftlock.client.records import AuditPage, AuditQuestion, Record, check_no_gap
-from raftlock.client.sync_lock import SyncHolding, SyncLock
+from raftlock.client.nesting import current_caller
+from raftlock.client.sync_blocks import SyncHolding
+from raftlock.client.sync_lock import SyncLock
+from raftlock.client.sync_queries import SyncQueries
+from raftlock.client.terms import Names, Options, Terms, terms
 from raftlock.client.threads.engine import Engine
-from raftlock.client.values import LockInfo, Members
 from raftlock.transport.threads import unpatched
 from raftlock_wire import limits
+
+if TYPE_CHECKING:
+    from raftlock.client.observe.sync_election import SyncElection
+    from raftlock.client.observe.sync_watch import SyncWatch
 
 _mutex = unpatched("_thread", "RLock")()
 """Guards starting and closing any Client. Reentrant, as finalizers and signal handlers may close.
 """
 
 
-class Client:
+class Client(SyncQueries):
     """A thread-safe client for programs that do not use asyncio.
 
     It connects on first use and keeps one connection and one session. A background thread renews
@@ -52,9 +58,9 @@ class Client:
         self,
         endpoints: str | Iterable[str] = DEFAULT_ENDPOINTS,
         *,
-        session_ttl: float = limits.SESSION_TTL_MS_DEFAULT / 1_000,
+        session_ttl: Seconds = limits.SESSION_TTL_MS_DEFAULT / 1_000,
         owner: str | None = None,
-        request_timeout: float = REQUEST_TIMEOUT_S,
+        request_timeout: Seconds = REQUEST_TIMEOUT_S,
         tls: Tls = None,
         access_key: str | None = None,
     ) -> None:
@@ -84,6 +90,19 @@ class Client:
             access_key=access_key,
         )
         self._make()  # Validate the arguments now, not at first use.
+
+    @classmethod
+    def from_env(cls, **options: Unpack[ClientOptions]) -> Self:
+        """Create a client from the environment variables that the command line reads.
+
+        They are `RAFTLOCK_ENDPOINTS`, `RAFTLOCK_TLS_CA`, `RAFTLOCK_TLS_CERT`, `RAFTLOCK_TLS_KEY`,
+        and `RAFTLOCK_ACCESS_KEY_FILE` or else `RAFTLOCK_ACCESS_KEY`. It also takes the constructor's
+        arguments, which override them.
+
+        Raises:
+            ValueError: A variable or an argument is invalid, or a file cannot be used.
+        """
+        return cls(**environment.completed(options))
 
     # Lifecycle
 
@@ -121,8 +140,10 @@ class Client:
             what = "unclosed raftlock Client: locks that it still holds are renewed until the program ends"
             warnings.warn(what, ResourceWarning, stacklevel=1, source=self)
 
-    def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:
+    def close(self, *, timeout: Seconds = CLOSE_TIMEOUT_S) -> None:
         """Release all locks and close the session, waiting at most `timeout` seconds.
+
+        A lock whose `min_hold` is not over stays taken until it is.
 
         Locks that could not be released by then are left to expire. It is safe to call from
         `__del__`.
@@ -134,7 +155,7 @@ class Client:
             self._closed = True
             engine, self._engine = self._engine, None
         if engine is not None and engine.pid == os.getpid():
-            engine.close(timeout)
+            engine.close(arguments.seconds(timeout))
             engine.join()
 
     def _running(self) -> Engine:
@@ -154,62 +175,58 @@ class Client:
 
     # Locks
 
-    def lock(
-        self,
-        resource: str,
-        *,
-        ttl: float | None = None,
-        wait: float = 0.0,
-        owner: str | None = None,
-        metadata: Mapping[str, str] | None = None,
-    ) -> SyncHolding:
+    def lock(self, resource: Names, **options: Unpack[Options]) -> SyncHolding:
         """Return a context manager that acquires a lock, yields a `SyncLock` and releases it.
 
         The block is not interrupted if the lock is lost, so call `lock.raise_if_lost()` before each
-        step that needs it.
+        step that needs it. The result is also a decorator, with which each call takes the lock.
+        Times are seconds or a `timedelta`.
 
         Args:
-            resource: The lock's name, 1 to 512 bytes of UTF-8.
+            resource: The lock's name, 1 to 512 bytes of UTF-8, or a `Claim`, or a list of 1 to 64 of
+                either. A list is granted all at once, under one token and one lease.
+            shared: Hold each name together with other shared holders.
+            limit: Make each name a semaphore, whose holders weigh at most this much together, from
+                1 to 1,000,000,000.
+            weight: How much of the `limit` to take.
             ttl: Seconds, from 0.1 to 86,400, of a lease that is renewed automatically. With None,
                 the lock is tied to the client's session.
-            wait: Seconds to wait in the queue, up to 86,400. With 0, the call does not wait.
+            wait: Seconds to wait in the queue, up to 86,400, or `math.inf`. With 0, the call does
+                not wait.
             owner: Overrides the client's `owner` for this lock.
             metadata: Strings that `get` and `list` show, up to 64 keys and 1,024 bytes when
                 encoded.
+            reentrant: If this thread or task already holds the lock, use the same grant. The
+                outermost block releases it.
+            min_hold: Keep the name taken for this many seconds after the grant, up to 86,400, even
+                if the block ends or the process dies. Without a `ttl`, the lease uses `session_ttl`.
 
         Raises:
+            ValueError: An argument is invalid.
             NotAcquired: The lock was not granted within `wait` seconds.
+            Deadlock: It cannot be granted while this thread or task stays in its enclosing blocks.
             LockLost: The lock was lost before the block ended.
             Unavailable: No node accepted the request in time.
             OutcomeUnknown: No node responded in time to the acquire, or to the release.
         """
+        wanted = terms(resource, True, True, **options)
 
-        def acquired() -> SyncLock:
-            result = self._acquire(
-                resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=True
-            )
+        def acquired(kind: type[SyncLock]) -> SyncLock:
+            result = self._take(wanted, kind)
             if isinstance(result, AcquireResult):
-                raise NotAcquired(
-                    resource, result.status, result.holder, result.holder_token, result.why
-                )
+                raise not_acquired(result)
             return result
 
         return SyncHolding(acquired)
 
     def acquire(
-        self,
-        resource: str,
-        *,
-        ttl: float | None = None,
-        wait: float = 0.0,
-        owner: str | None = None,
-        metadata: Mapping[str, str] | None = None,
-        renew: bool = True,
+        self, resource: Names, *, renew: bool = True, **options: Unpack[Options]
     ) -> SyncLock | None:
-        """Acquire a lock. Return None if someone else still holds it after `wait` seconds.
+        """Acquire a lock. Return None if it is still taken after `wait` seconds.
 
         It takes the arguments of `lock`, and `renew`. Release the result with `release()`, or use
-        it as a context manager.
+        it as a context manager. Unlike a block of `lock`, it is not counted when deadlocks are
+        looked for, since any thread or task may release it.
 
         Args:
             renew: With False, which requires a `ttl`, the lease is not renewed and `close` does not
@@ -217,54 +234,33 @@ class Client:
                 and `on_lost` do not.
 
         Raises:
+            Deadlock: Waiting inside the caller's blocks would never end.
             Unavailable: The cluster did not accept the request in time.
             OutcomeUnknown: No node responded in time. The acquire is cancelled in the background.
         """
-        result = self._acquire(
-            resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
-        )
+        result = self.try_acquire(resource, renew=renew, **options)
         if isinstance(result, SyncLock):
             return result
         check_taken(result)
         return None
 
     def try_acquire(
-        self,
-        resource: str,
-        *,
-        ttl: float | None = None,
-        wait: float = 0.0,
-        owner: str | None = None,
-        metadata: Mapping[str, str] | None = None,
-        renew: bool = True,
+        self, resource: Names, *, renew: bool = True, **options: Unpack[Options]
     ) -> SyncLock | AcquireResult:
-        """Like `acquire`, including `wait`, but return an `AcquireResult` with the reason instead of None."""
-        return self._acquire(
-            resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
-        )
+        """Like `acquire`, including `wait`, but return an `AcquireResult` instead of None or `Deadlock`."""
+        return self._take(terms(resource, False, renew, **options), SyncLock)
 
-    def _acquire(
-        self,
-        resource: str,
-        *,
-        ttl: float | None,
-        wait: float,
-        owner: str | None,
-        metadata: Mapping[str, str] | None,
-        renew: bool,
-    ) -> SyncLock | AcquireResult:
-        engine = self._running()
+    def _take(self, wanted: Terms, kind: type[SyncLock]) -> SyncLock | AcquireResult:
+        engine, caller = self._running(), current_caller()
 
         async def work() -> SyncLock | AcquireResult:
-            result = await engine.client.try_acquire(
-                resource, ttl=ttl, wait=wait, owner=owner, metadata=metadata, renew=renew
-            )
+            result = await engine.client.take(wanted, caller)
             # Create it on the loop, so that it is listening before a loss can be reported.
-            return SyncLock(engine, result, self) if isinstance(result, Lock) else result
+            return kind(engine, result, self) if isinstance(result, Lock) else result
 
         def unwanted(result: SyncLock | AcquireResult) -> None:
             if isinstance(result, SyncLock):
-                result.release_later()
+                result.abandon()
 
         return engine.run(work, unwanted)
 
@@ -272,211 +268,50 @@ class Client:
         """Release a lock, as `lock.release()` does."""
         lock.release()
 
-    def change_ttl(self, lock: SyncLock, ttl: float) -> None:
+    def change_ttl(self, lock: SyncLock, ttl: Seconds) -> None:
         """Change a lock's TTL, in seconds, as `lock.change_ttl(ttl)` does."""
         lock.change_ttl(ttl)
 
-    # By name and token
+    def change_metadata(self, lock: SyncLock, metadata: Mapping[str, str] | None) -> None:
+        """Replace a lock's metadata, as `lock.change_metadata(metadata)` does."""
+        lock.change_metadata(metadata)
 
     def release_token(self, resource: str, token: int) -> bool:
         """Release a lock by its token, from any process. Return whether the token held the lock.
 
         Use this only for your own locks: a holder keeps working until it notices. To take a lock
-        from someone else, use `force_release`.
+        from someone else, use `force_release`. It also ends a `min_hold`.
         """
         return self._ask(lambda client: client.release_token(resource, token))
 
-    def renew_token(self, resource: str, token: int) -> bool:
-        """Renew a lease once by its token, from any process. Return whether it was renewed.
+    # Watches and elections. Their modules are imported on first use, to keep start-up short.
 
-        False means that the token does not hold the lock, or that the lock was force-released and
-        is expiring. `check` tells the two apart.
-        """
-        return self._ask(lambda client: client.renew_token(resource, token))
+    def watch(
+        self, name: str | None = None, *, prefix: str | None = None, cursor: str | None = None
+    ) -> SyncWatch:
+        """Return an iterator of the changes of one lock, or of all locks under a prefix.
 
-    def check(self, resource: str, token: int) -> bool:
-        """Return whether `token` is the current grant of `resource`.
-
-        The read is linearizable, but the result can be out of date when it arrives, so it does not
-        replace fencing.
-        """
-        return self._ask(lambda client: client.check(resource, token))
-
-    def get(self, resource: str, *, stale: bool = False) -> LockInfo | None:
-        """Return the lock's current grant, or None if it is free.
-
-        With `stale`, the connected node responds from its own table, which may be out of date.
-        """
-        return self._ask(lambda client: client.get(resource, stale=stale))
-
-    def list(
-        self,
-        *,
-        prefix: str = "",
-        owner: str | None = None,
-        session: int | None = None,
-        stale: bool = False,
-    ) -> list[LockInfo]:
-        """Return all locks, filtered by at most one of `prefix`, `owner` and `session`.
-
-        A session's list includes its offers and waiters. Locks are fetched in pages of up to 1,000.
-        Each page is consistent, but the table may change between pages.
-        """
-        return self._ask(
-            lambda client: client.list(prefix=prefix, owner=owner, session=session, stale=stale)
-        )
-
-    def list_pages(
-        self,
-        *,
-        prefix: str = "",
-        owner: str | None = None,
-        session: int | None = None,
-        stale: bool = False,
-    ) -> Iterator[builtins.list[LockInfo]]:
-        """Yield the result of `list` one page at a time. A page may be empty."""
-        engine = self._running()
-        pages = engine.client.list_pages(prefix=prefix, owner=owner, session=session, stale=stale)
-
-        async def next_page() -> builtins.list[LockInfo] | None:
-            return await anext(pages, None)
-
-        while (page := engine.run(next_page)) is not None:
-            yield page
-
-    def force_release(self, resource: str, token: int, *, reason: str, now: bool = False) -> bool:
-        """Take a lock away from its holder. Return whether the token held the lock.
+        It begins with the current holders, and then yields each `Change` once, in log order. If its
+        node fails, it resumes on another by itself. A watch shows the past, so it proves no ownership.
 
         Args:
-            reason: Recorded in the audit log, 1 to 1,024 bytes.
-            now: By default, renewals are refused and the lease expires. With True, the lock is
-                released at once, while its holder may still be working.
-        """
-        return self._ask(
-            lambda client: client.force_release(resource, token, reason=reason, now=now)
-        )
-
-    # The audit log
-
-    def audit_page(
-        self,
-        question: AuditQuestion | None = None,
-        *,
-        from_index: int = 1,
-        from_position: int = 0,
-        limit: int = limits.AUDIT_PAGE_MAX,
-    ) -> AuditPage:
-        """Return up to `limit` matching records from the connected node's audit log.
-
-        To continue, pass the page's `next_index` and `next_position` as `from_index` and
-        `from_position`.
-        """
-        return self._ask(
-            lambda client: client.audit_page(
-                question, from_index=from_index, from_position=from_position, limit=limit
-            )
-        )
-
-    def audit_records(
-        self, question: AuditQuestion | None = None, *, from_index: int = 1
-    ) -> Iterator[Record]:
-        """Yield the matching records from the connected node's audit log, in log order.
-
-        It stops at the newest record. An operation appears within a second of its response.
+            name: The lock's name.
+            prefix: Instead of `name`, the start of the names. An empty prefix matches all.
+            cursor: Continue after this `cursor` of a change or a watch, without the holders.
 
         Raises:
-            RecordsMissing: The node's audit log has a gap.
+            Unavailable: From the iterator: no node accepted the watch within `request_timeout`.
+            Forbidden: From the iterator: the client may not read these names.
         """
-        page, position = None, 0
-        while page is None or not page.complete:
-            page = self.audit_page(question, from_index=from_index, from_position=position)
-            check_no_gap(page, from_index)
-            yield from page.records
-            from_index, position = page.next_index, page.next_position
+        from raftlock.client.observe.sync_watch import SyncWatch
 
-    # Membership
+        return SyncWatch(self._running(), self, name, prefix, cursor)
 
-    def members(self) -> Members:
-        """Return the cluster's members, as the leader sees them."""
-        return self._ask(lambda client: client.members())
+    def election(self, name: str) -> SyncElection:
+        """Return the election on the lock `name`, to campaign in it or to find its leader."""
+        from raftlock.client.observe.sync_election import SyncElection
 
-    def add_member(
-        self,
-        node_id: int,
-        *,
-        incarnation: str,
-        peer_address: str,
-        client_address: str,
-        reason: str,
-    ) -> None:
-        """Add a node as a learner, or update a member's addresses. The call is idempotent.
-
-        Args:
-            incarnation: The ID of the node's data directory, as the node reports it.
-            reason: Recorded in the audit log.
-
-        Raises:
-            ChangeRefused: The cluster cannot make the change now.
-        """
-        self._ask(
-            lambda client: client.add_member(
-                node_id,
-                incarnation=incarnation,
-                peer_address=peer_address,
-                client_address=client_address,
-                reason=reason,
-            )
-        )
-
-    def promote_member(self, node_id: int, *, incarnation: str, reason: str) -> None:
-        """Make a learner a voter.
-
-        Raises:
-            ChangeRefused: With the cause `behind`, the learner has not caught up yet.
-        """
-        self._ask(
-            lambda client: client.promote_member(node_id, incarnation=incarnation, reason=reason)
-        )
-
-    def remove_member(self, node_id: int, *, incarnation: str, reason: str) -> None:
-        """Remove a member. The call is idempotent, and the node's data directory can never rejoin.
-
-        Raises:
-            ChangeRefused: Too few of the remaining voters are up to date to form a quorum.
-        """
-        self._ask(
-            lambda client: client.remove_member(node_id, incarnation=incarnation, reason=reason)
-        )
-
-    # Cluster settings
-
-    def settings(self) -> dict[str, int | str]:
-        """Return the cluster-wide settings by name."""
-        return self._ask(lambda client: client.settings())
-
-    def change_setting(self, setting: str, value: int | str, *, reason: str) -> None:
-        """Change a cluster-wide setting. `reason` is recorded in the audit log.
-
-        Raises:
-            BadRequest: The setting is unknown or the value is invalid.
-            ChangeRefused: A member runs a version that does not support the change.
-        """
-        self._ask(lambda client: client.change_setting(setting, value, reason=reason))
-
-    def shorten_recovery_wait(self, remaining: float, *, reason: str) -> float:
-        """Cut the wait after `raftlock recover` to `remaining` seconds. Return the seconds left.
-
-        It never lengthens the wait. It is safe only if every lock and session of the old cluster
-        will have expired by then.
-
-        Raises:
-            ChangeRefused: A member runs a version that does not support the change.
-        """
-        return self._ask(lambda client: client.shorten_recovery_wait(remaining, reason=reason))
-
-    def _ask[Value](self, ask: Callable[[AsyncClient], Coroutine[Any, Any, Value]]) -> Value:
-        engine = self._running()
-        return engine.run(lambda: ask(engine.client))
+        return SyncElection(self, name)
 
 
 def _after_fork_in_child() -> None:

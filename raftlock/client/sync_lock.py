@@ -3,14 +3,16 @@
 import contextlib
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import NoReturn
+from typing import NoReturn, Self
 
+from raftlock.client.arguments import Seconds
 from raftlock.client.core.handles import HandleState
-from raftlock.client.errors import ClientClosed, LockLost, RaftlockError
+from raftlock.client.errors import ClientClosed, Forcing, LockLost, RaftlockError
 from raftlock.client.lock import Lock
+from raftlock.client.terms import Claim
 from raftlock.client.threads.engine import Engine
 from raftlock.client.threads.latch import Latch
 from raftlock.client.threads.loop_thread import Callbacks, can_wait
@@ -61,7 +63,7 @@ class SyncLock:
         self._entered = False
         lock.on_lost(self._loss.happened)
 
-    def __enter__(self) -> SyncLock:
+    def __enter__(self) -> Self:
         if self._entered:
             raise RuntimeError(
                 "this lock is already in use by a `with` block, which will release it"
@@ -100,7 +102,7 @@ class SyncLock:
         # Release only now. Any earlier, the next holder could have overlapped the block (L11).
         self.leave()
         if error is None or (isinstance(error, Exception) and not isinstance(error, LockLost)):
-            raise LockLost(self.resource, self.token, why) from error
+            raise LockLost(self.resource, self.token, why, self.forcing) from error
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
@@ -113,8 +115,18 @@ class SyncLock:
 
     @property
     def resource(self) -> str:
-        """The lock's name."""
+        """The lock's name, or the first of its names."""
         return self._lock.resource
+
+    @property
+    def claims(self) -> tuple[Claim, ...]:
+        """What the grant holds of each of its names."""
+        return self._lock.claims
+
+    @property
+    def forcing(self) -> Forcing | None:
+        """Who force-released the lock and why, once this client has been told."""
+        return self._lock.forcing
 
     @property
     def token(self) -> int:
@@ -153,7 +165,7 @@ class SyncLock:
     def raise_if_lost(self) -> None:
         """Raise LockLost unless the lock is still held."""
         if not self.held:
-            raise LockLost(self.resource, self.token, self.why_lost)
+            raise LockLost(self.resource, self.token, self.why_lost, self.forcing)
 
     @property
     def overtaken(self) -> bool:
@@ -171,6 +183,8 @@ class SyncLock:
 
     def release(self) -> None:
         """Release the lock. This does nothing if it was already released.
+
+        Before its `min_hold` is over, the name stays taken until then.
 
         Raises:
             OutcomeUnknown: No node responded within `request_timeout`. The release is retried in
@@ -194,11 +208,11 @@ class SyncLock:
             with contextlib.suppress(ClientClosed):
                 self._engine.post(self._lock.release_later)
 
-    def release_later(self) -> None:
-        """Internal: release the lock without waiting. Call it only on the client's event loop."""
-        self._lock.release_later()
+    def abandon(self) -> None:
+        """Internal: give back a lock that its caller never received. Call it only on the loop."""
+        self._engine.client.abandon(self._lock)
 
-    def change_ttl(self, ttl: float) -> None:
+    def change_ttl(self, ttl: Seconds) -> None:
         """Set the lease's TTL to `ttl` seconds, counted from now.
 
         Raises:
@@ -209,41 +223,13 @@ class SyncLock:
             self.raise_if_lost()
         self._engine.run(partial(self._lock.change_ttl, ttl))
 
+    def change_metadata(self, metadata: Mapping[str, str] | None) -> None:
+        """Replace the lock's metadata. The change is logged, and leaves the lease as it is.
 
-class SyncHolding:
-    """The context manager that `Client.lock` returns."""
-
-    def __init__(self, acquire: Callable[[], SyncLock]) -> None:
-        self._acquire = acquire
-        self._in_use = threading.Lock()
-        self._lock: SyncLock | None = None
-
-    def __enter__(self) -> SyncLock:
-        # Check before acquiring, or two threads that share this object would release each other's
-        # locks.
-        if not self._in_use.acquire(blocking=False):
-            raise RuntimeError(
-                "this context manager is in use: call client.lock() once for each block"
-            )
-        try:
-            self._lock = None
-            self._lock = self._acquire()
-            return self._lock.__enter__()
-        except BaseException:
-            if self._lock is not None:
-                # Interrupted after the acquire, so no block will release the lock.
-                self._lock.leave()
-            self._in_use.release()
-            raise
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        assert self._lock is not None
-        try:
-            self._lock.__exit__(kind, error, trace)
-        finally:
-            self._in_use.release()
+        Raises:
+            LockLost: The lock is no longer held, or was force-released and is expiring.
+            OutcomeUnknown: No node responded in time. The change may still take effect.
+        """
+        if self._elsewhere:
+            self.raise_if_lost()
+        self._engine.run(partial(self._lock.change_metadata, metadata))

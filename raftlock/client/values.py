@@ -1,8 +1,11 @@
 """The results of the client's queries."""
 
-from dataclasses import dataclass
+import time
+from dataclasses import dataclass, fields
 from typing import Any
 
+from raftlock.client.errors import Forcing
+from raftlock.client.terms import Claim, claim_of
 from raftlock_wire.messages import GrantState
 
 
@@ -15,7 +18,7 @@ class LockInfo:
     state: GrantState
     """`HELD`, `OFFERED` (to a waiter), `ENDING` (force-released and expiring) or `WAITING`."""
     token: int
-    """The fencing token."""
+    """The fencing token, or 0 for a waiter."""
     rev: int
     """The lease's revision."""
     owner: str
@@ -25,21 +28,90 @@ class LockInfo:
     ttl: float | None
     """Seconds, or None if the lock is tied to its session."""
     since: float
-    """When it was granted, in seconds since the Unix epoch. For display only."""
+    """When it was granted or began to wait, in seconds since the Unix epoch. For display only."""
     principal: str
     """The holder's authenticated name, or an empty string."""
     address: str
     """The holder's network address."""
     metadata: dict[str, str]
-    """What the holder passed when it acquired the lock."""
+    """What the holder passed when it acquired the lock, or last changed it to."""
     waiters: int
     """The number of waiters."""
     expires_in: float | None
     """Estimated seconds until it expires, or None if unknown or tied to a session."""
+    claim: Claim | None = None
+    """What it asked of this name. None in a session's list, which does not say."""
+    names: int = 1
+    """How many names it has claimed at once. A session's list always says 1."""
+    offer: bool = False
+    """Whether it was offered to a waiter that has not taken it up, even if it is `ENDING`."""
+
+    @property
+    def age(self) -> float:
+        """Seconds since it was granted or began to wait, by this machine's clock."""
+        return max(0.0, time.time() - self.since)
 
 
-def lock_info(info: tuple[Any, ...]) -> LockInfo:
-    """Decode the protocol's info tuple."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LockDetails(LockInfo):
+    """What `get` returns: the `LockInfo` of a name's oldest holder, and everyone else.
+
+    If the name has waiters but no holder, `state` is `WAITING`, `token` is 0 and `owner` is empty.
+    """
+
+    holders: tuple[LockInfo, ...]
+    """All holders, oldest first."""
+    queue: tuple[LockInfo, ...]
+    """The waiters, in the order in which they will be served."""
+    forcings: tuple[Forcing, ...]
+    """Up to 8 recent force-releases of this name, latest first."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Description:
+    """What `describe` returns. The totals can briefly include entries of ended sessions."""
+
+    resource: str
+    """The lock's name."""
+    holders: tuple[LockInfo, ...]
+    """The holders, oldest first."""
+    queue: tuple[LockInfo, ...]
+    """The waiters, in the order in which they will be served."""
+    forcings: tuple[Forcing, ...]
+    """Up to 8 recent force-releases of this name, latest first."""
+    holder_count: int
+    """The number of holders, including those beyond `entries_max`."""
+    waiters: int
+    """The number of waiters, including those beyond `entries_max`."""
+    weight: int
+    """The total weight of the holders."""
+    limit: int | None
+    """The smallest limit that a holder has stated, or None."""
+
+
+def lock_details(description: Description) -> LockDetails | None:
+    """Return what `get` shows of a description, or None if the name is free."""
+    if description.holders:
+        oldest = description.holders[0]
+    elif description.queue:
+        # Not the first waiter's fields: a caller that knows only holders would take it for one.
+        oldest = LockInfo(
+            resource=description.resource, state=GrantState.WAITING, token=0, rev=0, owner="",
+            session=0, ttl=None, since=description.queue[0].since, principal="", address="",
+            metadata={}, waiters=description.waiters, expires_in=None,
+        )  # fmt: skip
+    else:
+        return None
+    return LockDetails(
+        **{field.name: getattr(oldest, field.name) for field in fields(LockInfo)},
+        holders=description.holders,
+        queue=description.queue,
+        forcings=description.forcings,
+    )
+
+
+def lock_info(info: tuple[Any, ...], *, exclusive: bool = False) -> LockInfo:
+    """Decode the protocol's info tuple. `exclusive`: it is from a cluster without other kinds."""
     (
         resource,
         state,
@@ -56,7 +128,12 @@ def lock_info(info: tuple[Any, ...]) -> LockInfo:
         metadata,
         waiters,
         expires,
+        *more,
     ) = info
+    claim, names, offer = Claim(resource) if exclusive else None, 1, state == GrantState.OFFERED
+    if more:
+        weight, limit, names, offer, *_ = more
+        claim = claim_of(resource, weight, limit)
     return LockInfo(
         resource=resource,
         state=GrantState(state),
@@ -71,6 +148,9 @@ def lock_info(info: tuple[Any, ...]) -> LockInfo:
         metadata=metadata or {},
         waiters=waiters,
         expires_in=None if expires is None else expires / 1_000,
+        claim=claim,
+        names=names,
+        offer=offer,
     )
 
 

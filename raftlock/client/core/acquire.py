@@ -5,46 +5,23 @@ reported as failed only once no attempt can still be granted (R4).
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, Protocol
 
-from raftlock.client.core.handles import Handle, margin_us
+from raftlock.client.core.handles import Claims, Handle, Hold, margin_us
+from raftlock.client.core.results import AcquireResult, check_taken, deadlocked
 from raftlock.client.core.retry import NOT_ALLOWED, Answer, Call, Calls, failure, rejection
 from raftlock.client.core.session import SessionView
 from raftlock.client.errors import OutcomeUnknown, RaftlockError, Unavailable, refusal
+from raftlock_wire.limits import CLAIM_LIMIT_MAX, LIST_PAGE_MAX
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
 
+__all__ = ["Acquire", "AcquireResult", "by_strictness", "check_taken"]
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AcquireResult:
-    """Why `try_acquire` did not return a lock."""
-
-    status: Status
-    """The protocol status, usually `HELD` or `TIMEOUT`."""
-    handle: Handle | None = None
-    """Internal: the grant. It is None in every result that a caller sees."""
-    holder: str = ""
-    """The current holder's owner label, if known."""
-    holder_token: int = 0
-    """The current holder's token, or 0."""
-    held_since_wall_us: int = 0
-    """With `HELD`: when the lock was granted, in microseconds since the Unix epoch."""
-    why: str = ""
-    """With `TIMEOUT`: why the cluster did not accept the last attempt, if it did not."""
-    overloaded: str = ""
-    """With `TIMEOUT`: the cause of backpressure, such as `disk` or `restore`, if any."""
-    retry_after: float = 0.0
-    """With `overloaded`: the suggested delay before a retry, in seconds."""
-
-
-def check_taken(result: AcquireResult) -> None:
-    """Raise Unavailable unless the lock is known to be held, which is what returning None means."""
-    contended = result.status in (Status.HELD, Status.TIMEOUT)
-    why = result.why or ("" if contended else result.status.name)
-    if why and not result.holder_token:
-        raise Unavailable(f"the cluster did not accept the acquire: {why}")
+TOO_OLD = (
+    "shared locks, semaphores and acquires of several names need every node to run a newer version"
+)
 
 
 class AcquireClient(Protocol):
@@ -76,13 +53,26 @@ class _State(Enum):
 _RETRY = frozenset({Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED})
 
 
+def _is_too_old(answer: Answer) -> bool:
+    """Return whether the node does not know the request, or the cluster does not allow it yet."""
+    if answer[1] == Status.OVERLOADED:
+        return bool(answer[4] == "version")
+    return bool(answer[1] == Status.BAD_REQUEST and answer[3] == "code")
+
+
+def by_strictness(claims: Claims) -> list[tuple[str, int, int]]:
+    """Return the claims by ascending limit, so that names with the fewest holders come first."""
+    return sorted(claims, key=lambda claim: claim[2] or CLAIM_LIMIT_MAX + 1)
+
+
 class Acquire:
     """One acquire: its arguments and its progress."""
 
     def __init__(
         self,
         *,
-        resource: str,
+        resource: str = "",
+        claims: Claims = (),
         owner: str,
         ttl_ms: int,
         wait_ms: int,
@@ -90,11 +80,22 @@ class Acquire:
         limit_us: int,
         on_done: Callable[[AcquireResult | RaftlockError], None],
         renews: bool = True,
+        holding: tuple[tuple[str, int], ...] = (),
+        min_hold_ms: int = 0,
     ) -> None:
-        """A `ttl_ms` of 0 ties the lock to the session. It is cancelled at the time `limit_us`."""
-        self.resource = resource
+        """Ask for `claims`, or for `resource` exclusively. It is cancelled at the time `limit_us`.
+
+        A `ttl_ms` of 0 ties the lock to the session, and allows no `min_hold_ms`. `holding` has the
+        (resource, token) of the grants that the caller keeps while it waits (P6).
+        """
+        self.claims = claims or ((resource, 1, 1),)
+        self.resource, _, limit = self.claims[0]
+        self._exclusive = limit == 1 and len(self.claims) == 1
+        """Whether a plain ACQUIRE can carry it, which every version of the server knows."""
+        self.holding = holding if wait_ms else ()
         self.owner = owner
-        self.ttl_ms = ttl_ms
+        self.ttl_ms = max(ttl_ms, min_hold_ms)
+        self._ordinary_ttl_ms, self._min_hold_ms = ttl_ms, min_hold_ms
         self.wait_ms = wait_ms
         self.metadata = metadata
         self.limit_us = limit_us
@@ -129,9 +130,14 @@ class Acquire:
         session_id = session.session_id
 
         def build(request_id: int) -> tuple[Any, ...]:
+            if self._exclusive and not self.holding:
+                return (
+                    int(Op.ACQUIRE), request_id, session_id, slot, n,
+                    self.resource, self.owner, self.ttl_ms, self.wait_ms, self.metadata,
+                )  # fmt: skip
             return (
-                int(Op.ACQUIRE), request_id, session_id, slot, n,
-                self.resource, self.owner, self.ttl_ms, self.wait_ms, self.metadata,
+                int(Op.ACQUIRE_CLAIMS), request_id, session_id, slot, n,
+                self.claims, self.owner, self.ttl_ms, self.wait_ms, self.metadata, self.holding,
             )  # fmt: skip
 
         self._start(Call(build, self._answered, self._at_limit, self.limit_us, session_id), now_us)
@@ -155,11 +161,13 @@ class Acquire:
             self.client.asking.again(self._ask, now_us)
 
     def event(self, event: Answer, now_us: int) -> None:
-        """Handle an OFFERED or TIMEOUT event for this key."""
+        """Handle an OFFERED, TIMEOUT or DEADLOCK event for this key."""
         if self._state not in (_State.REQUESTING, _State.QUEUED):
             return
         if event[1] == Event.TIMEOUT:
             self._finish(AcquireResult(status=Status.TIMEOUT))
+        elif event[1] == Event.DEADLOCK:
+            self._finish(deadlocked(event[6]))
         else:
             self._accept_offer(event[7], now_us)
 
@@ -201,6 +209,9 @@ class Acquire:
         status = Status(answer[1])
         overloaded = status is Status.OVERLOADED
         self._overloaded = (answer[4], answer[3] / 1_000) if overloaded else ("", 0.0)
+        if status is not Status.OK and _is_too_old(answer):
+            self._met_old_version(ask)
+            return False
         if not (status.known or answer[2]):
             self._refusal = status.name
             return False
@@ -238,14 +249,26 @@ class Acquire:
             self._finish(
                 AcquireResult(
                     status=status,
+                    resource=answer[7] if len(answer) > 7 else self.resource,
                     holder=answer[4],
                     holder_token=answer[5],
                     held_since_wall_us=answer[6],
                 )
             )
+        elif status is Status.DEADLOCK:
+            self._finish(deadlocked(answer[4]))
         else:
             self._finish(AcquireResult(status=status))
         return True
+
+    def _met_old_version(self, ask: Call) -> None:
+        """Handle a cluster that cannot serve ACQUIRE_CLAIMS yet, as during a rolling upgrade."""
+        if self._exclusive and self.holding:
+            # Nested exclusive locks must keep working. They only go without deadlock detection.
+            self.holding, self._overloaded = (), ("", 0.0)
+            self.client.asking.again(ask, self.client.now_us)
+        else:
+            self._refusal, self._overloaded = TOO_OLD, ("version", self._overloaded[1])
 
     def _granted(self, ask: Call, answer: Answer) -> bool:
         token, rev, now_us = answer[4], answer[5], self.client.now_us
@@ -358,7 +381,11 @@ class Acquire:
             own_deadline_us=deadline_us,
             renews=self._renews,
             next_renew_us=next_renew_us,
+            claims=self.claims,
         )
+        if self._min_hold_ms:
+            # Unlike a deadline, the hold must not end early, so it counts from the response.
+            handle.hold = Hold(client.now_us + self._min_hold_ms * 1_000, self._ordinary_ttl_ms)
         client.add_handle(handle)
         self._finish(AcquireResult(status=Status.OK, handle=handle))
 
@@ -387,11 +414,18 @@ class Acquire:
         )
         self._start(ask, now_us)
 
-    def _find_orphan(self, now_us: int) -> None:
+    def _find_orphan(self, now_us: int, cursor: str = "") -> None:
         """Find and release a grant of this key whose own lease outlives the session (R9)."""
         self._state = _State.FINDING_ORPHAN
         key = (self.session.session_id, self.slot, self.n)
         report = self._report or AcquireResult(status=Status.SESSION_EXPIRED)
+        resource, _, limit = by_strictness(self.claims)[0]
+
+        def build(request_id: int) -> tuple[Any, ...]:
+            # GET shows only the oldest holder, which is enough if there can be no other.
+            if limit == 1:
+                return (int(Op.GET), request_id, resource, False)
+            return (int(Op.DESCRIBE), request_id, resource, cursor, LIST_PAGE_MAX, False)
 
         def seen(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
@@ -400,14 +434,21 @@ class Acquire:
                 return True
             if not answer[2]:
                 return False
-            info = answer[4] if answer[1] == Status.OK else None
-            if info is not None and tuple(info[5:8]) == key and info[1] != GrantState.WAITING:
-                self._release(info[2], report)
+            infos, following = (), ""
+            if answer[1] == Status.OK:
+                infos, following = ((answer[4],), "") if limit == 1 else answer[8:10]
+            for info in filter(None, infos):
+                if tuple(info[5:8]) == key and info[1] != GrantState.WAITING:
+                    self._release(info[2], report)
+                    return True
+            # The queue comes after all the holders, and need not be read.
+            if following and not (infos and infos[-1][1] == GrantState.WAITING):
+                self._find_orphan(self.client.now_us, following)
             else:
                 self._finish(report)
             return True
 
-        self._start(Call(lambda i: (int(Op.GET), i, self.resource, False), seen), now_us)
+        self._start(Call(build, seen), now_us)
 
     def _release(self, token: int, report: AcquireResult | RaftlockError) -> None:
         def released(ask: Call, answer: Answer, sent_us: int) -> bool:

@@ -10,12 +10,12 @@ from typing import Any
 
 from raftlock.client.core.acquire import Acquire, AcquireResult
 from raftlock.client.core.handles import Handle
-from raftlock.client.core.retry import REQUESTS_MAX, Answer, Call, Calls, Result, Rng
+from raftlock.client.core.metadata import change_metadata
+from raftlock.client.core.retry import REQUESTS_MAX, Answer, Call, Calls, Result, Rng, must_retry
 from raftlock.client.core.session import Sessions, SessionView
 from raftlock.client.errors import RaftlockError, TooManyRequests
 from raftlock_wire.limits import PROTOCOL_VERSION, SLOTS_MAX
 from raftlock_wire.messages import Op
-from raftlock_wire.status import Status
 
 
 class ClientSession:
@@ -161,7 +161,8 @@ class ClientSession:
     def held_under(self, resource: str, token: int) -> Handle | None:
         """Return the handle for this resource and token, if this client holds it."""
         handle = self._leases.of_token(token)
-        return handle if handle is not None and handle.resource == resource else None
+        named = handle is not None and any(claim[0] == resource for claim in handle.claims)
+        return handle if named else None
 
     def add_handle(self, handle: Handle) -> None:
         """Track a handle, and renew it if it has its own lease."""
@@ -190,6 +191,18 @@ class ClientSession:
         self.asking.now_us = now_us
         self._leases.change_ttl(handle, ttl_ms, now_us, until_us, done)
 
+    def change_metadata(
+        self,
+        handle: Handle,
+        metadata: dict[str, str] | None,
+        now_us: int,
+        until_us: int,
+        done: Result,
+    ) -> None:
+        """Replace a lock's metadata. `done` gets the final response or an error."""
+        self.asking.now_us = now_us
+        change_metadata(self.asking, self._leases, handle, metadata, until_us, done)
+
     # Other requests
 
     def request(
@@ -200,9 +213,7 @@ class ClientSession:
 
         def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
-            status = Status(answer[1])
-            again = status in (Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED)
-            if not answer[2] and (again or not status.known):
+            if must_retry(answer):
                 return False
             done(answer)
             return True

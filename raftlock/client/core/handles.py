@@ -3,6 +3,13 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from typing import Any
+
+from raftlock.client.errors import Forcing, forcing_of
+from raftlock_wire.limits import TTL_MS_MIN
+
+type Claims = tuple[tuple[str, int, int], ...]
+"""Each is (resource, weight, limit), as on the wire. A limit of 0 means none."""
 
 
 def margin_us(ttl_us: int) -> int:
@@ -18,11 +25,27 @@ class HandleState(Enum):
     LOST = auto()
 
 
+class Hold:
+    """A minimum hold. Until it is over, no request may make the lease end before it does."""
+
+    __slots__ = ("ttl_ms", "until_us")
+
+    def __init__(self, until_us: int, ttl_ms: int) -> None:
+        self.until_us = until_us
+        self.ttl_ms = ttl_ms
+        """The TTL that the lease has after the hold."""
+
+    def covering_ms(self, now_us: int, ttl_ms: int = TTL_MS_MIN) -> int:
+        """Return `ttl_ms`, or the rest of the hold if that is longer."""
+        return max(ttl_ms, -((now_us - self.until_us) // 1_000))
+
+
 @dataclass(slots=True, eq=False)
 class Handle:
     """One grant of this client. Times are in microseconds on the client's clock."""
 
     resource: str
+    """The first of its names."""
     token: int
     owner: str
     ttl_us: int
@@ -49,9 +72,26 @@ class Handle:
     renewing: bool = False
     """Whether a renewal is in flight."""
     on_lost: Callable[[Handle], None] | None = None
+    claims: Claims = ()
+    """By default, one exclusive claim on `resource`."""
+    hold: Hold | None = None
+    serial: int = 0
+    """The number of the latest change of metadata that was sent."""
+    forcing: Forcing | None = None
 
     def __post_init__(self) -> None:
         self.known_ttl_us = self.ttl_us
+        self.claims = self.claims or ((self.resource, 1, 1),)
+
+    def learn_forcing(self, message: tuple[Any, ...], position: int) -> None:
+        """Record who forced the grant out, if the message has that optional element."""
+        if len(message) > position and isinstance(message[position], tuple | list):
+            self.forcing = forcing_of(message[position])
+
+    @property
+    def stretched(self) -> bool:
+        """Whether the TTL is set to cover a minimum hold, which a renewal would start again."""
+        return self.hold is not None and self.known_ttl_us != self.hold.ttl_ms * 1_000
 
     def learn(self, rev: int, ttl_us: int) -> None:
         """Record the revision and TTL that the server reports."""

@@ -13,16 +13,20 @@ from raftlock.client.core.retry import (
     Answer,
     Call,
     Calls,
+    Request,
     Result,
     failure,
 )
 from raftlock.client.core.timers import Timers
-from raftlock.client.errors import RaftlockError, Unavailable
+from raftlock.client.errors import RaftlockError, TooManyRequests, Unavailable
 from raftlock_wire.limits import RENEW_ITEMS_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 RENEW_RETRY_US = 50_000
+FORCING_IN_ANSWER = 4
+"""The position of the forcing in a NOT_HELD answer."""
+_FORCING_IN_RENEWAL = {Status.ENDING: 5, Status.NOT_HELD: 2}
 
 
 class Leases:
@@ -69,6 +73,8 @@ class Leases:
         """Track a handle, and renew it if it has its own lease."""
         self._held[handle] = None
         self._of_token[handle.token] = handle
+        if handle.stretched:
+            handle.next_renew_us = self._shorten_at_us(handle)
         self._reschedule(handle)
 
     def _drop(self, handle: Handle) -> None:
@@ -121,6 +127,28 @@ class Leases:
         if handle.on_lost is not None:
             handle.on_lost(handle)
 
+    def not_held(self, handle: Handle, message: Answer, forcing_position: int) -> None:
+        """Lose a handle for which the cluster has answered NOT_HELD."""
+        handle.learn_forcing(message, forcing_position)
+        self.lose(handle, "the cluster reports that it is no longer held", release_owed=False)
+
+    def explain(self, handles: Sequence[Handle], now_us: int) -> None:
+        """Ask once who forced out grants that are over or ENDING, which no renewal can extend."""
+        handles = [handle for handle in handles if handle.forcing is None][:RENEW_ITEMS_MAX]
+        items = [(h.resource, h.token) for h in handles]
+
+        def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
+            del ask, sent_us
+            if answer[1] == Status.OK:
+                for handle, item in zip(handles, answer[3], strict=True):
+                    if item[0] in _FORCING_IN_RENEWAL:
+                        handle.learn_forcing(item, _FORCING_IN_RENEWAL[item[0]])
+            return True
+
+        if items:
+            ask = Call(lambda i: (int(Op.RENEW), i, items), answered, once=True)
+            self._asking.start(ask, now_us)
+
     def renew_soon(self, session_id: int) -> None:
         """Renew now the leases that a session acquired, to learn whether any was lost."""
         for handle in self._held:
@@ -132,9 +160,46 @@ class Leases:
         """Renew the leases that are due, in as few requests as possible."""
         if not self._asking.connected:
             return
-        due = self._renewals.take_due(now_us)
+        due = []
+        for handle in self._renewals.take_due(now_us):
+            if handle.stretched:
+                self._shorten(handle, now_us)
+            else:
+                due.append(handle)
         for start in range(0, len(due), RENEW_ITEMS_MAX):
             self._renew(due[start : start + RENEW_ITEMS_MAX], now_us)
+
+    @staticmethod
+    def _shorten_at_us(handle: Handle) -> int:
+        """Return when a stretched lease has as much left as an ordinary one at its renewal."""
+        assert handle.hold is not None
+        return handle.own_deadline_us - handle.hold.ttl_ms * 2_000 // 3
+
+    def _shorten(self, handle: Handle, now_us: int) -> None:
+        """Change a stretched lease to its ordinary TTL, in place of a renewal.
+
+        The margin of a long lease can exceed that TTL. The lease is then changed to the rest of the
+        hold first, whose margin is a hundred times smaller.
+        """
+        assert handle.hold is not None
+
+        def changed(result: Answer | RaftlockError) -> None:
+            status = None if isinstance(result, RaftlockError) else result[1]
+            pause_us = self._pause_us(failed=status not in (Status.OK, Status.HELD))
+            handle.renewing = False
+            handle.next_renew_us = self._asking.now_us + pause_us
+            if status == Status.OK:
+                handle.next_renew_us = self._shorten_at_us(handle)
+            elif status == Status.ENDING:
+                self.freeze(handle)
+                self.explain([handle], self._asking.now_us)
+            self._reschedule(handle)
+
+        handle.renewing = True
+        try:
+            self.change_ttl(handle, handle.hold.ttl_ms, now_us, handle.own_deadline_us, changed)
+        except TooManyRequests as error:
+            changed(error)
 
     def _renew(self, handles: list[Handle], now_us: int) -> None:
         items = [(h.resource, h.token) for h in handles]
@@ -186,8 +251,9 @@ class Leases:
             handle.own_deadline_us = max(handle.own_deadline_us, deadline)
         elif status == Status.ENDING:
             handle.frozen = True
+            handle.learn_forcing(item, _FORCING_IN_RENEWAL[status])
         elif status == Status.NOT_HELD:
-            self.lose(handle, "the cluster reports that it is no longer held", release_owed=False)
+            self.not_held(handle, item, _FORCING_IN_RENEWAL[status])
         else:
             return False
         return True
@@ -212,7 +278,13 @@ class Leases:
             # It can no longer be lost, and the callback forms a reference cycle.
             handle.on_lost = None
             self._drop(handle)
-        self._ask_release(handle.resource, handle.token, done, now_us, self._lease_end_us(handle))
+        self._give_back(handle, done, now_us)
+
+    def _give_back(self, handle: Handle, done: Result | None, now_us: int) -> None:
+        """End a grant on the server: now, or at the end of its minimum hold."""
+        until_us = self._lease_end_us(handle)
+        held_back = None if handle.hold is None else handle
+        self._ask_release(handle.resource, handle.token, done, now_us, until_us, held_back)
 
     def release_token(
         self, resource: str, token: int, now_us: int, until_us: int, done: Result
@@ -225,11 +297,27 @@ class Leases:
         return self._asking.now_us + max(handle.ttl_us or self._session_ttl_us, 1_000_000)
 
     def _ask_release(
-        self, resource: str, token: int, done: Result | None, now_us: int, until_us: int
+        self,
+        resource: str,
+        token: int,
+        done: Result | None,
+        now_us: int,
+        until_us: int,
+        held_back: Handle | None = None,
     ) -> None:
+        def build(request_id: int) -> Request:
+            if held_back and (hold := held_back.hold) and self._asking.now_us < hold.until_us:
+                # The lease then expires on time, whether or not this client is still there.
+                ttl_ms = hold.covering_ms(self._asking.now_us)
+                return (int(Op.CHANGE_TTL), request_id, resource, token, ttl_ms, held_back.rev)
+            return (int(Op.RELEASE), request_id, resource, token)
+
         def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
             del ask, sent_us
             if not answer[2] and answer[1] not in NOT_ALLOWED:
+                return False
+            if held_back and answer[1] == Status.HELD:
+                held_back.learn(answer[3], answer[4] * 1_000)
                 return False
             if done is not None:
                 done(answer)
@@ -239,20 +327,15 @@ class Leases:
             if done is not None:
                 done(failure(ask, f"the release of {resource!r} timed out"))
 
-        self._asking.start(
-            Call(
-                lambda i: (int(Op.RELEASE), i, resource, token),
-                answered,
-                timed_out,
-                until_us=until_us,
-            ),
-            now_us,
-        )
+        self._asking.start(Call(build, answered, timed_out, until_us=until_us), now_us)
 
     def change_ttl(
         self, handle: Handle, ttl_ms: int, now_us: int, until_us: int, done: Result
     ) -> None:
-        """Change the TTL of a lock that has its own lease."""
+        """Change the TTL of a lock that has its own lease. It still covers a minimum hold."""
+        wanted_ms, hold = ttl_ms, handle.hold
+        if hold is not None:
+            ttl_ms = hold.covering_ms(now_us, wanted_ms)
         ttl_us = ttl_ms * 1_000
 
         def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
@@ -261,12 +344,12 @@ class Leases:
                 return False
             handle.changes.remove(ttl_us)
             if answer[1] == Status.NOT_HELD:
-                self.lose(
-                    handle, "the cluster reports that it is no longer held", release_owed=False
-                )
+                self.not_held(handle, answer, FORCING_IN_ANSWER)
             elif answer[1] in (Status.OK, Status.HELD):
                 # HELD means that the revision did not match. Both carry the current one and TTL.
                 handle.learn(answer[3], answer[4] * 1_000)
+                if hold is not None and answer[4] == ttl_ms:
+                    hold.ttl_ms = wanted_ms
             handle.update_ttl()
             if answer[1] == Status.OK:
                 deadline = sent_us + handle.ttl_us - margin_us(handle.ttl_us)
@@ -317,8 +400,7 @@ class Leases:
             why = "its deadline passed" if late else "the client was closed"
             self.lose(handle, why, release_owed=False)
             if not handle.in_session:
-                end_us = self._lease_end_us(handle)
-                self._ask_release(handle.resource, handle.token, None, now_us, end_us)
+                self._give_back(handle, None, now_us)
 
     def expire(self, now_us: int) -> None:
         """Mark the handles that are past their deadline as lost."""

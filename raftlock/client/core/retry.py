@@ -76,6 +76,13 @@ class Call:
     sent_us: int = 0
 
 
+def must_retry(answer: Answer) -> bool:
+    """Return whether a response says only that this attempt was not served."""
+    status = Status(answer[1])
+    again = status in (Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED)
+    return not answer[2] and (again or not status.known)
+
+
 def failure(ask: Call, unknown: str) -> RaftlockError:
     """Return the error for a call that timed out. Its message is empty if nothing was sent."""
     if ask.attempts > ask.refused_attempts:

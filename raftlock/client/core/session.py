@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Protocol
 
-from raftlock.client.core.handles import margin_us
+from raftlock.client.core.handles import HandleState, margin_us
 from raftlock.client.core.leases import Leases
 from raftlock.client.core.retry import NOT_ALLOWED, Answer, Call, Calls
 from raftlock.client.core.slots import Slots
@@ -281,6 +281,13 @@ class Sessions:
                     self.leases.lose(handle, "the cluster no longer lists it in this session")
                 elif state == GrantState.ENDING:
                     self.leases.freeze(handle)
+            forced = [
+                handle
+                for handle in held
+                if handle.state is not HandleState.RELEASED
+                and found.get(handle.token, GrantState.ENDING) == GrantState.ENDING
+            ]
+            self.leases.explain(forced, self._asking.now_us)
             # The missed event may concern a lock with its own lease, which this list does not
             # settle. A renewal does.
             self.leases.renew_soon(session.session_id)
@@ -350,13 +357,14 @@ class Sessions:
         else:
             # A gap or a duplicate. A keep-alive's count tells which (L9).
             session.next_keep_alive_us = now_us
-        if event[1] in (Event.OFFERED, Event.TIMEOUT):
+        if event[1] in (Event.OFFERED, Event.TIMEOUT, Event.DEADLOCK):
             acquire = session.slots.get(event[4])
             if acquire is not None and acquire.n == event[5]:
                 acquire.event(event, now_us)
             return
         handle = self.leases.of_token(event[5])
         if handle is not None:
+            handle.learn_forcing(event, 6)
             if event[1] == Event.CUT:
                 self.leases.freeze(handle)
             else:

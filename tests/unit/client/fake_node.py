@@ -75,11 +75,11 @@ class Granting:
                 return (ok, True, SESSION_TTL_MS, 1, self.count)
             case Op.KEEP_ALIVE:
                 return (ok, True, self.count)
-            case Op.ACQUIRE | Op.CHECK if self.refuses:
+            case Op.ACQUIRE | Op.ACQUIRE_CLAIMS | Op.CHECK if self.refuses:
                 return self.refuses
-            case Op.ACQUIRE if self.queues:
+            case Op.ACQUIRE | Op.ACQUIRE_CLAIMS if self.queues:
                 return (int(Status.QUEUED), False, self.count, 1)
-            case Op.ACQUIRE:
+            case Op.ACQUIRE | Op.ACQUIRE_CLAIMS:
                 token = next(self._tokens)
                 self._ttls_ms[token] = request[7]
                 return (ok, True, self.count, token, 1)
@@ -91,6 +91,8 @@ class Granting:
                 self.rev += 1
                 self._ttls_ms[request[3]] = request[4]
                 return (ok, True, self.rev, request[4])
+            case Op.DESCRIBE:
+                return (int(Status.BAD_REQUEST), False, "code", "26 is not a known request")
             case Op.GET:
                 return (int(Status.NOT_HELD), True, 0, None)
             case Op.LIST:

@@ -24,7 +24,7 @@ from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode
 
 PORT = "is not host:port with a port from 1 to 65535; "
-WAIT = "is not a number of seconds from 0 to 86400; use 0 not to wait (there is no unlimited wait)"
+WAIT = "is not a number of seconds from 0 to 86400; use 0 not to wait, or math.inf to wait for ever"
 TTL = "is not a number of seconds from 0.1 to 86400"
 TOKEN = "is not an integer from 1 to 9007199254740991"
 DAY = datetime(2026, 11, 25, tzinfo=UTC)

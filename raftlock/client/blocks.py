@@ -1,0 +1,88 @@
+"""What `AsyncClient.lock(...)` returns: a context manager that is also a decorator."""
+
+import functools
+import inspect
+from collections.abc import Callable, Coroutine
+from types import TracebackType
+from typing import Any, cast
+
+from raftlock.client.lock import Lock
+
+IN_USE = "this context manager is in use: call client.lock() once for each block"
+
+
+class Holding[Held: Lock = Lock]:
+    """The context manager and decorator that `AsyncClient.lock` returns."""
+
+    def __init__(
+        self, acquire: Callable[[type[Lock]], Coroutine[Any, Any, Lock]], kind: type[Lock] = Lock
+    ) -> None:
+        self._acquire = acquire
+        self._kind = kind
+        self._in_use = False
+        self._lock: Lock | None = None
+
+    def yielding[Other: Lock](self, kind: type[Other]) -> Holding[Other]:
+        """Internal: return a block like this one whose new grant is of a subclass."""
+        return Holding(self._acquire, kind)
+
+    async def __aenter__(self) -> Held:
+        # Check before acquiring, or two tasks that share this object would release each other's
+        # locks.
+        if self._in_use:
+            raise RuntimeError(IN_USE)
+        self._in_use = True
+        try:
+            self._lock = await self._acquire(self._kind)
+            return cast("Held", await self._lock.__aenter__())
+        except BaseException:
+            self._in_use = False
+            raise
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        assert self._lock is not None
+        try:
+            await self._lock.__aexit__(kind, error, trace)
+        finally:
+            self._in_use = False
+
+    def __call__[**Arguments, Value](
+        self, function: Callable[Arguments, Coroutine[Any, Any, Value]]
+    ) -> Callable[Arguments, Coroutine[Any, Any, Value]]:
+        """Decorate an `async def` function, so that each call takes the lock."""
+        if not is_async(function):
+            raise TypeError(
+                f"{name_of(function)} is not an `async def` function: decorate it with a Client's lock"
+            )
+
+        @functools.wraps(function)
+        async def locked(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Value:
+            async with Holding(self._acquire, self._kind):
+                return await function(*args, **kwargs)
+
+        return locked
+
+
+def is_async(function: object) -> bool:
+    """Return whether a function is a coroutine function. Raise TypeError if it cannot be locked."""
+    if inspect.isclass(function) or isinstance(function, staticmethod) or not callable(function):
+        raise TypeError(
+            f"{name_of(function)} is not a function: put the lock's decorator directly above `def`"
+        )
+    bodies = (function, type(function).__call__)
+    if any(inspect.isgeneratorfunction(b) or inspect.isasyncgenfunction(b) for b in bodies):
+        raise TypeError(
+            f"{name_of(function)} is a generator, whose body would run after the lock is released:"
+            " put a `with` block inside it"
+        )
+    return any(map(inspect.iscoroutinefunction, bodies))
+
+
+def name_of(function: object) -> str:
+    """Return a function's name, for error messages."""
+    return getattr(function, "__qualname__", None) or repr(function)

@@ -1,0 +1,77 @@
+"""What `Client.lock(...)` returns: a context manager that is also a decorator."""
+
+import functools
+import inspect
+import threading
+from collections.abc import Callable
+from types import TracebackType
+from typing import cast
+
+from raftlock.client.blocks import IN_USE, is_async, name_of
+from raftlock.client.sync_lock import SyncLock
+
+
+class SyncHolding[Held: SyncLock = SyncLock]:
+    """The context manager and decorator that `Client.lock` returns."""
+
+    def __init__(
+        self, acquire: Callable[[type[SyncLock]], SyncLock], kind: type[SyncLock] = SyncLock
+    ) -> None:
+        self._acquire = acquire
+        self._kind = kind
+        self._in_use = threading.Lock()
+        self._lock: SyncLock | None = None
+
+    def yielding[Other: SyncLock](self, kind: type[Other]) -> SyncHolding[Other]:
+        """Internal: return a block like this one whose lock is of a subclass."""
+        return SyncHolding(self._acquire, kind)
+
+    def __enter__(self) -> Held:
+        # Check before acquiring, or two threads that share this object would release each other's
+        # locks.
+        if not self._in_use.acquire(blocking=False):
+            raise RuntimeError(IN_USE)
+        try:
+            self._lock = None
+            self._lock = self._acquire(self._kind)
+            return cast("Held", self._lock.__enter__())
+        except BaseException:
+            if self._lock is not None:
+                # Interrupted after the acquire, so no block will release the lock.
+                self._lock.leave()
+            self._in_use.release()
+            raise
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        assert self._lock is not None
+        try:
+            self._lock.__exit__(kind, error, trace)
+        finally:
+            self._in_use.release()
+
+    def __call__[**Arguments, Value](
+        self, function: Callable[Arguments, Value]
+    ) -> Callable[Arguments, Value]:
+        """Decorate a function, so that each call takes the lock."""
+        wrong_client = (
+            f"{name_of(function)} is asynchronous: decorate it with an AsyncClient's lock"
+        )
+        if is_async(function):
+            raise TypeError(wrong_client)
+
+        @functools.wraps(function)
+        def locked(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Value:
+            with SyncHolding(self._acquire, self._kind):
+                result = function(*args, **kwargs)
+            if inspect.iscoroutine(result):
+                # Another decorator hid an `async def`, whose body would run after the release.
+                result.close()
+                raise TypeError(wrong_client)
+            return result
+
+        return locked
