@@ -7,6 +7,7 @@ import pytest
 from raftlock.raft import quorum
 from raftlock.testing.mutants import (
     answer_bugs,
+    claim_bugs,
     client_bugs,
     disk_bugs,
     lease_bugs,
@@ -41,6 +42,7 @@ def test_every_bug_fits_and_has_a_name_of_its_own() -> None:
         disk_bugs,
         version_bugs,
         answer_bugs,
+        claim_bugs,
     )
     names = [mutant.name for module in modules for mutant in module.BUGS]
 

@@ -3,7 +3,7 @@
 Only the frames on client connections are read, so the checks cover every code path that can answer.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, NoReturn
 from unittest.mock import ANY
@@ -22,8 +22,11 @@ from raftlock_wire.limits import OFFER_MS_MAX
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
 
-NEED_ATTACHED_SESSION = frozenset({Op.KEEP_ALIVE, Op.CLOSE_SESSION, Op.ACQUIRE, Op.CANCEL})
+NEED_ATTACHED_SESSION = frozenset(
+    {Op.KEEP_ALIVE, Op.CLOSE_SESSION, Op.ACQUIRE, Op.ACQUIRE_CLAIMS, Op.CANCEL}
+)
 NOT_TAKEN = frozenset({Status.NO_QUORUM, Status.OVERLOADED, Status.BAD_REQUEST})
+SHOW_LOCKS = frozenset({Op.GET, Op.LIST, Op.DESCRIBE})
 UNDECIDED_ITEMS = ((Status.NO_QUORUM,), (Status.UNKNOWN,))
 
 
@@ -142,7 +145,12 @@ class AnswerChecks:
                     connection.greeted = True
 
     def _event(self, connection: Connection, event: Answer) -> None:
-        if event[1] in (Event.ROUTES_LOST, Event.GOODBYE):
+        if event[1] == Event.WATCH_ENDED:
+            self._world.saw("a node that is cut off ends its watches")
+        elif event[1] == Event.WATCHED and not event[4] and any(c[0] != "holder" for c in event[7]):
+            self._world.saw("holders change while a watch is sent them")
+        # `Follower` checks a watch from its caller's side.
+        if event[1] in (Event.ROUTES_LOST, Event.GOODBYE, Event.WATCHED, Event.WATCH_ENDED):
             return
         if event[1] == Event.SESSION_ENDED:
             happened = event[2] not in self._models.model.state.sessions
@@ -174,6 +182,9 @@ class AnswerChecks:
             self._refusal(connection, attempt, told)
         elif code == Op.RENEW:
             self._renewal(connection, attempt, told)
+        elif code in (Op.WATCH, Op.WATCH_ACK):
+            if told != (Status.OK, True):
+                self._fail("answers follow the model", connection, attempt, "the request is valid")
         else:
             self._read(node, connection, attempt, told)
         if code in (Op.OPEN_SESSION, Op.ATTACH) and told[0] == Status.OK:
@@ -181,6 +192,8 @@ class AnswerChecks:
 
     def _refusal(self, connection: Connection, attempt: Attempt, told: Answer) -> None:
         """Clients send nothing malformed, so BAD_REQUEST is right only for a session that is not attached."""
+        if told == (Status.OVERLOADED, False, ANY, "version"):
+            self._world.saw("claims are refused before the switch")
         if told[0] != Status.BAD_REQUEST:
             return
         request = attempt.request
@@ -195,7 +208,7 @@ class AnswerChecks:
         assert node.replica is not None
         request = attempt.request
         self._check_attached(connection, attempt)
-        stale = request[0] in (Op.GET, Op.LIST) and request[-1]
+        stale = request[0] in SHOW_LOCKS and request[-1]
         if stale:
             states = self._models.states(attempt.applied_here, node.replica.applied_index)
         else:
@@ -207,8 +220,8 @@ class AnswerChecks:
             self._fail(violated, connection, attempt, f"it matches none of {len(states)} states")
         if not stale:
             self._check_confirmed(connection, attempt)
-        if request[0] in (Op.GET, Op.LIST):
-            for info in told[3] if request[0] == Op.LIST else filter(None, [told[3]]):
+        if request[0] in SHOW_LOCKS:
+            for info in _infos(request[0], told):
                 max_ms = None if stale else _time_left_max_ms(info[1], info[8])
                 self._check_time_left(connection, attempt, info[14], max_ms)
         elif request[0] == Op.KEEP_ALIVE and told[0] == Status.OK:
@@ -226,6 +239,8 @@ class AnswerChecks:
                 return lambda state: (Status.OK, True, age_ms, state.get(resource)) == told
             case (Op.LIST, *_) if told == (Status.OK, True, age_ms, ANY, ANY):
                 return lambda state: self._pages.fits(request, told[3], told[4], state)
+            case (Op.DESCRIBE, *_) if told[:3] == (Status.OK, True, age_ms):
+                return lambda state: self._describes(request, told, state)
             case (Op.KEEP_ALIVE, _, session):
                 return lambda state: state.keep_alive(session) == told
             case (Op.ATTACH, _, session, nonce):
@@ -234,6 +249,14 @@ class AnswerChecks:
                 return lambda state: state.settings.items() <= told[2].items()
             case _:
                 return lambda _: False
+
+    def _describes(self, request: Request, told: Answer, state: State) -> bool:
+        *totals, infos, forcings = state.describe(request[2])
+        *told_totals, page, cursor, told_forcings = told[3:]
+        if request[3]:
+            self._world.saw("a description is continued on a further page")
+        same = (totals, list(forcings)) == (told_totals, list(told_forcings))
+        return same and self._pages.describes(request, page, cursor, infos)
 
     def _renewal(self, connection: Connection, attempt: Attempt, told: Answer) -> None:
         leases, items = attempt.request[2], told[-1]
@@ -294,6 +317,14 @@ class AnswerChecks:
     def _fail(invariant: str, connection: Connection, attempt: Attempt, why: str) -> NoReturn:
         text = f"{connection.address} sent {attempt.request} and got {attempt.told}: {why}"
         raise Violation(invariant, text)
+
+
+def _infos(code: int, told: Answer) -> Iterable[Answer]:
+    """Return the infos in the answer to a GET, LIST or DESCRIBE."""
+    infos: Iterable[Answer] = (
+        filter(None, [told[3]]) if code == Op.GET else told[3 if code == Op.LIST else 7]
+    )
+    return infos
 
 
 def _time_left_max_ms(state: int, ttl_ms: int) -> int | None:

@@ -5,7 +5,7 @@ leader's own timers. A wrong deadline is thus detected even if it harms no clien
 """
 
 from bisect import bisect_left
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any
@@ -13,6 +13,8 @@ from typing import Any
 from raftlock.replica import peer_messages
 from raftlock.replica.leases.clock import STALL_US
 from raftlock.replica.replica import Replica
+from raftlock.testing.checks.claims import Holdings, Key
+from raftlock.testing.checks.deadlocks import on_certain_cycles
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.checks.leases import LATE_US, ROUNDING_US
 from raftlock.testing.checks.model import Command, ModelChecks
@@ -23,12 +25,14 @@ from raftlock.testing.sim.world.world import World
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Op
 
-SESSION_OPS = frozenset({Op.KEEP_ALIVE, Op.ACQUIRE, Op.CANCEL})
+SESSION_OPS = frozenset({Op.KEEP_ALIVE, Op.ACQUIRE, Op.ACQUIRE_CLAIMS, Op.CANCEL})
 """Requests that may keep their session alive."""
 EXPIRY_OPS = frozenset(
     {Op.EXPIRE_LOCK, Op.EXPIRE_SESSION, Op.WAIT_TIMEOUT, Op.SWEEP_SESSION, Op.SWEEP_RESOURCE}
 )
 SCAN_EVERY_US = 20_000
+DEADLOCK_US_MAX = 500_000
+"""How long a cycle may last. The leader waits before it searches, and may have others to break first."""
 COMMIT_US_MAX = 15_000
 """A leader that takes longer to commit and apply an entry counts as delayed.
 
@@ -50,6 +54,8 @@ class Leadership:
     awaited: tuple[int, int] = (0, 0)
     """A log index, and the time since which it has been waiting to be applied."""
     scanned_us: int = 0
+    state: State | None = None
+    """The model's state at the last scan."""
     seen_us: dict[Timer, int] = field(default_factory=dict)
     """When the leader was first seen to have applied the entry that started each timer."""
     renewed_us: dict[int, int] = field(default_factory=dict)
@@ -59,9 +65,12 @@ class Leadership:
 class ExpiryChecks:
     """Checks the earliest and the latest end of every timer in the model."""
 
-    def __init__(self, world: World, models: ModelChecks) -> None:
+    def __init__(self, world: World, models: ModelChecks, holdings: Holdings) -> None:
         self._world = world
         self._models = models
+        self._holdings = holdings
+        self._deadlocked_us: dict[Key, int] = {}
+        """The stamp of the entry since which each waiter has been on a cycle of certain edges."""
         self._renewed_us: dict[Lease, int] = {}
         """The true arrival time of the last renewal that was answered OK."""
         self._expired: dict[Lease, tuple[Timer, int]] = {}
@@ -71,10 +80,13 @@ class ExpiryChecks:
 
     # Never early
 
-    def applied(self, stamp_us: int, commands: Iterable[Command]) -> None:
+    def applied(self, stamp_us: int, commands: Sequence[Command]) -> None:
         """Check the timers that the newest entry ended. `stamp_us` is the entry's stamp."""
         if any(command.request[0] in EXPIRY_OPS for command in commands):
             self._expiry_stamps_us.append(stamp_us)
+        if commands:
+            since, on_cycles = self._deadlocked_us, on_certain_cycles(self._holdings)
+            self._deadlocked_us = {key: since.get(key, stamp_us) for key in on_cycles}
         for timer in self._models.model.expired:
             if stamp_us < timer.stamp_us + timer.length_ms * 1_000:
                 raise Violation("never early", f"{timer} ended at log time {stamp_us} us")
@@ -152,12 +164,16 @@ class ExpiryChecks:
             leadership = self._leaderships[node.node_id] = Leadership(
                 replica=replica, term=term, delayed_us=now_us
             )
+            if self._deadlocked_us:
+                self._world.saw("a deadlock outlives its leader")
         if self._is_delayed(leadership, now_us):
             leadership.delayed_us = now_us
         if now_us >= leadership.scanned_us + SCAN_EVERY_US:
             leadership.scanned_us = now_us
             [state] = self._models.states(replica.applied_index, replica.applied_index)
             self._scan(leadership, state, now_us)
+            if replica.applied_index == self._models.index:
+                self._scan_deadlocks(leadership, now_us)
 
     @staticmethod
     def _is_delayed(leadership: Leadership, now_us: int) -> bool:
@@ -183,8 +199,9 @@ class ExpiryChecks:
         return sum(b - a for a, b in pairwise(stamps) if b - a <= 2 * COMMIT_US_MAX)
 
     def _scan(self, leadership: Leadership, state: State, now_us: int) -> None:
-        seen = leadership.seen_us
-        leadership.seen_us = {timer: seen.get(timer, now_us) for timer in state.timers()}
+        if state is not leadership.state:
+            leadership.state, seen = state, leadership.seen_us
+            leadership.seen_us = {timer: seen.get(timer, now_us) for timer in state.timers()}
         for timer, seen_us in leadership.seen_us.items():
             if timer.kind == "logged lease":
                 from_us = timer.stamp_us
@@ -199,3 +216,9 @@ class ExpiryChecks:
                 raise Violation(
                     "bounded late", f"{timer} has not ended {now_us - due_us} us after it was due"
                 )
+
+    def _scan_deadlocks(self, leadership: Leadership, now_us: int) -> None:
+        for key, since_us in self._deadlocked_us.items():
+            if now_us - max(since_us, leadership.delayed_us) > DEADLOCK_US_MAX:
+                text = f"{key} has been on a cycle for {now_us - since_us} us: {self._holdings.waiters}"
+                raise Violation("deadlocks are found", text)

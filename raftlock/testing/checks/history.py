@@ -4,11 +4,17 @@ The history is plain data without any knowledge of nodes or the log, so other ch
 """
 
 import math
-from collections import defaultdict
 from typing import Any, NamedTuple
 
 from raftlock.testing.checks.invariants import Violation
-from raftlock.testing.linearizability import Limits, Operation, Outcome, Verdict, check_lock
+from raftlock.testing.linearizability import (
+    Limits,
+    Operation,
+    Outcome,
+    Verdict,
+    check_lock,
+    linked_groups,
+)
 from raftlock.testing.linearizability.history import NEVER_NS
 from raftlock.testing.linearizability.orders import tokens_grow
 
@@ -35,6 +41,8 @@ class History:
 
     def __init__(self) -> None:
         self.ops: list[Op] = []
+        self.claims: dict[int, list[tuple[str, int, int]]] = {}
+        """By token: (resource, weight, limit). Without an entry, a grant is one exclusive lock."""
         self.forced: set[int] = set()
         """Tokens that may have been revoked immediately.
 
@@ -51,20 +59,17 @@ class History:
 
     def check(self) -> None:
         """Raise Violation if no order of grants, releases and checks explains the results and their timing."""
-        by_resource: dict[str, list[Operation]] = defaultdict(list)
         operations = self._operations()
         for problem in tokens_grow(operations):
             raise Violation("history", problem)
-        for op in operations:
-            by_resource[op.resource].append(op)
-        for resource, resource_ops in by_resource.items():
+        for names, linked in linked_groups(operations).items():
             # Limit work rather than time, so that a seed has the same outcome on every machine.
-            found = check_lock(resource_ops, Limits(seconds_max=math.inf))
+            found = check_lock(linked, Limits(seconds_max=math.inf))
             if found.verdict is not Verdict.LINEARIZABLE:
                 last = "; ".join(map(str, found.stuck))
                 raise Violation(
                     "history",
-                    f"{resource} has no order that explains its history ({found.verdict.value}): {last}",
+                    f"{', '.join(names)} has no order that explains its history ({found.verdict.value}): {last}",
                 )
 
     def _relied_on_until_us(self) -> dict[int, int]:
@@ -80,11 +85,14 @@ class History:
         """Convert to the linearizability checker's format, with a separate process for each operation."""
         until_us = self._relied_on_until_us()
         answered = {op.token for op in self.ops if op.kind == "release" and op.result == "OK"}
-        found = []
+        found = self._unheard_acquires()
         for place, op in enumerate(self.ops):
             told: dict[str, Any] = {"status": op.result, "token": op.token}
             outcome, returned_ns = Outcome.OK, op.returned_us * 1_000
+            asked: dict[str, Any] = {"resource": op.resource, "token": op.token}
             if op.kind == "acquire":
+                if op.token in self.claims:
+                    asked["claims"] = self.claims[op.token]
                 # This deadline includes all later renewals.
                 told["deadline_ns"] = until_us.get(op.token, 0) * 1_000
             elif op.kind == "check" and op.result != "OK":
@@ -104,8 +112,26 @@ class History:
                     outcome=outcome,
                     call_ns=op.called_us * 1_000,
                     return_ns=returned_ns,
-                    asked={"resource": op.resource, "token": op.token},
+                    asked=asked,
                     told=told,
                 )
             )
         return found
+
+    def _unheard_acquires(self) -> list[Operation]:
+        """Return an acquire of unknown outcome for each grant that only a check has shown."""
+        heard = {op.token for op in self.ops if op.kind == "acquire"}
+        shown = {op.token for op in self.ops if op.kind == "check" and op.result == "OK"}
+        return [
+            Operation(
+                id=place,
+                process=place,
+                f="acquire",
+                outcome=Outcome.INFO,
+                call_ns=0,
+                return_ns=NEVER_NS,
+                asked={"resource": self.claims[token][0][0], "claims": self.claims[token]},
+                told={},
+            )
+            for place, token in enumerate(sorted(self.claims.keys() & shown - heard), len(self.ops))
+        ]

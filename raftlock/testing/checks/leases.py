@@ -3,7 +3,8 @@
 Unlike any real participant, these checks can read all clocks at once.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from raftlock.client.core.handles import Handle
@@ -11,12 +12,14 @@ from raftlock.locks import Grant, LockTable
 from raftlock.replica.leases import inherited
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock.replica.replica import Replica
+from raftlock.testing.checks.claims import fit
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.checks.table import all_grants
 from raftlock.testing.sim.world.node import SimNode
 from raftlock.testing.sim.world.world import World
 from raftlock_wire import limits
 from raftlock_wire.messages import GrantState
+from raftlock_wire.requests import Claim
 
 if TYPE_CHECKING:
     from raftlock.testing.sim.world.client import SimClient
@@ -43,8 +46,9 @@ class LeaseChecks:
         self._world = world
         self._nodes = nodes
         self._current_leader = current_leader
-        self.handles: list[tuple[SimClient, Handle]] = []
-        self._highest: dict[str, int] = {}
+        self.handles: list[tuple[SimClient, Handle, Sequence[Claim]]] = []
+        self._highest: defaultdict[str, dict[Claim, int]] = defaultdict(dict)
+        """By resource and claim: the largest token that a client was given."""
         self.forced: set[int] = set()
         """Tokens that were revoked immediately.
 
@@ -94,8 +98,8 @@ class LeaseChecks:
                     f"node {leader.node_id} expires it in {waited_us} us",
                 )
 
-    def holds(self, client: SimClient, handle: Handle) -> None:
-        """Check a newly acquired handle."""
+    def holds(self, client: SimClient, handle: Handle, claims: Sequence[Claim]) -> None:
+        """Check a newly acquired handle, whose caller has asked for `claims`."""
         if not client.believes(handle):
             raise Violation(
                 "held when told",
@@ -105,22 +109,36 @@ class LeaseChecks:
             # Revoked before the client learned of the grant. It may rely on the lock until it is
             # told (guarantee 3).
             return
-        for other, known in self.handles:
-            same = known.resource == handle.resource and known.token not in self.forced
-            if same and other.believes(known):
-                raise Violation(
-                    "one holder",
-                    f"{handle.resource} has two holders: c{other.number} with {known.token} "
-                    f"and c{client.number} with {handle.token}",
-                )
-        highest = self._highest.get(handle.resource, 0)
-        if handle.token <= highest:
-            raise Violation(
-                "tokens grow", f"token {handle.token} of {handle.resource} is not above {highest}"
-            )
-        self._highest[handle.resource] = handle.token
-        self.handles = [(c, h) for c, h in self.handles if c.believes(h)]
-        self.handles.append((client, handle))
+        self.handles = [held for held in self.handles if held[0].believes(held[1])]
+        self.handles.append((client, handle, claims))
+        for claim in claims:
+            self._check_fit(claim.resource)
+            self._check_fenced(claim, handle.token)
+
+    def _check_fit(self, resource: str) -> None:
+        """Check that what clients believe they hold of one name fits together (P1)."""
+        believed = {
+            f"c{client.number} with {handle.token}": claim
+            for client, handle, claims in self.handles
+            for claim in claims
+            if claim.resource == resource and handle.token not in self.forced
+        }
+        if not fit(believed.values()):
+            raise Violation("one holder", f"{resource} has too many holders: {believed}")
+        if len(believed) > 1:
+            self._world.saw("several clients rely on one name")
+
+    def _check_fenced(self, claim: Claim, token: int) -> None:
+        """Check that a token is above those of all earlier holders that exclude it (P5).
+
+        Holders that fit together may learn of their grants in any order.
+        """
+        highest = self._highest[claim.resource]
+        for other, other_token in highest.items():
+            if token <= other_token and not fit([claim, other]):
+                text = f"token {token} for {claim} is not above {other_token} for {other}"
+                raise Violation("tokens grow", text)
+        highest[claim] = max(token, highest.get(claim, 0))
 
     # Nodes
 
@@ -144,18 +162,19 @@ class LeaseChecks:
         """Check that no lease has ended before its holder's own deadline (guarantees 3 and 10)."""
         assert node.replica is not None
         table = node.replica.table
-        for client, handle in self.handles:
+        for client, handle, claims in self.handles:
             if handle.token in self.forced or table.applied_index < handle.rev:
                 continue
             if not client.believes(handle):
                 continue
-            current = table.lookup(handle.resource)
-            if current is None or current.token != handle.token:
-                raise Violation(
-                    "never early",
-                    f"node {node.node_id} at index {table.applied_index} ended {handle.resource} {handle.token} "
-                    f"while c{client.number} still relies on it",
-                )
+            for claim in claims:
+                current = table.lookup(claim.resource, handle.token)
+                if current is None or current.token != handle.token:
+                    raise Violation(
+                        "never early",
+                        f"node {node.node_id} at index {table.applied_index} ended {claim.resource} {handle.token} "
+                        f"while c{client.number} still relies on it",
+                    )
 
     def _note_applied(self, node: SimNode) -> None:
         assert node.replica is not None
@@ -281,7 +300,7 @@ def without_timer(leases: Deadlines, table: LockTable) -> Iterator[str]:
         ends = grant.ttl_ms or grant.state is not GrantState.HELD
         known = grant.token in leases.locks or leases.in_flight(grant.token)
         known = known or is_looked_at_again(leases, table, grant)
-        if ends and not known and table.lookup(grant.resource) is not None:
+        if ends and not known and not table.is_orphan(grant):
             yield f"{grant.resource} {grant.token}"
     for session in table.sessions:
         key = session.session_id

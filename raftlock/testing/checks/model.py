@@ -3,11 +3,12 @@
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import astuple
 
-from raftlock.locks import Applied, LockTable, queries
+from raftlock.locks import Applied, LockTable, listing
 from raftlock.locks.state_machine import Group
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.model import Answer, Model, Request, State
@@ -47,7 +48,7 @@ class ModelChecks:
         commands = []
         for (principal, address, *requests), answers in zip(groups, applied.answers, strict=True):
             for typed_request, typed_answer in zip(requests, answers, strict=True):
-                request, answer = typed_request.fields(), astuple(typed_answer)
+                request, answer = typed_request.fields(), plain(typed_answer)
                 expected = model.command(request, principal, address)
                 if request[0] == Op.LOGGED_RENEW:
                     self.renewals[request[2], request[3]].append((self.index, expected))
@@ -57,7 +58,8 @@ class ModelChecks:
                 if request[0] == Op.OPEN_SESSION and expected[0] == Status.OK:
                     self.session_principals[expected[2]] = principal
                 commands.append(Command(principal, address, request, expected))
-        self._compare("events", list(map(astuple, applied.events)), model.events)
+        self._compare("events", list(map(plain, applied.events)), model.events)
+        self._compare_transitions(applied)
         self.events.update(model.events)
         if commands:
             self._compare_state(table)
@@ -67,6 +69,17 @@ class ModelChecks:
             self.principals.update((g.token, g.principal) for g in model.state.grants.values())
         return commands
 
+    def _compare_transitions(self, applied: Applied) -> None:
+        """Compare what watches are told: the transitions, and the grants that they leave."""
+        transitions = [(what, grant.token) for what, grant in applied.transitions]
+        self._compare("transitions", transitions, self.model.transitions)
+        for token, grant in {grant.token: grant for _, grant in applied.transitions}.items():
+            if (known := self.model.state.grants.get(token)) is not None:
+                found = (grant.state, grant.offer, grant.metadata, grant.granted_wall_us)
+                self._compare(
+                    token, found, (known.state, known.offer, known.metadata, known.wall_us)
+                )
+
     def _compare_state(self, table: LockTable) -> None:
         state = self.model.state
         self._compare(
@@ -75,8 +88,8 @@ class ModelChecks:
             (self.model.token, len(state.grants), len(state.waiters), len(state.sessions)),
         )
         self._compare("size", table.size, self.model.size)
-        for resource in state.grants:
-            info = queries.get(table, resource)
+        for resource in {name: None for grant in state.grants.values() for name in grant.names}:
+            info = listing.get(table, resource)
             self._compare(resource, info and astuple(info), state.get(resource))
 
     def _compare(self, what: object, found: object, expected: object) -> None:
@@ -91,3 +104,10 @@ class ModelChecks:
         return self._states[
             bisect_right(self._indexes, low) - 1 : bisect_right(self._indexes, high)
         ]
+
+
+def plain(value: Any) -> Any:
+    """Return a record as a client decodes it, with tuples for all records and lists within it."""
+    if isinstance(value, Struct):
+        value = astuple(value)
+    return tuple(map(plain, value)) if isinstance(value, tuple | list) else value

@@ -17,9 +17,11 @@ from raftlock.testing.checks.pending import PendingChecks
 from raftlock.testing.checks.promises import PromiseChecks
 from raftlock.testing.checks.raft import RaftChecks
 from raftlock.testing.checks.table import TableChecks
+from raftlock.testing.checks.watches import WatchChecks
 from raftlock.testing.sim.world.node import SimNode
 from raftlock.testing.sim.world.world import World
 from raftlock_wire.messages import Op
+from raftlock_wire.requests import Claim
 from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
@@ -34,11 +36,12 @@ class Monitor:
         self.raft = RaftChecks(world, nodes)
         self.table = TableChecks(world, self._applied_first)
         self.models = ModelChecks()
-        self.expiries = ExpiryChecks(world, self.models)
+        self.expiries = ExpiryChecks(world, self.models, self.table.holdings)
         self.pending = PendingChecks(world)
         self.answers = AnswerChecks(world, self.models, self.expiries, self.pending)
         self.leases = LeaseChecks(world, nodes, self._current_leader)
         self.promises = PromiseChecks(nodes)
+        self.watches = WatchChecks(self.models)
         self.history = History()
         self.released_by_token: set[tuple[str, str, int]] = set()
         """(principal, resource, token) of releases that were requested by token, without the holder's handle.
@@ -91,6 +94,10 @@ class Monitor:
                 self.leases.forced.add(request[3])
                 self.history.forced.add(request[3])
         self.expiries.applied(table.stamp_us, commands)
+        self.watches.applied(table.applied_index, applied.transitions)
+        for _, grant in applied.transitions:
+            claims = self.table.asked[grant.token].claims.values()
+            self.history.claims[grant.token] = [(c.resource, c.weight, c.limit) for c in claims]
 
     # Clients
 
@@ -98,7 +105,7 @@ class Monitor:
         """Check a client's deadlines against the leader's."""
         self.leases.counts_on(client)
 
-    def holds(self, client: SimClient, handle: Handle) -> None:
-        """Check a newly acquired handle."""
+    def holds(self, client: SimClient, handle: Handle, claims: Sequence[Claim]) -> None:
+        """Check a newly acquired handle, whose caller has asked for `claims`."""
         self.granted += 1
-        self.leases.holds(client, handle)
+        self.leases.holds(client, handle, claims)

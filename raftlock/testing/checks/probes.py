@@ -268,7 +268,7 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
             saw("a renewal is answered ENDING")
 
     def renewed(_: Renewals, table: LockTable, item: Any, __: int) -> None:
-        grant = table.lookup(item.resource)
+        grant = table.lookup(item.resource, item.token)
         if item.rev and grant is not None and grant.token == item.token and grant.rev != item.rev:
             saw("a renewal is made again because its lease changed")
 

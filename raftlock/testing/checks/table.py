@@ -7,34 +7,41 @@ The checks keep their own simple record of grants and queues, so that they do no
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from operator import attrgetter
 
 from raftlock.locks import Applied, Grant, LockTable, Result, SnapshotStream
 from raftlock.locks.context import Context
+from raftlock.locks.model import Waiter
 from raftlock.locks.operations import Handler
 from raftlock.locks.state import State
 from raftlock.locks.state_machine import Group
 from raftlock.locks.store.encoding import decode
+from raftlock.testing.checks import deadlocks
+from raftlock.testing.checks.claims import Asked, Holdings, Key
 from raftlock.testing.checks.invariants import Violation
-from raftlock.testing.sim import table_situations
+from raftlock.testing.sim import claim_situations, table_situations
 from raftlock.testing.sim.world.world import World
-from raftlock_wire.answers import OfferedEvent
-from raftlock_wire.messages import GrantState
-from raftlock_wire.requests import Acquire, ChangeTtl, Refusals, RenewalCounts, Request, SetVersion
+from raftlock_wire.answers import DeadlockEvent, Held
+from raftlock_wire.messages import Transition
+from raftlock_wire.requests import (
+    Acquire,
+    AcquireClaims,
+    AnyAcquire,
+    ChangeTtl,
+    Refusals,
+    RenewalCounts,
+    Request,
+    SetVersion,
+)
 from raftlock_wire.status import Status
 
-type Key = tuple[int, int, int]
-"""(session, slot, n)"""
-
+ACQUIRES = (Acquire, AcquireClaims)
 DIGEST_EVERY = 16
-_CHECKED = (
-    "dequeued", "ended", "events", "new_grants", "queued", "sessions_ended", "updated_grants",
-)  # fmt: skip
+_CHECKED = ("dequeued", "events", "queued", "sessions_ended", "transitions")
 """The lists of `Applied` that are checked after each command."""
 
 
 class TableChecks:
-    """An independent record of grants and waiters, in log order."""
+    """Checks the effects of each command against an independent record of grants and waiters."""
 
     def __init__(
         self, world: World, applied_first: Callable[[LockTable, Sequence[Group], Applied], None]
@@ -46,16 +53,13 @@ class TableChecks:
         """The newest index that any node has applied."""
         self.digests: dict[int, bytes] = {}
         """Index to the digest of the table after it, for some indexes."""
-        self.token = 0
-        self._orders: dict[str, dict[Key, None]] = {}
-        self._ended_sessions: set[int] = set()
+        self.holdings = Holdings()
+        self.asked: dict[int, Asked] = {}
+        """By token, for every grant of the run."""
         self.granted: dict[Key, int] = {}
         """Request key to the token that it was granted."""
-        self._owner_of: dict[int, tuple[str, Key]] = {}
         self.closed: dict[Key, str] = {}
         """Request keys that were reported to their clients as failed, with the status."""
-        self._holders: dict[str, int] = {}
-        """Resource to the token of its current grant or offer."""
         self._applier: LockTable | None = None
         """The table that is applying an entry which no node has applied before."""
         self._command_count = 0
@@ -116,31 +120,47 @@ class TableChecks:
         for name, length in lengths.items():
             setattr(added, name, getattr(context.applied, name)[length:])
         self._check_effects(table, request, added)
+        # A retry gets the recorded answer, which may be out of date.
+        if isinstance(answer, Held) and isinstance(request, ACQUIRES) and request.n > known:
+            self.holdings.check_refusal(self._asked(request), answer.token)
         for situation in table_situations.in_answer(request, answer):
             self._world.saw(situation)
         return answer
 
     def _check_effects(self, table: State, request: Request, added: Applied) -> None:
         """Check what one command has added to the entry's `Applied`."""
-        for session_id, slot, n, _ in added.queued:
-            assert type(request) is Acquire
-            self._orders.setdefault(request.resource, {})[session_id, slot, n] = None
-        self._ended_sessions.update(added.sessions_ended)
+        holdings = self.holdings
         for event in added.events:
-            if type(event) is OfferedEvent:
-                self._offered(event)
-        for key in added.dequeued:
-            self._dequeued(key)
-        offers = [g for g in added.updated_grants if self._owner_of.get(g.token) != _owner(g)]
-        for grant in sorted([*added.new_grants, *offers], key=attrgetter("token")):
-            self._granted(grant, added.ended)
-        for session_id in added.sessions_ended:
-            # Its locks count as free even before they are swept.
-            session = table.session(session_id)
-            for token in session.locks if session is not None else ():
-                self._end(token)
-        for token in added.ended:
-            self._end(token)
+            if isinstance(event, DeadlockEvent):
+                self._check_deadlock((event.session, event.slot, event.n))
+        for situation in claim_situations.in_effects(request, added):
+            self._world.saw(situation)
+        holdings.ended_sessions.update(added.sessions_ended)
+        changed = []
+        if added.queued:
+            assert isinstance(request, ACQUIRES)
+            asked = self._asked(request)
+            for situation in claim_situations.of_waiter(holdings, asked):
+                self._world.saw(situation)
+            holdings.waiters[asked.key] = asked
+            changed.append(asked)
+        offered = {_key(g) for what, g in added.transitions if what is Transition.OFFERED}
+        changed += [holdings.waiters.pop(key) for key in added.dequeued if key not in offered]
+        changed += [self._transition(request, what, grant) for what, grant in added.transitions]
+        for resource in {resource: None for asked in changed for resource in asked.claims}:
+            self._check_stored(table, resource)
+        if changed:
+            self._check_served(table)
+
+    def _asked(self, request: AnyAcquire) -> Asked:
+        named = request.holding if isinstance(request, AcquireClaims) else ()
+        grants = self.holdings.grants
+        return Asked(
+            key=(request.session, request.slot, request.n),
+            claims={claim.resource: claim for claim in request.claims},
+            in_session=not request.ttl_ms,
+            holding=tuple(t for name, t in named if t in grants and name in grants[t].claims),
+        )
 
     # Preconditions of commands
 
@@ -148,9 +168,9 @@ class TableChecks:
     def _precondition(table: State, request: Request) -> int:
         """Return what a command is conditional on: the lease's rev, or the slot's last `n`."""
         if type(request) is ChangeTtl:
-            grant = table.lookup(request.resource)
+            grant = table.lookup(request.resource, request.token)
             return grant.rev if grant is not None else 0
-        if type(request) is Acquire:
+        if isinstance(request, ACQUIRES):
             session = table.session(request.session)
             outcome = session.slots.get(request.slot) if session is not None else None
             return outcome.n if outcome is not None else 0
@@ -164,84 +184,87 @@ class TableChecks:
                 f"but the request names rev {request.rev}",
             )
         taken = (Status.OK, Status.QUEUED, Status.HELD)
-        if type(request) is Acquire and request.n < known and answer.status in taken:
+        if isinstance(request, ACQUIRES) and request.n < known and answer.status in taken:
             key = (request.session, request.slot, request.n)
             raise Violation(
                 "old keys are over",
                 f"index {self.highest} accepts {key}, but its slot is already at {known}",
             )
 
-    # Queues
+    # Grants and queues
 
-    def _offered(self, event: OfferedEvent) -> None:
-        key, resource = (event.session, event.slot, event.n), event.resource
-        order = self._orders.get(resource, {})
-        first = next((k for k in order if k[0] not in self._ended_sessions), None)
-        if first != key:
-            raise Violation(
-                "first in first out",
-                f"index {self.highest} offers {resource} to {key}, but {first} has waited longer",
-            )
-        order.pop(key, None)
+    def _transition(self, request: Request, what: Transition, grant: Grant) -> Asked:
+        """Record what has happened to a grant, and return what its acquire asked for."""
+        if what is Transition.GRANTED:
+            assert isinstance(request, ACQUIRES)
+            self._granted(grant.token, self._asked(request))
+        elif what is Transition.OFFERED:
+            if not self.holdings.is_waiting(_key(grant)):
+                raise Violation("first in first out", f"{grant} is offered, but was not waiting")
+            self._granted(grant.token, self.holdings.waiters[_key(grant)])
+        elif what is Transition.ENDING:
+            self.holdings.let_run_out(grant.token, detached=grant.detached)
+        elif what.is_end:
+            self.holdings.end(grant.token)
+        return self.asked[grant.token]
 
-    def _dequeued(self, key: Key) -> None:
-        for resource, order in list(self._orders.items()):
-            order.pop(key, None)
-            if not order:
-                del self._orders[resource]
-
-    # Grants
-
-    def _granted(self, grant: Grant, ended: Sequence[int]) -> None:
-        """Check a new grant or offer, given the tokens that the same command ended."""
-        _, key = _owner(grant)
-        if grant.token <= self.token:
-            raise Violation("tokens grow", f"token {grant.token} comes after {self.token}")
-        self.token = grant.token
+    def _granted(self, token: int, asked: Asked) -> None:
+        key = asked.key
         if key in self.granted:
             raise Violation(
-                "same key same grant",
-                f"{key} got token {self.granted[key]}, and now {grant.token}",
+                "same key same grant", f"{key} got token {self.granted[key]}, and now {token}"
             )
         if key in self.closed:
             raise Violation(
-                "honest outcome",
-                f"{key} was told {self.closed[key]}, but now gets token {grant.token}",
+                "honest outcome", f"{key} was told {self.closed[key]}, but now gets token {token}"
             )
-        waiting = [
-            k for k in self._orders.get(grant.resource, ()) if k[0] not in self._ended_sessions
-        ]
-        if grant.state is GrantState.HELD and not grant.offer and waiting:
-            raise Violation(
-                "first in first out",
-                f"index {self.highest} grants {grant.resource} to {key}, but {waiting[0]} is waiting",
-            )
-        before = self._holders.get(grant.resource)
-        if before and before not in ended:
-            raise Violation(
-                "one grant",
-                f"index {self.highest} gives {grant.resource} to {key}, but {before} has not ended",
-            )
-        self.granted[key] = grant.token
-        self._owner_of[grant.token] = (grant.resource, key)
-        self._holders[grant.resource] = grant.token
+        self.holdings.grant(token, asked)
+        self.granted[key], self.asked[token] = token, asked
+        for situation in claim_situations.of_grant(self.holdings, token):
+            self._world.saw(situation)
 
-    def _end(self, token: int) -> None:
-        if self._is_current(token):
-            del self._holders[self._owner_of[token][0]]
+    def _check_stored(self, table: State, resource: str) -> None:
+        """Check that each grant and waiter is under all of its names, and no longer under any (P3)."""
+        stored = [grant.token for grant in table.grants.holders(resource)]
+        recorded = self.holdings.holders(resource)
+        if stored != recorded:
+            text = f"index {self.highest}: {resource} is held by {stored}, not by {recorded}"
+            raise Violation("all or nothing", text)
+        queue = [_key(waiter) for waiter in table.waiters(resource)]
+        due = [key for key, asked in self.holdings.waiters.items() if resource in asked.claims]
+        if queue != due:
+            violated = "first in first out" if set(queue) == set(due) else "all or nothing"
+            text = f"index {self.highest}: the queue of {resource} is {queue}, not {due}"
+            raise Violation(violated, text)
 
-    def _is_current(self, token: int) -> bool:
-        return token in self._owner_of and self._holders.get(self._owner_of[token][0]) == token
+    def _check_served(self, table: State) -> None:
+        """Check that a waiter that could be served is left only to a sweep (P4).
+
+        `ExpiryChecks` checks that the sweep comes in time.
+        """
+        for asked in self.holdings.servable():
+            if not any(resource in table.queues.pending_handoff for resource in asked.claims):
+                raise Violation("queue served", f"index {self.highest} leaves {asked} waiting")
+            self._world.saw("a waiter that fits is left to a sweep")
+
+    def _check_deadlock(self, victim: Key) -> None:
+        """Check that a waiter that is told DEADLOCK could never have been served (P6)."""
+        if (
+            victim not in deadlocks.stuck(self.holdings)
+            or not self.holdings.waiters[victim].holding
+        ):
+            raise Violation(
+                "real deadlock",
+                f"index {self.highest} ends {victim}, with the grants {self.holdings.grants} "
+                f"and the waiters {list(self.holdings.waiters.values())}",
+            )
 
     def close(self, key: Key, how: str) -> None:
         """Record that a client was told that its acquire has definitely failed."""
         token = self.granted.get(key)
-        if token is not None and self._is_current(token):
+        if token is not None and self.holdings.is_held(token):
             raise Violation("honest outcome", f"{key} was told {how}, but holds token {token}")
-        if (
-            any(key in order for order in self._orders.values())
-            and key[0] not in self._ended_sessions
-        ):
+        if self.holdings.is_waiting(key):
             raise Violation("honest outcome", f"{key} was told {how}, but is still waiting")
         self.closed[key] = how
 
@@ -281,6 +304,8 @@ class TableChecks:
 
     def loaded(self, table: LockTable) -> None:
         """Check a table that was loaded from a snapshot."""
+        if table.grants.claimed.count:
+            self._world.saw("a snapshot with claims is loaded")
         known = self.digests.get(table.applied_index)
         if known is not None and table.digest() != known:
             raise Violation(
@@ -292,11 +317,14 @@ class TableChecks:
 def all_grants(table: State) -> list[Grant]:
     """Return every grant in a table. Nearly all buckets are empty, so they are filtered out first."""
     buckets = filter(None, table.grants.buckets)
-    return [decode(resource, stored) for bucket in buckets for resource, stored in bucket.items()]
+    plain = [decode(resource, stored) for bucket in buckets for resource, stored in bucket.items()]
+    return plain + [
+        grant for page in table.grants.claimed.pages.values() for grant in page.values()
+    ]
 
 
-def _owner(grant: Grant) -> tuple[str, Key]:
-    return grant.resource, (grant.session, grant.slot, grant.n)
+def _key(of: Grant | Waiter) -> Key:
+    return of.session, of.slot, of.n
 
 
 def _exits_at(table: LockTable, groups: Sequence[Group]) -> bool:

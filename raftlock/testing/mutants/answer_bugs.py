@@ -13,10 +13,9 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_READS}:check",
-                "grant = state.lookup(request.resource)",
-                "held = [state.lookup(name) for bucket in state.grants.buckets for name in bucket]\n"
-                "    grant = next((g for g in held if g and g.token == request.token), None)\n"
-                "    grant = grant or state.lookup(request.resource)",
+                "grant = state.lookup(request.resource, request.token)",
+                "held = [g for g in state.grants if g.token == request.token]\n"
+                "    grant = state.lookup(held[0].resource if held else request.resource, request.token)",
             ),
         ),
     ),

@@ -2,6 +2,7 @@
 
 from raftlock.testing.mutants import (
     answer_bugs,
+    claim_bugs,
     client_bugs,
     disk_bugs,
     lease_bugs,
@@ -23,6 +24,7 @@ BUGS: dict[str, Mutant] = {
         disk_bugs,
         version_bugs,
         answer_bugs,
+        claim_bugs,
     )
     for mutant in module.BUGS
 }

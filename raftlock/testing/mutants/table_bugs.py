@@ -66,7 +66,7 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a client keeps extending a lock that was detached from its session (L9)",
         edits=(
             Edit(
-                "raftlock.locks.queries:_info",
+                "raftlock.locks.listing:_info",
                 "of.state",
                 "GrantState.HELD if of.detached else of.state",
             ),
@@ -77,7 +77,7 @@ BUGS: tuple[Mutant, ...] = (
         name="a list that hides a cut lock",
         breaks="listing a session omits a detached lock that is still held (L9)",
         edits=(
-            Edit("raftlock.locks.queries:_session_page", " or session.detached.get(token)", ""),
+            Edit("raftlock.locks.listing:_session_page", " or session.detached.get(token)", ""),
         ),
         directed="unit/locks/test_reads.py::test_a_list_by_session_shows_locks_offers_what_was_cut_out_and_waiters",
     ),
@@ -138,7 +138,11 @@ BUGS: tuple[Mutant, ...] = (
         name="a cancel that leaves the grant",
         breaks="a cancel reports success, but the lock stays held (R3)",
         edits=(
-            Edit(f"{_ACQUIRE}:cancel", "granting.revoke(state, grant, context.applied)", "pass"),
+            Edit(
+                f"{_ACQUIRE}:cancel",
+                "granting.revoke(state, grant, Transition.CANCELLED, context.applied)",
+                "pass",
+            ),
         ),
     ),
     Mutant(
@@ -147,22 +151,25 @@ BUGS: tuple[Mutant, ...] = (
         edits=(
             Edit(
                 f"{_ACQUIRE}:wait_timeout",
-                "slot in session.waiting and session.waiter(slot).n",
-                "slot in session.slots and session.slots[slot].n",
+                "waiter = state.waiting(request.session, request.slot, request.n)",
+                "session = state.sessions.live(request.session)\n"
+                "    last = session and session.slots.get(request.slot)\n"
+                "    waiter = last.of if last and last.n == request.n else None",
             ),
-            Edit(f"{_ACQUIRE}:wait_timeout", "session.waiter(slot))", "session.slots[slot].of)"),
             Edit(
-                f"{_ACQUIRE}:wait_timeout",
+                f"{_ACQUIRE}:_end_wait",
                 "granting.withdraw(",
-                "slot in session.waiting and granting.withdraw(",
+                "waiter.slot in session.waiting and granting.withdraw(",
             ),
         ),
         directed="unit/locks/commands/test_table_cancel.py::test_a_wait_timeout_that_comes_late_has_no_effect",
     ),
     Mutant(
         name="an acquire blind to an ended session",
-        breaks="an ended session's lock is reported as HELD until it is swept",
-        edits=(Edit(f"{_ACQUIRE}:acquire", "state.is_orphan(holder)", "False"),),
+        breaks="an ended session's lock cannot be acquired until it is swept",
+        edits=(
+            Edit(f"{_ACQUIRE}:acquire", "granting.clear_ended(state, claims, applied)", "pass"),
+        ),
         directed="unit/locks/commands/test_table_acquire.py::test_an_acquire_takes_over_what_an_ended_session_held",
     ),
     Mutant(
@@ -170,9 +177,11 @@ BUGS: tuple[Mutant, ...] = (
         breaks="waiters are not served in log order (guarantee 5)",
         edits=(
             Edit(
-                f"{_GRANTING}:hand_over",
-                "waiter = queues.pop(resource)",
-                "queues.remove(waiter := list(queues.by_resource[resource])[-1])",
+                f"{_GRANTING}:_next_to_leave",
+                "waiter = state.waiter(queue.first)",
+                "if type(waiter := list(queue)[-1]) is Waiter and not load.weight:\n"
+                "        return waiter\n"
+                "    waiter = state.waiter(queue.first)",
             ),
         ),
     ),
@@ -206,8 +215,10 @@ BUGS: tuple[Mutant, ...] = (
                 f"{_GRANTING}:hand_over",
                 "_offer(state, session, waiter, applied)",
                 "_offer(state, session, waiter, applied)\n"
-                "        if steps % 2 == 0:\n"
-                "            continue",
+                "                if steps % 2 == 0 and (waiter := next(state.waiters(resource), None)):\n"
+                "                    session = state.sessions.to_change(waiter.session)\n"
+                "                    _dequeue(state, session, waiter, applied)\n"
+                "                    _offer(state, session, waiter, applied)",
             ),
         ),
     ),
@@ -219,9 +230,7 @@ BUGS: tuple[Mutant, ...] = (
     Mutant(
         name="an acquire that overtakes the queue",
         breaks="a new acquire jumps the queue while dead waiters are being removed (guarantee 5)",
-        edits=(
-            Edit(f"{_GRANTING}:can_grant", " and resource not in state.queues.by_resource", ""),
-        ),
+        edits=(Edit(f"{_GRANTING}:can_grant", "resource in state.queues.by_resource or ", ""),),
         directed="unit/locks/commands/test_table_sweeps.py::test_a_resource_that_is_handing_on_is_held_to_who_does_not_wait",
     ),
     Mutant(
@@ -376,7 +385,12 @@ BUGS: tuple[Mutant, ...] = (
         name="buckets by hash()",
         breaks="processes put one resource into different buckets, so their states diverge",
         edits=(
-            Edit(f"{_GRANTS}.number_of", "crc32(resource.encode())", "hash(resource)"),
+            Edit(
+                "raftlock.locks.store.grants:number_of",
+                "crc32(resource.encode())",
+                "hash(resource)",
+            ),
+            Edit(f"{_GRANTS}.load", "crc32(resource.encode())", "hash(resource)"),
             Edit(f"{_GRANTS}.get", "crc32(resource.encode())", "hash(resource)"),
             Edit(f"{_GRANTS}.stored", "crc32(name.encode())", "hash(name)"),
         ),

@@ -58,11 +58,16 @@ class Setup:
     hoarders: int
     bounds_small: bool
     next_build: tuple[bool, ...]
-    """Whether each node starts with the next release's build.
+    """Whether each node starts with the newer of two builds.
 
     Empty if the run has only one build.
     """
     faults: tuple[Fault, ...]
+    before_claims: bool = False
+    """Whether the older of two builds is the last without claims, and the newer one is this build."""
+    claims_share: float = 0.0
+    """The fraction of acquires that ask for more than one exclusive name."""
+    watchers: int = 0
 
 
 PROCESSES = {
@@ -158,15 +163,16 @@ def draw(name: str, rng: random.Random) -> Setup:
         next_build=(),
         faults=_schedule(profile, rng),
     )
-    # Drawn last, so that whether a run has mixed versions does not affect the other draws.
-    if not profile.mixed or rng.random() >= profile.mixed:
-        return setup
-    changes = _version_faults(nodes + spares, rng)
-    return replace(
-        setup,
-        next_build=tuple(rng.random() < 0.25 for _ in range(nodes + spares)),
-        faults=tuple(sorted((*setup.faults, *changes), key=lambda fault: fault.at_us)),
-    )
+    # Drawn late, so that whether a run has mixed versions does not affect its other faults.
+    if profile.mixed and rng.random() < profile.mixed:
+        changes = _version_faults(nodes + spares, rng)
+        setup = replace(
+            setup,
+            next_build=tuple(rng.random() < 0.25 for _ in range(nodes + spares)),
+            faults=tuple(sorted((*setup.faults, *changes), key=lambda fault: fault.at_us)),
+            before_claims=rng.random() < 0.4,
+        )
+    return replace(setup, claims_share=rng.choice([0.1, 0.4, 0.7]), watchers=rng.choice([1, 2]))
 
 
 def _version_faults(nodes: int, rng: random.Random) -> list[Fault]:

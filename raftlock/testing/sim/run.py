@@ -26,6 +26,8 @@ LEADER_US = 4_000_000
 REST_US = 2_000_000
 DRAIN_US = 40_000_000
 CATCH_UP_US = 2_000_000
+WATCH_US = 20_000_000
+"""Long enough for a watcher to give up on a silent node."""
 LATE_US = 300_000
 """Guarantee 4's 250 ms, plus the time for the last renewal to reach the leader."""
 TTL_US_MAX = 5_000_000
@@ -128,6 +130,7 @@ def _phases(cluster: SimCluster, nemesis: Nemesis) -> None:
     if not world.run_until(lambda: not _leftovers(cluster), limit_us=DRAIN_US, step_us=200_000):
         raise Violation("all drained", f"{_leftovers(cluster)} after all clients finished")
     _catch_up(cluster)
+    _watchers_catch_up(cluster)
     _check_end(cluster)
 
 
@@ -163,7 +166,7 @@ def _expect_end(cluster: SimCluster, handle: Handle, term: int) -> None:
         leader = cluster.leader()
         if leader is None or leader.replica is None or max(cluster.monitor.raft.leaders) != term:
             return
-        grant = leader.replica.table.lookup(handle.resource)
+        grant = leader.replica.table.lookup(handle.resource, handle.token)
         if grant is not None and grant.token == handle.token:
             raise Violation(
                 "bounded late",
@@ -212,6 +215,16 @@ def _catch_up(cluster: SimCluster) -> None:
         raise Violation(
             "all caught up", f"the leader applied index {index}, but members are at {late()}"
         )
+
+
+def _watchers_catch_up(cluster: SimCluster) -> None:
+    """Check that no watch still lacks a change. A loss that no later change reveals shows only here."""
+
+    def late() -> list[str]:
+        return [text for watcher in cluster.watchers for text in watcher.late]
+
+    if not cluster.world.run_until(lambda: not late(), limit_us=WATCH_US, step_us=50_000):
+        raise Violation("watchers catch up", f"these were never told: {late()}")
 
 
 def _check_end(cluster: SimCluster) -> None:

@@ -16,7 +16,7 @@ from raftlock_wire.status import Status
 def before_command(table: State, request: Request) -> Iterator[str]:
     """Yield the situations that a command is about to encounter."""
     match request:
-        case requests.Acquire():
+        case requests.Acquire() | requests.AcquireClaims():
             yield from _acquire(table, request)
         case requests.LeaseRequest():
             yield from _on_lease(table, request)
@@ -49,22 +49,24 @@ _FOR_THE_AUDIT = {
 }
 
 
-def _acquire(table: State, request: requests.Acquire) -> Iterator[str]:
+def _acquire(table: State, request: requests.AnyAcquire) -> Iterator[str]:
     session, grant = table.session(request.session), table.lookup(request.resource)
     outcome = session.slots.get(request.slot) if session is not None else None
     if outcome is not None and outcome.n == request.n:
         if outcome.status is Status.OK and grant is not None and grant == outcome.of:
             yield "a repeated acquire gets its recorded OK"
-    elif grant is None and table.grants.get(request.resource) is not None:
+    elif grant is None and any(table.grants.holders(request.resource)):
         yield "an acquire meets a lock of an ended session"
 
 
 def _on_lease(table: State, request: requests.LeaseRequest) -> Iterator[str]:
-    grant, is_logged = table.lookup(request.resource), table.grants.is_logged
+    grant, is_logged = table.lookup(request.resource, request.token), table.grants.is_logged
     if grant is None or grant.token != request.token:
         if type(request) is requests.ExpireLock:
             yield "an Expire finds another token or none"
         return
+    if request.resource != grant.resource:
+        yield "a grant is addressed by a name other than its first"
     held, offered = grant.state is GrantState.HELD, grant.state is GrantState.OFFERED
     match request:
         case requests.ExpireLock() if grant.rev != request.rev:
@@ -117,7 +119,15 @@ def in_answer(request: Request, answer: Result) -> Iterator[str]:
             yield "a cancel releases a grant"
         case _, answers.Cancelled(withdrawn=withdrawn) if withdrawn == WAITER:
             yield "a cancel removes a waiter"
-        case requests.Acquire(), answers.Answer(status=Status.OFFERED):
+        case _, answers.Deadlocked():
+            yield "a repeated acquire gets its recorded DEADLOCK"
+        case requests.Acquire() | requests.AcquireClaims(), answers.Overloaded(reason="sweep"):
+            yield "an acquire is turned away until a sweep"
+        case requests.ChangeMetadata(), answers.Answer(status=Status.OK):
+            yield "a holder changes its metadata"
+        case requests.ChangeMetadata(), answers.Answer(status=Status.HELD):
+            yield "a change of metadata is refused for its serial"
+        case requests.Acquire() | requests.AcquireClaims(), answers.Answer(status=Status.OFFERED):
             yield "a repeated acquire gets its recorded OFFERED"
-        case requests.Acquire(), answers.Answer(status=Status.NOT_HELD):
+        case requests.Acquire() | requests.AcquireClaims(), answers.Answer(status=Status.NOT_HELD):
             yield "a repeated acquire finds its grant over"

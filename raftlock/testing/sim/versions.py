@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Protocol
 
-from raftlock.locks import VERSIONS, LockTable
+from raftlock.locks import CLAIMS_SINCE, VERSIONS, LockTable, Versions
 from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.sim.next_version import NEXT, WITH_NEXT, PassOver
@@ -19,6 +19,10 @@ HELLO_EVERY_US = 50_000
 """The interval at which lost links are re-established."""
 LOST_US_MAX = 5_000
 """Every running member notices a peer's exit within this time."""
+BEFORE_CLAIMS: Versions = {
+    number: rules for number, rules in VERSIONS.items() if number < CLAIMS_SINCE
+}
+"""The versions that the last build without claims supports."""
 
 
 class Cluster(Protocol):
@@ -40,8 +44,12 @@ class Cluster(Protocol):
 class MixedVersions:
     """The builds of the nodes in a mixed-version run."""
 
-    def __init__(self, cluster: Cluster, new: Iterable[bool]) -> None:
-        """`new` says, for each node, whether it starts with the next release's build."""
+    def __init__(self, cluster: Cluster, new: Iterable[bool], *, before_claims: bool) -> None:
+        """`new` says, for each node, whether it starts with the newer build."""
+        self.older, self._newer = (
+            (BEFORE_CLAIMS, VERSIONS) if before_claims else (VERSIONS, WITH_NEXT)
+        )
+        self._version = max(self._newer)
         self._cluster = cluster
         self._world = cluster.world
         self._rng = cluster.world.stream("versions")
@@ -51,7 +59,7 @@ class MixedVersions:
         self.when_proposed: Callable[[], None] | None = None
         """A fault to inject once, when the version change is proposed."""
         for node, is_new in zip(cluster.nodes.values(), new, strict=True):
-            node.versions = WITH_NEXT if is_new else VERSIONS
+            node.versions = self._newer if is_new else self.older
 
     def start(self) -> None:
         """Exchange hellos on all links, now and periodically for the rest of the run."""
@@ -88,11 +96,13 @@ class MixedVersions:
         return node
 
     def _change(self, pick: float, *, old: bool) -> SimNode | None:
-        nodes = [n for n in self._cluster.nodes.values() if (NEXT not in n.versions) is old]
+        nodes = [
+            n for n in self._cluster.nodes.values() if (self._version not in n.versions) is old
+        ]
         if not nodes:
             return None
         node = nodes[int(pick * len(nodes))]
-        node.versions = WITH_NEXT if old else VERSIONS
+        node.versions = self._newer if old else self.older
         self._world.note(f"n{node.node_id} gets the {'next' if old else 'older'} build")
         return node
 
@@ -105,7 +115,7 @@ class MixedVersions:
                 "raised by all", f"n{node.node_id} met a version that was never proposed"
             )
         self._world.saw("a node of the older build ends after the switch")
-        node.versions = WITH_NEXT
+        node.versions = self._newer
 
     def use_new_command(self) -> None:
         """Make the leader propose the next version's new command, if it has applied the version change."""
@@ -129,7 +139,7 @@ class MixedVersions:
         members = tuple(members)
         version = inner(said, members, active)
         if version:
-            self._proposed = True
+            self._proposed |= version == self._version
             self._check_proposed(members, version)
             if self.when_proposed is not None:
                 strike, self.when_proposed = self.when_proposed, None
@@ -147,10 +157,12 @@ class MixedVersions:
 
     def applied(self, table: LockTable) -> None:
         """Detect the version change in a table that has just applied an entry."""
-        if table.version == NEXT and not self.raised_at:
+        if table.version == self._version and not self.raised_at:
             self.raised_at = table.applied_index + 1
-            self._world.note(f"version {NEXT} is in force from {self.raised_at} on")
+            self._world.note(f"version {self._version} is in force from {self.raised_at} on")
             self._world.saw("the state machine's version is raised")
+            if self.older is BEFORE_CLAIMS and table.lock_count:
+                self._world.saw("claims come into force while locks are held")
             members = self._cluster.members().members
             if not all(self._cluster.nodes[m.node_id].up for m in members):
                 self._world.saw("the version is raised while a member is down")

@@ -1,7 +1,7 @@
 """The production client's `Link` on a simulated socket, clock and timer.
 
 `Link` runs unchanged, so the order in which it reads the clock and writes is tested too. Connecting
-needs a real event loop, so `SimClient` does that instead.
+needs a real event loop, so `SimProcess` does that instead.
 """
 
 from collections.abc import Callable
@@ -18,7 +18,9 @@ _TIMER = SimpleNamespace(cancel=lambda: None)
 class Process(Protocol):
     """The simulated process that a link runs in: its core, clock, socket and timer."""
 
-    core: ClientSession
+    @property
+    def core(self) -> ClientSession:
+        """Return the process's core."""
 
     def now_us(self) -> int:
         """Return the process's clock."""

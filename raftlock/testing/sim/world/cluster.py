@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from itertools import permutations
 from pathlib import Path
+from typing import Any
 
 from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.replica.effects import Effects
@@ -16,6 +17,8 @@ from raftlock.testing.sim.versions import MixedVersions
 from raftlock.testing.sim.world.client import SimClient
 from raftlock.testing.sim.world.network import Network, NetworkFaults
 from raftlock.testing.sim.world.node import SimNode, Sizes
+from raftlock.testing.sim.world.process import SimProcess
+from raftlock.testing.sim.world.watcher import SimWatcher
 from raftlock.testing.sim.world.workload import Workload
 from raftlock.testing.sim.world.world import World
 from raftlock_wire.ids import NodeId
@@ -37,7 +40,7 @@ class SimCluster:
         self.setup = setup
         self.network = Network(world, NetworkFaults())
         self._next_conn_id = 1
-        self._connections: dict[int, tuple[SimClient, int, int]] = {}
+        self._connections: dict[int, tuple[SimProcess[Any], int, int]] = {}
         self.nodes: dict[int, SimNode] = {}
         self.on_admin_frame: Callable[[SimNode, int, bytes], None] | None = None
         """Receives the frames that nodes send on connections which belong to no simulated client."""
@@ -66,8 +69,10 @@ class SimCluster:
                 world, config, around=self, rate=setup.node_rates[node_id - 1], sizes=sizes
             )
         self.monitor = Monitor(world, self.nodes)
-        self.mixed = MixedVersions(self, setup.next_build) if setup.next_build else None
+        self.mixed: MixedVersions | None = None
         """None unless the run has mixed builds."""
+        if setup.next_build:
+            self.mixed = MixedVersions(self, setup.next_build, before_claims=setup.before_claims)
         self._bootstrap()
         for node_id in range(1, setup.nodes + 1):
             self.nodes[node_id].start()
@@ -76,6 +81,10 @@ class SimCluster:
             client = SimClient(self, self.monitor, number, rate=rate)
             self.clients.append(client)
             Workload(world, client, self.clients, self.monitor.models.model, setup).start()
+        self.watchers = [
+            SimWatcher(self, self.monitor.watches, len(self.clients) + number)
+            for number in range(1, setup.watchers + 1)
+        ]
         if self.mixed is not None:
             self.mixed.start()
 
@@ -86,7 +95,8 @@ class SimCluster:
             for i, store in stores.items()
         )
         rng = self.world.stream("first version")
-        version = rng.choice(list(VERSIONS)) if rng.random() < OLD_CLUSTERS else max(VERSIONS)
+        known = VERSIONS if self.mixed is None else self.mixed.older
+        version = rng.choice(list(known)) if rng.random() < OLD_CLUSTERS else max(known)
         self.bootstrap = BootstrapSet(
             cluster_id_of(first),
             first.encode(),
@@ -274,7 +284,7 @@ class SimCluster:
         self._next_conn_id += 1
         return self._next_conn_id - 1
 
-    def open_connection(self, client: SimClient, node_id: int) -> int:
+    def open_connection(self, client: SimProcess[Any], node_id: int) -> int:
         """Connect a client to a node. If the node is down, the client times out."""
         conn_id = self.new_conn_id()
         node = self.nodes[node_id]
@@ -289,7 +299,7 @@ class SimCluster:
         self.network.stream(-client.number, node_id, lambda: node.when_running(opened))
         return conn_id
 
-    def to_node(self, client: SimClient, node_id: int, conn_id: int, payload: bytes) -> None:
+    def to_node(self, client: SimProcess[Any], node_id: int, conn_id: int, payload: bytes) -> None:
         """Send a client's frame to a node."""
         if self.network.tears():
             self._breaks(conn_id)

@@ -32,20 +32,20 @@ class Questions:
         others: Sequence[SimClient],
         model: Model,
         rng: random.Random,
-        resources: int,
+        resources: Sequence[str],
     ) -> None:
         self._client = client
         self._others = others
         self._model = model
         self._rng = rng
-        self._resources = [f"r{number}" for number in range(resources)]
+        self._resources = resources
         self._remembered = ("r0", 1)
 
     def ask(self) -> None:
         """Send a few requests in one frame."""
         weights = {
-            self._get: 5, self._check: 4, self._list: 6, self._renew: 2, self._change: 2, self._use_foreign_session: 1,
-            self._settings: 0.3,
+            self._get: 5, self._check: 4, self._list: 7, self._renew: 2, self._change: 2, self._use_foreign_session: 1,
+            self._describe: 4, self._settings: 0.3,
         }  # fmt: skip
         count = self._rng.randint(1, 4)
         for question in self._rng.choices(list(weights), list(weights.values()), k=count):
@@ -61,14 +61,15 @@ class Questions:
         if not grants or rng.random() < 0.15:
             return self._remembered
         grant = rng.choice(grants)
+        name = rng.choice(grant.claims).resource
         if rng.random() < 0.2:
-            self._remembered = (grant.resource, grant.token)
+            self._remembered = (name, grant.token)
         return rng.choice(
             [
-                (grant.resource, grant.token),
-                (grant.resource, grant.token),
+                (name, grant.token),
+                (name, grant.token),
                 (rng.choice(self._resources), grant.token),
-                (grant.resource, grant.token + rng.choice([-1, 1, 1_000])),
+                (name, grant.token + rng.choice([-1, 1, 1_000])),
             ]
         )
 
@@ -92,26 +93,32 @@ class Questions:
 
     def _list(self) -> None:
         rng, whose = self._rng, self._any_client()
-        by, what = rng.choice(
-            [
-                (ListBy.PREFIX, rng.choice(["", "", "r", "h", "r1", "q"])),
-                (ListBy.OWNER, rng.choice([f"c{whose.number}", f"c{whose.number}", "c"])),
-                (ListBy.SESSION, whose.last_session[0]),
-            ]
-        )
-        self._page((int(by), what), "", rng.choice([1, 2, 3, 100]), stale=rng.random() < 0.25)
+        by = rng.choice(list(ListBy))
+        what: Any = rng.choice([f"c{whose.number}", f"c{whose.number}", "c"])
+        if by in (ListBy.PREFIX, ListBy.HOLDERS_BY_PREFIX):
+            what = rng.choice(["", "", "r", "s", "h", "r1", "q"])
+        elif by is ListBy.SESSION:
+            what = whose.last_session[0]
+        self._first_page(Op.LIST, int(by), what)
+
+    def _describe(self) -> None:
+        self._first_page(Op.DESCRIBE, self._rng.choice(self._resources))
+
+    def _first_page(self, *query: Any) -> None:
+        self._page(query, "", self._rng.choice([1, 2, 3, 100]), stale=self._rng.random() < 0.25)
 
     def _page(
-        self, query: tuple[int, Any], cursor: str, limit: int, *, stale: bool, page: int = 1
+        self, query: tuple[Any, ...], cursor: str, limit: int, *, stale: bool, page: int = 1
     ) -> None:
         if page > PAGES_MAX:
-            raise Violation("all answered", f"the list {query} does not get past {cursor!r}")
+            raise Violation("all answered", f"the pages of {query} do not get past {cursor!r}")
 
         def next_page(answer: tuple[Any, ...]) -> None:
-            if answer[1] == Status.OK and answer[5] and not self._client.stopping:
-                self._page(query, answer[5], limit, stale=stale, page=page + 1)
+            following = answer[1] == Status.OK and answer[5 if query[0] is Op.LIST else 9]
+            if following and not self._client.stopping:
+                self._page(query, following, limit, stale=stale, page=page + 1)
 
-        self._client.ask(Op.LIST, *query, cursor, limit, stale, then=next_page)
+        self._client.ask(query[0], *query[1:], cursor, limit, stale, then=next_page)
 
     def _settings(self) -> None:
         self._client.ask(Op.SETTINGS)
@@ -133,7 +140,9 @@ class Questions:
         """Request a change that must be refused, or of which the holder must be notified."""
         client, choice = self._client, self._rng.random()
         resource, token = self._lease()
-        if choice < 0.45:
+        if choice < 0.2:
+            client.ask(Op.CHANGE_METADATA, resource, token, 1, {"from": f"c{client.number}"})
+        elif choice < 0.5:
             client.ask(Op.CHANGE_TTL, resource, token, 100, REV_OF_NO_LEASE)
         elif choice < 0.85:
             client.ask(Op.RELEASE, resource, token)
@@ -154,6 +163,18 @@ class Questions:
             (Op.CLOSE_SESSION, session),
             (Op.CANCEL, session, 0, 1 << 40),
             (Op.ACQUIRE, session, 0, 1 << 40, "r0", "an intruder", 0, 0, None),
+            (
+                Op.ACQUIRE_CLAIMS,
+                session,
+                0,
+                1 << 40,
+                (("s0", 1, 0),),
+                "an intruder",
+                0,
+                0,
+                None,
+                (),
+            ),
         ]
         # A refused ATTACH must not authorise the request that follows it.
         for request in (requests[0], self._rng.choice(requests[1:])):

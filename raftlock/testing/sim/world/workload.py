@@ -1,11 +1,12 @@
 """The random mix of operations that a simulated client performs."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
-from raftlock.client.core.acquire import Acquire
-from raftlock.client.core.handles import Handle
-from raftlock.client.errors import TooManyRequests
+from raftlock.client.core.acquire import Acquire, AcquireResult
+from raftlock.client.core.handles import Claims, Handle, HandleState
+from raftlock.client.errors import RaftlockError, TooManyRequests
+from raftlock.locks import CLAIMS_SINCE
 from raftlock.testing.model import Model
 from raftlock.testing.sim.profiles import Setup
 from raftlock.testing.sim.world.client import ASK_US, SimClient
@@ -15,6 +16,10 @@ from raftlock.testing.sim.world.world import World
 WANTED_MAX = 3
 QUERY_CHANCE = 0.3
 """The fraction of steps in which a client also sends queries."""
+SHARED_NAMES = ("s0", "s1")
+"""Seldom taken exclusively, so that they often have several holders."""
+TERMS = ((1, 0),) * 6 + ((1, 1), (1, 2), (1, 3), (1, 3), (1, 5), (2, 3), (2, 5), (3, 5))
+"""(weight, limit)"""
 
 
 class Workload:
@@ -32,12 +37,15 @@ class Workload:
         self._client = client
         self._others = others
         self._rng = client.rng
-        self._resources = setup.resources
+        self._model = model
+        self._resources = [f"r{number}" for number in range(setup.resources)]
+        self._claims_share = setup.claims_share
         self._hoards = client.number <= setup.hoarders
         self._gap_us = (20_000, 300_000) if setup.busy else (60_000, 900_000)
         """The range of the pause between two operations."""
         self._wanted_max = 8 if setup.busy else WANTED_MAX
-        self._questions = Questions(client, others, model, client.rng, setup.resources)
+        names = [*self._resources, *SHARED_NAMES]
+        self._questions = Questions(client, others, model, client.rng, names)
 
     def start(self) -> None:
         """Perform operations at random intervals until the client stops."""
@@ -66,6 +74,8 @@ class Workload:
             self._hoard()
         elif choice < 0.01:
             self._pile_up()
+        elif choice < 0.01 + self._claims_share / 50:
+            self._embrace()
         elif held and choice < 0.45:
             client.release(rng.choice(held), now_us)
         elif held and choice < 0.54:
@@ -74,11 +84,28 @@ class Workload:
             self._force(rng.choice(held))
         elif client.wanted and choice < 0.61:
             client.give_up(rng.choice(client.wanted), now_us)
+        elif held and choice < 0.67 and self._may_claim():
+            metadata = rng.choice([None, {"at": str(now_us)}, {"at": str(now_us)}])
+            client.change_metadata(rng.choice(held), metadata)
         elif len(client.wanted) < self._wanted_max:
             self._acquire(now_us)
 
-    def _resource(self) -> str:
-        return f"r{self._rng.randrange(self._resources)}"
+    def _may_claim(self) -> bool:
+        """Return whether to use a feature of claims. A cluster without them only refuses, so ask it seldom."""
+        return self._model.version >= CLAIMS_SINCE or self._rng.random() < 0.1
+
+    def _claims(self) -> Claims:
+        """Draw one exclusive name, one shared name or semaphore, or several names of any kinds."""
+        rng = self._rng
+        if rng.random() >= self._claims_share or not self._may_claim():
+            return ((rng.choice(self._resources), 1, 1),)
+        if rng.random() < 0.7:
+            name = rng.choice(SHARED_NAMES if rng.random() < 0.8 else self._resources)
+            return ((name, *rng.choice(TERMS)),)
+        names = rng.sample([*SHARED_NAMES, *self._resources[:3]], rng.choice([2, 2, 3]))
+        return tuple(
+            (name, *rng.choice([(1, 1), rng.choice(TERMS), rng.choice(TERMS)])) for name in names
+        )
 
     def _change(self, handle: Handle, now_us: int) -> None:
         """Change a TTL: now, just as a renewal is sent, or just before an unrenewed lease expires."""
@@ -95,34 +122,80 @@ class Workload:
     def _force(self, handle: Handle) -> None:
         """Force-release a grant. Any client can act as the administrator, including the holder."""
         now = self._rng.random() < 0.4
-        self._client.force(handle.resource, handle.token, now=now)
+        self._client.force(self._rng.choice(handle.claims)[0], handle.token, now=now)
 
     def _hoard(self) -> None:
         """Acquire several locks with the same TTL, for which only other hoarders compete."""
         ttl_ms = self._rng.choice([300, 300, 1_000])
         for number in self._rng.sample(range(8), self._rng.randint(2, 6)):
-            _want(self._client, f"h{number}", ttl_ms=ttl_ms, wait_ms=0)
+            _want(self._client, ((f"h{number}", 1, 1),), ttl_ms=ttl_ms, wait_ms=0)
 
     def _pile_up(self) -> None:
         """Queue many acquires for one lock and exit, while other clients queue behind those waiters."""
         rng = self._rng
         resource, exit_us = f"p{rng.randrange(4)}", rng.randint(20_000, 200_000)
         for _ in range(rng.randint(3, 10)):
-            _want(self._client, resource, ttl_ms=0, wait_ms=3_000)
+            _want(self._client, self._piled(resource), ttl_ms=0, wait_ms=3_000)
         self._client.at(self._client.now_us() + exit_us, self._client.restart)
         for other in rng.sample(self._others, 2):
             want = partial(
-                _want, other, resource, ttl_ms=300, wait_ms=rng.choice([0, 1_500, 1_500])
+                _want,
+                other,
+                self._piled(resource),
+                ttl_ms=300,
+                wait_ms=rng.choice([0, 1_500, 1_500]),
             )
             other.at(other.now_us() + exit_us + rng.randint(-5_000, 8_000), want)
+
+    def _piled(self, resource: str) -> Claims:
+        """Draw a claim for a pile, whose readers take more steps to serve or to sweep than a command has."""
+        is_shared = self._rng.random() < self._claims_share * 1.2 and self._may_claim()
+        return ((resource, 1, 0 if is_shared else 1),)
+
+    def _embrace(self) -> None:
+        """Let a few clients each take a name, and then wait for the next one's.
+
+        With semaphores that may only look like a deadlock: a bystander's share would be enough.
+        """
+        rng, count = self._rng, self._rng.choice([2, 2, 3, 4])
+        names = [f"d{number}" for number in rng.sample(range(12), count)]
+        terms = [(1, 1)]
+        if self._may_claim():
+            terms = rng.choice([terms, terms, [(1, 1), (1, 0)], [(1, 2)]])
+        for place, other in enumerate(rng.sample(self._others, count)):
+            outer, inner = (((names[i], *rng.choice(terms)),) for i in (place - 1, place))
+            nest = partial(self._nest, other, inner)
+            want = partial(_want, other, outer, ttl_ms=rng.choice([0, 1_000]), wait_ms=0, then=nest)
+            other.at(other.now_us(), want)
+            if len(terms) > 1 or terms[0][1] > 1:
+                want = partial(_want, self._client, outer, ttl_ms=1_000, wait_ms=500)
+                self._client.at(self._client.now_us() + 15_000, want)
+
+    def _nest(self, client: SimClient, claims: Claims, outer: Handle) -> None:
+        """Wait inside a lock. Sometimes release that just as the leader looks for a cycle."""
+
+        def release() -> None:
+            if outer.state is HandleState.HELD:
+                client.release(outer, client.now_us())
+
+        holding = ((outer.resource, outer.token),)
+        at_us = client.now_us() + 30_000
+        client.at(at_us, partial(_want, client, claims, ttl_ms=0, wait_ms=3_000, holding=holding))
+        if self._rng.random() < 0.25:
+            client.at(at_us + self._rng.randint(45_000, 60_000), release)
 
     def _acquire(self, now_us: int) -> None:
         rng = self._rng
         wait_ms = rng.choice([0, 0, 500, 1_500, 3_000])
+        ttl_ms = rng.choice([0, 0, 0, 300, 1_000, 2_000, 3_000, 5_000])
+        is_nested = rng.random() < self._claims_share
+        held = self._client.core.handles if is_nested else []
         wanted = Acquire(
-            resource=self._resource(),
+            claims=self._claims(),
+            holding=tuple((rng.choice(handle.claims)[0], handle.token) for handle in held),
+            min_hold_ms=2_000 if ttl_ms and rng.random() < 0.05 else 0,
             owner=f"c{self._client.number}",
-            ttl_ms=rng.choice([0, 0, 0, 300, 1_000, 2_000, 3_000, 5_000]),
+            ttl_ms=ttl_ms,
             wait_ms=wait_ms,
             metadata={"of": "sim"} if rng.random() < 0.1 else None,
             limit_us=now_us + wait_ms * 1_000 + rng.choice([30_000, 200_000, 2_000_000]),
@@ -139,16 +212,30 @@ class Workload:
             self._client.drop_soon(rng.randint(200, 5_000))
 
 
-def _want(client: SimClient, resource: str, *, ttl_ms: int, wait_ms: int) -> None:
+def _want(
+    client: SimClient,
+    claims: Claims,
+    *,
+    ttl_ms: int,
+    wait_ms: int,
+    holding: tuple[tuple[str, int], ...] = (),
+    then: Callable[[Handle], None] | None = None,
+) -> None:
+    def done(result: AcquireResult | RaftlockError) -> None:
+        client.done(wanted, result)
+        if then and isinstance(result, AcquireResult) and result.handle:
+            then(result.handle)
+
     now_us = client.now_us()
     wanted = Acquire(
-        resource=resource,
+        claims=claims,
+        holding=holding,
         owner=f"c{client.number}",
         ttl_ms=ttl_ms,
         wait_ms=wait_ms,
         metadata=None,
         limit_us=now_us + wait_ms * 1_000 + ASK_US,
-        on_done=lambda result: client.done(wanted, result),
+        on_done=done,
         renews=True,
     )
     client.acquire(wanted, now_us)
