@@ -50,7 +50,7 @@ class Tables(RuleBasedStateMachine):
 
     def _token(self, name: str, stale: bool) -> tuple[int, int]:
         """Return token and rev of the current grant, or those of an older one."""
-        grant = self.checks.model.state.grants.get(name)
+        grant = next(iter(self.checks.model.state.granted(name)), None)
         return (FIRST_TOKEN + 1, 2) if grant is None or stale else (grant.token, grant.rev)
 
     @rule(nonce=st.integers(0, 4), caller=callers)

@@ -7,14 +7,15 @@ from itertools import chain
 
 import pytest
 
-from raftlock.locks import VERSIONS, Applied, Grant, LockTable, open_sweeps
+from raftlock.locks import VERSIONS, Applied, LockTable, open_sweeps
 from raftlock_wire.own import pack_own
 from raftlock_wire.requests import CloseSession
 from tests.model.logs import apply, fresh, genesis, random_log
 
 DIGEST = """
+from tests.model.claim_logs import claim_log
 from tests.model.logs import fresh, random_log
-print(fresh(random_log(5, 400)).digest().hex())
+print(fresh(random_log(5, 400)).digest().hex(), fresh(claim_log(5, 200), version=1).digest().hex())
 """
 
 
@@ -29,12 +30,6 @@ def load(chunks: list[bytes]) -> LockTable:
 def results(applied: Applied) -> dict[str, object]:
     """Return everything that an entry did."""
     return {name: getattr(applied, name) for name in Applied.__slots__}
-
-
-def grants_of(table: LockTable) -> list[Grant]:
-    """Return all grants."""
-    buckets = enumerate(table.grants.buckets)
-    return [grant for n, bucket in buckets if bucket for grant in table.grants.in_bucket(n)]
 
 
 def test_the_hash_seed_changes_nothing() -> None:
@@ -168,10 +163,10 @@ def test_counts_are_those_of_the_content() -> None:
     for entry in random_log(3, 800):
         apply(table, entry)
         counted = (
-            len(grants_of(table)),
+            len(list(table.grants)),
             sum(1 for _ in table.iter_waiters()),
             sum(not session.ended for session in table.sessions),
-            sum(map(table.grants.is_logged, grants_of(table))),
+            sum(map(table.grants.is_logged, table.grants)),
         )
         kept = (
             table.lock_count,
@@ -197,7 +192,7 @@ def test_sweeps_end_what_ended_sessions_left() -> None:
     while sweeps := open_sweeps(table):
         index += 1
         apply(table, (index, index * 1_000, index * 2_000, (("", "", *sweeps),)))
-    in_session = [grant for grant in grants_of(table) if not grant.ttl_ms]
+    in_session = [grant for grant in table.grants if not grant.ttl_ms]
     left = list(table.sessions)
 
     assert (in_session, table.waiter_count, left, table.sessions.ending) == ([], 0, [], {})

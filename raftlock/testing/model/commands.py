@@ -1,20 +1,28 @@
-"""The effect and the answer of each logged command in the model (PROTOCOL.md, Requests and Rules).
-
-The model has no index or snapshot. It does bound the steps of one command, because
-clients can observe that: a resource may be briefly free while others wait for it.
-"""
+"""The effect and the answer of each logged command in the model (PROTOCOL.md, Requests and Rules)."""
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 from unittest.mock import ANY
 
+from msgspec import to_builtins
+
 from raftlock.locks.store import size
-from raftlock.testing.model.state import Answer, Claim, Request, Session, State, Timer
+from raftlock.testing.model.granting import Granting
+from raftlock.testing.model.records import (
+    Acquire,
+    Answer,
+    Claim,
+    Forcing,
+    Request,
+    Session,
+    Slot,
+    Timer,
+)
+from raftlock.testing.model.state import State, fits, within_limits
 from raftlock.testing.sim.next_version import NEXT, PASS_OVER
-from raftlock_wire.limits import SLOTS_MAX
-from raftlock_wire.messages import Event, Op
+from raftlock_wire import limits
+from raftlock_wire.messages import Event, Op, Transition
 from raftlock_wire.status import Status
 
 DONE: Answer = (Status.OK, True)
@@ -22,65 +30,42 @@ SESSION_EXPIRED: Answer = (Status.SESSION_EXPIRED, True)
 FORBIDDEN: Answer = (Status.FORBIDDEN, True, ANY)
 LOST_ON_RELEASE_SINCE = 6
 BOUNDED_CANCEL_SINCE = 7
+FORCINGS_SINCE = 8
 AUTO = "auto"
 
 
-@dataclass(slots=True)
-class Slot:
-    """A slot's record of its last acquire."""
-
-    n: int
-    content: tuple[Any, ...] | None
-    """The acquire's fields from `resource` on. None if only its CANCEL has arrived."""
-    status: Status
-    detail: tuple[Any, ...] = ()
-    """The token of a grant, or the fields of a refusal."""
-
-    @property
-    def size(self) -> int:
-        """Return its contribution to the table's size."""
-        if self.content is None:
-            return size.SLOT_SIZE
-        resource, owner, _, _, metadata = self.content
-        holder = self.detail[0] if self.status is Status.HELD else ""
-        return size.SLOT_SIZE + size.extra_size(resource, owner, metadata) + size.text_size(holder)
-
-
-class Model:
-    """The lock table, one command at a time."""
+class Model(Granting):
+    """The lock table, one command at a time. It has no index and no snapshot."""
 
     def __init__(self, *, steps_max: int) -> None:
-        """`steps_max` is how many grants and waiters one command may remove."""
-        self.state = State()
-        self.token = 0
+        """`steps_max` is how many names of grants and waiters one command may remove."""
+        super().__init__(steps_max=steps_max)
         self.version = 1
-        self.events: list[Answer] = []
-        """The events of the current entry."""
         self.expired: list[Timer] = []
         """The timers that the current entry expired."""
-        self._steps_max = steps_max
         self._next_version = 1
         self._last_session = 0
-        self._slots: dict[tuple[int, int], Slot] = {}
         self._closed_slots: dict[int, int] = {}
         """By session: the lowest slot that a CANCEL beyond `slots_max` has closed."""
         self._unswept: set[int] = set()
         """Ended sessions that still count in the table's size."""
         self._refuse_until_us = 0
-        self._index = self._stamp_us = self._wall_us = 0
         self._principal = self._address = ""
         self._handlers: dict[int, Callable[..., Answer | None]] = {
             Op.OPEN_SESSION: self._open_session,
             Op.CLOSE_SESSION: self._close_session,
             Op.ACQUIRE: self._acquire,
+            Op.ACQUIRE_CLAIMS: self._acquire_claims,
             Op.CANCEL: self._cancel,
             Op.CHANGE_TTL: self._change_ttl,
+            Op.CHANGE_METADATA: self._change_metadata,
             Op.RELEASE: self._release,
             Op.FORCE_RELEASE: self._force_release,
             Op.LOGGED_RENEW: self._logged_renew,
             Op.EXPIRE_LOCK: self._expire_lock,
             Op.EXPIRE_SESSION: self._expire_session,
             Op.WAIT_TIMEOUT: self._wait_timeout,
+            Op.END_DEADLOCK: self._end_deadlock,
             Op.SWEEP_SESSION: self._sweep_session,
             Op.SWEEP_RESOURCE: self._sweep_resource,
             Op.GENESIS: self._genesis,
@@ -97,14 +82,14 @@ class Model:
         """Advance to the next log entry."""
         self._index, self._stamp_us, self._wall_us = index, stamp_us, wall_us
         self.version = self._next_version
-        self.events, self.expired = [], []
+        self.events, self.transitions, self.expired = [], [], []
 
     def command(self, request: Request, principal: str, address: str) -> Answer:
         """Apply one command.
 
         Return its answer without the request id or, for a logged renewal, its item.
         """
-        self._principal, self._address = principal, address
+        self._principal, self._address, self._steps = principal, address, self._steps_max
         return self._handlers[request[0]](*request[2:]) or DONE
 
     # Cluster commands
@@ -123,6 +108,7 @@ class Model:
         self.state = State(settings=self.state.settings)
         self._slots.clear()
         self._unswept.clear()
+        self._postponed.clear()
 
     def _shorten_recovery_wait(self, remaining_ms: int, _reason: str) -> Answer:
         self._refuse_until_us = min(self._refuse_until_us, self._stamp_us + remaining_ms * 1_000)
@@ -149,11 +135,10 @@ class Model:
     def size(self) -> int:
         """Return the table's size in bytes, counted from scratch (PROTOCOL.md, The size of the table)."""
         state = self.state
-        total = size.SESSION_SIZE * (len(state.sessions) + len(self._unswept))
-        for claim in (*state.grants.values(), *state.waiters):
-            total += size.LOCK_SIZE if claim.token else size.WAITER_SIZE
-            total += size.extra_size(claim.resource, claim.owner, claim.metadata)
-        return total + sum(slot.size for slot in self._slots.values())
+        acquires = sum(one.size for one in (*state.grants.values(), *state.waiters))
+        slots = sum(slot.size for slot in self._slots.values())
+        sessions = len(state.sessions) + len(self._unswept)
+        return size.SESSION_SIZE * sessions + acquires + slots
 
     @property
     def _size_limit(self) -> int:
@@ -193,7 +178,7 @@ class Model:
 
     def _forget_if_swept(self, session_id: int) -> None:
         locks = [grant for grant in self.state.grants.values() if not grant.ttl_ms]
-        if all(claim.session != session_id for claim in locks + self.state.waiters):
+        if all(one.session != session_id for one in locks + self.state.waiters):
             self._unswept.discard(session_id)
             self._slots = {key: slot for key, slot in self._slots.items() if key[0] != session_id}
 
@@ -203,93 +188,105 @@ class Model:
             self.expired.append(self.state.session_timer(session_id))
             self._close_session(session_id)
 
-    def _push(self, session_id: int, event: Event, *fields: Any) -> None:
-        session = self.state.sessions.get(session_id)
-        if session is not None:
-            self.state.sessions[session_id] = session._replace(events=session.events + 1)
-            self.events.append((0, event, session_id, session.events + 1, *fields))
-
     # Acquires
 
-    def _acquire(self, session_id: int, slot: int, n: int, *content: Any) -> Answer:
-        state = self.state
-        if session_id not in state.sessions:
+    def _acquire(self, session_id: int, slot: int, n: int, resource: str, *terms: Any) -> Answer:
+        answer = self._acquire_claims(session_id, slot, n, [(resource, 1, 1)], *terms, ())
+        return answer[:-1] if answer[0] is Status.HELD else answer
+
+    def _acquire_claims(self, session_id: int, slot: int, n: int, *fields: Any) -> Answer:
+        claims, *terms, holding = fields
+        owner, ttl_ms, wait_ms, metadata = terms
+        acquire = Acquire(
+            session_id, slot, n, tuple(map(Claim._make, claims)), owner, ttl_ms, wait_ms, metadata,
+            self._principal, self._address, self._wall_us, self._stamp_us,
+        )  # fmt: skip
+        if session_id not in self.state.sessions:
             return SESSION_EXPIRED
         known = self._slots.get((session_id, slot))
         if known is not None and n <= known.n:
-            if n < known.n or known.content not in (None, content):
+            if n < known.n or (known.acquire and known.acquire.content != acquire.content):
                 return (Status.BAD_REQUEST, True, "n", ANY)
-            return self._recorded(session_id, known, content[0])
+            return self._recorded(acquire)
         if slot >= self._slots_max(session_id):
             return (Status.QUOTA_EXCEEDED, False, "slots", self._slots_max(session_id))
         if self._stamp_us < self._refuse_until_us:
             return (Status.OVERLOADED, False, ANY, "restore")
         if refusal := self._table_full():
             return refusal
-        self._withdraw(session_id, slot)
-        context = (self._principal, self._address, self._wall_us, self._stamp_us)
-        claim = Claim._make((session_id, slot, n, *content, *context, 0, 0, False, False, False))
-        known = self._slots[session_id, slot] = Slot(n, content, *self._admit(claim))
-        return self._recorded(session_id, known, claim.resource)
+        if known and (superseded := self.state.waiter(session_id, slot, known.n)):
+            self._withdraw(superseded)
+            self._record(superseded, Status.CANCELLED)
+        return self._admit(acquire, holding)
 
     def _slots_max(self, session_id: int) -> int:
-        return min(
-            int(self.state.settings["slots_max"]), self._closed_slots.get(session_id, SLOTS_MAX)
-        )
+        closed = self._closed_slots.get(session_id, limits.SLOTS_MAX)
+        return min(int(self.state.settings["slots_max"]), closed)
 
-    def _admit(self, claim: Claim) -> tuple[Status, tuple[Any, ...]]:
-        """Grant, queue or refuse a new acquire.
+    def _admit(self, acquire: Acquire, holding: tuple[tuple[str, int], ...]) -> Answer:
+        """Grant, queue or refuse a new acquire."""
+        state, most = self.state, self.state.settings["waiters_per_resource_max"]
+        if self._unswept and not state.may_grant(acquire):
+            self._make_room(acquire.names)
+        if state.may_grant(acquire):
+            self._grant(acquire, offer=False)
+        elif not acquire.wait_ms:
+            name = next((claim.resource for claim in acquire.claims if self._is_taken(claim)), None)
+            if name is None:
+                return (Status.OVERLOADED, False, ANY, "sweep")
+            holder = state.holder(name)
+            oldest = (holder.owner, holder.token, holder.wall_us) if holder else ("", 0, 0)
+            self._record(acquire, Status.HELD, *oldest, name)
+        elif self._place(acquire) >= most:
+            self._record(acquire, Status.QUOTA_EXCEEDED, "waiters", most)
+        else:
+            kept = tuple(named for named in holding if state.keeps(acquire.session, *named))
+            state.waiters.append(acquire._replace(holding=kept))
+            self._record(state.waiters[-1], Status.QUEUED)
+        return self._recorded(acquire)
 
-        Return the status and detail to record in its slot.
-        """
-        state, resource = self.state, claim.resource
-        if resource in state.grants and state.holder(resource) is None:
-            self._end(resource)
-        holder, queue = state.holder(resource), state.queue(resource)
-        if holder is None and not queue:
-            return Status.OK, (self._grant(claim, offer=False).token,)
-        if not claim.wait_ms:
-            nobody = ("", 0, 0)
-            return Status.HELD, (holder.owner, holder.token, holder.wall_us) if holder else nobody
-        if len(queue) >= (most := state.settings["waiters_per_resource_max"]):
-            return Status.QUOTA_EXCEEDED, ("waiters", most)
-        state.waiters.append(claim)
-        return Status.QUEUED, ()
+    def _is_taken(self, claim: Claim) -> bool:
+        """Return whether a claim is certain to be in conflict with more than orphans (P4)."""
+        state, name = self.state, claim.resource
+        if state.queue(name):
+            return True
+        if not self._unswept:
+            return not fits(claim, state.granted(name))
+        return not within_limits(claim, [g for g in self._oldest(name) if not state.is_orphan(g)])
 
-    def _recorded(self, session_id: int, known: Slot, resource: str) -> Answer:
-        """Return the answer to the acquire that a slot has recorded."""
-        count = self.state.sessions[session_id].events
+    def _place(self, acquire: Acquire) -> int:
+        return max(len(self.state.queue(name)) for name in acquire.names)
+
+    def _recorded(self, acquire: Acquire) -> Answer:
+        """Return the answer to an acquire that its slot has recorded."""
+        known = self._slots[acquire.session, acquire.slot]
+        count = self.state.sessions[acquire.session].events
         if known.status in (Status.OK, Status.OFFERED):
             grant = self._granted(known)
             if grant is None:
-                return (Status.NOT_HELD, True, count, self.state.holder_token(resource))
+                return (Status.NOT_HELD, True, count, self.state.holder_token(acquire.resource))
             if grant.cut:
                 return (Status.ENDING, True, count, grant.token)
             return (known.status, True, count, grant.token, grant.rev)
         if known.status is Status.QUEUED:
-            return (Status.QUEUED, False, count, len(self.state.queue(resource)))
+            return (Status.QUEUED, False, count, self._place(acquire))
         if known.status is Status.QUOTA_EXCEEDED:
             return (known.status, True, *known.detail)
+        if known.status is Status.DEADLOCK:
+            return (known.status, True, count, known.detail)
         return (known.status, True, count, *known.detail)
 
-    def _granted(self, known: Slot) -> Claim | None:
+    def _granted(self, known: Slot) -> Acquire | None:
         """Return the grant that a slot's acquire got, if it is still current."""
-        if known.content is None or known.status not in (Status.OK, Status.OFFERED):
+        if known.acquire is None or known.status not in (Status.OK, Status.OFFERED):
             return None
-        return self.state.held(known.content[0], *known.detail)
-
-    def _withdraw(self, session_id: int, slot: int) -> Claim | None:
-        """Remove and return the waiter of a slot, if it has one."""
-        for waiter in self.state.waiters:
-            if (waiter.session, waiter.slot) == (session_id, slot):
-                self.state.waiters.remove(waiter)
-                return waiter
-        return None
+        return self.state.held(known.acquire.resource, known.acquire.token)
 
     def _cancel(self, session_id: int, slot: int, n: int) -> Answer:
         if session_id not in self.state.sessions:
             return SESSION_EXPIRED
         known = self._slots.get((session_id, slot))
+        waiter = known and self.state.waiter(session_id, slot, known.n)
         withdrawn = token = 0
         is_bounded, limit = known is None and self.version >= BOUNDED_CANCEL_SINCE, self._size_limit
         if is_bounded and slot >= self._slots_max(session_id):
@@ -297,101 +294,88 @@ class Model:
         elif is_bounded and limit and self.size >= limit + limit // 16:
             return (Status.OVERLOADED, False, ANY, "table_size")
         elif known is None or n > known.n:
-            self._withdraw(session_id, slot)
+            if waiter:
+                self._withdraw(waiter)
             self._slots[session_id, slot] = Slot(n, None, Status.CANCELLED)
-        elif n == known.n:
-            if self._withdraw(session_id, slot):
+        elif n == known.n and known.acquire:
+            if waiter:
                 withdrawn = 1
+                self._withdraw(waiter)
             elif grant := self._granted(known):
                 withdrawn, token = 2, grant.token
-                self._end(grant.resource)
-            known.status, known.detail = Status.CANCELLED, ()
+                self._end(grant, Transition.CANCELLED)
+            self._record(known.acquire._replace(holding=()), Status.CANCELLED)
         return (Status.CANCELLED, True, self.state.sessions[session_id].events, withdrawn, token)
 
     def _wait_timeout(self, session_id: int, slot: int, n: int) -> None:
-        known = self._slots.get((session_id, slot))
-        if session_id not in self.state.sessions or known is None or known.n != n:
-            return
-        if waiter := self._withdraw(session_id, slot):
-            known.status = Status.TIMEOUT
+        if waiter := self.state.waiter(session_id, slot, n):
+            self._withdraw(waiter)
+            self._record(waiter, Status.TIMEOUT)
             self.expired.append(self.state.wait_timer(waiter))
             self._push(session_id, Event.TIMEOUT, slot, n)
 
-    # Handover
+    def _end_deadlock(self, proposed: Any) -> None:
+        state, edges, cycle = self.state, to_builtins(proposed), []
+        for edge, following in zip(edges, (*edges[1:], edges[0]), strict=True):
+            *key, resource, token = edge
+            waiter, other = state.waiter(*key), state.waiter(*following[:3])
+            if not (waiter and other and state.waits_for(waiter, other, resource, token)):
+                return
+            cycle.append((resource, waiter.owner, other.owner, token))
+        if victim := state.waiter(*edges[0][:3]):
+            self._withdraw(victim)
+            self._record(victim, Status.DEADLOCK, *cycle)
+            self._push(victim.session, Event.DEADLOCK, victim.slot, victim.n, tuple(cycle))
 
-    def _grant(self, claim: Claim, *, offer: bool) -> Claim:
-        self.token += 1
-        grant = self.state.grants[claim.resource] = claim._replace(
-            token=self.token,
-            rev=self._index,
-            offer=offer,
-            wall_us=self._wall_us,
-            stamp_us=self._stamp_us,
-        )
-        return grant
-
-    def _end(self, resource: str, steps: int | None = None) -> int:
-        """End a resource's grant and hand the lock over. Return the remaining steps."""
-        del self.state.grants[resource]
-        return self._hand_over(resource, (steps or self._steps_max) - 1)
-
-    def _hand_over(self, resource: str, steps: int) -> int:
-        """Offer a free resource to the first waiter with a live session.
-
-        Return the remaining steps.
-        """
-        for waiter in self.state.queue(resource)[:steps]:
-            steps -= 1
-            self.state.waiters.remove(waiter)
-            if waiter.session in self.state.sessions:
-                grant = self._grant(waiter, offer=True)
-                known = self._slots[waiter.session, waiter.slot]
-                known.status, known.detail = Status.OFFERED, (grant.token,)
-                fields = (grant.slot, grant.n, resource, grant.token, grant.rev)
-                self._push(grant.session, Event.OFFERED, *fields)
-                break
-        return steps
+    # Sweeps
 
     def _sweep_session(self, session_id: int) -> None:
-        state, steps = self.state, self._steps_max
+        state = self.state
         if session_id in state.sessions:
             return
-        for grant in sorted(state.grants.values(), key=lambda grant: grant.token):
-            if steps and grant.session == session_id and not grant.ttl_ms:
-                steps = self._end(grant.resource, steps)
-        for waiter in [waiter for waiter in state.waiters if waiter.session == session_id][:steps]:
-            state.waiters.remove(waiter)
+        for grant in list(state.grants.values()):
+            if self._steps > 0 and grant.session == session_id and not grant.ttl_ms:
+                self._end(grant, Transition.SESSION_ENDED)
+        for waiter in [waiter for waiter in state.waiters if waiter.session == session_id]:
+            if self._steps > 0 and waiter in state.waiters:
+                self._withdraw(waiter)
         self._forget_if_swept(session_id)
 
     def _sweep_resource(self, resource: str) -> None:
-        if resource not in self.state.grants:
-            self._hand_over(resource, self._steps_max)
+        if resource in self._postponed:
+            self._postponed.remove(resource)
+            self._serve([resource])
 
     # Commands that name a token
-
-    def _not_held(self, resource: str) -> Answer:
-        return (Status.NOT_HELD, True, self.state.holder_token(resource))
 
     def _release(self, resource: str, token: int) -> Answer:
         grant = self.state.held(resource, token)
         if grant is None:
-            return self._not_held(resource)
+            return self.state.not_held(resource, token)
         if grant.principal != self._principal:
             return FORBIDDEN
-        self._end(resource)
+        self._end(grant, Transition.RELEASED)
         elsewhere = grant.address != self._address
         if elsewhere and not grant.ttl_ms and self.version >= LOST_ON_RELEASE_SINCE:
-            self._push(grant.session, Event.LOST, resource, token)
+            self._tell(grant, Event.LOST)
         return DONE
 
-    def _change_ttl(self, resource: str, token: int, ttl_ms: int, rev: int) -> Answer:
+    def _tell(self, grant: Acquire, event: Event) -> None:
+        named = (grant.resource, grant.token)
+        self._push(grant.session, event, *named, *self.state.forcing(*named))
+
+    def _refuse_change(self, resource: str, token: int) -> Answer | None:
         grant = self.state.held(resource, token)
         if grant is None:
-            return self._not_held(resource)
+            return self.state.not_held(resource, token)
         if grant.principal != self._principal:
             return FORBIDDEN
-        if grant.ending:
-            return (Status.ENDING, True)
+        return (Status.ENDING, True) if grant.ending else None
+
+    def _change_ttl(self, resource: str, token: int, ttl_ms: int, rev: int) -> Answer:
+        if refusal := self._refuse_change(resource, token):
+            return refusal
+        grant = self.state.grants[token]
         if grant.offer or not grant.ttl_ms:
             return (Status.BAD_REQUEST, True, "token" if grant.ttl_ms else "ttl_ms", ANY)
         if grant.rev != rev:
@@ -399,32 +383,64 @@ class Model:
         self._restart(grant._replace(ttl_ms=ttl_ms))
         return (Status.OK, True, self._index, ttl_ms)
 
+    def _change_metadata(
+        self, resource: str, token: int, serial: int, metadata: dict[str, str] | None
+    ) -> Answer:
+        if refusal := self._refuse_change(resource, token):
+            return refusal
+        grant = self.state.grants[token]
+        changed = grant._replace(serial=serial, metadata=metadata)
+        if grant.offer:
+            return (Status.BAD_REQUEST, True, "token", ANY)
+        if serial <= grant.serial:
+            return (Status.OK if changed == grant else Status.HELD, True, grant.serial)
+        if changed.size > grant._replace(serial=serial).size and (refusal := self._table_full()):
+            return refusal
+        self.state.grants[token] = changed
+        self.transitions.append((Transition.METADATA_CHANGED, token))
+        return (Status.OK, True, serial)
+
     def _logged_renew(self, resource: str, token: int) -> Answer:
         grant = self.state.held(resource, token)
         if grant is not None and not grant.ending:
             self._restart(grant._replace(offer=False))
+            if grant.offer:
+                self.transitions.append((Transition.TAKEN_UP, token))
         return self.state.renewal(resource, token)
 
-    def _restart(self, grant: Claim) -> None:
-        self.state.grants[grant.resource] = grant._replace(rev=self._index, stamp_us=self._stamp_us)
+    def _restart(self, grant: Acquire) -> None:
+        self.state.grants[grant.token] = grant._replace(rev=self._index, stamp_us=self._stamp_us)
 
-    def _force_release(self, resource: str, token: int, _reason: str, now: bool) -> Answer:
-        state = self.state
-        grant = state.held(resource, token)
+    def _force_release(self, resource: str, token: int, reason: str, now: bool) -> Answer:
+        grant = self.state.held(resource, token)
         if grant is None:
-            return self._not_held(resource)
+            return self.state.not_held(resource, token)
         if now:
-            self._end(resource)
-            self._push(grant.session, Event.LOST, resource, token)
-        elif grant.ttl_ms or grant.offer:
-            state.grants[resource] = grant._replace(ending=True)
-        else:
-            ttl_ms = state.sessions[grant.session].ttl_ms
-            state.grants[resource] = grant._replace(
-                ending=True, cut=True, ttl_ms=ttl_ms, stamp_us=self._stamp_us
-            )
-            self._push(grant.session, Event.CUT, resource, token)
+            self._remember(grant, reason)
+            self._end(grant, Transition.FORCED)
+            self._tell(grant, Event.LOST)
+        elif not grant.ending:
+            self._remember(grant, reason)
+            self._let_expire(grant)
         return (Status.OK, True, now)
+
+    def _remember(self, grant: Acquire, reason: str) -> None:
+        if self.version < FORCINGS_SINCE:
+            return
+        caller = (self._principal, self._address)
+        forcing = Forcing(grant.token, grant.owner, *caller, reason, self._wall_us)
+        kept = [(name, one) for name, one in self.state.forcings if one.token != grant.token]
+        kept += [(name, forcing) for name in grant.names]
+        self.state.forcings = tuple(kept[-limits.FORCINGS_KEPT_MAX :])
+
+    def _let_expire(self, grant: Acquire) -> None:
+        ending = grant._replace(ending=True)
+        if not grant.ttl_ms and not grant.offer:
+            ttl_ms = self.state.sessions[grant.session].ttl_ms
+            ending = ending._replace(cut=True, ttl_ms=ttl_ms, stamp_us=self._stamp_us)
+            self._tell(grant, Event.CUT)
+        self.state.grants[grant.token] = ending
+        self.transitions.append((Transition.ENDING, grant.token))
 
     def _expire_lock(self, resource: str, token: int, rev: int) -> None:
         grant = self.state.held(resource, token)
@@ -432,6 +448,6 @@ class Model:
             return
         if timer := self.state.lease_timer(grant):
             self.expired.append(timer)
-        self._end(resource)
+        self._end(grant, Transition.FORCED if grant.ending else Transition.EXPIRED)
         if grant.offer or grant.cut:
-            self._push(grant.session, Event.LOST, resource, token)
+            self._tell(grant, Event.LOST)

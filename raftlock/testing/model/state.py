@@ -4,73 +4,31 @@ Where the protocol leaves a field unspecified, such as a message or an estimate,
 holds `ANY`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Any, Literal, NamedTuple
+from typing import Any
 from unittest.mock import ANY
 
+from raftlock.locks.store.sessions import SESSION_BUCKETS
+from raftlock.testing.model.records import Acquire, Answer, Claim, Forcing, Session, Timer
 from raftlock_wire import limits
-from raftlock_wire.messages import GrantState, ListBy
+from raftlock_wire.messages import ListBy
 from raftlock_wire.status import Status
 
-type Request = tuple[Any, ...]
-type Answer = tuple[Any, ...]
-"""An answer without its request id, (status, final, *fields), or an item of a renewal's answer."""
+type Position = tuple[Any, ...]
+"""A sort key for the infos of one LIST."""
 
 
-class Session(NamedTuple):
-    """A session that has not ended."""
-
-    nonce: bytes
-    ttl_ms: int
-    rev: int
-    principal: str
-    stamp_us: int
-    events: int = 0
-    """The protocol's `count`."""
+def within_limits(claim: Claim, holders: Iterable[Acquire]) -> bool:
+    """Return whether a claim and these holders together weigh no more than any of them allows."""
+    claims = [claim, *(holder.claim(claim.resource) for holder in holders)]
+    weight = sum(one.weight for one in claims)
+    return all(weight <= one.limit for one in claims if one.limit)
 
 
-class Claim(NamedTuple):
-    """An acquire that is waiting (token 0) or was granted."""
-
-    session: int
-    slot: int
-    n: int
-    resource: str
-    owner: str
-    ttl_ms: int
-    wait_ms: int
-    metadata: dict[str, str] | None
-    principal: str
-    address: str
-    wall_us: int
-    stamp_us: int
-    """The log time at which its wait or lease started."""
-    token: int = 0
-    rev: int = 0
-    offer: bool = False
-    ending: bool = False
-    cut: bool = False
-
-    @property
-    def state(self) -> GrantState:
-        """Return the state that GET and LIST report."""
-        if not self.token:
-            return GrantState.WAITING
-        if self.ending:
-            return GrantState.ENDING
-        return GrantState.OFFERED if self.offer else GrantState.HELD
-
-
-class Timer(NamedTuple):
-    """Something that the leader must end when its time is up."""
-
-    kind: Literal["lease", "logged lease", "session", "wait", "handover"]
-    key: Any
-    """A token, a session id, an acquire's key, or the resource to hand over."""
-    rev: int
-    stamp_us: int
-    length_ms: int
+def fits(claim: Claim, holders: list[Acquire]) -> bool:
+    """Return whether a claim fits beside these holders of its resource (P1)."""
+    return len(holders) < limits.HOLDERS_PER_RESOURCE_MAX and within_limits(claim, holders)
 
 
 @dataclass(slots=True)
@@ -78,9 +36,9 @@ class State:
     """Sessions, grants and queues at one index of the log."""
 
     sessions: dict[int, Session] = field(default_factory=dict)
-    grants: dict[str, Claim] = field(default_factory=dict)
-    """Includes the grants of ended sessions until they are swept."""
-    waiters: list[Claim] = field(default_factory=list)
+    grants: dict[int, Acquire] = field(default_factory=dict)
+    """By token, oldest first. Includes the grants of ended sessions until they are swept."""
+    waiters: list[Acquire] = field(default_factory=list)
     """The waiters of all resources, in log order.
 
     Includes those of ended sessions until they are swept.
@@ -93,69 +51,157 @@ class State:
             "slots_max": limits.SLOTS_MAX,
         }
     )
+    forcings: tuple[tuple[str, Forcing], ...] = ()
+    """Under each name of the grant, oldest first."""
 
     def copy(self) -> State:
         """Return a copy that later commands do not affect."""
-        return State(
-            dict(self.sessions), dict(self.grants), list(self.waiters), dict(self.settings)
-        )
+        parts = dict(self.sessions), dict(self.grants), list(self.waiters), dict(self.settings)
+        return State(*parts, self.forcings)
 
-    def holder(self, resource: str) -> Claim | None:
-        """Return the current grant or offer. A lock bound to an ended session counts as free."""
-        grant = self.grants.get(resource)
-        alive = grant is not None and (grant.ttl_ms or grant.session in self.sessions)
-        return grant if alive else None
+    def is_orphan(self, grant: Acquire) -> bool:
+        """Return whether a grant is bound to a session that has ended. Reads do not show it."""
+        return not grant.ttl_ms and grant.session not in self.sessions
+
+    def granted(self, resource: str) -> list[Acquire]:
+        """Return the grants and offers of a resource, oldest first, with orphans."""
+        return [grant for grant in self.grants.values() if resource in grant.names]
+
+    def holders(self, resource: str) -> list[Acquire]:
+        """Return the current grants and offers of a resource, oldest first."""
+        return [grant for grant in self.granted(resource) if not self.is_orphan(grant)]
+
+    def holder(self, resource: str) -> Acquire | None:
+        """Return the oldest current grant or offer."""
+        return next(iter(self.holders(resource)), None)
 
     def holder_token(self, resource: str) -> int:
-        """Return the token of the current grant or offer, or 0."""
+        """Return the token of the oldest current grant or offer, or 0."""
         grant = self.holder(resource)
         return 0 if grant is None else grant.token
 
-    def held(self, resource: str, token: int) -> Claim | None:
-        """Return the current grant or offer if it has this token."""
-        grant = self.holder(resource)
-        return grant if grant is not None and grant.token == token else None
+    def held(self, resource: str, token: int) -> Acquire | None:
+        """Return the current grant or offer that has this token and this name (P3)."""
+        grant = self.grants.get(token)
+        return grant if grant and resource in grant.names and not self.is_orphan(grant) else None
 
-    def queue(self, resource: str) -> list[Claim]:
+    def queue(self, resource: str) -> list[Acquire]:
         """Return the waiters of a resource, oldest first."""
-        return [waiter for waiter in self.waiters if waiter.resource == resource]
+        return [waiter for waiter in self.waiters if resource in waiter.names]
 
-    def is_logged(self, grant: Claim) -> bool:
+    def may_grant(self, acquire: Acquire) -> bool:
+        """Return whether all claims fit, and no earlier acquire waits for any of the names (P2)."""
+        return all(
+            self.queue(claim.resource)[:1] in ([], [acquire])
+            and fits(claim, self.granted(claim.resource))
+            for claim in acquire.claims
+        )
+
+    def waiter(self, *key: int) -> Acquire | None:
+        """Return the waiter with a key, (session, slot, n), unless its session has ended."""
+        found = (one for one in self.waiters if one.key == key and one.session in self.sessions)
+        return next(found, None)
+
+    def keeps(self, session_id: int, resource: str, token: int) -> bool:
+        """Return whether a grant that a session's waiter names counts for deadlocks (P6)."""
+        grant = self.held(resource, token)
+        return grant is not None and grant.session == session_id and not grant.ending
+
+    def waits_for(self, waiter: Acquire, other: Acquire, resource: str, token: int) -> bool:
+        """Return whether an edge of a cycle is certain (P6). Token 0: `other` is ahead in the queue."""
+        if resource not in waiter.names:
+            return False
+        if not token:
+            queue = self.queue(resource)
+            return other in queue[: queue.index(waiter)]
+        grant = self.held(resource, token)
+        named = [name for name, its_token in other.holding if its_token == token]
+        if grant is None or not any(self.keeps(other.session, name, token) for name in named):
+            return False
+        return not within_limits(waiter.claim(resource), [grant])
+
+    def forcing(self, resource: str, token: int) -> tuple[Forcing, ...]:
+        """Return what answers about a token end in: its forcing if that is remembered, or nothing."""
+        return tuple(one for name, one in self.forcings if (name, one.token) == (resource, token))
+
+    def is_logged(self, grant: Acquire) -> bool:
         """Return whether a lease is long enough for its renewals to be logged."""
         long = grant.ttl_ms >= self.settings["logged_renewal_ttl_ms"]
         return bool(grant.ttl_ms and long and not grant.cut)
 
     # Reads
 
+    def not_held(self, resource: str, token: int) -> Answer:
+        """Return the answer to a request that names a token which is not current."""
+        return (Status.NOT_HELD, True, self.holder_token(resource), *self.forcing(resource, token))
+
     def check(self, resource: str, token: int) -> Answer:
         """Return the answer to a CHECK."""
         grant = self.held(resource, token)
         if grant is None:
-            return (Status.NOT_HELD, True, self.holder_token(resource))
+            return self.not_held(resource, token)
         return (Status.OFFERED if grant.offer else Status.OK, True, grant.rev)
 
     def get(self, resource: str) -> Answer | None:
         """Return the info that a GET shows."""
         grant = self.holder(resource)
-        return None if grant is None else self._info(grant)
+        return None if grant is None else self._info(grant, resource)
+
+    def describe(self, resource: str) -> tuple[Any, ...]:
+        """Return a DESCRIBE's (holders, weight, limit, waiters, infos of all pages, forcings)."""
+        claims = [grant.claim(resource) for grant in self.granted(resource)]
+        queue = self.queue(resource)
+        shown = self.holders(resource) + [one for one in queue if one.session in self.sessions]
+        forcings = [one for name, one in reversed(self.forcings) if name == resource]
+        return (
+            len(claims),
+            sum(claim.weight for claim in claims),
+            min((claim.limit for claim in claims if claim.limit), default=0),
+            len(queue),
+            [self._info(one, resource, with_claim=True) for one in shown],
+            tuple(forcings[: limits.FORCINGS_SHOWN_MAX]),
+        )
 
     def listing(self, by: int, what: Any) -> list[Answer]:
         """Return the infos of all pages of a LIST."""
-        grants = [grant for grant in self.grants.values() if self.holder(grant.resource)]
-        if by == ListBy.PREFIX:
-            claims = [grant for grant in grants if grant.resource.startswith(what)]
-        elif by == ListBy.OWNER:
-            claims = [grant for grant in grants if grant.owner == what]
-        else:
-            claims = [grant for grant in grants if grant.cut or not grant.ttl_ms] + self.waiters
-            claims = [claim for claim in claims if claim.session == what and what in self.sessions]
-        return sorted(map(self._info, claims), key=lambda info: list_position(by, info))
+        return list(self.positions(by, what).values())
 
-    def _info(self, claim: Claim) -> Answer:
-        waiters = len(self.queue(claim.resource)) if claim.token else 0
+    def positions(self, by: int, what: Any) -> dict[Position, Answer]:
+        """Return the same infos, in order, each under a key that sorts it among those of any state."""
+        grants = [grant for grant in self.grants.values() if not self.is_orphan(grant)]
+        waiters = [waiter for waiter in self.waiters if waiter.session in self.sessions]
+        found = {
+            position: self._info(one, name, with_claim=by >= ListBy.HOLDERS_BY_PREFIX)
+            for one in grants + waiters
+            for name in one.names
+            if (position := self._position(by, what, one, name))
+        }
+        return dict(sorted(found.items()))
+
+    def _position(self, by: int, what: Any, one: Acquire, name: str) -> Position | None:
+        """Return where a LIST shows a grant or a waiter under one of its names, if it does."""
+        nth = one.names.index(name)
+        match by:
+            case ListBy.PREFIX if name.startswith(what) and one is self.holder(name):
+                return (name.encode(),)
+            case ListBy.HOLDERS_BY_PREFIX if one.token and name.startswith(what):
+                return (name.encode(), one.token)
+            case ListBy.OWNER | ListBy.HOLDERS_BY_OWNER if one.token and one.owner == what:
+                return (0, name.encode()) if one.is_plain else (1, one.token, nth)
+            case ListBy.WAITERS_BY_OWNER if not one.token and one.owner == what:
+                return (one.session % SESSION_BUCKETS, one.session, one.slot, nth)
+            case ListBy.SESSION if one.session == what and what in self.sessions and not nth:
+                if not one.token:
+                    return (1, one.slot)
+                return (0, one.token) if one.cut or not one.ttl_ms else None
+        return None
+
+    def _info(self, one: Acquire, resource: str, *, with_claim: bool = False) -> Answer:
+        waiters = len(self.queue(resource)) if one.token else 0
+        claim = (*one.claim(resource)[1:], len(one.claims), one.offer) if with_claim else ()
         return (
-            claim.resource, claim.state, claim.token, claim.rev, claim.owner, claim.session, claim.slot, claim.n,
-            claim.ttl_ms, claim.wall_us, claim.principal, claim.address, claim.metadata, waiters, ANY,
+            resource, one.state, one.token, one.rev, one.owner, *one.key, one.ttl_ms, one.wall_us,
+            one.principal, one.address, one.metadata, waiters, ANY, *claim,
         )  # fmt: skip
 
     def keep_alive(self, session_id: int) -> Answer:
@@ -176,18 +222,19 @@ class State:
 
     def renewal(self, resource: str, token: int) -> Answer:
         """Return the item that describes a lease in the answer to a RENEW."""
-        grant = self.held(resource, token)
+        grant, forcing = self.held(resource, token), self.forcing(resource, token)
         if grant is None:
-            return (Status.NOT_HELD, self.holder_token(resource))
+            return (Status.NOT_HELD, self.holder_token(resource), *forcing)
         count = None
         if grant.cut or not grant.ttl_ms:
             session = self.sessions.get(grant.session)
             count = ANY if session is None else session.events
-        return (Status.ENDING if grant.ending else Status.OK, count, grant.rev, grant.ttl_ms, ANY)
+        status = Status.ENDING if grant.ending else Status.OK
+        return (status, count, grant.rev, grant.ttl_ms, ANY, *forcing)
 
     # Timers
 
-    def lease_timer(self, grant: Claim) -> Timer | None:
+    def lease_timer(self, grant: Acquire) -> Timer | None:
         """Return the timer of a current grant or offer.
 
         A held lock that is bound to its session has none.
@@ -209,25 +256,17 @@ class State:
         return Timer("session", session_id, session.rev, session.stamp_us, session.ttl_ms)
 
     @staticmethod
-    def wait_timer(waiter: Claim) -> Timer:
+    def wait_timer(waiter: Acquire) -> Timer:
         """Return the timer of a waiting acquire."""
-        return Timer("wait", waiter[:3], 0, waiter.stamp_us, waiter.wait_ms)
+        return Timer("wait", waiter.key, 0, waiter.stamp_us, waiter.wait_ms)
 
     def timers(self) -> Iterator[Timer]:
-        """Yield every running timer, and a handover for each free resource that has waiters."""
+        """Yield every running timer, and a handover for each waiter that only awaits a sweep."""
         yield from map(self.session_timer, self.sessions)
-        for grant in self.grants.values():
-            if self.holder(grant.resource) and (timer := self.lease_timer(grant)):
-                yield timer
-        for waiter in self.waiters:
-            if waiter.session in self.sessions:
-                yield self.wait_timer(waiter)
-                if self.holder(waiter.resource) is None:
-                    yield Timer("handover", waiter.resource, 0, 0, 0)
-
-
-def list_position(by: int, info: Answer) -> tuple[Any, ...]:
-    """Return LIST's sort key: the name or, within a session, grants by token and then waiters by slot."""
-    if by != ListBy.SESSION:
-        return (info[0].encode(),)
-    return (1, info[6]) if info[1] == GrantState.WAITING else (0, info[2])
+        grants = {token: one for token, one in self.grants.items() if not self.is_orphan(one)}
+        waiters = [waiter for waiter in self.waiters if waiter.session in self.sessions]
+        yield from filter(None, map(self.lease_timer, grants.values()))
+        yield from map(self.wait_timer, waiters)
+        swept = State(self.sessions, grants, waiters)
+        for waiter in filter(swept.may_grant, waiters):
+            yield Timer("handover", waiter.resource, 0, 0, 0)
