@@ -43,13 +43,14 @@ class _Author:
         self.model = Model(steps_max=limits.STEPS_PER_COMMAND_MAX)
         self.names = rng.sample(NAMES, rng.randint(2, len(NAMES)))
         self.mix = rng.choice(MIXES)
+        self.waits_ms = rng.choice(((0, 9_000, 9_000), (0, 9_000, 9_000), (0,) * 9 + (9_000,)))
         self.acquires = []
         self.cycles = []
         self.ended_waits = []
         self.n = 0
         self.weights = {
-            self.acquire: rng.choice((25, 45)),
-            self.nested_acquire: 10,
+            self.acquire: rng.choice((15, 35)),
+            self.nested_acquire: rng.choice((1, 10, 10)),
             self.acquire_among_orphans: 6,
             self.retry: 9,
             self.cancel: 5,
@@ -57,13 +58,13 @@ class _Author:
             self.renew: 6,
             self.change_ttl: 2,
             self.change_metadata: 6,
-            self.force_release: 3,
+            self.force_release: 5,
             self.expire: 3,
             self.time_out: 3,
-            self.end_deadlock: 6,
+            self.end_deadlock: 10,
             self.open_session: 2,
             self.close_session: rng.choice((1, 5)),
-            self.sweep: rng.choice((2, 8)),
+            self.sweep: rng.choice((8, 30)),
             self.set_limit: 1,
         }
 
@@ -93,6 +94,8 @@ class _Author:
     def command(self):
         if len(self.state.sessions) < 3:
             return self.open_session()
+        if self.state.settings.get("table_size_max", "auto") != "auto" and self.rng.random() < 0.1:
+            return (Op.SET_SETTINGS, {"table_size_max": 0})
         while True:
             (make,) = self.rng.choices(list(self.weights), list(self.weights.values()))
             command = make()
@@ -124,7 +127,7 @@ class _Author:
         self.n += 1
         names = rng.sample(self.names, min(len(self.names), rng.choice((1, 1, 1, 2, 2, 3))))
         claims = tuple((name, *rng.choice(self.mix)) for name in names)
-        wait_ms = 9_000 if holding else rng.choice((0, 9_000, 9_000))
+        wait_ms = 9_000 if holding else rng.choice(self.waits_ms)
         key = (session or self.session(), rng.randrange(SLOTS), self.n)
         terms = (rng.choice(OWNERS), rng.choice((0, 0, 300, 5_000)), wait_ms, rng.choice(METADATA))
         self.acquires.append((Op.ACQUIRE_CLAIMS, *key, claims, *terms, holding))
@@ -138,20 +141,21 @@ class _Author:
         return acquire
 
     def nested_acquire(self):
-        rng, session = self.rng, self.session()
-        own = [grant for grant in self.state.grants.values() if grant.session == session]
+        rng, grants = self.rng, self.state.grants.values()
+        session = rng.choice([self.session(), *(grant.session for grant in grants)])
+        own = [grant for grant in grants if grant.session == session]
         holding = [(rng.choice(grant.names), grant.token) for grant in own if rng.random() < 0.9]
         if rng.random() < 0.3:
             holding.append(self.grant()[:2])
         return self.acquire(session, tuple(holding))
 
     def acquire_among_orphans(self):
-        """Try an exclusive lock on the names of a grant whose session has ended."""
+        """Try an exclusive lock on the names that ended sessions still hold."""
         orphans = list(filter(self.state.is_orphan, self.state.grants.values()))
         if not orphans or self.model.version <= 7:
             return self.acquire()
         self.n += 1
-        claims = tuple((name, *EXCLUSIVE) for name in self.rng.choice(orphans).names)
+        claims = tuple({(name, *EXCLUSIVE): None for one in orphans for name in one.names})
         return (Op.ACQUIRE_CLAIMS, self.session(), 0, self.n, claims, "o", 0, 0, None, ())
 
     def retry(self):
@@ -247,12 +251,13 @@ class _Author:
     def sweep(self):
         records = (*self.state.grants.values(), *self.state.waiters)
         ended = [one.session for one in records if one.session not in self.state.sessions]
-        if self.rng.random() < 0.5:
+        due = [timer.key for timer in self.state.timers() if timer.kind == "handover"]
+        if self.rng.random() < 0.3:
             return (Op.SWEEP_SESSION, self.rng.choice(ended or [self.session()]))
-        return (Op.SWEEP_RESOURCE, self.rng.choice(self.names))
+        return (Op.SWEEP_RESOURCE, self.rng.choice([*due, self.rng.choice(self.names)]))
 
     def set_limit(self):
-        size_max = self.rng.choice((0, 0, self.model.size))
+        size_max = self.rng.choice((0, self.model.size))
         waiters_max = self.rng.choice((3, 1_000, 1_000))
         changes = {"table_size_max": size_max, "waiters_per_resource_max": waiters_max}
         return (Op.SET_SETTINGS, changes)

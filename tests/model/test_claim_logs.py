@@ -150,7 +150,7 @@ def test_snapshots_and_reloads_change_no_result(seed):
 def test_the_logs_reach_every_outcome():
     """Otherwise the tests above could pass for want of cases."""
     outcomes, events, transitions = set(), set(), set()
-    for seed in range(16):
+    for seed in range(32):
         table = LockTable()
         with bounded_log(seed, 200) as log:
             for entry in log:
