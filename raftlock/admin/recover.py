@@ -109,8 +109,7 @@ def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: 
     """
     table = old.table
     sessions = (session.ttl_ms for session in table.sessions if not session.ended)
-    buckets = map(table.grants.in_bucket, range(len(table.grants.buckets)))
-    locks = (grant.ttl_ms for bucket in buckets for grant in bucket)
+    locks = (grant.ttl_ms for grant in table.grants)
     longest_ms = max(chain(sessions, locks), default=0)
     if longest_ms * 1_000 > longest_us:
         raise CannotRecover(

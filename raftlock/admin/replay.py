@@ -4,13 +4,15 @@ Apply depends only on the state and the entry, so the result is exactly the stat
 had, with the same digest. The data directory is only read.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from io import SEEK_END
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
+
+from msgspec.structs import replace
 
 from raftlock.audit import AUDIT_DIRECTORY
 from raftlock.audit.query.filter import RowFilter
@@ -25,6 +27,7 @@ from raftlock.storage.disk import Disk as DiskPort
 from raftlock.storage.snapshots import PREFIX, SUFFIX, SnapshotFiles, SnapshotWriter, read_meta
 from raftlock_wire.entry import EntryKind, SnapshotMeta
 from raftlock_wire.ids import Index, Term
+from raftlock_wire.requests import Claim
 
 _EMPTY_META = SnapshotMeta(Index(0), Term(0), 0, 0, b"", 0, b"")
 
@@ -194,21 +197,18 @@ def _load(file: OpenFile, name: str) -> tuple[LockTable, SnapshotMeta]:
 
 
 def locks_of(table: LockTable, prefix: str = "") -> Iterator[tuple[Grant, int]]:
-    """Yield each held or offered lock with its number of waiters, sorted by name."""
-    names = sorted(
-        name
-        for bucket in range(len(table.grants.buckets))
-        for name in (grant.resource for grant in table.grants.in_bucket(bucket))
-        if name.startswith(prefix)
-    )
-    for name in names:
-        grant = table.lookup(name)
-        if grant is not None:
-            yield grant, table.queues.length(name)
+    """Yield each holder of each name, with the number of waiters, sorted by name and token.
+
+    A grant of several names is yielded for each, with that name as its `resource`.
+    """
+    claims = (claim for grant in table.grants for claim in grant.claims)
+    for name in sorted({claim.resource for claim in claims if claim.resource.startswith(prefix)}):
+        for grant in table.holders(name):
+            yield replace(grant, resource=name), table.queues.length(name)
 
 
 class Change(NamedTuple):
-    """How a lock differs between two moments. A grant of None means that it was free."""
+    """How a lock differs between two moments. A grant of None means that it was not held."""
 
     resource: str
     before: Grant | None
@@ -218,14 +218,28 @@ class Change(NamedTuple):
 
 
 def changes(
-    before: dict[str, tuple[Grant, int]], after: dict[str, tuple[Grant, int]]
+    before: Iterable[tuple[Grant, int]], after: Iterable[tuple[Grant, int]]
 ) -> Iterator[Change]:
     """Yield the locks whose holder, state, TTL or number of waiters changed, sorted by name."""
-    for name in sorted(before.keys() | after.keys()):
-        old, waiters_old = before.get(name, (None, 0))
-        new, waiters_new = after.get(name, (None, 0))
+    earlier, later = _by_place(before), _by_place(after)
+    for key in sorted(earlier.keys() | later.keys()):
+        old, waiters_old = earlier.get(key, (None, 0))
+        new, waiters_new = later.get(key, (None, 0))
         if _compared_fields(old) != _compared_fields(new) or waiters_old != waiters_new:
-            yield Change(name, old, new, waiters_old, waiters_new)
+            yield Change(key[0], old, new, waiters_old, waiters_new)
+
+
+def _by_place(locks: Iterable[tuple[Grant, int]]) -> dict[tuple[str, int], tuple[Grant, int]]:
+    """Key locks so that exclusive holders of a name replace each other, and the others do not."""
+    return {
+        (grant.resource, 0 if own_claim(grant).limit == 1 else grant.token): (grant, waiters)
+        for grant, waiters in locks
+    }
+
+
+def own_claim(grant: Grant) -> Claim:
+    """Return a grant's claim on its `resource`."""
+    return next(claim for claim in grant.claims if claim.resource == grant.resource)
 
 
 def _compared_fields(grant: Grant | None) -> tuple[Any, ...] | None:
@@ -241,5 +255,6 @@ __all__ = [
     "UnknownCommand",
     "changes",
     "locks_of",
+    "own_claim",
     "snapshots",
 ]

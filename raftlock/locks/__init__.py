@@ -3,20 +3,29 @@
 from raftlock.locks.commands.cluster import AUTO, setting_problem
 from raftlock.locks.commands.sweeps import open_sweeps
 from raftlock.locks.context import Applied, Result
-from raftlock.locks.model import Grant, Settings, Waiter
+from raftlock.locks.model import ClaimGrant, ClaimWaiter, Grant, Settings, Waiter
 from raftlock.locks.queries import OwnLease, RenewalClass, Terms
 from raftlock.locks.snapshot.reader import SnapshotLoader
 from raftlock.locks.snapshot.writer import SnapshotStream
 from raftlock.locks.state_machine import VERSIONS, LockTable, Versions
 from raftlock.locks.store.session import Session
-from raftlock.locks.versions import SETTINGS_SINCE, SIZE_SINCE, UnknownCommand, UnknownVersion
+from raftlock.locks.versions import (
+    CLAIMS_SINCE,
+    SETTINGS_SINCE,
+    SIZE_SINCE,
+    UnknownCommand,
+    UnknownVersion,
+)
 
 __all__ = [
     "AUTO",
+    "CLAIMS_SINCE",
     "SETTINGS_SINCE",
     "SIZE_SINCE",
     "VERSIONS",
     "Applied",
+    "ClaimGrant",
+    "ClaimWaiter",
     "Grant",
     "LockTable",
     "OwnLease",

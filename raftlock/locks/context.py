@@ -5,6 +5,7 @@ from typing import Any
 from raftlock.locks.model import Grant
 from raftlock_wire.answers import Answer, LeaseAnswer, SessionEvent
 from raftlock_wire.effects import Effect
+from raftlock_wire.messages import Transition
 
 type Result = Answer | LeaseAnswer
 """The answer to a command. That to a logged renewal is one item of the answer to a renew."""
@@ -25,6 +26,8 @@ class Applied:
         "queued",
         "sessions_ended",
         "sessions_opened",
+        "suspects",
+        "transitions",
         "updated_grants",
     )
 
@@ -40,10 +43,14 @@ class Applied:
         """Offers, and leases that were changed or renewed. They come after `new_grants`."""
         self.ended: list[int] = []
         """The tokens of grants that are over."""
+        self.transitions: list[tuple[Transition, Grant]] = []
+        """For watches: what happened to grants, in order, and each grant as it was afterwards."""
         self.queued: list[tuple[int, int, int, int]] = []
         """(session, slot, n, wait_ms)"""
         self.dequeued: list[tuple[int, int, int]] = []
         """(session, slot, n)"""
+        self.suspects: list[tuple[int, int, int]] = []
+        """The same for new waiters that hold other grants. Only these can close a cycle (P6)."""
         self.sessions_opened: list[tuple[int, int]] = []
         """(session, ttl_ms)"""
         self.sessions_ended: list[int] = []

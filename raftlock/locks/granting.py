@@ -1,36 +1,65 @@
-"""Who gets a resource, and when: every grant begins and ends here.
+"""Who gets a resource, and when: every grant begins and ends here (rules P1 to P4).
 
 A command does a bounded amount of work, since all nodes apply an entry in one go. One step is one
-grant or waiter removed. What a command leaves undone, the leader continues with sweeps.
+claim of a grant or waiter that is removed. What a command leaves undone, the leader continues with
+sweeps.
 """
 
+from collections import deque
+from collections.abc import Iterable
+from itertools import islice
+
+from msgspec.structs import astuple
+
 from raftlock.locks.context import Applied
-from raftlock.locks.model import Grant, Outcome, Waiter
+from raftlock.locks.model import ClaimGrant, ClaimWaiter, Grant, Outcome, Waiter, is_exclusive
 from raftlock.locks.state import State
+from raftlock.locks.store.holders import Load
 from raftlock.locks.store.session import Session
-from raftlock.locks.store.size import SLOT_SIZE
+from raftlock.locks.store.size import REMEMBERED_SIZE, SLOT_SIZE, claims_size
 from raftlock_wire import limits
 from raftlock_wire.answers import OfferedEvent
 from raftlock_wire.effects import Effect
-from raftlock_wire.messages import GrantState
-from raftlock_wire.requests import Acquire
+from raftlock_wire.messages import GrantState, Transition
+from raftlock_wire.requests import Acquire, AcquireClaims, AnyAcquire, Claim
 from raftlock_wire.status import Status
 
-_AT_ONCE = GrantState.HELD, Status.OK
-_FROM_QUEUE = GrantState.OFFERED, Status.OFFERED
+_AT_ONCE = False, GrantState.HELD, Status.OK
+_FROM_QUEUE = True, GrantState.OFFERED, Status.OFFERED
+_HOW = {Acquire: _AT_ONCE, AcquireClaims: _AT_ONCE, Waiter: _FROM_QUEUE, ClaimWaiter: _FROM_QUEUE}
 
 
-def can_grant(state: State, resource: str, holder: Grant | None) -> bool:
-    """Return whether a new acquire is granted: nobody holds the resource, and nobody waits."""
-    return holder is None and resource not in state.queues.by_resource
+def fits(claim: Claim, load: Load) -> bool:
+    """Return whether the total weight stays within every limit that was stated (P1)."""
+    total = load.weight + claim.weight
+    return total <= load.limit and (total <= claim.limit or not claim.limit)
+
+
+def can_grant(state: State, claims: tuple[Claim, ...]) -> bool:
+    """Return whether a new acquire is granted: all its claims fit, and nobody waits for them (P2)."""
+    for claim in claims:
+        resource = claim.resource
+        if resource in state.queues.by_resource or not fits(claim, state.grants.load(resource)):
+            return False
+    return True
+
+
+def _is_next(state: State, waiter: Waiter) -> bool:
+    """Return whether a waiter is granted: all its claims fit, and it is first in each queue (P2)."""
+    for claim in waiter.claims:
+        first = state.queues.by_resource[claim.resource].first
+        is_first = first.session == waiter.session and first.slot == waiter.slot
+        if not is_first or not fits(claim, state.grants.load(claim.resource)):
+            return False
+    return True
 
 
 def issue(
-    state: State, session: Session, asked: Acquire | Waiter, principal: str, address: str
+    state: State, session: Session, asked: AnyAcquire | Waiter, principal: str, address: str
 ) -> Grant:
-    """Grant a free resource under the next fencing token. A waiter gets an offer (L10)."""
-    offer = type(asked) is Waiter
-    grant_state, status = _FROM_QUEUE if offer else _AT_ONCE
+    """Grant all claims under the next fencing token (P3). A waiter gets an offer (L10)."""
+    kind = type(asked)
+    offer, grant_state, status = _HOW[kind]
     state.token += 1
     grant = Grant(
         asked.resource,
@@ -51,57 +80,122 @@ def issue(
         offer,
         False,
     )
-    slot_size = SLOT_SIZE + state.grants.add(grant)
+    slot_size = SLOT_SIZE
+    if kind is not Acquire and not is_exclusive(asked.claims):
+        grant = with_claims(grant, asked.claims)
+        slot_size += claims_size(grant.claims, REMEMBERED_SIZE)
+    slot_size += state.grants.add(grant)
     state.sessions.record(session, asked.slot, Outcome(asked.n, status, grant, (), slot_size))
     if not grant.ttl_ms:
         session.locks[grant.token] = grant.resource
     return grant
 
 
-def remove(state: State, grant: Grant, applied: Applied, steps: int) -> int:
-    """End a grant, and offer its resource to the next waiter. Return the steps that are left."""
+def with_claims(grant: Grant, claims: tuple[Claim, ...]) -> ClaimGrant:
+    """Return a plain grant in the form that lists its claims."""
+    return ClaimGrant(*astuple(grant) + (claims, 0))  # noqa: RUF005 (one tuple, for the type checker)
+
+
+def remove(state: State, grant: Grant, cause: Transition, applied: Applied, steps: int) -> int:
+    """End a grant, and serve the queues of its resources. Return the steps that are left."""
     state.grants.remove(grant)
     applied.ended.append(grant.token)
+    applied.transitions.append((cause, grant))
     if (grant.detached or not grant.ttl_ms) and (owner := state.sessions.to_change(grant.session)):
         owner.locks.pop(grant.token, None)
         owner.detached.pop(grant.token, None)
-    if grant.resource in state.queues.by_resource:
-        return hand_over(state, grant.resource, applied, steps - 1)
-    return steps - 1
+    if type(grant) is Grant and grant.resource not in state.queues.by_resource:
+        return steps - 1
+    return _left(state, grant.claims, applied, steps - len(grant.claims))
 
 
-def revoke(state: State, grant: Grant, applied: Applied, steps: int | None = None) -> int:
+def revoke(
+    state: State, grant: Grant, cause: Transition, applied: Applied, steps: int | None = None
+) -> int:
     """Remove a grant that its holder has not released, and tell the audit."""
-    applied.note(Effect.ENDED, grant.resource, grant.token, grant.owner, grant.session)
-    return remove(state, grant, applied, steps or limits.STEPS_PER_COMMAND_MAX)
+    _note_grant(Effect.ENDED, grant, applied)
+    return remove(state, grant, cause, applied, steps or limits.STEPS_PER_COMMAND_MAX)
 
 
-def hand_over(state: State, resource: str, applied: Applied, steps: int) -> int:
-    """Offer a free resource to its oldest live waiter. Return the steps that are left."""
-    queues = state.queues
-    while resource in queues.by_resource:
-        if steps <= 0:
+def withdraw(
+    state: State, session: Session, slot: int, applied: Applied, steps: int | None = None
+) -> int:
+    """Take a slot's waiter out of its queues, and serve them. Return the steps that are left."""
+    waiter = session.waiter(slot)
+    _dequeue(state, session, waiter, applied)
+    _note_dequeued(waiter, applied)
+    steps = (steps or limits.STEPS_PER_COMMAND_MAX) - len(waiter.claims)
+    return _left(state, waiter.claims, applied, steps)
+
+
+def clear_ended(state: State, claims: tuple[Claim, ...], applied: Applied) -> None:
+    """Remove what ended sessions have left on these resources, as far as one command can."""
+    steps = limits.STEPS_PER_COMMAND_MAX
+    for claim in claims:
+        for grant in list(filter(state.is_orphan, oldest_holders(state, claim.resource))):
+            if steps <= 0:
+                return
+            steps = revoke(state, grant, Transition.SESSION_ENDED, applied, steps)
+    _left(state, claims, applied, steps)
+
+
+def oldest_holders(state: State, resource: str) -> Iterable[Grant]:
+    """Return as many holders of a resource as a command may look at, orphans included."""
+    return islice(state.grants.holders(resource), limits.STEPS_PER_COMMAND_MAX)
+
+
+def _left(state: State, claims: tuple[Claim, ...], applied: Applied, steps: int) -> int:
+    """Serve the queues that a grant or a waiter has left (P4), unless a sweep is going to."""
+    waiting, pending = state.queues.by_resource, state.queues.pending_handoff
+    names = [c.resource for c in claims if c.resource in waiting and c.resource not in pending]
+    return hand_over(state, names, applied, steps) if names else steps
+
+
+def hand_over(state: State, resources: Iterable[str], applied: Applied, steps: int) -> int:
+    """Make offers from the front of these queues while they fit. Return the steps that are left."""
+    queues, unserved = state.queues, deque(resources)
+    while unserved:
+        resource = unserved.popleft()
+        waiter = _next_to_leave(state, resource)
+        if waiter is None:
+            queues.pending_handoff.pop(resource, None)
+        elif steps <= 0:
             # New acquires queue behind the remaining waiters until a sweep has got through them.
             queues.pending_handoff[resource] = None
-            break
-        steps -= 1
-        waiter = queues.pop(resource)
-        session = state.sessions.to_change(waiter.session)
-        assert session is not None, "a session is kept as long as it has waiters"
-        del session.waiting[waiter.slot]
-        applied.dequeued.append((waiter.session, waiter.slot, waiter.n))
-        if session.ended:
-            _note_dequeued(waiter, applied)
-            continue
-        queues.pending_handoff.pop(resource, None)
-        _offer(state, session, waiter, applied)
-        break
+        else:
+            session = state.sessions.to_change(waiter.session)
+            assert session is not None, "a session is kept as long as it has waiters"
+            _dequeue(state, session, waiter, applied)
+            if session.ended:
+                _note_dequeued(waiter, applied)
+            else:
+                _offer(state, session, waiter, applied)
+            # Its leaving may unblock the next waiter in each of its queues.
+            names = [claim.resource for claim in waiter.claims]
+            unserved += names
+            steps -= len(names)
     return steps
+
+
+def _next_to_leave(state: State, resource: str) -> Waiter | None:
+    """Return the first waiter of a resource, if it gets an offer or its session has ended."""
+    queue = state.queues.by_resource.get(resource)
+    if queue is None or (load := state.grants.load(resource)).weight >= load.limit:
+        return None
+    waiter = state.waiter(queue.first)
+    return waiter if waiter.session in state.sessions.ending or _is_next(state, waiter) else None
+
+
+def _dequeue(state: State, session: Session, waiter: Waiter, applied: Applied) -> None:
+    del session.waiting[waiter.slot]
+    state.queues.remove(waiter)
+    applied.dequeued.append((waiter.session, waiter.slot, waiter.n))
 
 
 def _offer(state: State, session: Session, waiter: Waiter, applied: Applied) -> None:
     grant = issue(state, session, waiter, waiter.principal, waiter.address)
     applied.updated_grants.append(grant)
+    applied.transitions.append((Transition.OFFERED, grant))
     applied.events.append(
         OfferedEvent(
             session=grant.session,
@@ -113,21 +207,16 @@ def _offer(state: State, session: Session, waiter: Waiter, applied: Applied) -> 
             rev=grant.rev,
         )
     )
-    applied.note(
-        Effect.OFFERED, grant.resource, grant.token, grant.owner, grant.session, grant.slot, grant.n
-    )
+    _note_grant(Effect.OFFERED, grant, applied, grant.slot, grant.n)
 
 
-def withdraw(state: State, session: Session, slot: int, applied: Applied) -> None:
-    """Take the acquire of a slot that is waiting out of its queue."""
-    waiter = session.waiter(slot)
-    del session.waiting[slot]
-    state.queues.remove(waiter)
-    applied.dequeued.append((waiter.session, slot, waiter.n))
-    _note_dequeued(waiter, applied)
+def _note_grant(effect: Effect, grant: Grant, applied: Applied, *key: int) -> None:
+    for claim in grant.claims:
+        terms = () if claim.limit == 1 else (claim.weight, claim.limit)
+        applied.note(effect, claim.resource, grant.token, grant.owner, grant.session, *key, *terms)
 
 
 def _note_dequeued(waiter: Waiter, applied: Applied) -> None:
-    applied.note(
-        Effect.UNQUEUED, waiter.resource, waiter.owner, waiter.session, waiter.slot, waiter.n
-    )
+    key = waiter.session, waiter.slot, waiter.n
+    for claim in waiter.claims:
+        applied.note(Effect.UNQUEUED, claim.resource, waiter.owner, *key)

@@ -2,6 +2,9 @@
 
 Snapshots hold grants and waiters as arrays, so the order of their fields is part of the format.
 A record is never changed in place, since slots and snapshots share it: use `structs.replace`.
+
+Each record of an acquire has two forms. The plain one is for one exclusive lock, by far the most
+common case, and stores no claims. Its subclass lists them, and `resource` is then the first name.
 """
 
 from typing import Any, NamedTuple
@@ -10,11 +13,12 @@ from msgspec import Struct
 
 from raftlock_wire import limits
 from raftlock_wire.messages import GrantState
+from raftlock_wire.requests import Claim
 from raftlock_wire.status import Status
 
 
 class Grant(Struct, array_like=True, gc=False, forbid_unknown_fields=True):
-    """One grant of a resource."""
+    """One grant: a token and a lease, which cover all its claims (P3)."""
 
     resource: str
     token: int
@@ -39,6 +43,18 @@ class Grant(Struct, array_like=True, gc=False, forbid_unknown_fields=True):
     detached: bool
     """An administrator has cut it out of its session (L9). `ttl_ms` is then the session's."""
 
+    @property
+    def claims(self) -> tuple[Claim, ...]:
+        return (Claim(self.resource, 1, 1),)
+
+
+class ClaimGrant(Grant):
+    """A grant that is not just one exclusive lock, or whose metadata has been changed."""
+
+    claims: tuple[Claim, ...]
+    serial: int
+    """Of the last change of its metadata, or 0."""
+
 
 class Waiter(Struct, array_like=True, gc=False, forbid_unknown_fields=True):
     """An acquire in a queue."""
@@ -55,6 +71,29 @@ class Waiter(Struct, array_like=True, gc=False, forbid_unknown_fields=True):
     address: str
     wall_us: int
 
+    @property
+    def claims(self) -> tuple[Claim, ...]:
+        return (Claim(self.resource, 1, 1),)
+
+
+class ClaimWaiter(Waiter):
+    """A waiter that is not just for one exclusive lock, or whose caller holds other grants."""
+
+    claims: tuple[Claim, ...]
+    holding: tuple[tuple[str, int], ...]
+    """(resource, token) of those grants (P6)."""
+
+
+class Place(Struct, array_like=True, gc=False, forbid_unknown_fields=True):
+    """Stands for a ClaimWaiter in each of its queues, so that a snapshot holds its claims once."""
+
+    session: int
+    slot: int
+    wall_us: int
+
+
+type Queued = Waiter | Place
+
 
 class Content(Struct, array_like=True, gc=False, forbid_unknown_fields=True):
     """What an acquire asks for. A repeated acquire must ask for the same (R2)."""
@@ -66,6 +105,20 @@ class Content(Struct, array_like=True, gc=False, forbid_unknown_fields=True):
     metadata: dict[str, str] | None
 
 
+class ClaimContent(Content):
+    claims: tuple[Claim, ...]
+
+
+def is_exclusive(claims: tuple[Claim, ...]) -> bool:
+    """Return whether these claims are just one exclusive lock."""
+    return len(claims) == 1 and claims[0].limit == 1
+
+
+def claim_on(resource: str, of: Grant | Waiter) -> Claim | None:
+    """Return what a grant or a waiter claims of a resource."""
+    return next((claim for claim in of.claims if claim.resource == resource), None)
+
+
 class Outcome(Struct, gc=False):
     """What a slot remembers of its last acquire (R2)."""
 
@@ -75,7 +128,8 @@ class Outcome(Struct, gc=False):
     """OK, OFFERED: the grant as it was made. QUEUED, TIMEOUT: the waiter. Otherwise the content,
     or None if only the acquire's cancel has arrived."""
     detail: tuple[Any, ...]
-    """HELD: the holder's (owner, token, wall time). QUOTA_EXCEEDED: (quota, limit)."""
+    """HELD: the holder's (owner, token, wall time). QUOTA_EXCEEDED: (quota, limit).
+    DEADLOCK: the cycle. The HELD of an ACQUIRE_CLAIMS ends in the resource."""
     size: int
     """Its share of the table's size."""
 

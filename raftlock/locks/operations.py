@@ -8,9 +8,8 @@ from typing import Any
 from raftlock.locks.commands import acquire, cluster, leases, sessions, sweeps
 from raftlock.locks.context import Context, Result
 from raftlock.locks.state import State
-from raftlock.locks.versions import RECOVERY_WAIT_SINCE, SETTINGS_SINCE
+from raftlock.locks.versions import CLAIMS_SINCE, RECOVERY_WAIT_SINCE, SETTINGS_SINCE
 from raftlock_wire import requests as r
-from raftlock_wire.invariant import check
 
 type Handler = Callable[[State, Any, Context], Result]
 
@@ -80,7 +79,6 @@ class Operation:
 
     def __post_init__(self) -> None:
         logged = self.route is Route.LOG
-        check(not logged or self.since == 1, "a command that some versions lack is routed as ADMIN")
         of_holder = self.permission in (Permission.LOCK, Permission.HOLDER)
         plain = logged and of_holder and not (self.attaches or self.holds_renewals)
         object.__setattr__(self, "plain", plain)
@@ -100,10 +98,15 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.Acquire:       Operation(LOG, P.LOCK, acquire.acquire,
                                "resource owner session slot n ttl_ms wait_ms metadata",
                                sheddable=True, in_session=True, acquires=True),
+    r.AcquireClaims: Operation(LOG, P.LOCK, acquire.acquire,
+                               "resource owner session slot n ttl_ms wait_ms metadata",
+                               sheddable=True, in_session=True, acquires=True, since=CLAIMS_SINCE),
     r.Cancel:        Operation(LOG, P.NONE, acquire.cancel, "session slot n", in_session=True),
     r.Renew:         Operation(RENEW, P.HOLDER),
     r.ChangeTtl:     Operation(LOG, P.HOLDER, leases.change_ttl, "resource token ttl_ms",
                                holds_renewals=True),
+    r.ChangeMetadata: Operation(LOG, P.HOLDER, leases.change_metadata, "resource token metadata",
+                               since=CLAIMS_SINCE),
     r.Release:       Operation(LOG, P.HOLDER, leases.release, "resource token"),
     r.ForceRelease:  Operation(LOG, P.FORCE, leases.force_release, "resource token reason",
                                holds_renewals=True),
@@ -111,7 +114,10 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.Check:         Operation(READ, P.READ),
     r.Get:           Operation(READ, P.READ, sheddable=True),
     r.List:          Operation(READ, P.LIST, sheddable=True),
+    r.Describe:      Operation(READ, P.READ, sheddable=True),
     r.AuditRead:     Operation(LOCAL, P.AUDIT),
+    r.Watch:         Operation(LOCAL, P.LIST),
+    r.WatchAck:      Operation(LOCAL, P.NONE),
 
     r.NodeStatus:    Operation(LOCAL, P.NONE),
     r.Members:       Operation(MEMBERS, P.NONE),
@@ -128,6 +134,7 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.LoggedRenew:   Operation(INTERNAL, None, leases.logged_renew, "resource token"),
     r.ExpireSession: Operation(INTERNAL, None, sessions.expire_session, "session"),
     r.WaitTimeout:   Operation(INTERNAL, None, acquire.wait_timeout, "session slot n"),
+    r.EndDeadlock:   Operation(INTERNAL, None, acquire.end_deadlock, since=CLAIMS_SINCE),
     r.SweepSession:  Operation(INTERNAL, None, sweeps.sweep_session, "session"),
     r.SweepResource: Operation(INTERNAL, None, sweeps.sweep_resource, "resource"),
     r.Genesis:       Operation(INTERNAL, None, cluster.genesis),

@@ -1,6 +1,10 @@
 """The replicated state that commands work on."""
 
-from raftlock.locks.model import Grant, Settings
+from collections.abc import Iterator
+from itertools import filterfalse
+
+from raftlock.locks.model import Grant, Queued, Settings, Waiter
+from raftlock.locks.store.forcings import Forcings
 from raftlock.locks.store.grants import Grants
 from raftlock.locks.store.ledger import Ledger
 from raftlock.locks.store.name_index import NameIndex
@@ -35,6 +39,7 @@ class State:
         self.grants = Grants(self.ledger)
         self.queues = Queues(self.ledger)
         self.sessions = Sessions(self.ledger)
+        self.forcings = Forcings()
         self.index = NameIndex(self.grants)
         self.configure(self.settings)
 
@@ -44,10 +49,33 @@ class State:
         self.size_limit = settings.size_limit
         self.grants.logged_ttl_ms = settings.logged_renewal_ttl_ms
 
-    def lookup(self, resource: str) -> Grant | None:
-        """Return the current grant or offer of a resource."""
-        grant = self.grants.get(resource)
-        return None if grant is None or (self.sessions.ending and self.is_orphan(grant)) else grant
+    def lookup(self, resource: str, token: int = 0) -> Grant | None:
+        """Return the current grant or offer of a resource that has this token, or else its oldest."""
+        grant = self.grants.get(resource, token)
+        if self.sessions.ending and grant is not None and self.is_orphan(grant):
+            return next(self.holders(resource), None)
+        return grant
+
+    def holders(self, resource: str) -> Iterator[Grant]:
+        """Iterate over the current grants and offers of a resource, oldest first."""
+        return filterfalse(self.is_orphan, self.grants.holders(resource))
+
+    def waiter(self, queued: Queued) -> Waiter:
+        """Return the waiter that an element of a queue stands for."""
+        session = self.sessions.get(queued.session)
+        assert session is not None, "a session is kept as long as it has waiters"
+        return session.waiter(queued.slot)
+
+    def waiters(self, resource: str) -> Iterator[Waiter]:
+        """Iterate over the queue of a resource, which includes the waiters of ended sessions."""
+        return map(self.waiter, self.queues.by_resource.get(resource, ()))
+
+    def waiting(self, session_id: int, slot: int, n: int) -> Waiter | None:
+        """Return the acquire with this key if it is waiting, and its session has not ended."""
+        session = self.sessions.get(session_id)
+        if session is None or session.ended or slot not in session.waiting:
+            return None
+        return waiter if (waiter := session.waiter(slot)).n == n else None
 
     def is_orphan(self, grant: Grant) -> bool:
         """Return whether a grant has ended with its session, and only awaits its sweep."""
@@ -59,7 +87,7 @@ class State:
 
     @property
     def lock_count(self) -> int:
-        return self.grants.count
+        return self.grants.count + self.grants.claimed.count
 
     @property
     def waiter_count(self) -> int:

@@ -109,8 +109,11 @@ class LockTable(State):
         """Iterate over the waiters, queue by queue. The queues may change in between."""
         queues = self.queues.by_resource
         for resource in list(queues):
-            if resource in queues:
-                yield from queues[resource].copy()
+            for queued in queues[resource].copy() if resource in queues else ():
+                session = self.sessions.get(queued.session)
+                # A waiter with several claims is listed in the queue of its first.
+                if session is not None and session.waiting.get(queued.slot) == resource:
+                    yield session.waiter(queued.slot)
 
     # Snapshots and copies
 
@@ -144,6 +147,8 @@ class LockTable(State):
         queues, sessions = self.queues.by_resource, self.sessions
         parts: list[Any] = [sessions.by_nonce, queues, *queues.values(), *sessions.buckets]
         parts += [*self.grants.buckets, *self.index.parts()]
+        claimed = self.grants.claimed
+        parts += [claimed.pages, *claimed.buckets.values(), *self.queues.names_by_bucket.values()]
         if changes := self.changes:
             parts += changes.sessions.values()
         if stream := self.stream:

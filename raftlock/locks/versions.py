@@ -4,7 +4,7 @@ All nodes must apply a log identically, so new behaviour takes effect only from 
 logged SetVersion. A version stays here as long as a log or a snapshot of it may have to be read.
 """
 
-KNOWN = (1, 6, 7)
+KNOWN = (1, 6, 7, 8)
 """A new cluster starts at 1. No release has written 2 to 5."""
 
 OWNERS_SINCE = 6
@@ -19,6 +19,8 @@ SIZE_SINCE = 7
 """The table's size may be limited, cancels respect the limits, and snapshots state the size."""
 RECOVERY_WAIT_SINCE = 7
 """Administrators may shorten the wait after a recovery."""
+CLAIMS_SINCE = 8
+"""Shared locks, semaphores, several names, deadlocks, changes of metadata, and who forced a lock."""
 
 
 class UnknownCommand(Exception):

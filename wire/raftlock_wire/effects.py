@@ -6,7 +6,8 @@ from enum import IntEnum
 class Effect(IntEnum):
     """Codes of effects: [code, group, position, *fields], where group and position name the command in its entry.
 
-    An effect with a resource is recorded once for each name of its grant or waiter.
+    An effect with a resource is recorded once for each name of its grant or waiter. ENDED and
+    OFFERED end in the weight and the limit of that claim, unless it is exclusive.
     """
 
     ENDED = 1
@@ -17,7 +18,7 @@ class Effect(IntEnum):
     """[3, group, position, resource, owner, session, slot, n]: a wait ended without an offer"""
     SESSION_ENDED = 4
     """[4, group, position, session, principal, address]"""
-    OTHER_NAMES = 5
-    """[5, group, position, names]: the command acted on a grant that also has these names"""
+    CLAIMS = 5
+    """[5, group, position, claims]: the command acted on a grant that is not one exclusive lock"""
     DEADLOCK = 6
     """[6, group, position, resource, owner, session, slot, n, cycle]: a wait ended for a deadlock"""

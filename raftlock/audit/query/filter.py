@@ -22,6 +22,8 @@ class RowFilter:
     """Inclusive."""
     until: datetime | None = None
     """Exclusive."""
+    cycles: bool = True
+    """Whether a node's pages show the cycle of a deadlock, which names other resources."""
 
     def fits(self, row: Row) -> bool:
         """Return whether a row matches."""

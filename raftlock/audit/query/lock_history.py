@@ -1,7 +1,7 @@
 """The history of one lock: who held it, who waited, and why each grant or wait ended.
 
 Rows are consumed in log order, and each episode is yielded as soon as it ends, so only the current
-holder and waiters are kept in memory. An episode that began before the first row has no start time.
+holders and waiters are kept in memory. An episode that began before the first row has no start time.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -16,6 +16,7 @@ FORCED = "forced"
 CANCELLED = "cancelled"
 SESSION_ENDED = "session_ended"
 TIMED_OUT = "timed_out"
+DEADLOCK = "deadlock"
 GIVEN_UP = "given_up"
 """A later acquire took the waiter's slot."""
 NOT_TAKEN_UP = "not_taken_up"
@@ -31,6 +32,7 @@ _ENDS = {
     "its client closed it": SESSION_ENDED,
     "it was cancelled": CANCELLED,
     "its wait was over": TIMED_OUT,
+    "it was in a deadlock": DEADLOCK,
     "a later acquire took its place": GIVEN_UP,
 }
 
@@ -47,7 +49,27 @@ class Force:
 
 
 @dataclass(slots=True, kw_only=True)
-class Holding:
+class Claimed:
+    """What was claimed of this resource. Nothing is set for one exclusive lock."""
+
+    shared: bool | None = None
+    weight: int | None = None
+    limit: int | None = None
+    names: int | None = None
+    """How many resources were claimed together, if several."""
+
+    @property
+    def is_exclusive(self) -> bool:
+        return not (self.shared or self.limit)
+
+    def learn(self, row: Row) -> None:
+        """Take the claim from a row of this grant or wait."""
+        self.shared, self.weight, self.limit = map(row.get, ("shared", "weight", "limit"))
+        self.names = row.get("names") or self.names
+
+
+@dataclass(slots=True, kw_only=True)
+class Holding(Claimed):
     """One grant, from its beginning to its end."""
 
     token: int
@@ -73,11 +95,13 @@ class Holding:
     renewals: int = 0
     """A lower bound: logged renewals, plus those that a leader counted and reported."""
     refused: int = 0
-    """Acquires refused with HELD during this grant."""
+    """Acquires refused with HELD while this was the oldest grant."""
+    metadata: dict[str, str] | None = None
+    """What its metadata was last changed to, if it was changed."""
 
 
 @dataclass(slots=True, kw_only=True)
-class Waiting:
+class Waiting(Claimed):
     """A wait that ended without an offer, or is still in progress."""
 
     owner: str | None
@@ -91,39 +115,43 @@ class Waiting:
     address: str | None = None
     ttl_ms: int | None = None
     """The requested TTL."""
+    cycle: str | None = None
+    """The deadlock that ended it, in words."""
 
 
 type Episode = Holding | Waiting
 
-_HOLDER_OPERATIONS = frozenset({"renew", "change_ttl", "force_release", "release", "expire", "end"})
+_HOLDER_OPERATIONS = frozenset(
+    {"renew", "change_ttl", "change_metadata", "force_release", "release", "expire", "end"}
+)
 
 
 class LockHistory:
     """Turns the rows of one resource into episodes."""
 
     def __init__(self) -> None:
-        self._current: Holding | None = None
-        self._ended = 0
-        """The token of the last grant that ended."""
+        self._held: dict[int, Holding] = {}
+        """The open grants, by token."""
+        self._exclusive = 0
+        """The token of the last grant that is known to be exclusive."""
+        self._newest = 0
+        """The largest token so far."""
         self._waiting: dict[tuple[int, int, int], Waiting] = {}
 
     def tell(self, rows: Iterable[Row]) -> Iterator[Episode]:
         """Yield each episode when it ends, and finally those still in progress."""
         for row in rows:
-            known = self._current is not None and self._current.token == row.get("token")
-            of_holder = row["status"] == "OK" and row["operation"] in _HOLDER_OPERATIONS
-            if self._current is not None and not known and of_holder:
-                # The end of the previous grant and the start of this one are both missing.
-                self._current.end = UNKNOWN
-                yield self._current
-                self._current = None
-            if row.get("renewals") and (known or row["status"] == "OK"):
-                self._grant_of(row).renewals += row["renewals"]
+            if row["status"] == "OK" and row["operation"] in _HOLDER_OPERATIONS:
+                if row["token"] not in self._held:
+                    # It began before the first record, or its record is missing.
+                    yield from self._begin(Holding(token=row["token"], owner=row.get("owner")), row)
+                self._held[row["token"]].learn(row)
+            if row.get("renewals") and row["token"] in self._held:
+                self._held[row["token"]].renewals += row["renewals"]
             handler = _HANDLERS.get(row["operation"])
             if handler is not None:
                 yield from handler(self, row)
-        if self._current is not None:
-            yield self._current
+        yield from self._held.values()
         yield from self._waiting.values()
 
     def _acquire(self, row: Row) -> Iterator[Episode]:
@@ -136,22 +164,24 @@ class LockHistory:
                 self._waiting[key] = waiting = _waiting(row)
                 waiting.since, waiting.address = row["time"], row.get("address")
                 waiting.ttl_ms = row.get("ttl_ms")
+                waiting.learn(row)
         elif status == "HELD":
             yield from self._refuse(row.get("held_by_token") or 0, row.get("held_by"))
 
     def _refuse(self, token: int, owner: str | None) -> Iterator[Episode]:
-        if token > (self._ended if self._current is None else self._current.token):
+        if token > self._newest:
             # The holder's grant precedes the first record, or its record is missing.
-            yield from self._begin(Holding(token=token, owner=owner))
+            yield from self._begin(Holding(token=token, owner=owner), None)
         # A retried acquire repeats its original answer, which may name an earlier holder.
-        if self._current is not None:
-            self._current.refused += self._current.token == token
+        if token in self._held:
+            self._held[token].refused += 1
 
     def _offer(self, row: Row) -> Iterator[Episode]:
         waited = self._waiting.pop(_key(row), None)
         offered = Holding(token=row["token"], offered=row["time"], taken_up=False)
         if waited is not None:
             offered.address, offered.ttl_ms = waited.address, waited.ttl_ms
+            offered.names = waited.names
             if waited.since is not None:
                 offered.waited_ms = milliseconds(waited.since, row["time"])
         yield from self._grant(row, offered)
@@ -161,19 +191,28 @@ class LockHistory:
         grant.principal = row.get("principal")
         grant.ttl_ms = grant.ttl_ms or row.get("ttl_ms")
         grant.address = grant.address or row.get("address")
-        yield from self._begin(grant)
+        yield from self._begin(grant, row)
 
-    def _begin(self, grant: Holding) -> Iterator[Episode]:
-        if self._current is not None:
-            self._current.end = UNKNOWN
-            yield self._current
-        self._current = grant
+    def _begin(self, grant: Holding, row: Row | None) -> Iterator[Episode]:
+        """Open a grant, whose claim a row may tell. Those that cannot be held beside it are over."""
+        if row is not None:
+            grant.learn(row)
+        is_exclusive = row is not None and grant.is_exclusive
+        if row is None:
+            # A refusal names the oldest holder.
+            ended = [token for token, one in self._held.items() if one.is_exclusive]
+        else:
+            ended = list(self._held) if is_exclusive else [self._exclusive]
+        for token in ended:
+            if over := self._held.pop(token, None):
+                over.end = UNKNOWN
+                yield over
+        self._held[grant.token] = grant
+        self._exclusive = grant.token if is_exclusive else 0
+        self._newest = max(self._newest, grant.token)
 
     def _grant_of(self, row: Row) -> Holding:
-        """Return the grant that a row refers to, creating it if its start was not seen."""
-        if self._current is None or self._current.token != row["token"]:
-            self._current = Holding(token=row["token"], owner=row.get("owner"))
-        return self._current
+        return self._held[row["token"]]
 
     def _renew(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
@@ -187,6 +226,11 @@ class LockHistory:
     def _change_ttl(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
             self._grant_of(row).ttl_ms = row.get("ttl_ms")
+        yield from ()
+
+    def _change_metadata(self, row: Row) -> Iterator[Episode]:
+        if row["status"] == "OK":
+            self._grant_of(row).metadata = row.get("metadata", {})
         yield from ()
 
     def _force(self, row: Row) -> Iterator[Episode]:
@@ -219,8 +263,12 @@ class LockHistory:
         grant = self._grant_of(row)
         grant.until, grant.end, grant.reason = row["time"], end, row.get("reason", "")
         grant.owner = grant.owner or row.get("owner")
-        self._current, self._ended = None, grant.token
+        del self._held[grant.token]
         yield grant
+
+    def _deadlock(self, row: Row) -> Iterator[Episode]:
+        self._waiting.setdefault(_key(row), _waiting(row)).cycle = row.get("cycle")
+        yield from ()
 
     def _wait_end(self, row: Row) -> Iterator[Episode]:
         waiting = self._waiting.pop(_key(row), None) or _waiting(row)
@@ -234,6 +282,8 @@ _HANDLERS: dict[str, Callable[[LockHistory, Row], Iterator[Episode]]] = {
     "offer": LockHistory._offer,
     "renew": LockHistory._renew,
     "change_ttl": LockHistory._change_ttl,
+    "change_metadata": LockHistory._change_metadata,
+    "deadlock": LockHistory._deadlock,
     "force_release": LockHistory._force,
     "release": LockHistory._release,
     "expire": LockHistory._expire,

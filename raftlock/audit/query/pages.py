@@ -231,6 +231,8 @@ class _PageBuilder:
             if full or (page.rows and not in_time):
                 page.next = Place(index, position)
                 raise _Full
+            if not self.question.cycles:
+                row.pop("cycle", None)
             encoded = pack(_with_position(index, position, row))
             self._size += len(encoded)
             page.rows.append(encoded)

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
+from operator import itemgetter
 from typing import Any
 
 from raftlock.audit.query.rows import Row
@@ -23,6 +24,8 @@ COUNTED = "refusals"
 """The operation of rows that summarise many refused requests, which are not logged individually."""
 OPEN = "not over yet"
 SERIES = ("granted", "refused", "queued", "expired", "forced")
+_WAITER = ("resource", "session", "slot", "n")
+_waiter = itemgetter(*_WAITER)
 
 
 @dataclass(slots=True)
@@ -142,11 +145,12 @@ class Tally:
         """A histogram, keyed by the bit length of the duration in milliseconds."""
         self.wait_times: Counter[int] = Counter()
         self.timeline = Timeline()
-        self._open: dict[str, tuple[int, str, str]] = {}
-        """Each lock's current token, owner and start. A later grant replaces one with no recorded
-        end.
+        self._open: dict[str, dict[int, tuple[str, str]]] = {}
+        """By resource and token: each holder's owner and start. An exclusive grant replaces those
+        with no recorded end.
         """
-        self._waiting: dict[tuple[int, int, int], tuple[str, str, str]] = {}
+        self._waiting: dict[tuple[str, int, int, int], tuple[str, str]] = {}
+        """By resource and acquire: the waiter's owner and start."""
 
     def add(self, rows: Iterable[Row]) -> None:
         """Consume rows in log order."""
@@ -169,12 +173,12 @@ class Tally:
 
     def finish(self) -> None:
         """Count unfinished holds and waits up to the last record, so that leaked locks show up."""
-        self.still_held = len(self._open)
-        for resource, (token, *_) in list(self._open.items()):
+        held = [(resource, token) for resource, tokens in self._open.items() for token in tokens]
+        self.still_held = len(held)
+        for resource, token in held:
             self._ended({"resource": resource, "token": token, "time": self.last}, OPEN)
-        for session, slot, n in list(self._waiting):
-            key = {"session": session, "slot": slot, "n": n}
-            self._waited({**key, "time": self.last}, OPEN)
+        for key in list(self._waiting):
+            self._waited({**dict(zip(_WAITER, key, strict=True)), "time": self.last}, OPEN)
 
     def _count_event(self, row: Row, what: str) -> None:
         self.timeline.add(datetime.fromisoformat(row["time"]).timestamp(), what)
@@ -187,14 +191,18 @@ class Tally:
             self.uses[row["resource"]].refused += 1
             self._count_event(row, "refused")
         elif status == "QUEUED":
-            key = row["session"], row["slot"], row["n"]
+            key = _waiter(row)
             if key not in self._waiting:
-                self._waiting[key] = row["resource"], row["owner"], row["time"]
+                self._waiting[key] = row["owner"], row["time"]
                 self.uses[row["resource"]].queued += 1
                 self._count_event(row, "queued")
 
     def _begin(self, row: Row) -> None:
-        self._open[row["resource"]] = row["token"], row.get("owner", ""), row["time"]
+        holder = {row["token"]: (row.get("owner", ""), row["time"])}
+        if "shared" in row or "limit" in row:
+            self._open.setdefault(row["resource"], {}).update(holder)
+        else:
+            self._open[row["resource"]] = holder
         self.uses[row["resource"]].granted += 1
         self._count_event(row, "granted")
 
@@ -204,10 +212,10 @@ class Tally:
         self._begin(row)
 
     def _waited(self, row: Row, end: str) -> None:
-        waiting = self._waiting.pop((row["session"], row["slot"], row["n"]), None)
+        waiting = self._waiting.pop(_waiter(row), None)
         if waiting is None:
             return
-        resource, owner, since = waiting
+        resource, (owner, since) = row["resource"], waiting
         ms = _ms(since, row["time"])
         use = self.uses[resource]
         use.waited_ms += ms
@@ -218,9 +226,13 @@ class Tally:
 
     def _ended(self, row: Row, end: str) -> None:
         resource = row["resource"]
-        token, owner, since = self._open.pop(resource, (0, "", ""))
-        if token != row["token"]:
+        holders = self._open.get(resource, {})
+        holder = holders.pop(row["token"], None)
+        if not holders or not ("shared" in row or "limit" in row or end == OPEN):
+            self._open.pop(resource, None)
+        if holder is None:
             return
+        owner, since = holder
         ms = _ms(since, row["time"])
         use = self.uses[resource]
         use.held_ms += ms
@@ -242,9 +254,9 @@ class Tally:
     def _force(self, row: Row) -> None:
         if row["status"] == "OK":
             self.forced_count += 1
-            token, owner, _ = self._open.get(row["resource"], (0, "", ""))
-            # From state machine version 2, the row has its own owner, which takes precedence.
-            self.forced.append({"owner": owner if token == row["token"] else "", **row})
+            owner, _ = self._open.get(row["resource"], {}).get(row["token"], ("", ""))
+            # From state machine version 6, the row has its own owner, which takes precedence.
+            self.forced.append({"owner": owner, **row})
             del self.forced[:-FORCED_MAX]
             self._count_event(row, "forced")
 

@@ -1,6 +1,7 @@
 """Turns the audit log's entries into rows with named columns.
 
 An entry holds commands and their results as they were logged. Names exist only on the reading side.
+Whatever concerns several resources has one row for each, which does not name the others.
 """
 
 from collections import deque
@@ -12,6 +13,7 @@ from raftlock.audit.segments.format import Record, decode_groups
 from raftlock.audit.segments.results import decode_results
 from raftlock.locks import operations
 from raftlock_wire import requests as r
+from raftlock_wire.cycles import in_words
 from raftlock_wire.effects import Effect
 from raftlock_wire.entry import EntryKind
 from raftlock_wire.errors import BadFrame
@@ -21,8 +23,16 @@ from raftlock_wire.status import Status
 
 type Row = dict[str, Any]
 
-_TIMERS = (r.ExpireLock, r.ExpireSession, r.WaitTimeout, r.SweepSession, r.SweepResource)
+_TIMERS = (
+    r.ExpireLock,
+    r.ExpireSession,
+    r.WaitTimeout,
+    r.SweepSession,
+    r.SweepResource,
+    r.EndDeadlock,
+)
 """Commands that are shown by their effects alone. One that had none is normally not shown."""
+_ACQUIRES = (r.Acquire, r.AcquireClaims)
 
 _REASONS: dict[type[r.Request], str] = {
     r.ExpireLock: "its time passed without a renewal",
@@ -30,16 +40,19 @@ _REASONS: dict[type[r.Request], str] = {
     r.SweepSession: "its session ended",
     r.SweepResource: "its session ended",
     r.Acquire: "its session ended",
+    r.AcquireClaims: "its session ended",
     r.WaitTimeout: "its wait was over",
+    r.EndDeadlock: "it was in a deadlock",
     r.Cancel: "it was cancelled",
     r.CloseSession: "its client closed it",
 }
 """Why a command ended a grant, a wait or a session."""
 
-_NAMES = {int(op): "renew" if op == Op.LOGGED_RENEW else op.name.lower() for op in Op}
+_SHOWN_AS = {Op.LOGGED_RENEW: Op.RENEW, Op.ACQUIRE_CLAIMS: Op.ACQUIRE}
+_NAMES = {int(op): _SHOWN_AS.get(op, op).name.lower() for op in Op}
 _STATUSES = {int(status): status.name for status in Status}
 _COLUMNS = {kind: op.audit.split() for kind, op in operations.OPERATIONS.items() if op.handler}
-_EFFECTS = ("session_end", "expire", "end", "offer", "timeout", "wait_end")
+_EFFECTS = ("session_end", "expire", "end", "offer", "timeout", "wait_end", "deadlock")
 _WITH_PROBLEM = frozenset(
     {Status.FORBIDDEN, Status.BAD_REQUEST, Status.QUOTA_EXCEEDED, Status.OVERLOADED}
 )
@@ -104,7 +117,8 @@ def _batch_rows(record: Record, *, everything: bool) -> Iterator[Row]:
             if isinstance(request, r.RenewalCounts):
                 renewals.update(request.counts)
                 continue
-            rows = [_effect(request, *effect) for effect in caused.get((number, position), ())]
+            its_effects = caused.get((number, position), ())
+            rows = [_effect(request, *one) for one in its_effects if one[0] != Effect.CLAIMS]
             if isinstance(request, _TIMERS):
                 if everything and not rows:
                     rows = [_command(request, answer, index, current)]
@@ -113,8 +127,9 @@ def _batch_rows(record: Record, *, everything: bool) -> Iterator[Row]:
                 row["principal"], row["address"] = principal, address
                 if owners and isinstance(request, r.LeaseRequest) and row["status"] == "OK":
                     row["owner"] = next_owners.popleft()
-                # An acquire first clears away a dead holder and its slot's earlier wait.
-                rows.insert(len(rows) if isinstance(request, r.Acquire) else 0, row)
+                own = _for_each_name(row, request, its_effects)
+                # An acquire first clears away dead holders and its slot's earlier wait.
+                rows = rows + own if isinstance(request, _ACQUIRES) else own + rows
             if renewals and isinstance(request, r.LeaseRequest) and request.token in renewals:
                 _add_renewals(rows, request.token, renewals)
             yield from rows
@@ -123,10 +138,43 @@ def _batch_rows(record: Record, *, everything: bool) -> Iterator[Row]:
         yield {"operation": "renewals", "status": "OK", "token": token, "renewals": count}
 
 
+def _for_each_name(row: Row, request: r.Request, effects: Sequence[Sequence[Any]]) -> list[Row]:
+    """Return a command's row once for each claim of the acquire, or of the grant that it names."""
+    if isinstance(request, r.AcquireClaims):
+        claims = [(claim.resource, claim.weight, claim.limit) for claim in request.claims]
+    else:
+        claims = [claim for code, *rest in effects if code == Effect.CLAIMS for claim in rest[0]]
+    if not claims:
+        return [row]
+    if len(claims) > 1:
+        row["names"] = len(claims)
+    # A refusal is about one of the names, and says nothing of who holds the others.
+    obstacle = {column: row.pop(column) for column in ("held_by", "held_by_token") if column in row}
+    return [
+        {
+            **row,
+            "resource": resource,
+            **claim_columns(*terms),
+            **(obstacle if resource == row["resource"] else {}),
+        }
+        for resource, *terms in claims
+    ]
+
+
+def claim_columns(weight: int = 1, limit: int = 1) -> Row:
+    """Return the columns of a claim. An exclusive one has none."""
+    if limit == 1:
+        return {}
+    return {"weight": weight, "limit": limit} if limit else {"shared": True}
+
+
 def _add_renewals(rows: list[Row], token: int, renewals: dict[int, int]) -> None:
-    """Move the count of a lease's unlogged renewals to the first row about it."""
-    if row := next((row for row in rows if row.get("token") == token), None):
-        row["renewals"] = renewals.pop(token)
+    """Move the count of a lease's unlogged renewals to the first row about each of its names."""
+    firsts = {row["resource"]: row for row in reversed(rows) if row.get("token") == token}
+    for row in firsts.values():
+        row["renewals"] = renewals[token]
+    if firsts:
+        del renewals[token]
 
 
 def _command(request: r.Request, answer: Sequence[Any], index: int, current: set[int]) -> Row:
@@ -142,8 +190,8 @@ def _command(request: r.Request, answer: Sequence[Any], index: int, current: set
     if status in _WITH_PROBLEM:
         row["problem"] = ": ".join(map(str, fields))
     elif status == Status.NOT_HELD:
-        row["held_by_token"] = fields[-1] or None
-    elif isinstance(request, r.Acquire):
+        row["held_by_token"] = fields[1 if isinstance(request, _ACQUIRES) else 0] or None
+    elif isinstance(request, _ACQUIRES):
         row |= _acquired(status, fields, index, current)
     elif status == Status.OK and isinstance(request, r.LoggedRenew | r.ChangeTtl):
         current.add(request.token)
@@ -154,10 +202,12 @@ def _asked(request: r.Request) -> Row:
     """Return the columns that the table of operations lists, and those derived from other fields."""
     row = {name: getattr(request, name) for name in _COLUMNS[type(request)]}
     match request:
-        case r.Acquire():
+        case r.Acquire() | r.AcquireClaims():
             row["ttl_ms"] = request.ttl_ms or None
             if not request.metadata:
                 del row["metadata"]
+        case r.ChangeMetadata():
+            row["metadata"] = request.metadata or {}
         case r.ForceRelease():
             row["when"] = "now" if request.now else "at_expiry"
         case r.Recover(refuse_until_us=0):
@@ -181,8 +231,9 @@ def _acquired(status: int, fields: list[Any], index: int, current: set[int]) -> 
             _, token, *_ = fields
             return {"token": token}
         case Status.HELD:
-            _, owner, token, _ = fields
-            return {"held_by": owner, "held_by_token": token or None}
+            _, owner, token, _, *resource = fields
+            in_the_way = {"resource": resource[0]} if resource else {}
+            return {"held_by": owner, "held_by_token": token or None, **in_the_way}
         case Status.QUEUED:
             _, place = fields
             return {"place": place}
@@ -211,31 +262,37 @@ def _effect(request: r.Request, code: int, *fields: Any) -> Row:
         reason = _REASONS.get(type(request), "")
     if code == Effect.OFFERED:
         return _row("offer", "resource token owner session slot n", fields)
+    if code == Effect.DEADLOCK:
+        *waiter, cycle = fields
+        return _row("deadlock", "resource owner session slot n", waiter) | {
+            "cycle": in_words(cycle)
+        }
     if code == Effect.SESSION_ENDED:
         row = _row("session_end", "session principal address", fields)
     elif code == Effect.ENDED:
         operation = "expire" if isinstance(request, r.ExpireLock) else "end"
         row = _row(operation, "resource token owner session", fields)
     else:
-        operation = "timeout" if isinstance(request, r.WaitTimeout) else "wait_end"
-        row = _row(operation, "resource owner session slot n", fields)
+        row = _row("wait_end", "resource owner session slot n", fields)
         reason = _why_dequeued(request, row)
+        if reason == _REASONS[r.WaitTimeout]:
+            row["operation"] = "timeout"
     return row | {"reason": reason}
 
 
 def _row(operation: str, columns: str, values: Sequence[Any]) -> Row:
-    return {
-        "operation": operation,
-        "status": "OK",
-        **dict(zip(columns.split(), values, strict=True)),
-    }
+    """Return the row of an effect. Values beyond the columns are those of a claim."""
+    names = columns.split()
+    named = dict(zip(names, values[: len(names)], strict=True))
+    return {"operation": operation, "status": "OK", **named, **claim_columns(*values[len(names) :])}
 
 
 def _why_dequeued(request: r.Request, row: Row) -> str:
     """Return why a wait ended: by a command of its slot, or else because its session had ended."""
-    if not isinstance(request, r.Acquire | r.Cancel | r.WaitTimeout):
+    named = request.cycle[0] if isinstance(request, r.EndDeadlock) else request
+    if not isinstance(named, (*_ACQUIRES, r.Cancel, r.WaitTimeout, r.Edge)):
         return "its session ended"
-    if (request.session, request.slot) != (row["session"], row["slot"]):
+    if (named.session, named.slot) != (row["session"], row["slot"]):
         return "its session ended"
-    is_replaced = isinstance(request, r.Acquire)
+    is_replaced = isinstance(request, _ACQUIRES)
     return "a later acquire took its place" if is_replaced else _REASONS[type(request)]

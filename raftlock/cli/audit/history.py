@@ -9,6 +9,7 @@ import click
 from raftlock.audit.query.filter import Cost, RowFilter
 from raftlock.audit.query.lock_history import (
     CANCELLED,
+    DEADLOCK,
     EXPIRED,
     FORCED,
     GIVEN_UP,
@@ -18,6 +19,7 @@ from raftlock.audit.query.lock_history import (
     SESSION_ENDED,
     TIMED_OUT,
     UNKNOWN,
+    Claimed,
     Episode,
     Force,
     Holding,
@@ -43,6 +45,7 @@ _WAITED = {
     TIMED_OUT: "timed out",
     CANCELLED: "cancelled by the client",
     SESSION_ENDED: "the session ended",
+    DEADLOCK: "deadlock",
     GIVEN_UP: "replaced by a later acquire from the same client",
     UNKNOWN: "the reason is not recorded",
 }
@@ -74,7 +77,7 @@ def history(
     grant, in the order in which they ended. Reads the audit log from the
     nodes (--endpoints), a data directory (--data) or an object store
     (--from). "Still holds" and "still waiting" are as of the last record
-    read; `raftlock get` shows the current holder.
+    read; `raftlock get` shows the current holders.
 
     \b
     Examples:
@@ -153,6 +156,9 @@ def _holding(holding: Holding) -> str:
         parts.append(_HELD[holding.end] + _from_elsewhere(holding))
     if holding.forced is not None and holding.end != FORCED:
         parts.append(f"renewals blocked {_by(holding.forced)}")
+    parts += _claimed(holding)
+    if holding.metadata is not None:
+        parts.append(f"metadata changed to {json_text(holding.metadata)}")
     if holding.waited_ms is not None:
         parts.append(f"waited {duration(holding.waited_ms)} in the queue")
     if holding.refused:
@@ -172,8 +178,20 @@ def _from_elsewhere(holding: Holding) -> str:
 def _waiting(waiting: Waiting) -> str:
     who = f"{_clock(waiting.since)}  {waiting.owner or 'an unknown owner'}"
     if waiting.end == OPEN:
-        return f"{who} is still waiting"
-    return f"{who} waited{_how_long(waiting.since, waiting.until)}; {_WAITED[waiting.end]}"
+        return "; ".join([f"{who} is still waiting", *_claimed(waiting)])
+    end = _WAITED[waiting.end] + (f" ({waiting.cycle})" if waiting.cycle else "")
+    return "; ".join(
+        [f"{who} waited{_how_long(waiting.since, waiting.until)}", end, *_claimed(waiting)]
+    )
+
+
+def _claimed(claim: Claimed) -> list[str]:
+    parts = ["shared"] if claim.shared else []
+    if claim.limit:
+        parts.append(f"weight {claim.weight} of limit {claim.limit}")
+    if claim.names:
+        parts.append(f"with {counted(claim.names - 1, 'other name')}")
+    return parts
 
 
 def _by(forced: Force | None) -> str:

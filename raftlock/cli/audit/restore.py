@@ -18,9 +18,10 @@ from raftlock.admin.replay import (
     UnknownCommand,
     changes,
     locks_of,
+    own_claim,
 )
 from raftlock.audit import AuditDamaged
-from raftlock.audit.query.rows import iso
+from raftlock.audit.query.rows import claim_columns, iso
 from raftlock.audit.stores.whole_file import whole_file
 from raftlock.cli.audit.output.escaping import json_text
 from raftlock.cli.audit.sources.data_dir import data_option, find
@@ -160,14 +161,14 @@ def diff(data: Path, a: Moment, b: Moment, prefix: str, as_json: bool) -> None:
     with replaying(data, "comparing") as replay:
         replay.begin(a)
         replay.go_to(a)
-        before = {g.resource: (g, waiters) for g, waiters in locks_of(replay.table, prefix)}
+        before = list(locks_of(replay.table, prefix))
         first = replay.table.applied_index
         replay.go_to(b)
         if replay.table.applied_index < first or (b.index is not None and b.index < first):
             fail("B is before A: give the earlier one first", EXIT_USAGE)
         if b.wall_us is not None and b.wall_us < replay.table.wall_us:
             fail("B is before A: give the earlier one first", EXIT_USAGE)
-        after = {g.resource: (g, waiters) for g, waiters in locks_of(replay.table, prefix)}
+        after = list(locks_of(replay.table, prefix))
         last = replay.table.applied_index
     found = list(changes(before, after))
     values = {"from": first, "to": last, "changes": [_change_values(one) for one in found]}
@@ -211,6 +212,7 @@ def _save(replay: Replay, out: Path, values: dict[str, Any]) -> None:
 
 def to_json(grant: Grant, waiters: int) -> dict[str, Any]:
     """Return a lock's JSON form."""
+    claim = own_claim(grant)
     return {
         "resource": grant.resource,
         "state": grant.state.name.lower(),
@@ -223,12 +225,15 @@ def to_json(grant: Grant, waiters: int) -> dict[str, Any]:
         "address": grant.address,
         "metadata": grant.metadata or {},
         "waiters": waiters,
+        **claim_columns(claim.weight, claim.limit),
     }
 
 
 def as_line(lock: dict[str, Any]) -> str:
     """Format a lock as one line."""
     line = f"{lock['resource']}  {_state_of(lock['state'], lock['owner'])} since {lock['since']}, token {lock['token']}"
+    line += ", shared" if "shared" in lock else ""
+    line += f", weight {lock['weight']} of limit {lock['limit']}" if "limit" in lock else ""
     line += f", {lock['waiters']} waiting" if lock["waiters"] else ""
     return printable(line)
 
@@ -239,14 +244,16 @@ def _state_of(state: str, owner: str) -> str:
 
 def _side(grant: Grant | None, waiters: int) -> str:
     if grant is None:
-        return "free"
+        return ""
     waiting = f", {waiters} waiting" if waiters else ""
     return f"{_state_of(grant.state.name.lower(), grant.owner)} (token {grant.token}{waiting})"
 
 
 def _change_line(change: Change) -> str:
-    before = _side(change.before, change.waiters_before)
-    line = f"{change.resource}  {before} -> {_side(change.after, change.waiters_after)}"
+    is_exclusive = all(own_claim(one).limit == 1 for one in (change.before, change.after) if one)
+    absent = "free" if is_exclusive else "not a holder"
+    before = _side(change.before, change.waiters_before) or absent
+    line = f"{change.resource}  {before} -> {_side(change.after, change.waiters_after) or absent}"
     return printable(line)
 
 

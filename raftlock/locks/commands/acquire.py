@@ -1,14 +1,26 @@
-"""Acquiring a lock, and giving up the attempt.
+"""Acquiring a lock, and the ways in which a wait ends without it.
 
 An acquire's key is (session, slot, n). The slot records the outcome, so that a retry gets the same
 answer and never a second grant (R1, R2). Only a recorded refusal is final: a delayed duplicate of
 an unrecorded one might still succeed (R4).
 """
 
-from raftlock.locks import granting
-from raftlock.locks.context import Context
-from raftlock.locks.model import Content, Grant, Outcome, Waiter
+from msgspec.structs import astuple
+
+from raftlock.locks import deadlocks, granting
+from raftlock.locks.context import Applied, Context
+from raftlock.locks.model import (
+    ClaimContent,
+    ClaimWaiter,
+    Content,
+    Grant,
+    Outcome,
+    Waiter,
+    claim_on,
+    is_exclusive,
+)
 from raftlock.locks.state import State
+from raftlock.locks.store.holders import NO_LIMIT, Load
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.sessions import outcome
 from raftlock.locks.versions import SIZE_SINCE
@@ -16,6 +28,10 @@ from raftlock_wire.answers import (
     Answer,
     BadRequest,
     Cancelled,
+    ClaimHeld,
+    ClaimsGranted,
+    Deadlocked,
+    DeadlockEvent,
     Granted,
     GrantOver,
     Held,
@@ -27,7 +43,18 @@ from raftlock_wire.answers import (
     TimeoutEvent,
     WaitOver,
 )
-from raftlock_wire.requests import Acquire, Cancel, WaitTimeout
+from raftlock_wire.cycles import Wait
+from raftlock_wire.effects import Effect
+from raftlock_wire.messages import Transition
+from raftlock_wire.requests import (
+    Acquire,
+    AcquireClaims,
+    AnyAcquire,
+    Cancel,
+    Claim,
+    EndDeadlock,
+    WaitTimeout,
+)
 from raftlock_wire.status import Status
 
 NOTHING, WAITER, GRANT = 0, 1, 2
@@ -37,9 +64,12 @@ TABLE_SIZE = "table_size"
 CANCEL_RESERVE = 16
 """Cancels may exceed that limit by one part in this many, so that a refused client can give up."""
 CANCEL_RETRY_MS = 1_000
+SWEEP_RETRY_MS = 20
+
+_GRANTED = Transition.GRANTED
 
 
-def acquire(state: State, request: Acquire, context: Context) -> Answer:
+def acquire(state: State, request: AnyAcquire, context: Context) -> Answer:
     """Grant, queue or refuse an acquire, or repeat the recorded outcome of its key."""
     session = state.sessions.live(request.session)
     if session is None:
@@ -49,26 +79,52 @@ def acquire(state: State, request: Acquire, context: Context) -> Answer:
         return _repeat(state, request, session, last)
     if refusal := _over_limit(state, request, session):
         return refusal
+    applied, claims = context.applied, request.claims
     if request.slot in session.waiting:
         # The slot is about to forget its earlier acquire, which must then not be granted.
-        granting.withdraw(state, session, request.slot, context.applied)
-    holder = state.grants.get(request.resource)
-    if holder is not None and state.is_orphan(holder):
-        granting.revoke(state, holder, context.applied)
-        holder = state.grants.get(request.resource)
-    if granting.can_grant(state, request.resource, holder):
+        _end_wait(state, session, session.waiter(request.slot), Status.CANCELLED, applied)
+    if state.sessions.ending and not granting.can_grant(state, claims):
+        granting.clear_ended(state, claims, applied)
+    if granting.can_grant(state, claims):
         grant = granting.issue(state, session, request, context.principal, context.address)
-        context.applied.new_grants.append(grant)
-        return Granted(id=request.id, count=session.event_count, token=grant.token, rev=grant.rev)
+        applied.new_grants.append(grant)
+        applied.transitions.append((_GRANTED, grant))
+        kind = Granted if type(request) is Acquire else ClaimsGranted
+        return kind(id=request.id, count=session.event_count, token=grant.token, rev=grant.rev)
     if request.wait_ms:
         return _enqueue(state, request, session, context)
+    return _refuse(state, request, session)
+
+
+def _refuse(state: State, request: AnyAcquire, session: Session) -> Answer:
+    claim = next((claim for claim in request.claims if _is_blocked(state, claim)), None)
+    if claim is None:
+        # Only holders that reads show as gone may be in the way, and that is no refusal (P4).
+        return Overloaded(id=request.id, retry_after_ms=SWEEP_RETRY_MS, reason="sweep")
+    holder = state.lookup(claim.resource)
     detail = (holder.owner, holder.token, holder.granted_wall_us) if holder else ("", 0, 0)
+    content = _content(request)
+    named = (claim.resource,) if type(content) is ClaimContent else ()
     return _record(
-        state, request, session, outcome(request.n, Status.HELD, _content(request), detail)
+        state, request, session, outcome(request.n, Status.HELD, content, detail + named)
     )
 
 
-def _over_limit(state: State, request: Acquire, session: Session) -> Answer | None:
+def _is_blocked(state: State, claim: Claim) -> bool:
+    """Return whether waiters, or holders that are known to be live, keep a claim from a grant."""
+    if granting.can_grant(state, (claim,)):
+        return False
+    if not state.sessions.ending or claim.resource in state.queues.by_resource:
+        return True
+    live = Load(0, NO_LIMIT)
+    for grant in granting.oldest_holders(state, claim.resource):
+        if not state.is_orphan(grant) and (held := claim_on(claim.resource, grant)):
+            live.weight += held.weight
+            live.limit = min(live.limit, held.limit or NO_LIMIT)
+    return not granting.fits(claim, live)
+
+
+def _over_limit(state: State, request: AnyAcquire, session: Session) -> Answer | None:
     if request.slot >= state.settings.slots_max or request.slot >= session.slots_max:
         limit = min(state.settings.slots_max, session.slots_max)
         return QuotaExceeded(id=request.id, final=False, quota="slots", limit=limit)
@@ -81,9 +137,9 @@ def _over_limit(state: State, request: Acquire, session: Session) -> Answer | No
     return None
 
 
-def _enqueue(state: State, request: Acquire, session: Session, context: Context) -> Answer:
+def _enqueue(state: State, request: AnyAcquire, session: Session, context: Context) -> Answer:
     limit = state.settings.waiters_per_resource_max
-    if state.queues.length(request.resource) >= limit:
+    if _longest_queue(state, request) >= limit:
         refused = outcome(request.n, Status.QUOTA_EXCEEDED, _content(request), ("waiters", limit))
         return _record(state, request, session, refused)
     waiter = Waiter(
@@ -99,18 +155,28 @@ def _enqueue(state: State, request: Acquire, session: Session, context: Context)
         address=context.address,
         wall_us=state.wall_us,
     )
+    if type(request) is AcquireClaims:
+        holding = deadlocks.held_by_session(state, request.session, request.holding)
+        if holding or not is_exclusive(request.claims):
+            waiter = ClaimWaiter(*astuple(waiter) + (request.claims, holding))  # noqa: RUF005
+        if holding:
+            context.applied.suspects.append((request.session, request.slot, request.n))
     state.queues.append(waiter)
     session.waiting[request.slot] = request.resource
     context.applied.queued.append((request.session, request.slot, request.n, request.wait_ms))
     return _record(state, request, session, outcome(request.n, Status.QUEUED, waiter))
 
 
-def _record(state: State, request: Acquire, session: Session, new: Outcome) -> Answer:
+def _longest_queue(state: State, request: AnyAcquire) -> int:
+    return max([state.queues.length(claim.resource) for claim in request.claims])
+
+
+def _record(state: State, request: AnyAcquire, session: Session, new: Outcome) -> Answer:
     state.sessions.record(session, request.slot, new)
     return _answer(state, request, session, new)
 
 
-def _repeat(state: State, request: Acquire, session: Session, last: Outcome) -> Answer:
+def _repeat(state: State, request: AnyAcquire, session: Session, last: Outcome) -> Answer:
     if request.n < last.n:
         problem = f"{request.n} is below {last.n}, the slot's last acquire"
         return BadRequest(id=request.id, field="n", problem=problem)
@@ -120,20 +186,21 @@ def _repeat(state: State, request: Acquire, session: Session, last: Outcome) -> 
     return _answer(state, request, session, last)
 
 
-def _answer(state: State, request: Acquire, session: Session, recorded: Outcome) -> Answer:
+def _answer(state: State, request: AnyAcquire, session: Session, recorded: Outcome) -> Answer:
     """Return what a recorded outcome means now. A grant may have ended since."""
     count, status = session.event_count, recorded.status
     if status is Status.QUEUED:
-        return Queued(id=request.id, count=count, place=state.queues.length(request.resource))
+        return Queued(id=request.id, count=count, place=_longest_queue(state, request))
     if status is Status.HELD:
-        owner, token, since_us = recorded.detail
-        return Held(id=request.id, count=count, owner=owner, token=token, since_wall_us=since_us)
+        return _held(request, count, *recorded.detail)
+    if status is Status.DEADLOCK:
+        return Deadlocked(id=request.id, count=count, cycle=[Wait(*one) for one in recorded.detail])
     if status is Status.QUOTA_EXCEEDED:
         quota, limit = recorded.detail
         return QuotaExceeded(id=request.id, quota=quota, limit=limit)
     if not isinstance(recorded.of, Grant):
         return WaitOver(id=request.id, status=int(status), count=count)
-    current = state.lookup(request.resource)
+    current = state.lookup(request.resource, recorded.of.token)
     if current is None or current.token != recorded.of.token:
         token = current.token if current else 0
         return GrantOver(id=request.id, status=int(Status.NOT_HELD), count=count, token=token)
@@ -144,8 +211,27 @@ def _answer(state: State, request: Acquire, session: Session, recorded: Outcome)
     )
 
 
-def _content(asked: Acquire | Grant | Waiter | Content) -> Content:
-    return Content(asked.resource, asked.owner, asked.ttl_ms, asked.wait_ms, asked.metadata)
+def _held(
+    request: AnyAcquire, count: int, owner: str, token: int, since_us: int, resource: str = ""
+) -> Held:
+    if type(request) is Acquire:
+        return Held(id=request.id, count=count, owner=owner, token=token, since_wall_us=since_us)
+    return ClaimHeld(
+        id=request.id,
+        count=count,
+        owner=owner,
+        token=token,
+        since_wall_us=since_us,
+        resource=resource or request.resource,
+    )
+
+
+def _content(asked: AnyAcquire | Grant | Waiter | Content) -> Content:
+    """Return what was asked for. One exclusive claim is the same in either kind of request."""
+    if isinstance(asked, Content):
+        return asked
+    terms = asked.resource, asked.owner, asked.ttl_ms, asked.wait_ms, asked.metadata
+    return Content(*terms) if is_exclusive(asked.claims) else ClaimContent(*terms, asked.claims)
 
 
 def cancel(state: State, request: Cancel, context: Context) -> Answer:
@@ -163,9 +249,9 @@ def cancel(state: State, request: Cancel, context: Context) -> Answer:
             granting.withdraw(state, session, request.slot, context.applied)
             withdrawn = WAITER if cancelled else NOTHING
         elif isinstance(cancelled, Grant):
-            grant = state.lookup(cancelled.resource)
+            grant = state.lookup(cancelled.resource, cancelled.token)
             if grant is not None and grant.token == cancelled.token:
-                granting.revoke(state, grant, context.applied)
+                granting.revoke(state, grant, Transition.CANCELLED, context.applied)
                 withdrawn, token = GRANT, grant.token
         content = _content(cancelled) if cancelled else None
         state.sessions.record(session, request.slot, outcome(request.n, Status.CANCELLED, content))
@@ -189,12 +275,40 @@ def _cancel_over_limit(state: State, request: Cancel, session: Session) -> Answe
 
 def wait_timeout(state: State, request: WaitTimeout, context: Context) -> Answer:
     """End a wait, unless it was granted or cancelled meanwhile (R5)."""
-    session, slot = state.sessions.live(request.session), request.slot
-    if session is not None and slot in session.waiting and session.waiter(slot).n == request.n:
-        timed_out = outcome(request.n, Status.TIMEOUT, session.waiter(slot))
-        granting.withdraw(state, session, slot, context.applied)
-        state.sessions.record(session, slot, timed_out)
+    waiter = state.waiting(request.session, request.slot, request.n)
+    if waiter is not None and (session := state.sessions.live(waiter.session)):
+        _end_wait(state, session, waiter, Status.TIMEOUT, context.applied)
         count = session.count_event()
-        event = TimeoutEvent(session=request.session, count=count, slot=slot, n=request.n)
+        event = TimeoutEvent(session=waiter.session, count=count, slot=waiter.slot, n=waiter.n)
         context.applied.events.append(event)
     return Answer(id=0)
+
+
+def end_deadlock(state: State, request: EndDeadlock, context: Context) -> Answer:
+    """End the first wait of a cycle, if every edge of it still holds (P6)."""
+    cycle, first = deadlocks.confirm(state, request.cycle), request.cycle[0]
+    if cycle and (session := state.sessions.live(first.session)):
+        waiter, applied = session.waiter(first.slot), context.applied
+        for claim in waiter.claims:
+            key = waiter.session, waiter.slot, waiter.n
+            applied.note(Effect.DEADLOCK, claim.resource, waiter.owner, *key, cycle)
+        _end_wait(state, session, waiter, Status.DEADLOCK, applied, cycle)
+        count = session.count_event()
+        applied.events.append(
+            DeadlockEvent(
+                session=waiter.session, count=count, slot=waiter.slot, n=waiter.n, cycle=cycle
+            )
+        )
+    return Answer(id=0)
+
+
+def _end_wait(
+    state: State,
+    session: Session,
+    waiter: Waiter,
+    status: Status,
+    applied: Applied,
+    detail: tuple[Wait, ...] = (),
+) -> None:
+    granting.withdraw(state, session, waiter.slot, applied)
+    state.sessions.record(session, waiter.slot, outcome(waiter.n, status, waiter, detail))

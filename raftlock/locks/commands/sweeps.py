@@ -7,6 +7,7 @@ from raftlock.locks.context import Context
 from raftlock.locks.state import State
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer
+from raftlock_wire.messages import Transition
 from raftlock_wire.requests import SweepResource, SweepSession
 
 SWEEP_STEPS_AT_ONCE = 500
@@ -20,22 +21,24 @@ def sweep_session(state: State, request: SweepSession, context: Context) -> Answ
         return Answer(id=0)
     steps = limits.STEPS_PER_COMMAND_MAX
     # Listed in one pass: each new iterator of a dict skips all the entries deleted from its front.
-    for resource in list(islice(session.locks.values(), steps)):
+    for token, resource in list(islice(session.locks.items(), steps)):
         if steps <= 0:
             break
-        grant = state.grants.get(resource)
+        grant = state.grants.get(resource, token)
         assert grant is not None, "a session's locks are current grants"
-        steps = granting.revoke(state, grant, context.applied, steps)
+        steps = granting.revoke(state, grant, Transition.SESSION_ENDED, context.applied, steps)
     for slot in list(islice(session.waiting, max(steps, 0))):
-        granting.withdraw(state, session, slot, context.applied)
+        # Serving the queues of an earlier one may have removed it.
+        if steps > 0 and slot in session.waiting:
+            steps = granting.withdraw(state, session, slot, context.applied, steps)
     state.sessions.forget_if_swept(session)
     return Answer(id=0)
 
 
 def sweep_resource(state: State, request: SweepResource, context: Context) -> Answer:
-    """Go on handing over a resource whose queue began with too many waiters of ended sessions."""
+    """Go on serving a queue for which an earlier command had no steps left."""
     if request.resource in state.queues.pending_handoff:
-        granting.hand_over(state, request.resource, context.applied, limits.STEPS_PER_COMMAND_MAX)
+        granting.hand_over(state, [request.resource], context.applied, limits.STEPS_PER_COMMAND_MAX)
     return Answer(id=0)
 
 

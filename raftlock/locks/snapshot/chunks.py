@@ -8,20 +8,30 @@ from io import BytesIO
 from itertools import islice
 from typing import Any
 
-from raftlock.locks.model import Content, Grant, Outcome, Waiter
+from raftlock.locks.model import (
+    ClaimContent,
+    ClaimGrant,
+    ClaimWaiter,
+    Content,
+    Grant,
+    Outcome,
+    Waiter,
+)
 from raftlock.locks.state import State
 from raftlock.locks.store.encoding import Stored, decode_all
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.wait_queue import WaitQueue
-from raftlock.locks.versions import INCREMENTS_SINCE, SIZE_SINCE
+from raftlock.locks.versions import CLAIMS_SINCE, INCREMENTS_SINCE, SIZE_SINCE
 from raftlock_wire.codec import array_header
 from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.own import pack_own
 
 HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED, INCREMENT, CHANGED, NO_SESSION = range(10)
-FORMATS = 1, 2, 3
-"""1 has LOCKS chunks. 2 has PACKED chunks, and counts the logged leases. 3 adds the table's size."""
-OUTCOME_TYPES = (type(None), Grant, Waiter, Content)
+CLAIMED, FORCINGS = 10, 11
+FORMATS = 1, 2, 3, 4
+"""1 has LOCKS chunks. 2 has PACKED chunks, and counts the logged leases. 3 adds the table's size.
+4 adds claims, in CLAIMED chunks, queues and slots, and the FORCINGS chunk."""
+OUTCOME_TYPES = (type(None), Grant, Waiter, Content, ClaimGrant, ClaimWaiter, ClaimContent)
 """What a slot's outcome may be of. The chunk holds the position in this tuple."""
 STEP_WORK = 500
 """Waiters, sessions or slots that one turn encodes, in a few milliseconds."""
@@ -35,7 +45,7 @@ def head(state: State) -> bytes:
     return pack_own(
         (
             HEAD,
-            FORMATS[packed + sized],
+            FORMATS[packed + sized + (state.version >= CLAIMS_SINCE)],
             state.applied_index,
             state.stamp_us,
             state.wall_us,
@@ -57,6 +67,17 @@ def grants(bucket: Mapping[str, Stored], version: int) -> bytes:
     if version < INCREMENTS_SINCE:
         return pack_own((LOCKS, decode_all(names, stored)))
     return pack_own((PACKED, names, stored))
+
+
+def claimed(number: int, page: Mapping[int, ClaimGrant]) -> bytes:
+    """Return the chunk of one page of claimed grants. In an increment it may be empty."""
+    return pack_own((CLAIMED, number, [page[token] for token in sorted(page)]))
+
+
+def forcings(state: State) -> list[bytes]:
+    """Return the chunk of the remembered forcings, if there are any."""
+    kept = [(resource, forcing) for (resource, _), forcing in state.forcings.kept.items()]
+    return [pack_own((FORCINGS, kept))] if kept else []
 
 
 def queue(resource: str, waiters: WaitQueue) -> Iterator[bytes]:
@@ -107,11 +128,14 @@ def canonical(state: State) -> Iterator[bytes]:
     yield head(state)
     for bucket in filter(None, state.grants.buckets):
         yield grants(dict(sorted(bucket.items())), state.version)
+    for number, page in sorted(state.grants.claimed.pages.items()):
+        yield claimed(number, page)
     for resource, waiters in sorted(state.queues.by_resource.items()):
         yield from queue(resource, waiters)
     for sessions in filter(None, state.sessions.buckets):
         for session_id in sorted(sessions):
             yield from session(sessions[session_id], in_order=True)
+    yield from forcings(state)
     yield order(state)
 
 

@@ -49,6 +49,7 @@ class Changes:
         """The snapshot that its file begins with."""
         self.sessions: defaultdict[int, dict[int, None]] = defaultdict(dict)
         """Their ids, by bucket."""
+        self.claimed_pages: set[int] = set()
         # A journal, in which a name may be on several pages. One set of millions of names would
         # miss the CPU cache on every change, and keep each name's object alive.
         self._pages: list[bytes] = []
@@ -58,7 +59,7 @@ class Changes:
 
     @property
     def count(self) -> int:
-        """Return about how many records an increment would have."""
+        """Return about how many records an increment would have, beside claimed grants."""
         return self._paged_count + len(self._recent) + sum(map(len, self.sessions.values()))
 
     def before_resource(self, resource: str, change: Change, /) -> None:
@@ -72,6 +73,9 @@ class Changes:
             self._pages += (lz4.block.compress(pack_own(page)) for page in self._recent_pages())
             self._paged_count += len(recent)
             recent.clear()
+
+    def before_page(self, number: int, /) -> None:
+        self.claimed_pages.add(number)
 
     def before_session(self, session_id: int, _session: Session | None, /) -> None:
         self.sessions[session_id % SESSION_BUCKETS][session_id] = None
@@ -115,7 +119,9 @@ def increment_pays(state: State, file_size: int) -> bool:
     count = item_count(state)
     full_size = changes.base.size * min(count / max(changes.base.item_count, 1), GROWTH_MAX)
     share = INCREMENTS_PERCENT / 100
-    return changes.count <= count * share and file_size <= full_size * (1 + share)
+    pages = state.grants.claimed.pages
+    rewritten = sum([len(pages.get(number, ())) for number in changes.claimed_pages])
+    return changes.count + rewritten <= count * share and file_size <= full_size * (1 + share)
 
 
 def item_count(state: State) -> int:

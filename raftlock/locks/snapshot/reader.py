@@ -5,16 +5,17 @@ from typing import Any
 
 from msgspec import convert
 
-from raftlock.locks.model import Grant, Outcome, Settings, Waiter
+from raftlock.locks.model import ClaimGrant, Grant, Outcome, Place, Settings, Waiter
 from raftlock.locks.snapshot import chunks
 from raftlock.locks.snapshot.dirty import FullSnapshot, item_count, start_tracking
 from raftlock.locks.state import State
+from raftlock.locks.store.grants import grant_size, number_of
 from raftlock.locks.store.queues import waiter_size
 from raftlock.locks.store.session import Session
 from raftlock.locks.store.sessions import SESSION_BUCKETS, outcome
-from raftlock.locks.store.size import LOCK_SIZE, extra_size
 from raftlock.locks.store.wait_queue import WaitQueue
 from raftlock.locks.versions import SIZE_SINCE
+from raftlock_wire.answers import Forcing
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.invariant import check
@@ -81,8 +82,13 @@ class SnapshotLoader[Table: State]:
                 self._take_changed(*fields)
             case chunks.QUEUE:
                 resource, waiters = fields
-                table.queues.by_resource[resource] = WaitQueue(convert(waiters, list[Waiter]))
-                table.queues.waiter_count += len(waiters)
+                table.queues.put(resource, WaitQueue(map(_queued, waiters)))
+            case chunks.CLAIMED:
+                number, grants = fields
+                table.grants.claimed.load_page(number, convert(grants, list[ClaimGrant]))
+            case chunks.FORCINGS:
+                kept = convert(*fields, type=list[tuple[str, Forcing]])
+                table.forcings.kept = {(resource, one.token): one for resource, one in kept}
             case chunks.SESSION:
                 self._take_session(_session(fields))
             case chunks.NO_SESSION:
@@ -112,43 +118,50 @@ class SnapshotLoader[Table: State]:
         # The grants are not decoded, which would add many seconds to the start of a large node.
         _check_types(names, stored)
         grants = self._table.grants
-        grants.buckets[grants.number_of(names[0])].update(zip(names, stored, strict=True))
+        grants.buckets[number_of(names[0])].update(zip(names, stored, strict=True))
         grants.count += len(names)
 
     def _take_changed(self, names: Sequence[str], stored: Sequence[bytes]) -> None:
         _check_types(names, stored)
         grants, queues = self._table.grants, self._table.queues
         for name, grant in zip(names, stored, strict=True):
-            bucket = grants.buckets[grants.number_of(name)]
+            bucket = grants.buckets[number_of(name)]
             grants.count += bool(grant) - (bucket.pop(name, None) is not None)
             if grant:
                 bucket[name] = grant
         # A resource that still has a queue gets it from a later chunk.
         for name in filter(queues.by_resource.__contains__, names):
-            queues.waiter_count -= len(queues.by_resource.pop(name))
+            queues.drop(name)
 
     def _take_session(self, session: Session) -> None:
         self._drop_session(session.session_id)
         sessions = self._table.sessions
         sessions.buckets[session.session_id % SESSION_BUCKETS][session.session_id] = session
+        self._table.queues.waiter_count += len(session.waiting)
         if not session.ended:
             sessions.by_nonce[session.nonce] = session.session_id
 
     def _drop_session(self, session_id: int) -> None:
         sessions = self._table.sessions
         session = sessions.buckets[session_id % SESSION_BUCKETS].pop(session_id, None)
+        if session is None:
+            return
+        self._table.queues.waiter_count -= len(session.waiting)
         # Its nonce may since have opened another session, which came earlier in this increment.
-        if session is not None and sessions.by_nonce.get(session.nonce) == session_id:
+        if sessions.by_nonce.get(session.nonce) == session_id:
             del sessions.by_nonce[session.nonce]
 
 
 def measure(state: State) -> int:
     """Return the table's size, counted from its records. Older snapshots do not state it."""
-    size = sum(session.size for session in state.sessions)
-    for number in range(len(state.grants.buckets)):
-        for grant in state.grants.in_bucket(number):
-            size += LOCK_SIZE + extra_size(grant.resource, grant.owner, grant.metadata)
-    return size + sum(waiter_size(w) for queue in state.queues.by_resource.values() for w in queue)
+    size = sum(session.size for session in state.sessions) + sum(map(grant_size, state.grants))
+    waiting = (session.slots[slot].of for session in state.sessions for slot in session.waiting)
+    return size + sum(waiter_size(one) for one in waiting if isinstance(one, Waiter))
+
+
+def _queued(fields: Sequence[Any]) -> Waiter | Place:
+    is_place = len(fields) == len(Place.__struct_fields__)
+    return convert(fields, Place) if is_place else convert(fields, Waiter)
 
 
 def _session(fields: list[Any]) -> Session:

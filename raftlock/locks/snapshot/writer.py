@@ -8,10 +8,12 @@ import copy
 from collections.abc import Generator, Iterable, Iterator, MutableMapping
 from typing import Any
 
+from raftlock.locks.model import ClaimGrant
 from raftlock.locks.snapshot import chunks
 from raftlock.locks.snapshot.dirty import Changes, FullSnapshot, item_count, start_tracking
 from raftlock.locks.state import State
 from raftlock.locks.store.encoding import Stored
+from raftlock.locks.store.grants import number_of
 from raftlock.locks.store.ledger import Change
 from raftlock.locks.store.overlay import Overlay
 from raftlock.locks.store.session import Session
@@ -25,9 +27,10 @@ at once but is slower to use."""
 FEW = 32
 """A dict of up to this many items is always copied, and not counted."""
 
-# Work, in the unit of `chunks.STEP_WORK`. Grants do not count: the size of a part bounds them.
+# Work, in the unit of `chunks.STEP_WORK`. Plain grants do not count: the size of a part bounds them.
 _BUCKET_WORK = 4
 _LOOKUPS_PER_UNIT = 4
+_CLAIMED_PER_UNIT = 4
 _FREED_PER_UNIT = 32
 
 
@@ -39,8 +42,10 @@ class SnapshotStream:
         self._observers = state.ledger.observers
         self._grants, self._sessions = state.grants, state.sessions.buckets
         self._queues = state.queues.by_resource
+        self._queued_names = state.queues.names_by_bucket
         self._version = state.version
         self._head, self._order = chunks.head(state), chunks.order(state)
+        self._forcings = chunks.forcings(state)
         self._old_grants: list[dict[str, Stored | None]] = [{} for _ in state.grants.buckets]
         """By bucket: what the resources that have changed had at the index."""
         self._old_queues: dict[int, dict[str, WaitQueue]] = {}
@@ -49,14 +54,16 @@ class SnapshotStream:
         """By bucket: the sessions that have changed, as they were. None: it did not exist."""
         self._buckets_done = self._session_buckets_done = 0
         self._copied_count = 0
-        self._pending_handoff: dict[int, list[str]] = {}
-        for resource in state.queues.pending_handoff:
-            self._pending_handoff.setdefault(self._grants.number_of(resource), []).append(resource)
+        self._pages = self._pages_to_write(state)
+        """The pages of claimed grants that are not written yet: the live ones until they change."""
         self._work = 0
         self._size, self._item_count = 0, item_count(state)
         self._next_changes = start_tracking(state)
         self._observers.append(self)
         self._parts = self._stream()
+
+    def _pages_to_write(self, state: State) -> dict[int, dict[int, ClaimGrant]]:
+        return state.grants.claimed.pages.copy()
 
     def next_chunk(self) -> bytes | None:
         """Return the next chunk, or None when the snapshot is complete."""
@@ -79,17 +86,22 @@ class SnapshotStream:
         self._parts.close()
         self._observers.remove(self)
         queues = [queue for kept in self._old_queues.values() for queue in kept.values()]
-        return [*self._old_sessions, *self._old_grants, *queues]
+        return [*self._old_sessions, *self._old_grants, *queues, self._pages]
 
     # Observing
 
     def before_resource(self, resource: str, _change: Change, /) -> None:
-        number = self._grants.number_of(resource)
+        number = number_of(resource)
         kept = self._old_grants[number]
         if number >= self._buckets_done and resource not in kept:
             kept[resource] = self._grants.buckets[number].get(resource)
             if resource in self._queues:
                 self._old_queues.setdefault(number, {})[resource] = self._queues[resource].copy()
+
+    def before_page(self, number: int, /) -> None:
+        page = self._pages.get(number)
+        if page is not None and page is self._grants.claimed.pages.get(number):
+            self._pages[number] = page.copy()
 
     def before_session(self, session_id: int, session: Session | None) -> None:
         number = session_id % SESSION_BUCKETS
@@ -112,7 +124,9 @@ class SnapshotStream:
     def _stream(self) -> Generator[bytes]:
         yield self._head
         yield from self._stream_resources()
+        yield from self._stream_claimed()
         yield from self._stream_sessions()
+        yield from self._forcings
         yield self._order
         yield pack_own((chunks.END,))
         if self._next_changes is not None:
@@ -124,7 +138,7 @@ class SnapshotStream:
 
     def _stream_resources(self) -> Iterator[bytes]:
         for number, bucket in enumerate(self._grants.buckets):
-            if not (bucket or self._old_grants[number] or number in self._pending_handoff):
+            if not (bucket or self._old_grants[number] or self._queued_names.get(number)):
                 self._buckets_done = number + 1
                 continue
             queues, grants = self._queues_of_bucket(number), self._grants_of_bucket(number)
@@ -146,9 +160,7 @@ class SnapshotStream:
         return grants
 
     def _queues_of_bucket(self, number: int) -> dict[str, WaitQueue]:
-        # A resource with a queue has a grant or a pending handoff, so no scan of all queues is needed.
-        queued = self._queues.keys() & self._grants.buckets[number].keys()
-        queued.update(self._pending_handoff.get(number, ()))
+        queued = self._queued_names.get(number, ())
         unchanged = [name for name in queued if name not in self._old_grants[number]]
         queues = {name: self._queues[name].copy() for name in unchanged}
         return queues | self._old_queues.pop(number, {})
@@ -156,6 +168,13 @@ class SnapshotStream:
     def _stream_queue(self, resource: str, waiters: WaitQueue) -> Iterator[bytes]:
         self._work += 1 + len(waiters) % chunks.STEP_WORK
         yield from chunks.queue(resource, waiters)
+
+    def _stream_claimed(self) -> Iterator[bytes]:
+        # In token order, which is the order in which a resource's holders must be loaded.
+        for number in sorted(self._pages):
+            page = self._pages.pop(number)
+            self._work += 1 + len(page) // _CLAIMED_PER_UNIT
+            yield chunks.claimed(number, page)
 
     def _stream_sessions(self) -> Iterator[bytes]:
         for number, sessions in enumerate(self._sessions):
@@ -200,6 +219,10 @@ class IncrementStream(SnapshotStream):
         self._changes = changes
         super().__init__(state)
 
+    def _pages_to_write(self, state: State) -> dict[int, dict[int, ClaimGrant]]:
+        pages = state.grants.claimed.pages
+        return {number: pages.get(number, {}) for number in self._changes.claimed_pages}
+
     def _stream(self) -> Generator[bytes]:
         yield pack_own((chunks.INCREMENT, self._changes.index))
         yield from super()._stream()
@@ -214,7 +237,7 @@ class IncrementStream(SnapshotStream):
             names = [name for name in page if name not in queued]
             if not names:
                 continue
-            numbers = list(map(self._grants.number_of, names))
+            numbers = list(map(number_of, names))
             self._work += len(names) // _LOOKUPS_PER_UNIT
             yield pack_own(
                 (chunks.CHANGED, names, list(map(self._grant_then, numbers, names, strict=True)))

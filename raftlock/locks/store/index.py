@@ -1,4 +1,7 @@
-"""An ordered index of locks, by name or by owner and name, which is built in slices."""
+"""An ordered index of locks, by name or by owner and name, which is built in slices.
+
+One by owner has only plain grants, since a shared name may have any number of owners.
+"""
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
@@ -71,9 +74,18 @@ class Index:
             if scope is None or owner == scope
         ]
 
-    def add(self, names: list[str], grants: Sequence[Stored]) -> None:
-        """Add locks that were granted since the build began."""
-        for key, name in self._entries(names, grants):
+    def _held_entries(
+        self, names: list[str], stored: Sequence[Stored | None]
+    ) -> list[tuple[str, str]]:
+        """Return the same for names that may be free by now, given their plain grants."""
+        entries = self._entries(list(compress(names, stored)), list(filter(None, stored)))
+        if self.by != ListBy.OWNER and self._grants.claimed.count:
+            entries += self._entries(list(filter(self._grants.claimed.holders, names)), ())
+        return entries
+
+    def add(self, names: list[str], stored: Sequence[Stored | None]) -> None:
+        """Add names that were granted since the build began, given their plain grants."""
+        for key, name in self._held_entries(names, stored):
             self._insert(key, name, LEAF_MAX)
 
     def build(self, steps: int) -> None:
@@ -81,10 +93,7 @@ class Index:
         total = len(self._grants.buckets)
         while steps > 0 and not self.is_built:
             if not self._unread:
-                if bucket := self._grants.buckets[total - self.buckets_left]:
-                    grants = list(bucket.values()) if self.by == ListBy.OWNER else ()
-                    self._unread = self._entries(list(bucket), grants)
-                    steps -= 1 + len(bucket) // SCANNED_A_STEP
+                steps -= self._read_bucket(total - self.buckets_left)
                 self.buckets_left -= 1
             # Buckets are random samples of the table. Leaves that split while they are small thus have nearly their final
             # bounds, and most names are never sorted during the build.
@@ -92,6 +101,18 @@ class Index:
             while self._unread and steps > 0:
                 key, name = self._unread.pop()
                 steps -= self._insert(key, name, leaf_max)
+
+    def _read_bucket(self, number: int) -> int:
+        """Take the entries of a bucket as the next to insert. Return the steps that this took."""
+        bucket = self._grants.buckets[number]
+        if self.by == ListBy.OWNER:
+            names, grants = list(bucket), list(bucket.values())
+        else:
+            names, grants = [*bucket, *self._grants.claimed.buckets.get(number, ())], []
+        if not names:
+            return 0
+        self._unread = self._entries(names, grants)
+        return 1 + len(names) // SCANNED_A_STEP
 
     def _bound_of(self, key: str) -> str:
         """Return the lower bound of the leaf that a key belongs to."""
@@ -119,8 +140,7 @@ class Index:
     def _clean(self, bound: str) -> list[str]:
         """Sort a leaf and drop its stale entries. Return its keys; a leaf without any is removed, unless it is the first."""
         leaf = self.leaves[bound]
-        stored = self._grants.stored(leaf)
-        by_key = dict(self._entries(list(compress(leaf, stored)), list(filter(None, stored))))
+        by_key = dict(self._held_entries(leaf, self._grants.stored(leaf)))
         keys = sorted(by_key)
         # A name that another owner has acquired since belongs to another leaf.
         if (following := self._bound_after(bound)) is not None:
@@ -135,7 +155,7 @@ class Index:
 
     def compact(self, steps: int) -> None:
         """Clean leaves of about `steps` entries if most are stale: they keep their names alive."""
-        while steps > 0 and self._count > 2 * self._grants.count:
+        while steps > 0 and self._count > 2 * self._grants.name_count:
             bound = self._bound_of(self._compacted)
             steps -= 1 + len(self.leaves[bound])
             self._clean(bound)

@@ -24,7 +24,10 @@ class Observer(Protocol):
     """Hears of each change before it is made. Snapshots are built on this."""
 
     def before_resource(self, resource: str, change: Change, /) -> None:
-        """The grant or the queue of a resource is about to change."""
+        """The plain grant or the queue of a resource is about to change."""
+
+    def before_page(self, number: int, /) -> None:
+        """A page of `ClaimedGrants` is about to change."""
 
     def before_session(self, session_id: int, session: Session | None, /) -> None:
         """A session is about to change, or to be created if it is None."""

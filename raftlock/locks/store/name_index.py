@@ -5,7 +5,7 @@ the event loop builds it in slices, and it is dropped once it has long been unus
 the new names.
 """
 
-from itertools import compress, islice
+from itertools import islice
 from typing import Any
 
 from raftlock.locks.store.grants import Grants
@@ -59,8 +59,8 @@ class NameIndex:
     def ready(self, by: int, what: str) -> Index | None:
         """Return an index for a list, up to date; None if that takes too long for one turn, and `maintain` continues it."""
         index = self._choose(by, what)
-        index.kept_for = self._grants.count + 2 * DELTA_MAX
-        unread = self._grants.count * index.buckets_left // len(self._grants.buckets)
+        index.kept_for = self._grants.name_count + 2 * DELTA_MAX
+        unread = self._grants.name_count * index.buckets_left // len(self._grants.buckets)
         if len(self.delta) + unread > LIST_MERGE_MAX:
             return None
         index.build(4 * LIST_MERGE_MAX)
@@ -72,7 +72,7 @@ class NameIndex:
         for index in self._indexes:
             if index.is_built and index.covers(by, what):
                 return index
-        if self._grants.count <= LIST_MERGE_MAX or (by == ListBy.PREFIX and not what):
+        if self._grants.name_count <= LIST_MERGE_MAX or (by == ListBy.PREFIX and not what):
             return self._index(by, None)
         scoped = [index for index in self._indexes if index.by == by and index.scope is not None]
         if len(scoped) >= SCOPED_MAX and all(index.scope != what for index in scoped):
@@ -89,7 +89,7 @@ class NameIndex:
             if (index.by, index.scope) == (by, scope):
                 return index
         index = Index(self._grants, by, scope)
-        index.kept_for = self._grants.count + 2 * DELTA_MAX
+        index.kept_for = self._grants.name_count + 2 * DELTA_MAX
         self._indexes.append(index)
         self._grants.new_names = self.delta
         return index
@@ -127,7 +127,6 @@ class NameIndex:
         for name in taken:
             del self.delta[name]
         stored = self._grants.stored(taken)
-        names, grants = list(compress(taken, stored)), list(filter(None, stored))
         for index in self._indexes:
-            index.add(names, grants)
+            index.add(taken, stored)
         return len(taken)

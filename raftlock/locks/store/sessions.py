@@ -3,14 +3,30 @@
 from collections.abc import Iterator
 from typing import Any
 
-from raftlock.locks.model import Content, Grant, Outcome, Waiter
+from raftlock.locks.model import (
+    ClaimContent,
+    ClaimGrant,
+    ClaimWaiter,
+    Content,
+    Grant,
+    Outcome,
+    Waiter,
+)
 from raftlock.locks.store.ledger import Ledger
 from raftlock.locks.store.session import Session
-from raftlock.locks.store.size import SLOT_SIZE, extra_size, text_size
+from raftlock.locks.store.size import (
+    REMEMBERED_SIZE,
+    SLOT_SIZE,
+    claims_size,
+    extra_size,
+    remembered_size,
+    text_size,
+)
 from raftlock_wire.status import Status
 
 SESSION_BUCKETS = 256
-_HELD = Status.HELD
+_HELD, _DEADLOCK = Status.HELD, Status.DEADLOCK
+_WITH_CLAIMS = (ClaimGrant, ClaimWaiter, ClaimContent)
 
 
 def outcome(
@@ -18,9 +34,12 @@ def outcome(
 ) -> Outcome:
     """Return what a slot is to remember, with its size."""
     size = SLOT_SIZE if of is None else SLOT_SIZE + extra_size(of.resource, of.owner, of.metadata)
+    if isinstance(of, _WITH_CLAIMS):
+        size += claims_size(of.claims, REMEMBERED_SIZE)
     if status is _HELD:
-        holder, _, _ = detail
-        size += text_size(holder)
+        size += text_size(detail[0])
+    elif status is _DEADLOCK:
+        size += remembered_size(resource + owner + other for resource, owner, other, _ in detail)
     return Outcome(n, status, of, detail, size)
 
 

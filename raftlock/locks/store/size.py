@@ -4,12 +4,20 @@ Apply refuses requests by this number, so it must not depend on the node or the 
 Changing the formula needs a new version of the state machine.
 """
 
+from collections.abc import Iterable
+
+from raftlock_wire.requests import Claim
+
 LOCK_SIZE = 450
 """A grant and the leader's deadline for it."""
 WAITER_SIZE = 900
 """A waiter and its timeout. It is more than a lock, so a handover never grows the table."""
 SLOT_SIZE = 500
 """What a slot remembers of its last acquire, also after the lock has ended."""
+CLAIM_SIZE = 700
+"""One claim of a grant or waiter that lists its claims, with the resource's holders or queue."""
+REMEMBERED_SIZE = 150
+"""A claim that only a slot remembers, a grant that a waiter names, or a step of a cycle."""
 SESSION_SIZE = 1_200
 PAIR_SIZE = 120
 """The two string objects and the dict entry of one pair of metadata."""
@@ -32,3 +40,13 @@ def extra_size(resource: str, owner: str, metadata: dict[str, str] | None) -> in
         for key, value in metadata.items():
             size += PAIR_SIZE + text_size(key) + text_size(value)
     return size if size > 0 else 0
+
+
+def claims_size(claims: Iterable[Claim], each: int) -> int:
+    """Return what a record's list of claims adds, if each takes so much beside its name."""
+    return sum([each + text_size(claim.resource) for claim in claims])
+
+
+def remembered_size(texts: Iterable[str]) -> int:
+    """Return the size of a list of small records that hold one text each."""
+    return sum([REMEMBERED_SIZE + text_size(text) for text in texts])

@@ -4,19 +4,19 @@ They are kept in small blocks, which a copy shares until they change. A single d
 event loop when it grows or is copied for a snapshot, and one entry may touch many long queues.
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
-from itertools import chain
-from operator import attrgetter
+from itertools import chain, dropwhile, islice
+from operator import attrgetter, indexOf
 
-from raftlock.locks.model import Waiter
+from raftlock.locks.model import Queued
 
 BLOCK_MAX = 128
 """Waiters in a block. Sparse neighbours are merged, because an emptied dict keeps its memory."""
 _since_us = attrgetter("since_us")
 
 
-class _Block(dict[tuple[int, int], Waiter]):
+class _Block(dict[tuple[int, int], Queued]):
     """Waiters by (session, slot), the oldest first."""
 
     __slots__ = ("is_shared", "since_us")
@@ -32,7 +32,7 @@ class WaitQueue:
 
     __slots__ = ("_blocks", "_count")
 
-    def __init__(self, waiters: Iterable[Waiter] = ()) -> None:
+    def __init__(self, waiters: Iterable[Queued] = ()) -> None:
         self._blocks: list[_Block] = []
         self._count = 0
         for waiter in waiters:
@@ -41,28 +41,50 @@ class WaitQueue:
     def __len__(self) -> int:
         return self._count
 
-    def __iter__(self) -> Iterator[Waiter]:
-        return chain.from_iterable(map(_Block.values, self._blocks))
+    def __iter__(self) -> Iterator[Queued]:
+        return self._from_block(0)
 
-    def append(self, waiter: Waiter) -> None:
+    def append(self, waiter: Queued) -> None:
         """Add the newest waiter."""
         if not self._blocks or len(self._blocks[-1]) >= BLOCK_MAX:
             self._blocks.append(_Block(waiter.wall_us))
         self._to_change(-1)[waiter.session, waiter.slot] = waiter
         self._count += 1
 
-    def pop(self) -> Waiter:
-        """Take out the oldest waiter. Raise IndexError if there is none."""
-        return self._take(0, next(iter(self._blocks[0])))
+    @property
+    def first(self) -> Queued:
+        """Return the oldest waiter. Raise IndexError if there is none."""
+        return next(iter(self._blocks[0].values()))
 
-    def remove(self, waiter: Waiter) -> None:
+    def remove(self, waiter: Queued) -> None:
         """Take out a waiter from anywhere. Raise KeyError if its slot does not wait here."""
+        self._take(self._block_of(waiter), (waiter.session, waiter.slot))
+
+    def position(self, waiter: Queued) -> tuple[int, int]:
+        """Return something that sorts as the waiters do. Raise KeyError like `remove`."""
+        at = self._block_of(waiter)
+        return at, indexOf(self._blocks[at], (waiter.session, waiter.slot))
+
+    def behind(self, waiter: Queued) -> Iterator[Queued]:
+        """Iterate over those behind a waiter. If it has left, begin with those of its wall time."""
+        try:
+            at, within = self.position(waiter)
+        except KeyError:
+            at = max(0, bisect_left(self._blocks, waiter.wall_us, key=_since_us) - 1)
+            return dropwhile(lambda other: other.wall_us < waiter.wall_us, self._from_block(at))
+        return islice(self._from_block(at), within + 1, None)
+
+    def _from_block(self, at: int) -> Iterator[Queued]:
+        return chain.from_iterable(map(_Block.values, islice(self._blocks, at, None)))
+
+    def _block_of(self, waiter: Queued) -> int:
         key = waiter.session, waiter.slot
+        if self._blocks and key in self._blocks[0]:
+            return 0
         # Blocks may share a time: a leader whose clock is behind the log repeats the last one.
         for at in reversed(range(bisect_right(self._blocks, waiter.wall_us, key=_since_us))):
             if key in self._blocks[at]:
-                self._take(at, key)
-                return
+                return at
         raise KeyError(key)
 
     def copy(self) -> WaitQueue:
@@ -80,15 +102,14 @@ class WaitQueue:
             self._blocks[at].update(block)
         return self._blocks[at]
 
-    def _take(self, at: int, key: tuple[int, int]) -> Waiter:
-        waiter = self._to_change(at).pop(key)
+    def _take(self, at: int, key: tuple[int, int]) -> None:
+        del self._to_change(at)[key]
         self._count -= 1
         if self._blocks[at]:
             self._merge_if_sparse(at)
         else:
             del self._blocks[at]
         self._merge_if_sparse(at - 1)
-        return waiter
 
     def _merge_if_sparse(self, at: int) -> None:
         blocks = self._blocks

@@ -48,6 +48,11 @@ class Group:
     hooks: tuple[Any, ...]
     """What the leader does once the group is applied. Its own commands have one each."""
 
+    @property
+    def work(self) -> int:
+        """Return how many commands it counts as. An acquire of several names counts each of them."""
+        return max(len(self.requests), self.sheddable)
+
 
 class Batch(NamedTuple):
     """What one entry holds, and where its answers go."""
@@ -109,7 +114,7 @@ class Batcher:
             return
         self._arrived.append(group)
         self._size += len(encoded)
-        self._commands += len(requests)
+        self._commands += group.work
 
     def command(self, request: Request, hook: Any = None) -> None:
         """Add a command of the leader's own. These go first in an entry, in order."""
@@ -143,8 +148,8 @@ class Batcher:
         while self._takes_heavy and size < BATCH_SIZE_MAX // 2 and heavy < BATCH_COMMANDS_MAX:
             group = self._take_share(self._heavy, groups)
             size += len(group.encoded)
-            heavy += len(group.requests)
-            self._heavy_in_log += len(group.requests)
+            heavy += group.work
+            self._heavy_in_log += group.work
         commands += heavy
         fits = (
             size + self._size <= BATCH_SIZE_MAX and commands + self._commands <= BATCH_COMMANDS_MAX
@@ -178,12 +183,12 @@ class Batcher:
         while backlog and size < BATCH_SIZE_MAX and commands < BATCH_COMMANDS_MAX:
             group = self._take_share(backlog, groups)
             size += len(group.encoded)
-            commands += len(group.requests)
+            commands += group.work
 
     @staticmethod
     def _take_share(waiting: FairQueue[ClientConnection, Group], groups: list[Group]) -> Group:
         origin, group = waiting.take(BATCH_SHARE)
-        waiting.charge(origin, len(group.requests))
+        waiting.charge(origin, group.work)
         groups.append(group)
         return group
 

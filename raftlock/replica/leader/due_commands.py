@@ -1,4 +1,4 @@
-"""The commands that a leader writes when something falls due: expiries, timeouts and sweeps."""
+"""The commands that a leader writes when something falls due: expiries, timeouts, sweeps, deadlocks."""
 
 from collections.abc import Sequence
 from enum import Enum, auto
@@ -62,6 +62,8 @@ class DueCommands:
             self._counters.expiries["session"] += sessions
             self._counters.expiries["lock"] += len(due) - sessions
             self._counters.expiries["wait"] += len(waits)
+        for deadlock in self._leases.suspects.search(table, now_us):
+            self._batcher.command(deadlock)
         if has_sweeps(table) and not self.sweeps_in_flight:
             for command in open_sweeps(table):
                 self.sweeps_in_flight += 1

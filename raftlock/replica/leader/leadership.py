@@ -10,7 +10,7 @@ from typing import Any
 
 from raftlock.locks import Applied, LockTable, queries
 from raftlock.locks.operations import OPERATIONS, Route
-from raftlock.replica.admission.classify import ClassifiedFrame, bad_request, overloaded
+from raftlock.replica.admission.classify import ClassifiedFrame, bad_request, overloaded, page_rows
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.outbox import Outbox
 from raftlock.replica.leader.batcher import Batch, Batcher, Group
@@ -30,6 +30,7 @@ from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.answers import (
     Answer,
+    DeadlockEvent,
     Forbidden,
     NoQuorum,
     SessionEndedEvent,
@@ -42,6 +43,7 @@ from raftlock_wire.own import pack_own
 from raftlock_wire.requests import (
     Attach,
     Check,
+    Describe,
     Get,
     GetSettings,
     KeepAlive,
@@ -74,7 +76,7 @@ class Leadership:
         self.requests = 0
         """All unanswered requests. Each lease of a renew counts as one."""
         self.pages = 0
-        """Lists that await a ReadIndex round. One turn answers all of them."""
+        """The rows of the pages that await a ReadIndex round. One turn answers all of them."""
         self.member_requests: list[Read] = []
         """Confirmed requests about the members, for `Members` to answer."""
         self.forbidden: list[tuple[ClientConnection, Answer]] = []
@@ -164,7 +166,7 @@ class Leadership:
             self.batcher.add(origin, (request,), pack_own(request), sheddable=0)
         else:
             # The refusal of an admin command rests on the table, so it too waits for a round.
-            self.pages += type(request) is List
+            self.pages += page_rows(request)
             self.reads.add(Read(origin, request, receipt_us))
 
     def _keep_alive(self, table: LockTable, read: Read, session_id: int) -> None:
@@ -217,8 +219,8 @@ class Leadership:
                 return answer
             case Check():
                 return queries.check(table, request)
-            case Get() | List():
-                self.pages -= type(request) is List
+            case Get() | Describe() | List():
+                self.pages -= page_rows(request)
                 return read_answer(table, request, age_ms=0, leases=self.leases, now_us=now_us)
             case GetSettings():
                 return settings_answer(table, request.id, audit_full=self._audit_full)
@@ -256,6 +258,8 @@ class Leadership:
             leases.ended(applied.ended)
         if applied.queued or applied.dequeued:
             leases.waits_changed(applied.queued, applied.dequeued, now_us)
+        for session_id, slot, n in applied.suspects:
+            leases.suspects.add(session_id, slot, n, now_us)
         for session_id, ttl_ms in applied.sessions_opened:
             leases.keep_alive(session_id, ttl_ms, now_us)
         for session_id in applied.sessions_ended:
@@ -308,6 +312,8 @@ class Leadership:
                 self._keep_alive(table, read, -key)
 
     def _push(self, event: SessionEvent) -> None:
+        if self._counters is not None and type(event) is DeadlockEvent:
+            self._counters.deadlocks += 1
         origin = self.routes.of(event.session)
         if origin is not None:
             if self._counters is not None:

@@ -1,12 +1,15 @@
 """Answers from the lock table to requests that are not logged."""
 
-from raftlock.locks import AUTO, SIZE_SINCE, LockTable, queries, setting_problem
+from collections.abc import Sequence
+
+from raftlock.locks import AUTO, SIZE_SINCE, LockTable, listing, setting_problem
 from raftlock.replica.leases.deadlines import Deadlines
 from raftlock_wire.answers import (
     Answer,
     BadRequest,
     Forbidden,
     LockFound,
+    LockInfo,
     LockPage,
     NamedValues,
     Refused,
@@ -14,7 +17,7 @@ from raftlock_wire.answers import (
     SessionExpired,
     SessionOpened,
 )
-from raftlock_wire.requests import Attach, ChangeSetting, Get, KeepAlive, List, Request
+from raftlock_wire.requests import Attach, ChangeSetting, Describe, Get, KeepAlive, List, Request
 
 
 def session_answer(table: LockTable, request: KeepAlive | Attach, principal: str) -> Answer:
@@ -58,16 +61,25 @@ def settings_answer(table: LockTable, request_id: int, *, audit_full: str) -> An
 
 
 def read_answer(
-    table: LockTable, request: Get | List, *, age_ms: int, leases: Deadlines | None, now_us: int
+    table: LockTable,
+    request: Get | Describe | List,
+    *,
+    age_ms: int,
+    leases: Deadlines | None,
+    now_us: int,
 ) -> Answer:
-    """Answer a get or a list. Only a leader has the `leases` that say when a lock expires."""
+    """Answer a read. Only a leader has the `leases` that say when a lock expires."""
     answer: Answer
+    locks: Sequence[LockInfo]
     if isinstance(request, Get):
-        lock = queries.get(table, request.resource)
+        lock = listing.get(table, request.resource)
         locks = [] if lock is None else [lock]
         answer = LockFound(id=request.id, age_ms=age_ms, lock=lock)
+    elif isinstance(request, Describe):
+        answer = description = listing.describe(table, request, age_ms)
+        locks = description.locks
     else:
-        locks, cursor = queries.list_page(
+        locks, cursor = listing.list_page(
             table, request.by, request.what, request.cursor, request.limit
         )
         answer = LockPage(id=request.id, age_ms=age_ms, locks=locks, cursor=cursor)

@@ -14,6 +14,7 @@ from raftlock.replica.leases.in_flight import InFlight
 from raftlock.replica.leases.inherited import InheritedLeases
 from raftlock.replica.leases.lease_end import lease_end_us
 from raftlock.replica.leases.renewal_groups import LockTimers, RenewalGroup
+from raftlock.replica.leases.suspects import Suspects
 from raftlock.replica.leases.timers import NEVER_US, Timers
 from raftlock.replica.leases.waits import wait_key
 from raftlock_wire.limits import RENEWALS_COUNTED_MAX
@@ -28,7 +29,8 @@ class Deadlines:
         self.locks = LockTimers()
         self.sessions: Timers[int] = Timers()
         self.waits: Timers[WaitTimeout] = Timers()
-        self._timers = (self.locks, self.sessions, self.waits)
+        self.suspects = Suspects()
+        self._timers = (self.locks, self.sessions, self.waits, self.suspects.timers)
         self.renewals: dict[int, int] = {}
         """For the audit, by token: the unlogged renewals that no entry has reported yet."""
         self._reset(0)
@@ -58,6 +60,7 @@ class Deadlines:
             locks=self.locks,
             sessions=self.sessions,
             waits=self.waits,
+            suspects=self.suspects,
             expiring=self._expiring,
             elected_us=elected_us,
         )
@@ -208,7 +211,7 @@ class Deadlines:
         left_ms = self.expires_in_ms(token, now_us)
         if left_ms is not None or token > self.inherited.last_token:
             return left_ms
-        grant = table.grants.get(resource)
+        grant = table.grants.get(resource, token)
         if grant is None or grant.token != token:
             return None
         return _left_ms(self.inherited.deferred_end_us(table, grant), now_us)
@@ -277,7 +280,7 @@ class Deadlines:
     def _leave_due(self, table: LockTable, expire: Expire, now_us: int) -> None:
         """Arm what an Expire has not ended, so that it is proposed again (L3)."""
         if isinstance(expire, ExpireLock):
-            grant = table.lookup(expire.resource)
+            grant = table.lookup(expire.resource, expire.token)
             if grant is None or grant.token != expire.token or grant.token in self.locks:
                 return
             # An offer that was taken up into its session meanwhile has no deadline any more, and an

@@ -5,7 +5,7 @@ What does not fit stays armed, and comes first in the next entry.
 
 from collections.abc import Container
 
-from raftlock.locks import LockTable
+from raftlock.locks import ClaimGrant, LockTable
 from raftlock.replica.leases.renewal_groups import LockTimers
 from raftlock.replica.leases.timers import TICK_US, Timers
 from raftlock_wire.limits import (
@@ -43,22 +43,34 @@ def expire_locks(
     """
     expires: list[Expire] = []
     room, steps = EXPIRIES_PER_ENTRY_MAX - used, used
+    # The resources whose queues are counted in `steps`. Further holders of one add little.
+    served: set[str] = set()
+    queues = table.queues.by_resource
     for due in locks.iter_due(now_us):
         taken, is_full = [], False
         for token, resource in due.items():
-            waiters = table.queues.length(resource)
-            if is_full := room <= 0 or (waiters > 0 and steps >= DUE_STEPS_PER_ENTRY_MAX):
+            has_queue = resource in queues and resource not in served
+            if is_full := room <= 0 or (has_queue and steps >= DUE_STEPS_PER_ENTRY_MAX):
                 break
             room -= 1
             if token in renewing:
                 locks.arm(token, resource, now_us + TICK_US)
                 continue
             taken.append(token)
-            if (grant := table.lookup(resource)) is not None and grant.token == token:
+            if (grant := table.lookup(resource, token)) is not None and grant.token == token:
                 expires.append(ExpireLock(0, resource, token, grant.rev))
-                # A handover may skip hundreds of dead waiters, and an entry is applied in one turn.
-                steps += min(STEPS_PER_COMMAND_MAX, 1 + waiters) if waiters else 0
+                if has_queue or isinstance(grant, ClaimGrant):
+                    names = [claim.resource for claim in grant.claims]
+                    room -= len(names) - 1
+                    steps += _handover_steps(table, set(names) - served)
+                    served.update(names)
         locks.disarm_all(taken)
         if is_full:
             break
     return expires
+
+
+def _handover_steps(table: LockTable, resources: set[str]) -> int:
+    """Return the most work that serving these queues can be. An entry is applied in one turn."""
+    waiters = sum(map(table.queues.length, resources))
+    return min(STEPS_PER_COMMAND_MAX, 1 + waiters) if waiters else 0

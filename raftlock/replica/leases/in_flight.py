@@ -4,7 +4,7 @@ from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable
 
 from raftlock.locks import LockTable
-from raftlock_wire.requests import ChangeTtl, LeaseRequest, Release
+from raftlock_wire.requests import ChangeMetadata, ChangeTtl, LeaseRequest, Release
 
 
 def can_affect_lease(table: LockTable, principal: str, command: LeaseRequest) -> bool:
@@ -14,10 +14,10 @@ def can_affect_lease(table: LockTable, principal: str, command: LeaseRequest) ->
     name and principal never change, and its rev only moves to the index of a later entry, so what is
     ruled out here stays ruled out.
     """
-    grant = table.lookup(command.resource)
+    grant = table.lookup(command.resource, command.token)
     if grant is None or grant.token != command.token:
         return False
-    if isinstance(command, ChangeTtl | Release) and grant.principal != principal:
+    if isinstance(command, ChangeTtl | ChangeMetadata | Release) and grant.principal != principal:
         return False
     if isinstance(command, ChangeTtl):
         return command.rev == grant.rev or command.rev > table.applied_index

@@ -6,9 +6,10 @@ So the work is spread over many turns, and leases that end much later are left f
 
 from collections.abc import Container, Iterator
 
-from raftlock.locks import Grant, LockTable
+from raftlock.locks import ClaimWaiter, Grant, LockTable
 from raftlock.replica.leases.lease_end import lease_end_us
 from raftlock.replica.leases.renewal_groups import LockTimers
+from raftlock.replica.leases.suspects import Suspects
 from raftlock.replica.leases.timers import NEVER_US, Timers
 from raftlock.replica.leases.waits import wait_key
 from raftlock_wire.messages import GrantState
@@ -32,11 +33,13 @@ class InheritedLeases:
         locks: LockTimers,
         sessions: Timers[int],
         waits: Timers[WaitTimeout],
+        suspects: Suspects,
         expiring: Container[int],
         elected_us: int,
     ) -> None:
         """`expiring` holds the tokens and negated session ids whose Expire is in flight."""
         self._locks, self._sessions, self._waits = locks, sessions, waits
+        self._suspects = suspects
         self._expiring = expiring
         self.elected_us = elected_us
         self.last_token = 0
@@ -95,6 +98,8 @@ class InheritedLeases:
             if key not in self._waits:
                 timeout = WaitTimeout(0, waiter.session, waiter.slot, waiter.n)
                 self._waits.arm(key, timeout, self.elected_us + waiter.wait_ms * 1_000)
+                if isinstance(waiter, ClaimWaiter) and waiter.holding:
+                    self._suspects.add(waiter.session, waiter.slot, waiter.n, self.elected_us)
             yield 1
 
     def _arm_locks(self, table: LockTable, now_us: int) -> Iterator[int]:
@@ -106,8 +111,7 @@ class InheritedLeases:
         # The second AHEAD_US keeps scans apart even if some lease ends at every moment.
         horizon_us = now_us + max(AHEAD_US, now_us - self.elected_us) + AHEAD_US
         earliest_us = NEVER_US
-        for bucket in range(len(table.grants.buckets)):
-            grants = table.grants.in_bucket(bucket)
+        for grants in table.grants.slices():
             for grant in grants:
                 token, end_us = grant.token, self.deferred_end_us(table, grant)
                 if end_us is not None and end_us > horizon_us:

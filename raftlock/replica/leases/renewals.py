@@ -186,7 +186,7 @@ class Renewals:
         return by_ttl
 
     def _renew(self, table: LockTable, item: RenewItem) -> None:
-        grant = table.lookup(item.resource)
+        grant = table.lookup(item.resource, item.token)
         kind = renewal_class(table, grant, item.token)
         rev = 0
         # A renewal that extends nothing must not wait: that would hold back the lease's Expire.
@@ -278,7 +278,7 @@ class Renewals:
             self._done(renewal, None)
 
     def _renewed(self, table: LockTable, item: RenewItem, now_us: int) -> None:
-        grant = table.lookup(item.resource)
+        grant = table.lookup(item.resource, item.token)
         if _is_foreign(grant, item):
             # Like NOT_HELD, this follows the quorum check: a quicker answer would confirm a guess.
             self._forbid(item)
@@ -290,14 +290,16 @@ class Renewals:
             # after the receipt, an OK would let the client count past the lease's end.
             if grant is not None and grant.token == item.token and grant.rev != item.rev:
                 if item.rev and grant.stamp_us >= item.receipt_us:
-                    self._answer_item(item, renewal_answer(table, grant, item.token), now_us)
+                    self._answer_item(
+                        item, renewal_answer(table, grant, item.resource, item.token), now_us
+                    )
                 else:
                     self._renew(table, item)
                 return
         elif kind in (RenewalClass.OFFER, RenewalClass.LOGGED):
             self._renew(table, item)
             return
-        answer = renewal_answer(table, grant, item.token)
+        answer = renewal_answer(table, grant, item.resource, item.token)
         if item.rev and isinstance(answer, LeaseState) and answer.status == _OK:
             self.leases.renewed((item.token,))
             answer.expires_in_ms = _left_ms(answer.ttl_ms, item.receipt_us, now_us)

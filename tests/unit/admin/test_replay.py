@@ -184,7 +184,7 @@ def test_changes_are_those_of_the_two_tables(data: Path) -> None:
     """Between any two moments: a lock is named exactly if its token, state, lease or waiters differ."""
     for first, last in ((1, 60), (60, 61), (100, 299), (200, 200)):
         tables = [restored(data, Moment(index=i)) for i in (first, last)]
-        before, after = ({g.resource: (g, n) for g, n in locks_of(table)} for table in tables)
+        before, after = map(locks_of, tables)
 
         found = {change.resource for change in changes(before, after)}
 

@@ -9,9 +9,9 @@ from typing import Any
 
 from msgspec.structs import astuple
 
-from raftlock.locks import VERSIONS, Applied, LockTable, Versions, queries
+from raftlock.locks import VERSIONS, Applied, LockTable, Versions, listing, queries
 from raftlock.locks.state_machine import Group
-from raftlock_wire.answers import Record
+from raftlock_wire.answers import Forcing, Record
 from raftlock_wire.messages import Op
 from raftlock_wire.requests import Check, Request, from_fields
 
@@ -26,6 +26,13 @@ type Answer = tuple[Any, ...]
 def wall(index: int) -> int:
     """Return the wall time of an entry."""
     return WALL_US + index * 1_000
+
+
+def forcing(token: int, index: int) -> Forcing:
+    """Return what `Log.force` leaves of a grant of "ann" in the entry with this index."""
+    return Forcing(
+        token=token, owner="ann", principal="", address=ADDRESS, reason="stuck", wall_us=wall(index)
+    )
 
 
 def tuples(records: Iterable[Record]) -> list[Answer]:
@@ -48,20 +55,20 @@ def check(table: LockTable, resource: str, token: int) -> Answer:
 
 def get(table: LockTable, resource: str) -> Answer | None:
     """Return what a get shows."""
-    info = queries.get(table, resource)
+    info = listing.get(table, resource)
     return None if info is None else astuple(info)
 
 
 def renewal(table: LockTable, resource: str, token: int) -> Answer:
     """Return the answer to a renewal that is not logged."""
-    return astuple(queries.renewal_answer(table, table.lookup(resource), token))
+    return astuple(queries.renewal_answer(table, table.lookup(resource, token), resource, token))
 
 
 def list_page(
     table: LockTable, by: int, what: str | int, cursor: str, limit: int
 ) -> tuple[list[Answer], str]:
     """Return one page of a list, and the cursor of the next."""
-    page, cursor = queries.list_page(table, by, what, cursor, limit)
+    page, cursor = listing.list_page(table, by, what, cursor, limit)
     return tuples(page), cursor
 
 
@@ -132,6 +139,25 @@ class Log:
         """Acquire with a lease of its own, or in the session with ttl_ms 0."""
         fields = (session, slot, n, resource, owner, ttl_ms, wait_ms, metadata)
         return self.do(Op.ACQUIRE, *fields, principal=principal)
+
+    def claim(
+        self,
+        session: int,
+        *claims: tuple[str, int, int],
+        slot: int = 0,
+        n: int = 1,
+        owner: str = "ann",
+        ttl_ms: int = 1_000,
+        wait_ms: int = 0,
+        holding: tuple[tuple[str, int], ...] = (),
+    ) -> Answer:
+        """Acquire claims, each (resource, weight, limit)."""
+        fields = (session, slot, n, claims, owner, ttl_ms, wait_ms, None, holding)
+        return self.do(Op.ACQUIRE_CLAIMS, *fields)
+
+    def holders(self, resource: str) -> list[str]:
+        """Return the owners of a resource's grants, oldest first."""
+        return [grant.owner for grant in self.table.holders(resource)]
 
     def queue(self, session: int, resource: str, *, slot: int = 0, ttl_ms: int = 1_000) -> Answer:
         """Acquire and wait."""

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raftlock.locks import LockTable
-from raftlock.locks import queries as reads
+from raftlock.locks import listing as reads
 from raftlock.locks.snapshot import writer as snapshot
 from raftlock.locks.store import index, name_index
 from raftlock.locks.store.grants import Grants
@@ -73,7 +73,9 @@ def entries(table: LockTable) -> int:
 
 
 @pytest.mark.usefixtures("small_bounds")
-@pytest.mark.parametrize(("by", "scoped_max"), [*((by, 2) for by in ListBy), (ListBy.OWNER, 0)])
+@pytest.mark.parametrize(
+    ("by", "scoped_max"), [*((by, 2) for by in ListBy if by <= ListBy.SESSION), (ListBy.OWNER, 0)]
+)
 @pytest.mark.parametrize("seed", range(4))
 def test_each_page_is_exact_while_locks_come_go_and_change_owners(
     by: ListBy, scoped_max: int, seed: int, monkeypatch: pytest.MonkeyPatch
@@ -147,9 +149,9 @@ def count_lookups(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
         counts.append(len(names))
         return stored(grants, names)
 
-    def count_one(grants: Grants, name: str) -> Any:
+    def count_one(grants: Grants, name: str, token: int = 0) -> Any:
         counts.append(1)
-        return one(grants, name)
+        return one(grants, name, token)
 
     monkeypatch.setattr(Grants, "stored", count_stored)
     monkeypatch.setattr(Grants, "get", count_one)

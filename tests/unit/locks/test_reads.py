@@ -10,7 +10,7 @@ from raftlock.locks import LockTable
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
 from tests.properties import examples
-from tests.unit.locks.kit import ADDRESS, ID, Log, check, get, list_page, renewal, wall
+from tests.unit.locks.kit import ADDRESS, ID, Log, check, forcing, get, list_page, renewal, wall
 
 type Info = tuple[Any, ...]
 RESOURCE, STATE, TOKEN, SLOT = 0, 1, 2, 6
@@ -93,7 +93,7 @@ def test_a_renewals_answer_names_the_session_count_of_an_in_session_lock_only(lo
 
     assert (answers, over) == (
         [(Status.OK, 1, 3, 0, -1), (Status.OK, None, 4, 1_000, -1)],
-        [(Status.NOT_HELD, 0), (Status.NOT_HELD, 1_001)],
+        [(Status.NOT_HELD, 0, forcing(1_003, 6)), (Status.NOT_HELD, 1_001)],
     )
 
 

@@ -6,7 +6,7 @@ from raftlock.locks import RenewalClass
 from raftlock.locks.queries import renewal_class
 from raftlock_wire.messages import Event, GrantState
 from raftlock_wire.status import Status
-from tests.unit.locks.kit import ID, Log, renewal
+from tests.unit.locks.kit import ID, Log, forcing, renewal
 
 
 @pytest.mark.parametrize("ttl_ms", [0, 1_000])
@@ -105,9 +105,9 @@ def test_at_expiry_cuts_a_lock_out_of_its_session(log: Log) -> None:
         log.table.needs_clock,
         renewal(log.table, "r", 1_001),
     ) == (
-        [(0, Event.CUT, session, 1, "r", 1_001)],
+        [(0, Event.CUT, session, 1, "r", 1_001, forcing(1_001, 4))],
         False,
-        (Status.ENDING, 1, 3, 120_000, -1),
+        (Status.ENDING, 1, 3, 120_000, -1, forcing(1_001, 4)),
     )
 
 
@@ -135,7 +135,7 @@ def test_a_cut_lock_that_expires_counts_as_lost(log: Log) -> None:
     found = log.table.session(session)
     assert found is not None
     assert (log.effects["events"], found.detached) == (
-        [(0, Event.LOST, session, 2, "r", 1_001)],
+        [(0, Event.LOST, session, 2, "r", 1_001, forcing(1_001, 4))],
         {},
     )
 

@@ -6,7 +6,7 @@ from raftlock.locks import RenewalClass
 from raftlock.locks.queries import renewal_class
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
-from tests.unit.locks.kit import ID, Log
+from tests.unit.locks.kit import ID, Log, forcing
 
 
 def offered(log: Log, *, ttl_ms: int = 1_000) -> int:
@@ -156,7 +156,7 @@ def test_a_logged_renewal_of_an_ending_lease_changes_nothing(log: Log) -> None:
     grant = log.table.lookup("r")
     assert grant is not None
     assert (answer, grant.rev, grant.stamp_us, log.effects) == (
-        (Status.ENDING, None, 3, 60_000, -1),
+        (Status.ENDING, None, 3, 60_000, -1, forcing(1_001, 4)),
         3,
         3_000,
         {},

@@ -62,9 +62,9 @@ class Counted(dict[int, str]):
 
     looks = 0
 
-    def values(self) -> Any:
+    def items(self) -> Any:
         self.looks += 1
-        return super().values()
+        return super().items()
 
 
 def test_a_sweep_looks_once_for_where_the_locks_begin(log: Log) -> None:

@@ -22,6 +22,7 @@ from raftlock.locks.snapshot.chunks import (
     SESSION,
     STEP_WORK,
 )
+from raftlock.locks.store.grants import number_of
 from raftlock.locks.versions import INCREMENTS_SINCE
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame
@@ -69,7 +70,7 @@ def content_of(chunks: list[bytes]) -> list[Any]:
 
 def full_table(version: int = INCREMENTS_SINCE) -> LockTable:
     """Return a table that holds at least one of everything a snapshot can hold."""
-    log = Log(logged_renewal_ttl_ms=5_000)
+    log = Log(logged_renewal_ttl_ms=5_000, version=version)
     first, second, third, dead = (log.open() for _ in range(4))
     log.acquire(first, "own", metadata={"k": "v"})
     log.acquire(first, "logged", slot=1, ttl_ms=9_000)
@@ -90,7 +91,6 @@ def full_table(version: int = INCREMENTS_SINCE) -> LockTable:
     log.close(dead)
     log.do(Op.SET_SETTINGS, {"sessions_max": 77})
     log.table.queues.pending_handoff["tied"] = None
-    log.table.set_version(version)
     return log.table
 
 
@@ -294,7 +294,7 @@ def test_a_snapshot_of_another_format_is_refused() -> None:
     head = unpack(chunks_of(full_table())[0])
 
     with pytest.raises(InvariantViolation, match="known format"):
-        LockTable.loader().feed(pack((HEAD, 4, *head[2:])))
+        LockTable.loader().feed(pack((HEAD, 5, *head[2:])))
 
 
 def test_a_later_builds_snapshot_is_refused_for_its_version() -> None:
@@ -303,7 +303,7 @@ def test_a_later_builds_snapshot_is_refused_for_its_version() -> None:
     rest[3] = max(LockTable().versions) + 1
 
     with pytest.raises(UnknownVersion, match="start a build that supports it"):
-        LockTable.loader().feed(pack((HEAD, 4, *rest)))
+        LockTable.loader().feed(pack((HEAD, 5, *rest)))
 
 
 @pytest.mark.parametrize(
@@ -419,7 +419,7 @@ def test_the_digest_does_not_depend_on_how_locks_lie_in_a_bucket(
         log.acquire(session, name, slot=slot)
     log.table.set_version(version)
     expected = log.table.digest()
-    bucket = log.table.grants.buckets[log.table.grants.number_of(order[0])]
+    bucket = log.table.grants.buckets[number_of(order[0])]
     for name in order:
         bucket[name] = bucket.pop(name)
 

@@ -41,17 +41,23 @@ def test_a_queue_and_its_copies_are_as_lists(steps: list[str | int], block_max: 
             elif step == "copy":
                 pairs.append((queue.copy(), twin.copy()))
             elif step == "pop" and twin:
-                assert queue.pop() == twin.pop(0)
+                assert queue.first == twin[0]
+                queue.remove(twin.pop(0))
             else:
                 wall_us += 1
             assert all((list(one), len(one)) == (other, len(other)) for one, other in pairs)
             assert all(len(a) + len(b) > block_max // 2 for a, b in pairwise(queue._blocks))
+        assert [list(queue.behind(one)) for one in twin] == [
+            twin[k + 1 :] for k in range(len(twin))
+        ]
+        assert sorted(twin[::-1], key=queue.position) == twin
+        assert list(queue.behind(waiter(99, 2))) == [one for one in twin if one.wall_us >= 2]
 
 
 def test_who_is_not_there_cannot_be_taken_out() -> None:
     """The table would count a waiter less than it has."""
     with pytest.raises(IndexError):
-        WaitQueue().pop()
+        _ = WaitQueue().first
     with pytest.raises(KeyError):
         WaitQueue([waiter(0, 0)]).remove(waiter(1, 0))
 
@@ -63,7 +69,7 @@ def test_a_long_queue_is_copied_and_changed_without_room_for_each_waiter() -> No
     tracemalloc.start()
     try:
         copied = queue.copy()
-        queue.pop()
+        queue.remove(queue.first)
         queue.append(waiter(LONG, LONG))
         _, peak_size = tracemalloc.get_traced_memory()
     finally:

@@ -1,0 +1,266 @@
+"""What the table shows of holders and waiters: gets, descriptions and lists.
+
+A page takes a bounded time, so it may be short or empty. Its cursor says where the next one begins.
+"""
+
+from collections.abc import Callable, Iterator
+from itertools import chain
+
+from msgspec.structs import asdict
+
+from raftlock.locks.model import Grant, Place, Waiter, claim_on
+from raftlock.locks.state import State
+from raftlock.locks.store.claimed import PAGE_TOKENS
+from raftlock.locks.store.holders import Holders
+from raftlock.locks.store.index import owner_prefix
+from raftlock.locks.store.session import Session
+from raftlock.locks.store.token_index import TokenIndex
+from raftlock_wire.answers import ClaimInfo, Description, LockInfo
+from raftlock_wire.limits import RESOURCE_SIZE_MAX
+from raftlock_wire.messages import GrantState, ListBy
+from raftlock_wire.requests import Describe
+
+PAGE_STEPS_MAX = 4_000
+"""Index entries, holders or waiters that one page reads. If many have ended, the page is short."""
+SCAN_STEPS_MAX = 20_000
+"""Records whose owner one page compares, where there is no index."""
+FROM_THE_START = "!" * (RESOURCE_SIZE_MAX + 1)
+"""The cursor of a list that has passed no name yet. An empty cursor would end the list. As it is
+longer than any name, a list by owner also puts it before its position among the claimed grants."""
+
+type Found = tuple[Grant | Waiter, str]
+"""A grant or a waiter, and the one of its resources under which it is shown."""
+type Rows = Iterator[tuple[str, Found | None]]
+"""What a list goes through, each with the cursor that follows it. None ends the page early."""
+
+
+def get(state: State, resource: str) -> LockInfo | None:
+    """Return the oldest holder of a resource."""
+    grant = state.lookup(resource)
+    return None if grant is None else _info(state, grant, resource)
+
+
+def describe(state: State, request: Describe, age_ms: int = 0) -> Description:
+    """Return the totals of a resource, and one page of its holders and its queue."""
+    resource = request.resource
+    found, cursor = _cut(state, _of_resource(state, resource, request.cursor), request.limit)
+    load = state.grants.load(resource)
+    return Description(
+        id=request.id,
+        age_ms=age_ms,
+        holders=state.grants.holder_count(resource),
+        weight=load.weight,
+        limit=load.stated_limit if type(load) is Holders else load.weight,
+        waiters=state.queues.length(resource),
+        locks=[_claim_info(state, *one) for one in found],
+        cursor=cursor,
+        forcings=state.forcings.latest(resource),
+    )
+
+
+def list_page(
+    state: State, by: int, what: str | int, cursor: str, limit: int
+) -> tuple[list[LockInfo], str]:
+    """Return one page of a list and the cursor of the next, which is empty at the end."""
+    if isinstance(what, int):
+        session = state.session(what)
+        if session is None or session.ended:
+            return [], ""
+        return _session_page(state, session, cursor, limit)
+    rows, shown = _LISTS[by]
+    found, cursor = _cut(state, rows(state, what, cursor), limit)
+    return [shown(state, *one) for one in found], cursor
+
+
+def _cut(state: State, rows: Rows, limit: int) -> tuple[list[Found], str]:
+    """Take one page of rows, leaving out what ended sessions have left behind."""
+    page: list[Found] = []
+    ending = state.sessions.ending
+    for steps, (cursor, found) in enumerate(rows, 1):
+        if found is None:
+            return page, cursor
+        of = found[0]
+        if not (of.session in ending and (isinstance(of, Waiter) or state.is_orphan(of))):
+            page.append(found)
+        if len(page) >= limit or steps >= PAGE_STEPS_MAX:
+            return page, cursor
+    return page, ""
+
+
+def _info(state: State, of: Grant | Waiter, resource: str) -> LockInfo:
+    if isinstance(of, Grant):
+        shown, token, rev, since_us = of.state, of.token, of.rev, of.granted_wall_us
+    else:
+        shown, token, rev, since_us = GrantState.WAITING, 0, 0, of.wall_us
+    return LockInfo(
+        resource=resource,
+        state=int(shown),
+        token=token,
+        rev=rev,
+        owner=of.owner,
+        session=of.session,
+        slot=of.slot,
+        n=of.n,
+        ttl_ms=of.ttl_ms,
+        since_wall_us=since_us,
+        principal=of.principal,
+        address=of.address,
+        metadata=of.metadata,
+        waiters=state.queues.length(resource) if token else 0,
+    )
+
+
+def _claim_info(state: State, of: Grant | Waiter, resource: str) -> ClaimInfo:
+    claim = claim_on(resource, of)
+    assert claim is not None
+    return ClaimInfo(
+        **asdict(_info(state, of, resource)),
+        weight=claim.weight,
+        limit=claim.limit,
+        names=len(of.claims),
+        offer=isinstance(of, Grant) and of.offer,
+    )
+
+
+def _numbers(cursor: str, count: int) -> tuple[int, ...]:
+    """Return the numbers of a cursor such as "17:3". Anything else is before the first row."""
+    # Not `isdigit`, which accepts "²" although `int` does not.
+    numbers = tuple(int(part) for part in cursor.split(":") if part.isdecimal())
+    return numbers if len(numbers) == count else (0,) * count
+
+
+def _cursor(*numbers: int) -> str:
+    return ":".join(map(str, numbers))
+
+
+def _of_resource(state: State, resource: str, cursor: str) -> Rows:
+    """Go through the holders of a resource, and then its queue."""
+    (token,), last = _numbers(cursor, 1), Place(*_numbers(cursor, 3))
+    if not last.session:
+        for grant in state.grants.holders(resource, token):
+            yield _cursor(grant.token), (grant, resource)
+    queue = state.queues.by_resource.get(resource)
+    for queued in () if queue is None else queue.behind(last):
+        yield _cursor(queued.session, queued.slot, queued.wall_us), (state.waiter(queued), resource)
+
+
+def _names(state: State, by: int, what: str, start: str) -> Iterator[str | None]:
+    """Yield the names with a prefix, or of an owner, from `start` on. None ends the page early.
+
+    While the index is being built, pages are empty and the cursor stays. Unlike a refusal, that
+    shows the client that the list is progressing, so it does not time out on a large table.
+    """
+    index = state.index.ready(by, what)
+    if index is None:
+        yield None
+        return
+    before_name = owner_prefix(what) if by == ListBy.OWNER else ""
+    prefix = before_name or what
+    for key in index.keys_from(max(prefix, before_name + start), steps=PAGE_STEPS_MAX):
+        if key is not None and not key.startswith(prefix):
+            return
+        yield key and key[len(before_name) :]
+
+
+def _oldest_holders(state: State, what: str, cursor: str, by: int = ListBy.PREFIX) -> Rows:
+    """Go through the names that follow the cursor, which is the last name."""
+    last = "" if cursor == FROM_THE_START else cursor
+    for name in _names(state, by, what, f"{last}\0"):
+        if name is None:
+            yield last or FROM_THE_START, None
+        elif grant := state.lookup(last := name):
+            yield name, (grant, name)
+
+
+def _all_holders(state: State, prefix: str, cursor: str) -> Rows:
+    """Go through each holder of the names with a prefix. The cursor is "token:name"."""
+    number, _, last = cursor.partition(":")
+    (token,) = _numbers(number, 1)
+    for name in _names(state, ListBy.PREFIX, prefix, last):
+        if name is None:
+            yield cursor or "0:", None
+            return
+        for grant in state.grants.holders(name, token if name == last else 0):
+            yield (cursor := f"{grant.token}:{name}"), (grant, name)
+
+
+def _held_by_owner(state: State, owner: str, cursor: str) -> Rows:
+    """Go through an owner's exclusive locks by name, and then its other grants by token."""
+    if cursor != FROM_THE_START and cursor.startswith(FROM_THE_START):
+        return _claimed_by_owner(state, owner, _numbers(cursor.removeprefix(FROM_THE_START), 2))
+    exclusive = _oldest_holders(state, owner, cursor, ListBy.OWNER)
+    return chain(exclusive, _claimed_by_owner(state, owner, (0, 0)))
+
+
+def _claimed_by_owner(state: State, owner: str, after: tuple[int, ...]) -> Rows:
+    pages, steps = state.grants.claimed.pages, 0
+    for number in sorted(filter((after[0] // PAGE_TOKENS).__le__, pages)):
+        if steps >= SCAN_STEPS_MAX:
+            yield FROM_THE_START + _cursor(number * PAGE_TOKENS, 0), None
+        page = pages[number]
+        steps += 8 + len(page)
+        for token in sorted([token for token, grant in page.items() if grant.owner == owner]):
+            for position, claim in enumerate(page[token].claims, 1):
+                if (token, position) > after:
+                    yield FROM_THE_START + _cursor(token, position), (page[token], claim.resource)
+
+
+def _waiting_by_owner(state: State, owner: str, cursor: str) -> Rows:
+    """Go through the sessions' waiters. The cursor is "bucket:session:slot:claim"."""
+    after, steps = _numbers(cursor, 4), 0
+    for number, bucket in enumerate(state.sessions.buckets[after[0] :], after[0]):
+        for session_id in sorted([key for key, session in bucket.items() if session.waiting]):
+            if (number, session_id) < after[:2]:
+                continue
+            if steps >= SCAN_STEPS_MAX:
+                yield _cursor(number, session_id, 0, 0), None
+            session = bucket[session_id]
+            steps += 4 * len(session.waiting)
+            for waiter in map(session.waiter, sorted(session.waiting)):
+                for position, claim in enumerate(waiter.claims if waiter.owner == owner else (), 1):
+                    if (key := (number, session_id, waiter.slot, position)) > after:
+                        yield _cursor(*key), (waiter, claim.resource)
+        steps += len(bucket)
+        if steps >= SCAN_STEPS_MAX:
+            yield _cursor(number + 1, 0, 0, 0), None
+
+
+_LISTS: dict[int, tuple[Callable[[State, str, str], Rows], Callable[..., LockInfo]]] = {
+    ListBy.PREFIX: (_oldest_holders, _info),
+    ListBy.OWNER: (_held_by_owner, _info),
+    ListBy.HOLDERS_BY_PREFIX: (_all_holders, _claim_info),
+    ListBy.HOLDERS_BY_OWNER: (_held_by_owner, _claim_info),
+    ListBy.WAITERS_BY_OWNER: (_waiting_by_owner, _claim_info),
+}
+
+
+def _session_page(
+    state: State, session: Session, cursor: str, limit: int
+) -> tuple[list[LockInfo], str]:
+    """List a session's locks and offers, detached ones included, and then its waiters (L9).
+
+    The cursor is the last token ("t17") or the last slot ("s3"). A lock that exists throughout is
+    therefore listed, whatever else changes between two pages.
+    """
+    found: list[LockInfo] = []
+    (after,) = _numbers(cursor[1:], 1)
+    if not cursor.startswith("s"):
+        session.index = session.index or TokenIndex()
+        session.index.update(session.locks, session.detached, session.event_count)
+        tokens = session.index.after(after, limit=PAGE_STEPS_MAX)
+        for token in tokens:
+            resource = session.locks.get(token) or session.detached.get(token)
+            grant = state.lookup(resource, token) if resource else None
+            if grant is not None and grant.token == token:
+                found.append(_info(state, grant, grant.resource))
+            if len(found) >= limit:
+                return found, f"t{token}"
+        if len(tokens) == PAGE_STEPS_MAX:
+            return found, f"t{tokens[-1]}"
+        after = -1
+    for slot in sorted(session.waiting):
+        if slot > after:
+            found.append(_info(state, session.waiter(slot), session.waiting[slot]))
+            if len(found) >= limit:
+                return found, f"s{slot}"
+    return found, ""
