@@ -30,9 +30,9 @@ def now(metric: str, by: str = "", *, labels: str = "") -> str:
     return f"sum by ({by}) ({metric}{of})" if by else f"{metric}{of}"
 
 
-def rate(metric: str, by: str) -> str:
+def rate(metric: str, by: str, *, labels: str = "") -> str:
     """Return a counter's growth a second, by labels."""
-    return f"sum by ({by}) (rate({metric}{OF}[$__rate_interval]))"
+    return f"sum by ({by}) (rate({now(metric, labels=labels)}[$__rate_interval]))"
 
 
 def quantile(metric: str, q: float, by: str = "instance") -> str:
@@ -82,12 +82,27 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
         "Locks",
         (
             Panel("Locks", "short", "Held or offered.", ((f"max({now('raftlock_locks')})", "locks"), (f"max({now('raftlock_logged_leases')})", "with a logged lease"))),
+            Panel("Acquires", "ops", "Of every kind of lock, by status.", ((rate("raftlock_operations_total", "status", labels='operation=~"acquire|acquire_claims"'), "{{status}}"),)),
+            Panel("Claims", "short", "Grants that are not one plain exclusive lock, and all names that are held.", ((f"max({now('raftlock_claim_grants')})", "grants with claims"), (f"max({now('raftlock_held_names')})", "held names"))),
+            Panel("Deadlocks", "short", "Waits ended per five minutes.", ((f"sum(increase(raftlock_deadlocks_total{OF}[5m]))", "deadlocks"),)),
             Panel("Table size", "bytes", "At the limit, new sessions and acquires are refused.", ((f"max({now('raftlock_table_size_bytes')})", "size"), (f"max({now('raftlock_table_size_max_bytes')})", "limit"))),
             Panel("Waiters", "short", "Queued acquires.", ((f"max({now('raftlock_waiters')})", "waiters"),)),
             Panel("Sessions", "short", "", ((f"max({now('raftlock_sessions')})", "sessions"),)),
             Panel("Expiries", "ops", "Proposed by the leader.", ((rate("raftlock_expiries_total", "kind"), "{{kind}}"),)),
             Panel("Expiry lag", "s", "How far the oldest pending expiry is past its deadline.", ((now("raftlock_deadline_overdue_seconds"), "{{instance}}"),)),
             Panel("Events pushed", "ops", "", ((rate("raftlock_events_total", "event"), "{{event}}"),)),
+        ),
+    ),
+    (
+        "Watches",
+        (
+            Panel("Open watches", "short", "", ((now("raftlock_watches"), "{{instance}}"),), 6),
+            Panel("Changes sent", "ops", "Includes the holders that watches begin with.", ((rate("raftlock_watch_changes_total", "instance"), "{{instance}}"),), 6),
+            Panel("Waiting changes", "bytes", "At 64 MiB the slowest watchers get the holders anew.", ((now("raftlock_watch_backlog_bytes"), "{{instance}}"),), 6),
+            Panel("Resets and closed watches", "ops", "By cause. Every new watch counts as start.", (
+                (rate("raftlock_watch_resets_total", "cause"), "reset: {{cause}}"),
+                (rate("raftlock_watches_ended_total", "cause"), "closed: {{cause}}"),
+            ), 6),
         ),
     ),
     (

@@ -13,6 +13,7 @@ from raftlock.replica.effects import Effects
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.membership import Members
 from raftlock.replica.leader.proposer import Proposer
+from raftlock.replica.watches.journal import Journal
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index
@@ -59,6 +60,7 @@ class Applier:
         members: Members,
         snapshots: Snapshots,
         recorder: AuditRecorder,
+        journal: Journal,
         effects: Effects,
         counters: Counters | None,
     ) -> None:
@@ -76,6 +78,7 @@ class Applier:
         self._members = members
         self._snapshots = snapshots
         self._recorder = recorder
+        self._journal = journal
         self._effects = effects
         self._counters = counters
         self.entries: deque[Entry] = deque()
@@ -118,6 +121,7 @@ class Applier:
         self.table = table
         self.applied_index = index
         self.entries.clear()
+        self._journal.installed(index)
 
     @property
     def _is_far_behind(self) -> bool:
@@ -199,6 +203,8 @@ class Applier:
             self._snapshots.applied(entry)
             count = sum(map(len, groups)) - 2 * len(groups)
             self._recorder.applied(entry, applied, commands=count, version=version)
+            if applied.transitions:
+                self._journal.applied(entry.index, applied.transitions)
             commands += count + 1
             self._was_large = count >= GATHER_FROM
             if self._counters is not None:

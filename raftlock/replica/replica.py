@@ -12,7 +12,8 @@ timeout:
 2. client requests (`Admission`);
 3. expired leases (`Leadership`) and the next proposal (`Proposer`);
 4. Raft's output: log writes (`LogWriter`), messages and committed entries (`Applier`);
-5. background work, if the turn is a tick (`Ticks`), and the answers to clients.
+5. background work, if the turn is a tick (`Ticks`), the events of watches (`Watches`), and the
+   answers to clients.
 """
 
 from collections.abc import Callable
@@ -49,6 +50,8 @@ from raftlock.replica.removal import Removal
 from raftlock.replica.stalls import Stalls
 from raftlock.replica.status import ReplicaStatus
 from raftlock.replica.ticks import Ticks
+from raftlock.replica.watches.journal import Journal
+from raftlock.replica.watches.watches import Watches
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.entry import SnapshotMeta
 from raftlock_wire.ids import NO_NODE, Index, NodeId
@@ -118,16 +121,28 @@ class Replica:
             leadership=self.leadership,
             effects=self._effects,
         )
+        applied_index = applied.index if applied is not None else Index(0)
+        journal = Journal(applied_index)
         self.applier = Applier(
             table=table,
-            applied_index=applied.index if applied is not None else Index(0),
+            applied_index=applied_index,
             proposer=self.proposer,
             log_writer=self.log_writer,
             leadership=self.leadership,
             members=self.members,
             snapshots=self.snapshots,
             recorder=self.recorder,
+            journal=journal,
             effects=self._effects,
+            counters=counters,
+        )
+        self.watches = Watches(
+            config=config,
+            journal=journal,
+            applier=self.applier,
+            leadership=self.leadership,
+            clients=self.clients,
+            outbox=self._outbox,
             counters=counters,
         )
         self.status = ReplicaStatus(self)
@@ -144,6 +159,7 @@ class Replica:
             recorder=self.recorder,
             status=self.status.report,
             applier=self.applier,
+            watches=self.watches,
             trace=config.trace,
         )
         self._peer_input: list[tuple[NodeId, Message | peer_messages.Forwarded | None]] = []
@@ -208,6 +224,7 @@ class Replica:
                 self.refusals,
                 self.applier,
                 self._stalls,
+                self.watches,
             ),
         )
         self._may_be_due = False
@@ -231,6 +248,7 @@ class Replica:
         Return True if more remain to be closed, in which case the caller must call again.
         """
         revoked = self.clients.allow(access)
+        self.watches.rights_changed()
         for origin in revoked[:CLOSED_AT_ONCE]:
             self.admission.close(origin, "refused", UNKNOWN_KEY, "access_key")
         return len(revoked) > CLOSED_AT_ONCE
@@ -395,6 +413,8 @@ class Replica:
             is_tick = self._may_be_due = True
         if is_tick:
             self._background(applier.table, now_us)
+        if self.watches.watchers:
+            self.watches.turn(now_us)
         self._outbox.flush(leader_id, self._effects)
         if self.clients.paused:
             self._effects.client_resumes += self.clients.resume()
@@ -577,6 +597,7 @@ class Replica:
 
     def stop(self) -> None:
         """Close all client connections, and flush the audit log and the commit index."""
+        self.watches.stop()
         for origin in list(self.clients.local.values()):
             self.admission.close(origin, "stopping", "this node is being stopped")
         self.recorder.show()

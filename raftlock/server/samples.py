@@ -70,6 +70,8 @@ def node_samples(node: MeteredNode) -> Samples:
         _consensus(found, node, node.replica)
         _table(found, node.replica)
         _leases(found, node.replica)
+        found["raftlock_watches"] = {_ONE: len(node.replica.watches.watchers)}
+        found["raftlock_watch_backlog_bytes"] = {_ONE: node.replica.watches.backlog_size}
         if node.replica.counters is not None:
             _replica_counters(found, node.replica.counters)
         _audit(found, node.replica, node.store.audit)
@@ -160,6 +162,8 @@ def _consensus(found: Found, node: MeteredNode, replica: Replica) -> None:
 def _table(found: Found, replica: Replica) -> None:
     table = replica.table
     found["raftlock_locks"] = {_ONE: table.lock_count}
+    found["raftlock_claim_grants"] = {_ONE: table.grants.claimed.count}
+    found["raftlock_held_names"] = {_ONE: table.grants.name_count}
     found["raftlock_waiters"] = {_ONE: table.waiter_count}
     found["raftlock_sessions"] = {_ONE: table.session_count}
     found["raftlock_logged_leases"] = {_ONE: table.grants.logged_count}
@@ -195,6 +199,10 @@ def _replica_counters(found: Found, counters: Counters) -> None:
     }
     found["raftlock_expiries_total"] = {(kind,): n for kind, n in counters.expiries.items()}
     found["raftlock_sweeps_total"] = {_ONE: counters.sweeps}
+    found["raftlock_deadlocks_total"] = {_ONE: counters.deadlocks}
+    found["raftlock_watch_changes_total"] = {_ONE: counters.watch_changes}
+    found["raftlock_watch_resets_total"] = {(c,): n for c, n in counters.watch_resets.items()}
+    found["raftlock_watches_ended_total"] = {(c,): n for c, n in counters.watch_ends.items()}
     found["raftlock_log_request_duration_seconds"] = {_ONE: (counters.log_requests, _US)}
     found["raftlock_quorum_round_duration_seconds"] = {_ONE: (counters.rounds, _US)}
     found["raftlock_batch_requests"] = {_ONE: (counters.batch_requests, 1)}

@@ -11,6 +11,7 @@ from raftlock_wire.answers import Answer, Overloaded
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.requests import Request
 from raftlock_wire.status import Status
+from raftlock_wire.watching import Reset, WatchEnd
 
 OPERATIONS = {int(op): op.name.lower() for op in Op if Op.OPEN_SESSION <= op < Op.EXPIRE_LOCK}
 STATUSES = tuple(status.name.lower() for status in Status)
@@ -24,6 +25,8 @@ REFUSALS = (
     "no_leader",
     "sessions",
     "bad_frame",
+    "version",
+    "behind",
 )
 """The reasons for which a node refuses a request without appending it to the log."""
 SAMPLES_MAX = 1_024
@@ -46,6 +49,9 @@ class Counters:
         self.expiries = {"lock": 0, "session": 0, "wait": 0}
         self.sweeps = 0
         self.deadlocks = 0
+        self.watch_changes = 0
+        self.watch_resets = {cause.value: 0 for cause in Reset}
+        self.watch_ends = {cause.value: 0 for cause in WatchEnd}
         self.batch_requests = Histogram(COUNT)
         self.batch_bytes = Histogram(SIZE)
         self.log_requests = Histogram(DURATION_US)
@@ -87,6 +93,18 @@ class Counters:
             else:
                 reason = "sessions" if status == Status.QUOTA_EXCEEDED else "bad_request"
             self.refusals[reason] = self.refusals.get(reason, 0) + 1
+
+    def watched(self, changes: int, reset: str) -> None:
+        """Count an event of a watch."""
+        self.events[Event.WATCHED] += 1
+        self.watch_changes += changes
+        if reset:
+            self.watch_resets[reset] += 1
+
+    def watch_ended(self, cause: str) -> None:
+        """Count a watch that this node has closed."""
+        self.events[Event.WATCH_ENDED] += 1
+        self.watch_ends[cause] += 1
 
     def by_operation(self) -> dict[tuple[str, ...], float]:
         """Return the nonzero response counts, by operation and status."""

@@ -109,7 +109,8 @@ ORDINARY_REQUESTS_MAX = 65_536
 RESERVED_REQUESTS_MAX = 262_144
 """The additional budget of all other requests. Each lease of a renew counts as one."""
 PAGES_PER_TURN_MAX = 16
-"""Pages of lists that one turn answers, over all connections. Further ones get OVERLOADED."""
+"""Pages that one turn answers, over all connections. Further ones get OVERLOADED. A describe counts
+as the part of a page that it can fill."""
 PAGES_PER_CONNECTION_MAX = 4
 """The same for one connection. A page may take 2.5 MiB, and must not overflow its write buffer."""
 AUDIT_READS_MAX = 256

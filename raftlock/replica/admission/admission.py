@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from raftlock.raft import Raft, Role
 from raftlock.replica import peer_messages
-from raftlock.replica.admission.authorization import refusals_by_rights
+from raftlock.replica.admission.authorization import Rights, refusals_by_rights
 from raftlock.replica.admission.budget import FRAME_WORK, REQUEST_WORK, Budget, unlogged_work
 from raftlock.replica.admission.classify import ClassifiedFrame, classify, overloaded
 from raftlock.replica.admission.concealing import ids_to_conceal
@@ -19,6 +19,11 @@ from raftlock.replica.admission.inbox import Inbox
 from raftlock.replica.admission.leaderless import PendingForLeader
 from raftlock.replica.admission.local import LocalRequests, StatusReport
 from raftlock.replica.admission.outbox import Outbox
+from raftlock.replica.admission.table_checks import (
+    ALL_LOGGED_SINCE,
+    refusals_by_version,
+    refusals_of_forcing,
+)
 from raftlock.replica.admission.tracing import trace_notice
 from raftlock.replica.apply import Applier
 from raftlock.replica.audit.queries import AuditQueries
@@ -27,6 +32,7 @@ from raftlock.replica.audit.refusal_counts import RefusalCounts
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import CloseClient, Effects
 from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.watches.watches import Watches
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, NoQuorum
@@ -53,6 +59,7 @@ class Admission:
         recorder: AuditRecorder,
         status: Callable[[], StatusReport],
         applier: Applier,
+        watches: Watches,
         trace: bool,
     ) -> None:
         """`status` answers NODE_STATUS. With `trace`, the route of each frame is logged."""
@@ -65,6 +72,7 @@ class Admission:
         self._counters = counters
         self._refusals = refusals
         self._applier = applier
+        self._watches = watches
         self._trace = trace
         self.inbox = Inbox()
         self.leaderless = PendingForLeader()
@@ -77,6 +85,7 @@ class Admission:
             applier=applier,
             leadership=leadership,
             audit_queries=self.records,
+            watches=watches,
             status=status,
             outbox=outbox,
             refusals=refusals,
@@ -93,6 +102,7 @@ class Admission:
     def closed(self, conn_id: int) -> None:
         """Handle the closing of a connection. What it sent before is still processed."""
         self._forwarder.closed(self._clients.closed(conn_id))
+        self._watches.connection_closed(conn_id)
 
     def frame(self, conn_id: int, payload: bytes) -> bool:
         """Queue a client's frame. Return False if the caller must pause reading the connection."""
@@ -173,7 +183,7 @@ class Admission:
         budget, work_left = self._budget, 4 * limits.TURN_WORK_MAX
         while self.leaderless.origins and work_left > 0:
             origin, frame = self.leaderless.take()
-            work_left -= FRAME_WORK + REQUEST_WORK * len(frame.logged)
+            work_left -= FRAME_WORK + REQUEST_WORK * (len(frame.logged) + frame.extra_names)
             work_left -= unlogged_work(frame.unlogged)
             self.inbox.charge(origin, -len(frame.payload))
             if self._leadership.serving:
@@ -183,7 +193,8 @@ class Admission:
                     frame.payload, frame.requests, origin.attached, room, budget.shortage
                 )
                 self._refuse(origin, refused)
-                frame = self._without(origin, frame, budget.shed_pages(origin, frame.unlogged))
+                refused = budget.shed_pages(origin, frame.unlogged, self._applier.table)
+                frame = self._without(origin, frame, refused)
             self._dispatch(origin, frame)
         self._releasing = bool(self.leaderless.origins)
 
@@ -221,14 +232,13 @@ class Admission:
         frame, refused = classify(payload, messages, attached, budget.room(origin), budget.shortage)
         if refused:
             self._refuse(origin, refused)
+        work += REQUEST_WORK * frame.extra_names
         if origin.rights is not None and not (frame.plain and origin.rights.locks_all):
-            named = bool(origin.principal)
-            denied = refusals_by_rights(frame.requests, origin.rights, origin.attached, named=named)
-            frame = self._without(origin, frame, denied)
-            origin.concealed.update(ids_to_conceal(frame.requests, origin.rights))
+            frame = self._authorize(origin, frame, origin.rights)
         if not frame.plain:
-            work += unlogged_work(frame.unlogged)
+            unlogged = frame.unlogged
             frame = self._screen(origin, frame)
+            work += unlogged_work(unlogged)
         if frame.requests:
             if self._trace:
                 leader_id, serving = self._raft.leader_id, self._leadership.serving
@@ -239,9 +249,22 @@ class Admission:
                 self._dispatch(origin, frame)
         return work
 
+    def _authorize(
+        self, origin: ClientConnection, frame: ClassifiedFrame, rights: Rights
+    ) -> ClassifiedFrame:
+        """Refuse what the access file does not allow, and note which answers to conceal."""
+        named = bool(origin.principal)
+        denied = refusals_by_rights(frame.requests, rights, origin.attached, named=named)
+        frame = self._without(origin, frame, denied)
+        if not frame.plain:
+            denied = refusals_of_forcing(frame.logged, rights, self._applier.table, named=named)
+            frame = self._without(origin, frame, denied)
+        origin.concealed.update(ids_to_conceal(frame.requests, rights))
+        return frame
+
     def _screen(self, origin: ClientConnection, frame: ClassifiedFrame) -> ClassifiedFrame:
         """Apply the limits on pages, leases and sessions, and answer what needs no leader."""
-        refused = self._budget.shed_pages(origin, frame.unlogged)
+        refused = self._budget.shed_pages(origin, frame.unlogged, self._applier.table)
         refused += self._budget.shed_renewals(origin, frame.unlogged)
         if origin.local:
             refused += origin.reserve_sessions(frame.requests, self._applier.table)
@@ -253,7 +276,11 @@ class Admission:
     def _dispatch(self, origin: ClientConnection, frame: ClassifiedFrame) -> None:
         """Pass requests to the leader, keep them for the next one, or answer NO_QUORUM."""
         if self._leadership.serving:
-            self._leadership.admit(self._applier.table, origin, frame, self._receipt_us)
+            table = self._applier.table
+            if table.version < ALL_LOGGED_SINCE:
+                refused = refusals_by_version(frame.logged, table.version)
+                frame = self._without(origin, frame, refused)
+            self._leadership.admit(table, origin, frame, self._receipt_us)
         elif origin.local and self._clients.leader_id not in (NO_NODE, self._node_id):
             self._clients.forwarded(origin, frame.requests)
             if self._counters is not None:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from raftlock.locks.operations import OPERATIONS, Permission
 from raftlock_wire.answers import Answer, Forbidden
 from raftlock_wire.messages import ListBy
-from raftlock_wire.requests import AuditRead, List, Renew, Request
+from raftlock_wire.requests import AcquireClaims, AuditRead, List, Renew, Request, Watch
 from raftlock_wire.status import Status
 
 EVERYBODY = "*"
@@ -37,6 +37,11 @@ class Rights(NamedTuple):
     def locks_all(self) -> bool:
         """Return whether the client may acquire any lock."""
         return "" in self.lock
+
+    @property
+    def reads_all(self) -> bool:
+        """Return whether the client may read any lock."""
+        return "" in self.read
 
 
 class Access:
@@ -91,13 +96,22 @@ def names_only(request: Any, prefixes: tuple[str, ...]) -> bool:
     """Return whether every lock that a request names has one of these prefixes."""
     if type(request) is Renew:
         return all(resource.startswith(prefixes) for resource, _ in request.leases)
+    if type(request) is AcquireClaims:
+        return all(claim.resource.startswith(prefixes) for claim in request.claims)
     return bool(request.resource.startswith(prefixes))
 
 
-def _may_list(request: List, rights: Rights, attached: Collection[int]) -> bool:
-    if request.by == ListBy.PREFIX:
+def may_watch(request: Watch, rights: Rights) -> bool:
+    """Return whether a client may read every name that a watch matches."""
+    return request.name.startswith(rights.read)
+
+
+def _may_list(request: List | Watch, rights: Rights, attached: Collection[int]) -> bool:
+    if isinstance(request, Watch):
+        return may_watch(request, rights)
+    if request.by in (ListBy.PREFIX, ListBy.HOLDERS_BY_PREFIX):
         return str(request.what).startswith(rights.read)
-    return "" in rights.read or (request.by == ListBy.SESSION and request.what in attached)
+    return rights.reads_all or (request.by == ListBy.SESSION and request.what in attached)
 
 
 def _may_audit(request: AuditRead, rights: Rights, _: Collection[int]) -> bool:
@@ -165,9 +179,10 @@ def refusals_by_rights(
             why[request.id] = text
     if not why:
         return []
+    return [forbidden(one.id, why[one.id], named=named) for one in requests if one.id in why]
+
+
+def forbidden(request_id: int, why: str, *, named: bool) -> Forbidden:
+    """Return the answer to a request that the rules do not allow."""
     status = int(Status.FORBIDDEN if named else Status.UNAUTHENTICATED)
-    return [
-        Forbidden(id=request.id, status=status, final=False, why=why[request.id])
-        for request in requests
-        if request.id in why
-    ]
+    return Forbidden(id=request_id, status=status, final=False, why=why)

@@ -3,22 +3,31 @@
 from collections import Counter
 from collections.abc import Sequence
 
-from raftlock.replica.admission.classify import AUDIT_FULL, DISK_FULL, QUEUE_FULL, overloaded
+from raftlock.locks import LockTable
+from raftlock.replica.admission.classify import (
+    AUDIT_FULL,
+    DISK_FULL,
+    QUEUE_FULL,
+    overloaded,
+    page_rows,
+)
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.leader.leadership import Leadership
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer
-from raftlock_wire.requests import List, Renew, Request
+from raftlock_wire.requests import Describe, Renew, Request
 
 REQUESTS_MAX = limits.ORDINARY_REQUESTS_MAX + limits.RESERVED_REQUESTS_MAX
+SPARE_ROWS = 3
+"""A describe is cut to what its resource has now, and this many that may come before its answer."""
 
 # Work is counted in units of about a microsecond.
 FRAME_WORK = 16
 REQUEST_WORK = 2
 _UNLOGGED_WORK = 12
-_PAGE_WORK = 500
+_ROWS_PER_UNIT = 2
 _LEASES_PER_UNIT = 4
 """A renewal counts an eighth of an acquire: it is that much cheaper, and delaying it loses a lock."""
 
@@ -29,8 +38,8 @@ def unlogged_work(requests: Sequence[Request]) -> int:
     for request in requests:
         if type(request) is Renew:
             work += request.lease_count // _LEASES_PER_UNIT
-        elif type(request) is List:
-            work += _PAGE_WORK
+        else:
+            work += page_rows(request) // _ROWS_PER_UNIT
     return work
 
 
@@ -45,9 +54,9 @@ class Budget:
         self._recorder = recorder
         self.shortage = QUEUE_FULL
         """The reason for which requests are shed in this turn."""
-        self._pages_left = 0
-        self._pages: Counter[ClientConnection] = Counter()
-        """Pages of lists accepted in this turn, by connection."""
+        self._rows_left = 0
+        self._rows: Counter[ClientConnection] = Counter()
+        """Rows of pages accepted in this turn, by connection."""
 
     def begin_turn(self) -> None:
         """Renew the limits that apply to each turn."""
@@ -57,8 +66,8 @@ class Budget:
         else:
             self.shortage = AUDIT_FULL if serving and self._recorder.full else QUEUE_FULL
         # Pages of earlier turns that await a ReadIndex round may all be answered in this one.
-        self._pages_left = max(0, limits.PAGES_PER_TURN_MAX - self._leadership.pages)
-        self._pages.clear()
+        self._rows_left = limits.PAGES_PER_TURN_MAX * limits.LIST_PAGE_MAX - self._leadership.pages
+        self._rows.clear()
 
     def exceeds_share(self, origin: ClientConnection, leases: int = 0) -> bool:
         """Return whether a connection, with `leases` more to renew, would hold more than is free.
@@ -76,16 +85,27 @@ class Budget:
         most = limits.ORDINARY_REQUESTS_MAX
         if origin.in_flight > limits.LIGHT_REQUESTS_MAX:
             most -= most // 4
-        return most - self._leadership.sheddable
+        # A frame is applied in one go, so it may have no more names than plain acquires would have.
+        return min(most - self._leadership.sheddable, limits.FRAME_MESSAGES_MAX)
 
-    def shed_pages(self, origin: ClientConnection, requests: Sequence[Request]) -> list[Answer]:
-        """Refuse the lists beyond what one turn may answer: 20 bytes can ask for a megabyte."""
+    def shed_pages(
+        self, origin: ClientConnection, requests: Sequence[Request], table: LockTable
+    ) -> list[Answer]:
+        """Refuse the pages beyond what one turn may answer: 20 bytes can ask for a megabyte.
+
+        Most describes are of a name with one holder. They get a lower limit, and count only that.
+        """
         refused: list[Answer] = []
+        own_max = limits.PAGES_PER_CONNECTION_MAX * limits.LIST_PAGE_MAX
         for request in requests:
-            if type(request) is List:
-                if self._pages_left and self._pages[origin] < limits.PAGES_PER_CONNECTION_MAX:
-                    self._pages_left -= 1
-                    self._pages[origin] += 1
+            if type(request) is Describe:
+                name = request.resource
+                present = table.grants.holder_count(name) + table.queues.length(name)
+                request.limit = min(request.limit, present + SPARE_ROWS)
+            if rows := page_rows(request):
+                if rows <= min(self._rows_left, own_max - self._rows[origin]):
+                    self._rows_left -= rows
+                    self._rows[origin] += rows
                 else:
                     refused.append(overloaded(request.id))
         return refused

@@ -11,7 +11,8 @@ from raftlock.locks.operations import OPERATIONS, Route
 from raftlock.replica.admission.decode import Message
 from raftlock_wire.answers import Answer, BadRequest, Overloaded
 from raftlock_wire.codec import array_body_offset, array_header, split_array
-from raftlock_wire.requests import Request
+from raftlock_wire.limits import LIST_PAGE_MAX
+from raftlock_wire.requests import AcquireClaims, Describe, List, Request
 
 QUEUE_FULL = "queue"
 DISK_FULL = "disk"
@@ -34,7 +35,9 @@ class ClassifiedFrame:
     """Those that are appended to the log as they are."""
     unlogged: list[Request]
     sheddable: int
-    """How many of `logged` are sheddable."""
+    """How many of `logged` are sheddable. An acquire counts once for each of its names."""
+    extra_names: int
+    """The names of its acquires, other than the first of each."""
     sessions: list[int]
     """The sessions that its acquires keep alive."""
     plain: bool
@@ -51,7 +54,7 @@ class ClassifiedFrame:
         """Return the frame without the requests that have these ids."""
         removed = {at for at, request in enumerate(self.requests) if request.id in request_ids}
         payload, requests = _remove(self.payload, self.requests, removed)
-        frame, _ = classify(payload, requests, None, len(requests), QUEUE_FULL)
+        frame, _ = classify(payload, requests, None, self.sheddable + 1, QUEUE_FULL)
         return frame
 
 
@@ -71,7 +74,7 @@ def classify(
     unlogged: list[Request] = []
     sessions: list[int] = []
     refused: dict[int, Answer] = {}
-    sheddable = session = 0
+    sheddable = extra_names = session = 0
     plain = True
     # The operation says which fields a request has, which a type checker cannot follow.
     requests: Sequence[Any] = messages
@@ -96,6 +99,9 @@ def classify(
             if operation.route is _LOG:
                 logged.append(request)
                 sheddable += operation.sheddable
+                if type(request) is AcquireClaims:
+                    extra_names += len(request.claims) - 1
+                    sheddable += len(request.claims) - 1
                 if operation.acquires and request.session != session:
                     session = request.session
                     sessions.append(session)
@@ -108,7 +114,10 @@ def classify(
     if refused:
         payload, requests = _remove(payload, requests, refused)
         answers += refused.values()
-    return ClassifiedFrame(payload, requests, logged, unlogged, sheddable, sessions, plain), answers
+    frame = ClassifiedFrame(
+        payload, requests, logged, unlogged, sheddable, extra_names, sessions, plain
+    )
+    return frame, answers
 
 
 def _remove(
@@ -119,6 +128,13 @@ def _remove(
     parts = split_array(payload) if kept else []
     payload = array_header(len(kept)) + b"".join([parts[at] for at in kept])
     return payload, [messages[at] for at in kept]
+
+
+def page_rows(request: Request) -> int:
+    """Return what a request takes of the budget for pages. A list searches, so it counts in full."""
+    if type(request) is Describe:
+        return request.limit
+    return LIST_PAGE_MAX if type(request) is List else 0
 
 
 def bad_request(request_id: int, field: str, problem: str) -> BadRequest:

@@ -111,6 +111,12 @@ class ClientConnection:
                 self.attached.discard(session)
 
     @property
+    def limited_rights(self) -> Rights | None:
+        """Return its rights if there are locks that it may not read, otherwise None."""
+        rights = self.rights
+        return None if rights is None or rights.reads_all else rights
+
+    @property
     def wants_input(self) -> bool:
         """Return False while too much of its input is queued or unanswered."""
         return (

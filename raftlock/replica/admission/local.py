@@ -1,4 +1,4 @@
-"""Requests that any node answers without the leader: its status, stale reads and audit queries."""
+"""Requests that any node answers without the leader: its status, stale reads, audit queries, watches."""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -10,9 +10,20 @@ from raftlock.replica.audit.queries import AuditQueries
 from raftlock.replica.audit.refusal_counts import RefusalCounts
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.queries import read_answer
+from raftlock.replica.watches.watches import Watches
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.answers import Answer, NamedValues
-from raftlock_wire.requests import AuditRead, Get, Hello, List, NodeStatus, Request
+from raftlock_wire.requests import (
+    AuditRead,
+    Describe,
+    Get,
+    Hello,
+    List,
+    NodeStatus,
+    Request,
+    Watch,
+    WatchAck,
+)
 
 type StatusReport = Mapping[str, int | str | bool]
 
@@ -26,6 +37,7 @@ class LocalRequests:
         applier: Applier,
         leadership: Leadership,
         audit_queries: AuditQueries,
+        watches: Watches,
         status: Callable[[], StatusReport],
         outbox: Outbox,
         refusals: RefusalCounts,
@@ -34,6 +46,7 @@ class LocalRequests:
         self._applier = applier
         self._leadership = leadership
         self._audit_queries = audit_queries
+        self._watches = watches
         self._status = status
         self._outbox = outbox
         self._refusals = refusals
@@ -58,11 +71,16 @@ class LocalRequests:
             elif type(request) is NodeStatus:
                 self._report = self._report or self._status()
                 answer = NamedValues(id=request.id, values=self._report)
-            elif (type(request) is Get or type(request) is List) and request.stale:
+            elif isinstance(request, (Get, Describe, List)) and request.stale:
                 answer = self._read_stale(request)
             elif type(request) is AuditRead:
                 answer = self._audit_queries.ask(origin, request)
                 self._refusals.refused(origin, [answer] if answer else [])
+            elif type(request) is Watch:
+                answer = self._watches.open(origin, request, self._now_us)
+                self._refusals.refused(origin, [answer])
+            elif type(request) is WatchAck:
+                answer = self._watches.acknowledged(origin, request)
             else:
                 continue
             handled.add(request.id)
@@ -74,7 +92,7 @@ class LocalRequests:
             self._outbox.answers(origin, answers)
         return handled
 
-    def _read_stale(self, request: Get | List) -> Answer:
+    def _read_stale(self, request: Get | Describe | List) -> Answer:
         applier, now_us = self._applier, self._now_us
         age_ms = 0 if self._leadership.serving else max(0, (now_us - applier.fresh_us) // 1_000)
         return read_answer(applier.table, request, age_ms=age_ms, leases=None, now_us=now_us)

@@ -6,11 +6,11 @@ They go directly to this node's own connections, and through the follower to any
 from collections import defaultdict
 from collections.abc import Sequence
 
-from raftlock.replica.admission.concealing import conceal
+from raftlock.replica.admission.concealing import conceal, conceal_cycle, conceal_event
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.peer_messages import encode_forward_result
-from raftlock_wire.answers import Answer, SessionEndedEvent, SessionOpened
+from raftlock_wire.answers import Answer, Deadlocked, SessionEndedEvent, SessionOpened
 from raftlock_wire.codec import array_body_offset, array_header
 from raftlock_wire.ids import NodeId
 from raftlock_wire.limits import FRAME_MESSAGES_MAX
@@ -26,7 +26,7 @@ class Outbox:
 
     def answers(self, origin: ClientConnection, answers: Sequence[Answer]) -> None:
         """Add answers, each of which ends the attempt with its request id."""
-        if origin.opening or origin.concealed:
+        if origin.opening or origin.concealed or (origin.rights and _has_cycle(origin, answers)):
             answers = [screen(origin, answer) for answer in answers]
             self.screened_answers(origin, answers)
         else:
@@ -51,6 +51,8 @@ class Outbox:
         """Add a pushed event."""
         if type(event) is SessionEndedEvent:
             origin.attached.discard(event.session)
+        if origin.rights is not None:
+            event = conceal_event(event, origin.rights)
         self._messages[origin].append(event)
 
     def flush(self, leader_id: NodeId, effects: Effects) -> None:
@@ -83,4 +85,11 @@ def screen(origin: ClientConnection, answer: Answer) -> Answer:
         origin.opening.remove(answer.id)
         if type(answer) is SessionOpened:
             origin.attached.add(answer.session)
+    if type(answer) is Deadlocked and origin.rights is not None:
+        return conceal_cycle(answer, origin.rights)
     return conceal(answer) if answer.id in origin.concealed else answer
+
+
+def _has_cycle(origin: ClientConnection, answers: Sequence[Answer]) -> bool:
+    """Return whether a cycle may have to be concealed. Any repeated acquire can be told one."""
+    return origin.limited_rights is not None and Deadlocked in map(type, answers)

@@ -11,7 +11,11 @@ from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.outbox import Outbox, screen
 from raftlock_wire.answers import (
     Answer,
+    Deadlocked,
+    DeadlockEvent,
     Forbidden,
+    ForcedEvent,
+    LeaseEnding,
     LeaseForbidden,
     LeaseNotHeld,
     NotHeld,
@@ -29,16 +33,18 @@ def relay(outbox: Outbox, origin: ClientConnection, messages: Sequence[Array]) -
     """Pass on events, and the answers to requests that have not been answered UNKNOWN meanwhile."""
     answers: list[object] = []
     screens = bool(origin.opening or origin.concealed)
+    is_limited = origin.limited_rights is not None
     for message in messages:
         request_id = message[0]
         if request_id == 0:
             _, code, session, *_ = message
             if code == Event.SESSION_ENDED:
                 origin.attached.discard(session)
-            outbox.event(origin, message)
+            outbox.event(origin, _typed_event(message) if is_limited else message)
         elif request_id in origin.outstanding:
             del origin.outstanding[request_id]
-            answers.append(_screened(origin, message) if screens else message)
+            has_cycle = is_limited and message[1:2] == (Status.DEADLOCK,)
+            answers.append(_screened(origin, message) if screens or has_cycle else message)
     if answers:
         outbox.screened_answers(origin, answers)
 
@@ -60,17 +66,31 @@ def _typed(message: Array) -> Answer:
             return SessionOpened(id=request_id, session=session, ttl_ms=ttl_ms, count=count)
         case Status.OK, [[*items]]:
             return Renewed(id=request_id, final=final, items=[_typed_item(one) for one in items])
-        case Status.NOT_HELD, [token]:
+        case Status.NOT_HELD, [token] | [token, [*_]]:
             return NotHeld(id=request_id, final=final, token=token)
         case Status.FORBIDDEN, [why]:
             return Forbidden(id=request_id, final=final, why=why)
+        case Status.DEADLOCK, [count, [*cycle], *_]:
+            return Deadlocked(id=request_id, count=count, cycle=cycle)
     return Answer(id=request_id, status=status, final=final)
 
 
 def _typed_item(item: Any) -> Any:
     match item:
-        case Status.NOT_HELD, token:
+        case Status.NOT_HELD, token, *_:
             return LeaseNotHeld(token=token)
+        case Status.ENDING, _, _, _, _, _, *_:
+            return LeaseEnding.from_array(item)
         case Status.FORBIDDEN, why:
             return LeaseForbidden(why=why)
     return item
+
+
+def _typed_event(message: Array) -> object:
+    """Return the events that `conceal_event` acts on as their types."""
+    match message:
+        case _, Event.DEADLOCK, _, _, _, _, [*_], *_:
+            return DeadlockEvent.from_array(message)
+        case _, Event.LOST | Event.CUT, _, _, str(), _, _, *_:
+            return ForcedEvent.from_array(message)
+    return message

@@ -71,4 +71,5 @@ class AuditQueries:
                 del self._waiting[origin]
             if origin.conn_id in self._clients.local:
                 self._in_flight = (origin, request)
-                self._effects.record_jobs.append(RecordsJob(request, applied_index))
+                cycles = origin.limited_rights is None
+                self._effects.record_jobs.append(RecordsJob(request, applied_index, cycles))

@@ -30,6 +30,8 @@ class RecordsJob(NamedTuple):
 
     request: AuditRead
     applied_index: int
+    cycles: bool = True
+    """Whether the client may see the cycles of deadlocks, which name other locks."""
 
 
 class PartJob(NamedTuple):
@@ -86,7 +88,7 @@ class RecordsRunner:
         bounds = Bounds(records=request.limit, goes_on=self._pace())
         start = Place(request.from_index, request.from_position)
         try:
-            page = self._reader.read(question_of(request), start, bounds)
+            page = self._reader.read(question_of(request, cycles=job.cycles), start, bounds)
         except (AuditDamaged, BadFrame, OSError) as error:
             return refused(request.id, "unreadable", str(error))
         next_index, next_position = page.next
@@ -107,7 +109,7 @@ def refused(request_id: int, cause: str, why: str) -> RecordsRead:
     return RecordsRead(Status.REFUSED, pack_own([Refused(id=request_id, cause=cause, why=why)]))
 
 
-def question_of(request: AuditRead) -> RowFilter:
+def question_of(request: AuditRead, *, cycles: bool) -> RowFilter:
     """Return the filter that a request describes."""
     return RowFilter(
         resource=request.resource,
@@ -117,6 +119,7 @@ def question_of(request: AuditRead) -> RowFilter:
         operation=request.operation,
         since=_to_datetime(request.since_us),
         until=_to_datetime(request.until_us),
+        cycles=cycles,
     )
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from raftlock.raft.log import Log
 from raftlock.replica.leases import renewals, timers
+from raftlock.replica.watches.history import History
 from raftlock_wire.limits import SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN
 from raftlock_wire.messages import ListBy, Op
 from raftlock_wire.status import Status
@@ -135,13 +136,13 @@ USES = (
 
 
 def kept_after(use: Callable[[User], None], user: User) -> Counter[str]:
-    """Do something TIMES, let it end, and count what the nodes keep. Their logs are cut by snapshots."""
+    """Do something TIMES, let it end, and count what the nodes keep. Logs and histories have bounds."""
     for _ in range(TIMES):
         use(user)
     user.nodes.run(3_000)
     table = user.nodes.table()
     assert (table.lock_count, table.waiter_count, table.session_count) == (0, 0, 1)
-    return census(user.nodes.replicas, without=(Log,))
+    return census(user.nodes.replicas, without=(Log, History))
 
 
 @pytest.mark.parametrize("bounds", [(), AS_IF_LARGE], ids=["small", "large"])

@@ -55,6 +55,7 @@ def test_refusals_have_their_reasons() -> None:
 
     assert counters.refusals == {
         "bad_request": 1, "forbidden": 2, "queue": 1, "disk": 1, "audit": 0, "no_leader": 1, "sessions": 1, "bad_frame": 0,
+        "version": 0, "behind": 0,
     }  # fmt: skip
 
 

@@ -24,7 +24,7 @@ from tests.unit.wire.samples import USUAL
 
 FREE = {
     Op.HELLO, Op.ATTACH, Op.KEEP_ALIVE, Op.CLOSE_SESSION, Op.CANCEL, Op.RENEW, Op.CHANGE_TTL, Op.RELEASE,
-    Op.NODE_STATUS, Op.MEMBERS, Op.SETTINGS,
+    Op.NODE_STATUS, Op.MEMBERS, Op.SETTINGS, Op.CHANGE_METADATA, Op.WATCH_ACK,
 }  # fmt: skip
 """What rests on a session or a token that is the client's own, or tells of no lock."""
 MINE, OTHERS = 7, 8
@@ -65,7 +65,10 @@ def of_locks(name: str) -> list[tuple[str, tuple[Any, ...]]]:
     """Return requests about a lock, each with the word that allows it."""
     return [
         ("lock", (ACQUIRE, 1, MINE, 0, 1, name, "me", 0, 0, None)),
+        ("lock", (int(Op.ACQUIRE_CLAIMS), 1, MINE, 0, 1, ((name, 1, 0),), "me", 0, 0, None, ())),
         ("read", (GET, 1, name, False)),
+        ("read", (int(Op.DESCRIBE), 1, name, "", 9, False)),
+        ("read", (int(Op.WATCH), 1, 1, False, name, None)),
         ("read", (int(Op.CHECK), 1, name, 1)),
         ("force", (FORCE, 1, name, 1, "why", True)),
         ("read", (int(Op.AUDIT_READ), 1, 1, 0, name, None, None, None, None, None, None, 9)),
@@ -108,15 +111,16 @@ def test_many_names_are_shown_to_who_may_read_each_of_them(
     fine = each if begins else "" in rights.read
     listing = (int(Op.LIST), 1, int(ListBy.PREFIX), begins, "", 9, False)
     records = (int(Op.AUDIT_READ), 1, 1, 0, None, begins or None, None, None, None, None, None, 9)
+    holders = (int(Op.LIST), 1, int(ListBy.HOLDERS_BY_PREFIX), begins, "", 9, False)
+    watch = (int(Op.WATCH), 1, 1, True, begins, None)
 
-    assert [not denied(from_fields(request), rights, ()) for request in (listing, records)] == [
-        fine,
-        fine,
-    ]
+    for request in (listing, records, holders, watch):
+        assert (not denied(from_fields(request), rights, ())) == fine, request
 
 
 ALL = Rights(lock=("",), read=("",), force=("",), members=True)
 NOTHING = Rights(lock=(), read=(), force=(), members=False)
+SOME = NOTHING._replace(read=("m",))
 
 
 @pytest.mark.parametrize(
@@ -124,6 +128,9 @@ NOTHING = Rights(lock=(), read=(), force=(), members=False)
     [
         ((int(Op.LIST), 1, int(ListBy.OWNER), "me", "", 9, False), NOTHING, False),
         ((int(Op.LIST), 1, int(ListBy.OWNER), "me", "", 9, False), ALL, True),
+        ((int(Op.LIST), 1, int(ListBy.HOLDERS_BY_OWNER), "me", "", 9, False), SOME, False),
+        ((int(Op.LIST), 1, int(ListBy.WAITERS_BY_OWNER), "me", "", 9, False), SOME, False),
+        ((int(Op.LIST), 1, int(ListBy.WAITERS_BY_OWNER), "me", "", 9, False), ALL, True),
         ((int(Op.LIST), 1, int(ListBy.SESSION), MINE, "", 9, False), NOTHING, True),
         ((int(Op.LIST), 1, int(ListBy.SESSION), OTHERS, "", 9, False), NOTHING, False),
         ((int(Op.OPEN_SESSION), 1, b"n" * 16, 5_000), NOTHING, False),

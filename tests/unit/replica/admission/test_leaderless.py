@@ -9,7 +9,9 @@ from tests.unit.instructions import counted
 
 def frame(size: int) -> ClassifiedFrame:
     """Return a frame of so many bytes."""
-    return ClassifiedFrame(bytes(size), (), [], [], sheddable=0, sessions=[], plain=True)
+    return ClassifiedFrame(
+        bytes(size), (), [], [], sheddable=0, extra_names=0, sessions=[], plain=True
+    )
 
 
 def origins(count: int) -> list[ClientConnection]:
