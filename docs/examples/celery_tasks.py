@@ -4,7 +4,6 @@ This starts its own worker, in the same process:  python docs/examples/celery_ta
 """
 
 import functools
-import os
 import time
 from collections.abc import Callable
 
@@ -13,11 +12,9 @@ from celery.contrib.testing.worker import start_worker
 
 from raftlock.client import Client, SyncLock
 
-ENDPOINTS = os.environ.get("RAFTLOCK_ENDPOINTS", "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403")
-
 app = Celery("shop", broker="memory://", backend="cache+memory://")
 # The client connects on first use. Each prefork worker gets its own connection and session.
-locks = Client(ENDPOINTS)
+locks = Client.from_env()
 
 
 def once(name: str) -> Callable[[Callable[[SyncLock], str]], Callable[[], str]]:

@@ -4,7 +4,6 @@ Run it:  uvicorn --app-dir docs/examples fastapi_app:app
 """
 
 import asyncio
-import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Annotated
@@ -14,13 +13,11 @@ from fastapi.responses import JSONResponse
 
 from raftlock.client import AsyncClient, Lock, LockLost, NotAcquired, OutcomeUnknown, Unavailable
 
-ENDPOINTS = os.environ.get("RAFTLOCK_ENDPOINTS", "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403")
-
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     """Share one client, with its connection and session, between all requests."""
-    async with AsyncClient(ENDPOINTS, owner="shop") as client:
+    async with AsyncClient.from_env(owner="shop") as client:
         app.state.locks = client
         yield
 

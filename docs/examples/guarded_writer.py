@@ -3,14 +3,11 @@
 Run it:  python docs/examples/guarded_writer.py
 """
 
-import os
 import sqlite3
 import time
 from contextlib import closing
 
 from raftlock.client import Client, StaleToken
-
-ENDPOINTS = os.environ.get("RAFTLOCK_ENDPOINTS", "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403")
 
 # BIGINT: tokens are about 1.8e15, and INT has 32 bits in most databases.
 SCHEMA = "CREATE TABLE account (name TEXT PRIMARY KEY, balance BIGINT, token BIGINT NOT NULL)"
@@ -37,7 +34,7 @@ def write(database: sqlite3.Connection, account: str, balance: int, token: int) 
 
 def main() -> None:
     """Pause one writer until its lease expires, and let another write in the meantime."""
-    with closing(sqlite3.connect(":memory:")) as database, Client(ENDPOINTS) as client:
+    with closing(sqlite3.connect(":memory:")) as database, Client.from_env() as client:
         database.execute(SCHEMA)
         # Simulate a process that pauses between acquiring and writing: no renewals, no checks.
         frozen = client.acquire("account:alice", ttl=0.5, renew=False)

@@ -25,10 +25,12 @@ SECTIONS = {
         "release": "commands.locks:release",
         "check": "commands.inspect:check",
         "get": "commands.inspect:get",
-        "list": "commands.inspect:list_locks",
+        "list": "commands.list_locks:list_locks",
+        "watch": "commands.watch:watch",
         "force-release": "commands.force_release:force_release",
         "history": "audit.history:history",
     },
+    "Elections": {"elect": "commands.elections:elect", "leader": "commands.elections:leader"},
     "Cluster": {
         "dev": "commands.dev:dev",
         "status": "commands.status:status",

@@ -1,21 +1,25 @@
 """Each example does on a real cluster what its page says."""
 
 import asyncio
+import contextlib
 import importlib.util
 import os
+import re
 import signal
 import subprocess
 import sys
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
 
-from raftlock.client import Client, SyncLock
-from raftlock.client.sync_lock import SyncHolding
+from raftlock.client import Client
 from tests.e2e.conftest import Cluster
+from tests.e2e.test_cli import CommandLine
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("examples")]
 ROOT = Path(__file__).resolve().parents[2]
@@ -61,147 +65,123 @@ def test_each_example_is_named_by_a_page_and_run_by_a_test() -> None:
     assert [name for name in examples if f'"{name.removesuffix(".py")}' not in here] == []
 
 
-def test_leader_election(shared_cluster: Cluster) -> None:
-    """One of two leads; when it is killed the other leads, with a larger token."""
-    first = start(shared_cluster, "leader_election.py")
-    assert first.stdout is not None
-    words = first.stdout.readline().split()
-    second = start(shared_cluster, "leader_election.py")
+def line(process):
+    return process.stdout.readline().strip()
+
+
+def wait_for_waiters(client, name, count):
+    while client.describe(name).waiters < count:
+        time.sleep(0.01)
+
+
+def test_leader_election(shared_cluster):
+    """A follower sees the leader, then its heir after a crash, and nobody after Ctrl-C."""
+    with contextlib.ExitStack() as stack:
+
+        def started(*arguments):
+            process = stack.enter_context(start(shared_cluster, "leader_election.py", *arguments))
+            stack.callback(process.kill)
+            return process
+
+        client = stack.enter_context(Client(shared_cluster.endpoints))
+        follower = started()
+        seen = [line(follower)]
+        first = started("a:1")
+        first_token = int(line(first).split()[-1])
+        second = started("b:2")
+        wait_for_waiters(client, "leader:reports", 1)
+        first.kill()
+        second_token = int(line(second).split()[-1])
+        client.force_release("leader:reports", second_token, reason="a drill", now=True)
+        stepped_down, again = line(second), line(second)
+        second.send_signal(signal.SIGINT)
+
+        assert (second.wait(60), client.get("leader:reports")) == (130, None)
+        seen += [line(follower) for _ in range(6)]
+
+    assert first_token < second_token < int(again.split()[-1])
+    assert re.fullmatch("stopped leading: .*a drill.*", stepped_down)
+    assert seen[0::2] == ["no leader"] * 4
+    assert seen[1::2] == [f"the leader is at {address}" for address in ("a:1", "b:2", "b:2")]
+
+
+def test_cron(shared_cluster):
+    """Of three hosts one runs the job. So does no later one, from Python or from a crontab."""
+    hosts = [start(shared_cluster, "cron.py") for _ in range(3)]
+    lines = sorted(line for host in hosts for line in output(host))
+    late = output(start(shared_cluster, "cron.py"))
     with Client(shared_cluster.endpoints) as client:
-        while (info := client.get("leader:reports")) is None or not info.waiters:
-            time.sleep(0.02)
-    first.kill()
-    first.communicate()
-    assert second.stdout is not None
-    heir = second.stdout.readline().split()
-    second.send_signal(signal.SIGKILL)
-    second.communicate()
+        left_s = client.get("cron:report").expires_in
 
-    assert words[:-1] == ["process", str(first.pid), "leads", "with", "token"]
-    assert heir[:-1] == ["process", str(second.pid), "leads", "with", "token"]
-    assert int(heir[-1]) > int(words[-1])
-
-
-def test_a_standby_whose_wait_is_over_waits_again(
-    shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """After 24 hours in which another process led it is still there, and leads when its turn comes."""
-    election = module("leader_election", shared_cluster.endpoints, monkeypatch)
-    leader = Client(shared_cluster.endpoints)
-    waits: list[float] = []
-
-    class Hurried(Client):
-        """Its first 24 hours are over at once."""
-
-        def lock(self, resource: str, *, wait: float = 0.0, **wanted: Any) -> SyncHolding:
-            waits.append(wait)
-            if len(waits) == 1:
-                return super().lock(resource, wait=0.01, **wanted)
-            leader.close()
-            return super().lock(resource, wait=wait, **wanted)
-
-    def lead(lock: SyncLock) -> None:
-        raise KeyboardInterrupt
-
-    monkeypatch.setattr(election, "Client", Hurried)
-    monkeypatch.setattr(election, "lead", lead)
-    with leader:
-        leader.acquire("leader:reports")
-        with pytest.raises(KeyboardInterrupt):
-            election.main()
-
-    assert waits == [24 * 3600] * 2
-
-
-def test_ctrl_c_ends_a_leader_without_a_traceback(shared_cluster: Cluster) -> None:
-    """It releases the lock at once, and ends as a program that Ctrl-C ended."""
-    leader = subprocess.Popen(
-        [sys.executable, str(EXAMPLES / "leader_election.py")],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        env={**os.environ, "RAFTLOCK_ENDPOINTS": ",".join(shared_cluster.endpoints)},
+    assert (
+        lines + late == ["sending the report"] + ["skipped: another host has this hour's run"] * 3
     )
-    assert leader.stdout is not None
-    leader.stdout.readline()
-    leader.send_signal(signal.SIGINT)
-    _, err = leader.communicate(timeout=60)
-
-    with Client(shared_cluster.endpoints) as client:
-        assert (leader.returncode, err, client.get("leader:reports")) == (130, "", None)
+    assert 50 * 60 < left_s <= 55 * 60
 
 
-def test_cron(shared_cluster: Cluster) -> None:
-    """Of five hosts one runs the command, the others say so; each period has its own turn."""
-    lines: list[str] = []
-    # Over the boundary of a period each side of it has its turn.
-    while True:
-        slot = time.time() // 600
-        hosts = [
-            start(shared_cluster, "cron.py", f"job-{len(lines)}", "10m", "--", "echo", "ran")
-            for _ in range(5)
-        ]
-        lines = [line for host in hosts for line in output(host)]
-        if time.time() // 600 == slot:
-            break
+def test_the_crontab_line(shared_cluster):
+    """The second host is silent and succeeds, although the first has finished."""
+    page = (ROOT / "docs" / "recipes.md").read_text()
+    words = re.search(r"^0 \* \* \* \*  raftlock (.*) \./report\.sh$", page, re.MULTILINE)[
+        1
+    ].split()
+    hosts = [CommandLine(shared_cluster)(*words, "echo", "ran") for _ in range(2)]
 
-    assert (lines.count("ran"), len(lines)) == (1, 5)
+    assert hosts == [(0, "ran\n", ""), (0, "", "")]
 
 
-def test_cron_runs_once_a_day(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A period may be as long as the longest lease."""
-    cron = module("cron", shared_cluster.endpoints, monkeypatch)
-    day = 86_400
-    with Client(shared_cluster.endpoints) as client:
-        turns = [cron.take_turn(client, "daily", day, now) for now in (day, day + 1, 2 * day)]
+def test_readers_and_writer(shared_cluster, monkeypatch, tmp_path, capsys):
+    """Readers share, the writer waits for them, and a later reader waits for the writer."""
+    example = module("readers_and_writer", shared_cluster.endpoints, monkeypatch)
+    example.main()
+    with Client(shared_cluster.endpoints) as client, ThreadPoolExecutor() as pool:
+        example.publish(client, tmp_path, "old")
+        with client.lock("catalog", shared=True):
+            beside = pool.submit(example.read, client, tmp_path).result()
+            pool.submit(example.publish, client, tmp_path, "new")
+            wait_for_waiters(client, "catalog", 1)
+            behind = pool.submit(example.read, client, tmp_path)
+            wait_for_waiters(client, "catalog", 2)
 
-    assert [turn is not None for turn in turns] == [True, False, True]
-
-
-def test_cron_runs_once_a_period(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A host whose clock is behind by less than a period does not run the job again; the next period is a new one."""
-    cron = module("cron", shared_cluster.endpoints, monkeypatch)
-    with Client(shared_cluster.endpoints) as client:
-        turns = [cron.take_turn(client, "clocks", 60, now) for now in (600.0, 659.0, 601.0, 660.0)]
-
-    assert [turn is not None for turn in turns] == [True, False, False, True]
+        assert (beside, behind.result()) == (["old", "old"], ["new", "new"])
+    assert capsys.readouterr().out == "100 reads, 0 of mixed versions\n"
 
 
-@pytest.mark.parametrize(
-    "arguments",
-    [[], ["job"], ["job", "10m", "--"], ["job", "ten", "--", "echo"], ["job", "0m", "--", "echo"]],
-)
-def test_cron_says_how_it_is_called(
-    arguments: list[str], monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
-) -> None:
-    """What it does not understand is answered with the usage, and no lock is asked for."""
-    cron = module("cron", ["127.0.0.1:1"], monkeypatch)
+def test_api_limit(shared_cluster, monkeypatch):
+    """Of eight callers, five call the partner and three wait."""
+    example = module("api_limit", shared_cluster.endpoints, monkeypatch)
+    entered, answer = threading.Semaphore(0), threading.Event()
 
-    assert (cron.main(arguments), capfd.readouterr().err[:6]) == (2, "usage:")
+    def call_partner(item):
+        entered.release()
+        assert answer.wait(60)
+        return -item
+
+    monkeypatch.setattr(example, "call_partner", call_partner)
+    with example.client, ThreadPoolExecutor(8) as pool:
+        quotes = pool.map(example.fetch_quote, range(8))
+        assert all(entered.acquire(timeout=60) for _ in range(5))
+        wait_for_waiters(example.client, "partner-api", 3)
+        sixth = entered.acquire(blocking=False)
+        answer.set()
+
+        assert (sixth, list(quotes)) == (False, [-item for item in range(8)])
+    assert output(start(shared_cluster, "api_limit.py")) == ["40 quotes"]
 
 
-def test_cron_leaves_the_turn_to_a_host_that_can_run_it(
-    shared_cluster: Cluster,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    capfd: pytest.CaptureFixture[str],
-) -> None:
-    """A command that is not there, or cannot be started: the others' turn, not a traceback and a lock that stays."""
-    cron = module("cron", shared_cluster.endpoints, monkeypatch)
-    monkeypatch.setattr(time, "time", lambda: 600.0)
-    broken = tmp_path / "broken"
-    broken.write_text("#!/no/such/shell\n")
-    broken.chmod(0o755)
+def test_transfer(shared_cluster, monkeypatch, capsys):
+    """No update is lost and nothing deadlocks, although each read is slow."""
+    example = module("transfer", shared_cluster.endpoints, monkeypatch)
 
-    codes = [
-        cron.main(["turns", "10m", "--", command])
-        for command in ("/no/such/command", str(broken), "true", "true")
-    ]
+    def slow_read(bank, account):
+        balance = bank.balances[account]
+        time.sleep(0.002)
+        return balance
 
-    out, err = capfd.readouterr()
-    assert codes == [127, 126, 0, 0]
-    assert [line.split(": ")[0] for line in err.splitlines()] == ["cron.py"] * 2
-    assert out == "turns: skipped, another host has this run\n"
+    monkeypatch.setattr(example.Bank, "read", slow_read)
+    example.main()
+
+    assert capsys.readouterr().out == "{'alice': 460, 'bob': 540}\n"
 
 
 def test_guarded_writer(shared_cluster: Cluster) -> None:

@@ -180,7 +180,8 @@ def test_the_life_of_a_token(raftlock: CommandLine) -> None:
     code, got = raftlock.json("get", "a:1")
     listed = raftlock.json("list", "--prefix", "a:")
     assert (code, got.pop("status")) == (0, "OK")
-    del got["expires_in"], listed[1]["expires_in"]
+    assert (len(got.pop("holders")), got.pop("queue"), got.pop("forcings")) == (1, [], [])
+    del got["expires_in"], listed[1]["expires_in"], got["age"], listed[1]["age"]
     assert listed == (0, got)
     assert {k: got[k] for k in ("resource", "state", "owner", "token", "ttl", "waiters", "metadata")} == {
         "resource": "a:1", "state": "held", "owner": "me", "token": token, "ttl": 300.0, "waiters": 0,
@@ -190,7 +191,7 @@ def test_the_life_of_a_token(raftlock: CommandLine) -> None:
     for command in ("release", "renew", "check"):
         code, refused = raftlock.json(command, "a:1", "--token", str(token))
         assert (code, {k: v for k, v in refused.items() if k != "error"}) == (3, missing)
-    assert raftlock("list")[:2] == (0, "resource  state  owner  token  ttl  waiters\n")
+    assert raftlock("list")[:2] == (0, "resource  state  owner  token  ttl  waiters  age  kind\n")
 
 
 def test_force_release_waits_for_the_lease_or_does_not(raftlock: CommandLine) -> None:
@@ -230,7 +231,7 @@ def test_a_setting_holds_on_all_nodes_and_is_on_record(cluster: Cluster) -> None
 
 
 def test_list_watch_goes_on_and_ends_with_ctrl_c(raftlock: CommandLine) -> None:
-    """One line a look with --json, until SIGINT: exit code 130."""
+    """One line a refresh with --json, until SIGINT: exit code 130."""
     process = raftlock.start("list", "--watch", "--json")
     assert process.stdout is not None
     empty = json.loads(process.stdout.readline())
@@ -264,7 +265,8 @@ def test_a_token_that_cannot_be_written_is_given_back(raftlock: CommandLine) -> 
 def test_times_have_their_unit_for_people(raftlock: CommandLine) -> None:
     """`get` as `list`; programs get numbers."""
     raftlock("acquire", "r", "--ttl", "60s")
-    lines = dict(line.split(":", 1) for line in raftlock("get", "r")[1].splitlines())
+    fields = raftlock("get", "r")[1].split("\n\n")[0]
+    lines = dict(line.split(":", 1) for line in fields.splitlines())
 
     assert lines["ttl"].strip() == "60s"
     assert lines["expires_in"].strip().endswith("s")
@@ -273,7 +275,7 @@ def test_times_have_their_unit_for_people(raftlock: CommandLine) -> None:
 
 @pytest.mark.skipif(sys.platform == "win32", reason="pipes of another kind")
 def test_a_reader_that_goes_away_ends_it_without_a_word(raftlock: CommandLine) -> None:
-    """`list --watch | head -1` ends with 141, once the next line has nobody to read it."""
+    """`list --watch | head -1` ends with 141, even if no lock changes."""
     process = raftlock.start("list", "--watch", "--json")
     assert process.stdout is not None
     assert process.stderr is not None
@@ -348,4 +350,5 @@ def test_force_release_ends_the_locks_that_match_all_filters(raftlock: CommandLi
     released = raftlock.json("force-release", "--owner", "leak", "--reason", "test", "--now")
 
     assert (marked[0], between, states()) == (0, ["ending", "held", "held"], ["held"])
-    assert released == (0, {"status": "OK", "matched": 2, "ended": 2, "gone": 0, "now": True})
+    counts = {"matched": 2, "ended": 2, "gone": 0, "several_names": 0}
+    assert released == (0, {"status": "OK", **counts, "now": True})

@@ -3,33 +3,45 @@
 import asyncio
 import contextlib
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import asdict, dataclass
 
 import click
 
-from raftlock.cli.commands.inspect import matching_pages, to_json
+from raftlock.cli.commands.list_locks import Filter
+from raftlock.cli.commands.lock_views import to_json
 from raftlock.cli.commands.locks import report_held
 from raftlock.cli.connect import asking, connect, endpoints_option, run
-from raftlock.cli.output import EXIT_NOT_HELD, counted, emit, fail, printable, warn
+from raftlock.cli.output import EXIT_NOT_HELD, EXIT_USAGE, counted, emit, fail, printable, warn
 from raftlock.cli.params import Text, Token, json_option
 from raftlock.cli.progress import Progress
-from raftlock.client import AsyncClient, LockInfo, arguments
+from raftlock.client import AsyncClient, Forbidden, LockInfo, arguments
 from raftlock_wire.limits import LIST_PAGE_MAX
 from raftlock_wire.messages import GrantState
 
 IN_FLIGHT_MAX = 512
 """Concurrent releases: enough to share each fsync, but too few to crowd out other clients."""
+NAMED_HOLDERS_MAX = 5
 
 
 @dataclass(slots=True)
 class Counts:
-    """The progress of a bulk release."""
+    """The progress of a bulk release, in grants."""
 
     matched: int = 0
     ended: int = 0
     gone: int = 0
     """No longer held under the listed token. That includes a release that was repeated because its answer was lost."""
+    several_names: int = 0
+    """Those matched that have more than one name. All their names end, even any that do not match."""
+
+
+class SeveralHolders(Exception):
+    """A name has more than one holder, and the command does not say which is meant."""
+
+    def __init__(self, count: int, oldest: Sequence[LockInfo]) -> None:
+        super().__init__(count)
+        self.count, self.oldest = count, oldest
 
 
 def _not_empty(context: click.Context, param: click.Parameter, value: str | None) -> str | None:
@@ -43,6 +55,7 @@ def _not_empty(context: click.Context, param: click.Parameter, value: str | None
 @click.option(
     "--token", type=Token(), metavar="TOKEN", help="Release NAME only if this token holds it."
 )
+@click.option("--all", "every", is_flag=True, help="Select all holders of NAME.")
 @click.option("--owner", type=Text(), callback=_not_empty, help="Select all locks of this owner.")
 @click.option(
     "--prefix",
@@ -65,6 +78,7 @@ def _not_empty(context: click.Context, param: click.Parameter, value: str | None
 def force_release(
     name: str | None,
     token: int | None,
+    every: bool,
     owner: str | None,
     prefix: str | None,
     dry_run: bool,
@@ -84,15 +98,20 @@ def force_release(
     after it was listed is left alone, and one that is acquired during the run may be missed. The first error stops
     the run, and it is safe to repeat.
 
+    If NAME has several holders, choose one with --token, or give --all. A grant of several names ends as a whole,
+    including its names that you did not select.
+
     \b
     Examples:
       raftlock force-release nightly --reason "host is gone, INC-4711"
+      raftlock force-release partner-api --all --reason "key is revoked"
       raftlock force-release --owner importer --dry-run
       raftlock force-release --prefix import: --now --reason "leak"
 
     \b
     Exit codes:
       0   success
+      2   NAME has several holders, and neither --token nor --all is given
       3   the lock is not held (or not by --token), or no lock matches
       69  the cluster is unreachable or has no leader
     """
@@ -100,21 +119,28 @@ def force_release(
         raise click.UsageError("give either NAME, or --owner and/or --prefix")
     if name is None and token is not None:
         raise click.UsageError("--token can be used only with NAME, not with --owner or --prefix")
+    if every and (name is None or token is not None):
+        raise click.UsageError("--all can be used only with NAME, and not with --token")
     if reason is None and not dry_run:
         raise click.MissingParameter(param_hint="'--reason'", param_type="option")
     counts = Counts()
 
-    async def selected(client: AsyncClient) -> AsyncIterator[list[LockInfo]]:
+    async def matching(client: AsyncClient) -> AsyncIterator[list[LockInfo]]:
         if name is None:
-            async for page in matching_pages(client, prefix=prefix or "", owner=owner):
+            async for page in whole_names(Filter(prefix=prefix or "", owner=owner).pages(client)):
                 yield page
-        elif (info := await client.get(name)) is not None and token in (None, info.token):
-            yield [info]
+        elif every or token is not None:
+            holders = (await client.describe(name)).holders
+            yield [info for info in holders if token in (None, info.token)]
+        else:
+            yield await _sole_holder(client, name)
+
+    def selected(client: AsyncClient) -> AsyncIterator[list[LockInfo]]:
+        return _each_grant_once(matching(client), counts)
 
     async def show() -> None:
         async with connect(endpoints, timeout) as client:
             async for page in selected(client):
-                counts.matched += len(page)
                 click.echo("".join(_line(info, as_json) for info in page), nl=False)
 
     async def end_all(reason: str, progress: Progress) -> None:
@@ -123,9 +149,11 @@ def force_release(
             await release_all(client, selected(client), counts, progress, reason=reason, now=now)
 
     if dry_run or reason is None:
-        run(show())
-    elif name is not None:
-        _end_one(name, token, reason, now, as_json, endpoints, timeout)
+        with _refusing_to_choose():
+            run(show())
+    elif name is not None and not every:
+        with _refusing_to_choose():
+            _end_one(name, token, reason, now, as_json, endpoints, timeout)
         return
     else:
         progress = Progress("releasing locks")
@@ -140,7 +168,7 @@ def force_release(
     if not counts.matched:
         fail("no lock matches", EXIT_NOT_HELD, status="NOT_HELD")
     if dry_run:
-        warn(f"dry run: {counted(counts.matched, 'lock')} would be released")
+        warn(f"dry run: {counted(counts.matched, 'lock')} would be released{_several(counts)}")
     else:
         emit(as_json, {"status": "OK", **asdict(counts), "now": now}, _summary(counts, now))
 
@@ -148,7 +176,14 @@ def force_release(
 def _line(info: LockInfo, as_json: bool) -> str:
     if as_json:
         return json.dumps(to_json(info)) + "\n"
-    return f"{printable(info.resource)}\t{printable(info.owner)}\t{info.token}\n"
+    others = f"\tand {counted(info.names - 1, 'other name')}" if info.names > 1 else ""
+    return f"{printable(info.resource)}\t{printable(info.owner)}\t{info.token}{others}\n"
+
+
+def _several(counts: Counts) -> str:
+    if not counts.several_names:
+        return ""
+    return f"; {counted(counts.several_names, 'grant')} of several names, each ended as a whole"
 
 
 def _summary(counts: Counts, now: bool) -> str:
@@ -158,7 +193,62 @@ def _summary(counts: Counts, now: bool) -> str:
         if now
         else f"{locks} can no longer be renewed; each is freed when its lease expires (--now frees them immediately)"
     )
-    return done + (f" ({counts.gone} more were already gone)" if counts.gone else "")
+    gone = f" ({counts.gone} more were already gone)" if counts.gone else ""
+    return done + gone + _several(counts)
+
+
+async def whole_names(pages: AsyncIterator[list[LockInfo]]) -> AsyncIterator[list[LockInfo]]:
+    """Hold back the holders of a page's last name until all of them are listed.
+
+    Otherwise the next page could list the waiters that their release has let in.
+    """
+    last: list[LockInfo] = []
+    async for page in pages:
+        if page:
+            last += page
+            cut = len(last)
+            while cut and last[cut - 1].resource == page[-1].resource:
+                cut -= 1
+            yield last[:cut]
+            del last[:cut]
+    yield last
+
+
+async def _each_grant_once(
+    pages: AsyncIterator[list[LockInfo]], counts: Counts
+) -> AsyncIterator[list[LockInfo]]:
+    """Count the grants, and yield one of several names only under the first that matches."""
+    seen: set[int] = set()
+    async for page in pages:
+        grants = []
+        for info in page:
+            if info.token not in seen:
+                grants.append(info)
+            if info.names > 1:
+                seen.add(info.token)
+        counts.matched += len(grants)
+        counts.several_names = len(seen)
+        yield grants
+
+
+async def _sole_holder(client: AsyncClient, name: str) -> list[LockInfo]:
+    """Return a name's holder, if it has one. Raise SeveralHolders."""
+    found = await client.describe(name, entries_max=NAMED_HOLDERS_MAX)
+    if len(found.holders) > 1:
+        raise SeveralHolders(found.holder_count, found.holders[:NAMED_HOLDERS_MAX])
+    return list(found.holders)
+
+
+@contextlib.contextmanager
+def _refusing_to_choose() -> Iterator[None]:
+    try:
+        yield
+    except SeveralHolders as several:
+        name = several.oldest[0].resource
+        named = ", ".join(f"{info.owner!r} (token {info.token})" for info in several.oldest)
+        more = ", …" if several.count > len(several.oldest) else ""
+        why = f"{name!r} has {several.count} holders, so none was released: choose one with --token, or give --all. They are {named}{more}"
+        fail(why, EXIT_USAGE, status="SEVERAL_HOLDERS", resource=name)
 
 
 async def release_all(
@@ -190,7 +280,6 @@ async def release_all(
             for _ in range(IN_FLIGHT_MAX):
                 workers.create_task(release())
             async for page in pages:
-                counts.matched += len(page)
                 progress.detail = f"{counts.ended:,} so far"
                 for info in page:
                     await queue.put(info)
@@ -208,21 +297,25 @@ def _end_one(
     endpoints: str,
     timeout: float,
 ) -> None:
-    async def main() -> tuple[int, bool]:
+    async def main() -> tuple[int, int, bool]:
         arguments.reason(reason)
         async with connect(endpoints, timeout) as client:
-            held = token
-            if held is None:
-                info = await client.get(name)
-                if info is None:
-                    return 0, False
-                held = info.token
-            return held, await client.force_release(name, held, reason=reason, now=now)
+            holders: Sequence[LockInfo] = ()
+            if token is None:
+                holders = await _sole_holder(client, name)
+                if not holders:
+                    return 0, 0, False
+            else:
+                # Only to tell of the grant's other names. Forcing a token needs no right to read.
+                with contextlib.suppress(Forbidden):
+                    holders = (await client.describe(name)).holders
+            held = token or holders[0].token
+            names = next((info.names for info in holders if info.token == held), 1)
+            return held, names, await client.force_release(name, held, reason=reason, now=now)
 
-    ended, done = run(main(), asking(timeout))
-    shown = printable(name)
-    at_once = (
-        f"released {shown} (token {ended}); the old holder may keep working until it finds out"
-    )
-    later = f"{shown} (token {ended}) can no longer be renewed; it is freed when its lease expires"
+    ended, names, done = run(main(), asking(timeout))
+    others = f", with its {counted(names - 1, 'other name')}" if names > 1 else ""
+    shown = f"{printable(name)} (token {ended}{others})"
+    at_once = f"released {shown}; the old holder may keep working until it finds out"
+    later = f"{shown} can no longer be renewed; it is freed when its lease expires"
     report_held(done, as_json, name, ended, at_once if now else later)

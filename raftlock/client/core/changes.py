@@ -76,11 +76,11 @@ class Leader:
 
 
 def leader_of(
-    *, owner: str, token: int, metadata: Mapping[str, str], limit: int | None, offer: bool
+    *, owner: str, token: int, metadata: Mapping[str, str], exclusive: bool, offer: bool
 ) -> Leader | None:
     """Return the leader that a grant stands for, if it is exclusive and has been taken up."""
     # The candidate that has an offer may have died while it waited.
-    if offer or limit != 1:
+    if offer or not exclusive:
         return None
     return Leader(value=metadata.get(VALUE_KEY, ""), owner=owner, token=token)
 
@@ -102,7 +102,7 @@ class LeaderTracker:
                 owner=change.owner,
                 token=change.token,
                 metadata=change.metadata,
-                limit=change.limit,
+                exclusive=change.limit == 1,
                 offer=change.offer,
             )
         if change.kind in (Kind.RESET, Kind.HOLDER):

@@ -2,12 +2,13 @@
 
 import json
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from click.testing import Result
 
-from raftlock.cli.commands.force_release import IN_FLIGHT_MAX
+from raftlock.cli.commands.force_release import IN_FLIGHT_MAX, whole_names
 from raftlock_wire.limits import LIST_PAGE_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -65,11 +66,11 @@ def test_every_page_is_released_and_a_newer_holder_is_spared(table: Table) -> No
     """The command reads only a bounded way ahead of what it has released."""
     table.held["leak:7"] = 10**9
     result = table.force_release("--prefix", "leak:", "--now", "--reason", "r", "--json")
-    counts = {"matched": LOCKS, "ended": LOCKS - 1, "gone": 1}
+    counts = {"matched": LOCKS, "ended": LOCKS - 1, "gone": 1, "several_names": 0}
 
     assert json.loads(result.stdout) == {"status": "OK", **counts, "now": True}
     assert table.held == {"leak:7": 10**9}
-    assert table.read_ahead <= 2 * LIST_PAGE_MAX + IN_FLIGHT_MAX + 1
+    assert table.read_ahead <= 2 * LIST_PAGE_MAX + IN_FLIGHT_MAX + 2
 
 
 def test_a_dry_run_lists_the_locks_and_ends_none(table: Table) -> None:
@@ -99,3 +100,15 @@ def test_an_error_stops_the_run_and_says_how_far_it_came(table: Table) -> None:
     assert (
         "FORBIDDEN: not yours\nraftlock: stopped after force-releasing at least " in result.stderr
     )
+
+
+async def test_no_holder_of_a_name_is_released_before_all_of_them_are_listed():
+    """The next page could otherwise list the waiters that took their places."""
+
+    async def pages():
+        for names in ("ab", "bb", "", "bc"):
+            yield [SimpleNamespace(resource=name) for name in names]
+
+    batches = ["".join(info.resource for info in page) async for page in whole_names(pages())]
+
+    assert batches == ["a", "", "bbbb", "c"]

@@ -1,0 +1,193 @@
+"""`raftlock list`: the locks that match some filters, once or whenever they change."""
+
+import asyncio
+import json
+import sys
+import time
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from typing import Any
+
+import click
+
+from raftlock.cli.commands.inspect import stale_option
+from raftlock.cli.commands.lock_views import table, to_json, utc
+from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.following import check_stdout
+from raftlock.cli.output import warn
+from raftlock.cli.params import Integer, json_option
+from raftlock.client import (
+    AsyncClient,
+    LockInfo,
+    OutcomeUnknown,
+    RaftlockError,
+    Unavailable,
+    Watch,
+    arguments,
+)
+from raftlock_wire.watching import Kind
+
+REFRESH_S = 1.0
+"""The least interval between two reads of --watch."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Filter:
+    """What a listed lock must match."""
+
+    prefix: str = ""
+    owner: str | None = None
+    session: int | None = None
+    waiting: bool = False
+    stale: bool = False
+
+    async def pages(self, client: AsyncClient) -> AsyncIterator[list[LockInfo]]:
+        """Yield the matching locks, a page at a time."""
+        # The cluster accepts one filter. Send the most selective, and apply the others here.
+        by: dict[str, Any] = {"prefix": self.prefix}
+        if self.session is not None:
+            by = {"session": self.session}
+        elif self.owner is not None:
+            by = {"owner": self.owner, "waiting": self.waiting}
+        async for page in client.list_pages(**by, stale=self.stale):
+            yield [info for info in page if self._matches(info)]
+
+    async def read(self, client: AsyncClient, timeout_s: float) -> list[LockInfo]:
+        """Return all matching locks, with a progress line if that is slow."""
+        with asking(timeout_s):
+            return [info async for page in self.pages(client) for info in page]
+
+    def _matches(self, info: LockInfo) -> bool:
+        return (
+            info.resource.startswith(self.prefix)
+            and self.owner in (None, info.owner)
+            and not (self.waiting and info.token)
+        )
+
+
+@click.command(name="list")
+@click.option("--prefix", default="", help="Only locks whose names start with this.")
+@click.option("--owner", default=None, help="Only locks of this owner.")
+@click.option(
+    "--session",
+    type=Integer(1),
+    metavar="ID",
+    default=None,
+    help="Only this session's locks, including those it is waiting for.",
+)
+@click.option(
+    "--waiting", is_flag=True, help="List what --owner or --session waits for, not what it holds."
+)
+@stale_option
+@click.option("--watch", is_flag=True, help="Refresh whenever a lock changes, until Ctrl-C.")
+@json_option
+@endpoints_option
+def list_locks(
+    prefix: str,
+    owner: str | None,
+    session: int | None,
+    waiting: bool,
+    stale: bool,
+    watch: bool,
+    as_json: bool,
+    endpoints: str,
+    timeout: float,
+) -> None:
+    """List locks, sorted by name.
+
+    There is one line for each holder of each name. A lock must match every filter that you give. Long lists are
+    read in pages, so they are not a consistent snapshot. --json prints one lock per line or, with --watch, one line
+    per refresh.
+
+    --watch refreshes at most once a second. Joining a queue changes no lock, so the number of waiters is that of
+    the last refresh, and with --waiting or --session the list is read every second.
+
+    \b
+    Examples:
+      raftlock list --prefix order: --watch
+      raftlock list --owner importer --json
+      raftlock list --owner importer --waiting
+
+    \b
+    Exit codes:
+      0   success, even if no lock matches
+      69  the cluster is unreachable or has no leader (--watch keeps trying)
+    """
+    try:
+        arguments.utf8("--prefix", prefix)
+        arguments.utf8("--owner", owner or "")
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    if waiting and owner is None and session is None:
+        raise click.UsageError(
+            "--waiting needs --owner or --session; `raftlock get NAME` shows the queue of a name"
+        )
+    wanted = Filter(prefix=prefix, owner=owner, session=session, waiting=waiting, stale=stale)
+
+    async def main() -> None:
+        async with connect(endpoints, timeout) as client:
+            if watch:
+                await _keep_showing(client, wanted, as_json, timeout)
+            elif as_json:
+                async for page in wanted.pages(client):
+                    click.echo("".join(f"{json.dumps(to_json(i))}\n" for i in page), nl=False)
+            else:
+                click.echo(table(await wanted.read(client, timeout)))
+
+    run(main())
+
+
+class _Trigger:
+    """Says when the list must be read again. A change lacks some columns, such as the TTL."""
+
+    def __init__(self, client: AsyncClient, wanted: Filter) -> None:
+        self.reads_due = 1
+        self._watch: Watch | None = None
+        self._task: asyncio.Task[None] | None = None
+        if wanted.session is None and not wanted.waiting:
+            self._task = asyncio.create_task(self._listen(client, wanted))
+
+    @property
+    def is_due(self) -> bool:
+        """Whether a lock has changed, or no watch would tell, as on a cluster without a leader."""
+        return self.reads_due > 0 or self._watch is None or not self._watch.connected
+
+    async def _listen(self, client: AsyncClient, wanted: Filter) -> None:
+        while True:
+            try:
+                self._watch = client.watch(prefix=wanted.prefix)
+                async for change in self._watch:
+                    if change.kind == Kind.SYNCED or wanted.owner in (None, change.owner):
+                        # A stale read can come from a node that is behind that of the watch.
+                        self.reads_due = 2 if wanted.stale else 1
+            except Unavailable:
+                continue
+            except RaftlockError, ValueError:
+                # The list reports what is wrong, unless it needs fewer rights than the watch.
+                pass
+            return
+
+
+async def _keep_showing(
+    client: AsyncClient, wanted: Filter, as_json: bool, timeout_s: float
+) -> None:
+    trigger = _Trigger(client, wanted)
+    on_screen = not as_json and sys.stdout.isatty()
+    found: list[LockInfo] = []
+    while True:
+        show = on_screen  # The ages grow even while nothing changes.
+        if trigger.is_due:
+            trigger.reads_due = max(0, trigger.reads_due - 1)
+            try:
+                found, show = await wanted.read(client, timeout_s), True
+            except (Unavailable, OutcomeUnknown) as error:
+                trigger.reads_due, show = 1, False
+                warn(str(error))
+        if show and as_json:
+            click.echo(json.dumps({"time": utc(time.time()), "locks": [*map(to_json, found)]}))
+        elif show:
+            if on_screen:
+                click.clear()
+            click.echo(table(found))
+        await asyncio.sleep(REFRESH_S)
+        check_stdout()
