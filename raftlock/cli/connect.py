@@ -2,15 +2,13 @@
 
 import asyncio
 import contextlib
-import os
 import sys
 from collections.abc import Callable, Coroutine
-from pathlib import Path
 from typing import Any
 
 import click
 
-from raftlock.cli.connection_flags import Inherited, credential_options, file_of, help_of, source_of
+from raftlock.cli.connection_flags import Inherited, credential_options, given, help_of
 from raftlock.cli.errors import KEY_HINT, hint
 from raftlock.cli.output import EXIT_INTERRUPTED, EXIT_UNAVAILABLE, EXIT_USAGE, die_of, fail
 from raftlock.cli.params import Duration, origin
@@ -25,13 +23,9 @@ from raftlock.client import (
     RaftlockError,
     Unauthenticated,
     Unavailable,
-    arguments,
+    environment,
 )
 from raftlock.client.arguments import DEFAULT_ENDPOINTS
-from raftlock_wire.limits import AUTH_SIZE_MAX
-
-ACCESS_KEY_VARIABLE = "RAFTLOCK_ACCESS_KEY"
-_READ_SIZE_MAX = 2 * AUTH_SIZE_MAX
 
 
 def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -49,7 +43,7 @@ def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
     return click.option(
         "--endpoints",
         cls=Inherited,
-        envvar="RAFTLOCK_ENDPOINTS",
+        envvar=environment.ENDPOINTS_VARIABLE,
         default=",".join(DEFAULT_ENDPOINTS),
         show_default=True,
         metavar="HOST:PORT,…",
@@ -59,12 +53,11 @@ def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def parse_endpoints(text: str, where: str = "") -> list[str]:
     """Parse a list of addresses. Raise UsageError naming the flag or variable."""
-    where = where or origin("endpoints", "--endpoints", "RAFTLOCK_ENDPOINTS")
+    where = where or origin("endpoints", "--endpoints", environment.ENDPOINTS_VARIABLE)
     try:
-        return arguments.endpoints(text)
+        return environment.endpoints(text, where)
     except ValueError as error:
-        problem = str(error).removeprefix("endpoints: ")
-        raise click.UsageError(f"{where}: {problem}") from error
+        raise click.UsageError(str(error)) from error
 
 
 def connect(endpoints: str, timeout: float, owner: str | None = None) -> AsyncClient:
@@ -104,22 +97,7 @@ def run[Value](main: Coroutine[Any, Any, Value], progress: Progress | None = Non
 
 def access_key() -> str | None:
     """Return the key in the file that the flag names, or else in the variable. Raise UsageError."""
-    path = file_of("access_key_file")
-    if not path:
-        text = os.environ.get(ACCESS_KEY_VARIABLE, "")
-        return _checked_key(text, ACCESS_KEY_VARIABLE) if text.strip() else None
-    where = f"{source_of('access_key_file')}: {path}"
     try:
-        with Path(path).open(encoding="utf-8") as file:
-            return _checked_key(file.read(_READ_SIZE_MAX), where)
-    except OSError as error:
-        raise click.UsageError(f"{where}: {error.strerror}") from error
-    except UnicodeDecodeError as error:
-        raise click.UsageError(f"{where}: not a valid API key: save the file as UTF-8") from error
-
-
-def _checked_key(text: str, where: str) -> str | None:
-    try:
-        return arguments.access_key(text)
+        return environment.access_key(given())
     except ValueError as error:
-        raise click.UsageError(f"{where}: not a valid API key") from error
+        raise click.UsageError(str(error)) from error

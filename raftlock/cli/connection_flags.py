@@ -4,7 +4,6 @@ The last one on the command line wins, and any flag wins over its environment va
 that `raftlock --help` starts quickly.
 """
 
-import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -12,6 +11,17 @@ import click
 from click.core import ParameterSource
 
 from raftlock.cli.params import UserPath
+from raftlock.transport.environment import flag_of, variable_of
+
+__all__ = [
+    "Inherited",
+    "credential_options",
+    "given",
+    "group_options",
+    "help_of",
+    "tls_options",
+    "variable_of",
+]
 
 _TLS_FILES = {
     "tls_ca": "Connect with TLS, and verify the nodes against the CA certificates in this file",
@@ -25,16 +35,6 @@ _FOR_COMMANDS = {
 }
 
 
-def flag_of(name: str) -> str:
-    """Return the flag that sets a value, such as --tls-ca."""
-    return "--" + name.replace("_", "-")
-
-
-def variable_of(name: str) -> str:
-    """Return the environment variable that sets a value, such as RAFTLOCK_TLS_CA."""
-    return f"RAFTLOCK_{name.upper()}"
-
-
 def help_of(name: str) -> str:
     """Return the help text of --endpoints or --timeout."""
     return f"{_FOR_COMMANDS[name][1]} (env: {variable_of(name)})."
@@ -45,19 +45,6 @@ def given(context: click.Context | None = None) -> dict[str, str]:
     context = context or click.get_current_context(silent=True)
     flags: dict[str, str] = {} if context is None else context.meta.setdefault(__name__, {})
     return flags
-
-
-def file_of(name: str) -> str:
-    """Return the path that a flag or its variable names, or "" if neither does."""
-    if name in given():
-        return given()[name]
-    value = os.environ.get(variable_of(name), "").strip()
-    return value and UserPath(readable=False).convert(value, None, None)
-
-
-def source_of(name: str) -> str:
-    """Return the flag or the variable that `file_of` read, for error messages."""
-    return flag_of(name) if name in given() else variable_of(name)
 
 
 class Inherited(click.Option):

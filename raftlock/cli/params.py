@@ -1,5 +1,6 @@
 """Parameter types and options that several commands share."""
 
+import math
 import os
 import re
 from collections.abc import Callable
@@ -18,19 +19,22 @@ class Duration(click.ParamType[float]):
 
     name = "duration"
 
-    def __init__(self, low: str = "0", high: str = "24h") -> None:
-        """Allow durations from `low` to `high`."""
-        self._low, self._high = low, high
+    def __init__(self, low: str = "0", high: str = "24h", *, forever: bool = False) -> None:
+        """Allow durations from `low` to `high`, and with `forever` that word, which is infinity."""
+        self._low, self._high, self._forever = low, high, forever
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
         if isinstance(value, float | int):
             return float(value)
+        if self._forever and value.strip().lower() == "forever":
+            return math.inf
+        endless = ", or forever" if self._forever else ""
         seconds = _seconds(value)
         if seconds is None:
-            self.fail(f"{value!r} is not a duration: use 500ms, 10s, 2m or 1h", param, ctx)
-        allowed = f"use {self._low} to {self._high}"
+            self.fail(f"{value!r} is not a duration: use 500ms, 10s, 2m or 1h{endless}", param, ctx)
+        allowed = f"use {self._low} to {self._high}{endless}"
         if seconds < (_seconds(self._low) or 0.0):
             self.fail(f"{value} is too short: {allowed}", param, ctx)
         if seconds > (_seconds(self._high) or 0.0):
@@ -109,7 +113,7 @@ class Token(click.ParamType[int]):
 TTL = Duration("100ms", "24h")
 
 
-WAIT = Duration("0", "24h")
+WAIT = Duration("0", "24h", forever=True)
 
 
 def json_option(command: Callable[..., Any]) -> Callable[..., Any]:

@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftlock.cli.commands import run_locked as lock_command
-from raftlock.cli.commands.run_locked import _release
+from raftlock.cli.commands.run_locked import Ended, _release
 from raftlock.cli.main import main
 from raftlock.cli.supervise.supervisor import Outcome
 from raftlock.client import Lock, OutcomeUnknown
@@ -123,9 +123,9 @@ def test_a_command_that_windows_ended_has_its_own_code(monkeypatch: pytest.Monke
     """Ctrl-C is 0xC000013A there, and `os._exit` takes no more than a C int: the same bits, with a sign."""
     codes: list[int] = []
 
-    def run(locked: Coroutine[Any, Any, Any]) -> Outcome:
+    def run(locked: Coroutine[Any, Any, Any]) -> Ended:
         locked.close()
-        return Outcome(0xC000013A)
+        return Ended(Outcome(0xC000013A), ["job"], 1.0)
 
     monkeypatch.setattr(lock_command, "run", run)
     monkeypatch.setattr(os, "_exit", codes.append)

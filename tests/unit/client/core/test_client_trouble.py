@@ -99,12 +99,12 @@ async def test_an_acquire_that_lost_its_place_asks_for_another(
     once = AsyncClient._acquire_once
 
     async def without_luck(
-        client: AsyncClient, resource: str, *, wait: float, **wanted: Any
-    ) -> Lock | AcquireResult:
-        waits.append(wait)
+        client: AsyncClient, wanted: Any, caller: Any, wait_ms: int
+    ) -> AcquireResult:
+        waits.append(wait_ms / 1_000)
         if len(waits) < 3:
             return AcquireResult(status=(Status.SESSION_EXPIRED, Status.NOT_HELD)[len(waits) - 1])
-        return await once(client, resource, wait=wait, **wanted)
+        return await once(client, wanted, caller, wait_ms)
 
     monkeypatch.setattr(AsyncClient, "_acquire_once", without_luck)
     async with AsyncClient([node.endpoint]) as client:
@@ -228,13 +228,13 @@ async def test_an_acquire_that_lost_its_place_for_good_is_no_holder(
 @pytest.mark.parametrize("ask", ["acquire", "check"])
 async def test_a_status_of_a_later_server_goes_by_final(node: FakeNode, ask: str) -> None:
     """Not final: it is asked again. Final: the cluster refused. The connection lives on."""
-    node.refuses = (19, False, "new")
+    node.refuses = (99, False, "new")
     async with AsyncClient([node.endpoint], request_timeout=60) as client:
         work = client.acquire("r", ttl=30) if ask == "acquire" else client.check("r", 7)
         asking = asyncio.create_task(work)
         await asyncio.to_thread(node.wait_for, Op[ask.upper()], 2)
-        node.refuses = (19, True, "new")
-        with pytest.raises(Refused, match="STATUS_19: new"):
+        node.refuses = (99, True, "new")
+        with pytest.raises(Refused, match="STATUS_99: new"):
             await asking
 
     assert len(node.seen(Op.HELLO)) == 1
