@@ -37,6 +37,8 @@ from raftlock.testing.explore.parts import Parts
 from raftlock.testing.explore.raft_world import RaftBounds, RaftWorld, members
 from raftlock.testing.explore.search import Choice, Searched, State, World, search
 from raftlock.testing.explore.worlds import SESSION_STEP_US, STEP_US, WORLDS, world
+from raftlock.testing.mutants.bugs import BUGS
+from raftlock.testing.mutants.planting import planted
 from raftlock_wire.answers import Answer, Cancelled
 from raftlock_wire.entry import EntryKind, HardState
 from raftlock_wire.ids import Index, NodeId, Term
@@ -289,6 +291,22 @@ def test_the_named_worlds_hold(name: str) -> None:
     found = search(world(name), states_max=1_000)
 
     assert found.broken == "", command.report(found)
+
+
+@pytest.mark.parametrize(
+    ("name", "bug", "broken"),
+    [
+        ("writer-gives-up", "a reader that overtakes a writer", "first in first out"),
+        ("writer-gives-up", "a queue not served after a waiter leaves", "queue served"),
+        ("names-cancel", "half of a grant released", "all or nothing"),
+        ("names-cancel", "a weight counted as one", "claims fit"),
+    ],
+)
+def test_the_worlds_of_claims_find_their_bugs(name, bug, broken):
+    with planted(BUGS[bug]):
+        found = search(world(name), states_max=20_000)
+
+    assert found.broken == broken, command.report(found)
 
 
 def test_figure_8_is_found_by_a_short_way() -> None:

@@ -4,7 +4,7 @@ from typing import Any, NamedTuple
 
 from raftlock.client.core.acquire import Acquire, AcquireResult
 from raftlock.client.core.core import ClientSession
-from raftlock.client.core.handles import Handle, HandleState
+from raftlock.client.core.handles import Claims, Handle, HandleState
 from raftlock.client.core.leases import Leases
 from raftlock.client.core.retry import Calls
 from raftlock.client.core.slots import Slots
@@ -33,13 +33,24 @@ class Act(NamedTuple):
     resource: str = "r"
     ttl_ms: int = 0
     wait_ms: int = 0
+    claims: Claims = ()
+    """What an acquire asks for, if not `resource` exclusively."""
+
+
+class Belief(NamedTuple):
+    """One claim of a handle that its client considers held."""
+
+    resource: str
+    weight: int
+    limit: int
+    token: int
+    deadline_us: int
 
 
 class ClientFacts(NamedTuple):
     """The parts of a client's state that properties and choices depend on."""
 
-    beliefs: tuple[tuple[str, int, int], ...]
-    """The resource, token and deadline of each held handle."""
+    beliefs: tuple[Belief, ...]
     next_us: int
     """When its next timer is due, or a time that never comes."""
     session: int
@@ -106,8 +117,8 @@ class LeaseClient:
         core = self._core
         if act.verb == "acquire":
             wanted = Acquire(
-                resource=act.resource, owner=f"c{self._number}", ttl_ms=act.ttl_ms,
-                wait_ms=act.wait_ms, metadata=None, limit_us=now_us + LIMIT_US,
+                resource=act.resource, claims=act.claims, owner=f"c{self._number}",
+                ttl_ms=act.ttl_ms, wait_ms=act.wait_ms, metadata=None, limit_us=now_us + LIMIT_US,
                 on_done=self._done,
             )  # fmt: skip
             self._wanted.append(wanted)
@@ -143,9 +154,10 @@ class LeaseClient:
         session = core._sessions.current
         return ClientFacts(
             beliefs=tuple(
-                (h.resource, h.token, core.deadline_us(h))
+                Belief(*claim, h.token, core.deadline_us(h))
                 for h in core.handles
                 if h.state is HandleState.HELD
+                for claim in h.claims
             ),
             next_us=1 << 62 if next_us is None else next_us,
             session=0 if session is None else session.session_id,

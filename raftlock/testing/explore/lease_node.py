@@ -8,7 +8,7 @@ worlds.
 
 from typing import Any, NamedTuple
 
-from raftlock.locks import LockTable
+from raftlock.locks import VERSIONS, LockTable
 from raftlock.locks.snapshot import chunks
 from raftlock.locks.store.encoding import Stored
 from raftlock.locks.store.name_index import NameIndex
@@ -21,7 +21,9 @@ from raftlock.replica.leases.renewals import Renewals
 from raftlock.replica.peer_messages import encode_forward
 from raftlock.replica.replica import Replica
 from raftlock.replica.ticks import Ticks
+from raftlock.replica.watches.history import History
 from raftlock.testing.checks.leases import without_timer
+from raftlock.testing.explore.claim_rules import Broken, ClaimRules
 from raftlock.testing.explore.parts import Input
 from raftlock.testing.explore.picture import Painter, Way, draw, without
 from raftlock_wire.codec import pack
@@ -138,7 +140,7 @@ class AbstractLog:
 
 
 class Held(NamedTuple):
-    """A grant in a node's table."""
+    """A grant in a node's table, under one of its names."""
 
     resource: str
     token: int
@@ -164,6 +166,8 @@ class NodeFacts(NamedTuple):
     """The session and resource of each waiter."""
     forgotten: str
     """A lease or session for which a serving leader has no timer, or "" if there is none."""
+    broken: Broken | None
+    """The first of the rules P1 to P4 that its table violates."""
 
 
 class _OneBucket(list[dict[str, Stored]]):
@@ -197,6 +201,7 @@ class LeaseNode:
                 cluster_id="small",
                 logged_renewal_ttl_ms=60_000,
                 election_min_us=1 << 62,
+                first_version=max(VERSIONS),
                 tick_us=0,
             ),
             raft=self._raft,  # type: ignore[arg-type]  # the abstract log stands in for Raft
@@ -262,7 +267,6 @@ class LeaseNode:
         """Return what properties and choices depend on."""
         raft, replica = self._raft, self._replica
         table = replica.table
-        grants = table.grants.in_bucket(0)
         return NodeFacts(
             leads=raft.term if raft.role is Role.LEADER else 0,
             serving=replica.serving,
@@ -272,12 +276,14 @@ class LeaseNode:
             answered=raft.answered,
             token=table.token,
             grants=tuple(
-                Held(g.resource, g.token, g.session, bool(g.ttl_ms) or g.state != GrantState.HELD)
-                for g in grants
-                if table.lookup(g.resource) is not None
+                Held(c.resource, g.token, g.session, bool(g.ttl_ms) or g.state != GrantState.HELD)
+                for g in table.grants
+                if not table.is_orphan(g)
+                for c in g.claims
             ),
             waiting=tuple((waiter.session, waiter.resource) for waiter in table.iter_waiters()),
             forgotten=self._forgotten(),
+            broken=next(ClaimRules(table, raft.log).broken(), None),
         )
 
     def _forgotten(self) -> str:
@@ -309,13 +315,14 @@ WAYS: dict[type, Way] = {
     Leadership: without("_answers_left"),
     Renewals: without("_work_left", "_answers_left", "_handled_us"),
     ReplicaConfig: _omit,
+    History: _omit,
     NameIndex: _omit,
     Ticks: _omit,
 }
 """State left out of fingerprints.
 
-The name index has no effect on a table this small, the configuration is constant, no turn reaches
-its budget of renewals, and every turn is a tick.
+The name index has no effect on a table this small, the configuration is constant, nobody watches,
+no turn reaches its budget of renewals, and every turn is a tick.
 """
 
 

@@ -58,5 +58,5 @@ class LeaseState(NamedTuple):
     moves: int
     slow: int
     conns: int
-    tokens: tuple[tuple[str, int], ...]
-    """By resource, the largest token that any client has held."""
+    tokens: tuple[tuple[str, tuple[int, int]], ...]
+    """By resource, the largest token that any client has held, and the largest exclusive one."""

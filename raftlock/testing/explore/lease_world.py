@@ -11,7 +11,8 @@ from typing import Any
 
 from raftlock.client.core.core import ClientSession
 from raftlock.testing.checks.invariants import Violation
-from raftlock.testing.explore.lease_client import Act, ClientFacts, LeaseClient
+from raftlock.testing.explore.claim_rules import FIT, fit_together
+from raftlock.testing.explore.lease_client import Act, Belief, ClientFacts, LeaseClient
 from raftlock.testing.explore.lease_node import LeaseNode, NodeFacts, hello_frame
 from raftlock.testing.explore.lease_state import LeaseBounds, LeaseState, Line
 from raftlock.testing.explore.parts import Parts
@@ -155,9 +156,9 @@ class LeaseWorld:
     def _held_token(self, world: LeaseState, resource: str) -> int:
         """Return the holder's token, for a force-release."""
         for line in world.lines:
-            for name, token, _ in self._clients.facts(line.part).beliefs:
-                if name == resource:
-                    return token
+            for belief in self._clients.facts(line.part).beliefs:
+                if belief.resource == resource:
+                    return belief.token
         return 0
 
     def take(self, state: State, choice: Choice) -> State:
@@ -291,50 +292,54 @@ class LeaseWorld:
 
     # Properties
 
-    def _believed(self, world: LeaseState) -> list[tuple[str, int, int]]:
-        """Return (resource, token, client) for every lock that a client currently relies on."""
+    def _believed(self, world: LeaseState) -> list[tuple[Belief, int]]:
+        """Return every claim that a client currently relies on, with the client."""
         return [
-            (resource, token, c)
+            (belief, c)
             for c, line in enumerate(world.lines)
-            for resource, token, deadline_us in self._clients.facts(line.part).beliefs
-            if world.now_us < deadline_us
+            for belief in self._clients.facts(line.part).beliefs
+            if world.now_us < belief.deadline_us
         ]
 
     def _remember(self, world: LeaseState) -> LeaseState:
-        """Record new tokens. Raise Violation if a client relies on a superseded one."""
+        """Record new tokens. Raise Violation if a client relies on a superseded one (P5)."""
         tokens = dict(world.tokens)
         before = dict(tokens)
-        for resource, token, c in self._believed(world):
-            if token > tokens.get(resource, 0):
-                tokens[resource] = token
-            elif token < before.get(resource, 0):
+        for (resource, _, limit, token, _), c in self._believed(world):
+            exclusive = limit == 1
+            superseding = before.get(resource, (0, 0))[0 if exclusive else 1]
+            if token < superseding:
                 raise Violation(
                     "tokens grow",
-                    f"c{c + 1} relies on {resource} {token}, but {before[resource]} was already held",
+                    f"c{c + 1} relies on {resource} {token}, but {superseding} was already held",
                 )
+            largest, written = tokens.get(resource, (0, 0))
+            tokens[resource] = (max(largest, token), max(written, token) if exclusive else written)
         return world._replace(tokens=tuple(sorted(tokens.items()))) if tokens != before else world
 
     def check(self, state: State) -> None:
         """Check the clients' locks against each other, and against every node's table."""
         world = LeaseState(*state)
         believed = self._believed(world)
-        holders: dict[str, tuple[int, int]] = {}
-        for resource, token, c in believed:
-            other = holders.setdefault(resource, (token, c))
-            if other != (token, c):
+        for resource in {belief.resource: None for belief, _ in believed}:
+            holders = [(belief, c) for belief, c in believed if belief.resource == resource]
+            if not fit_together((belief.weight, belief.limit) for belief, _ in holders):
+                who = " and ".join(f"c{c + 1} ({belief.token})" for belief, c in holders)
+                exclusive = all(belief.limit == 1 for belief, _ in holders)
                 raise Violation(
-                    "one holder",
-                    f"c{other[1] + 1} relies on {resource} {other[0]} and c{c + 1} on {token}",
+                    "one holder" if exclusive else FIT, f"{resource} is relied on by {who}"
                 )
         for i, part in enumerate(world.nodes):
             if part == NO_PART:
                 continue
             facts = self._nodes.facts(part)
+            if facts.broken:
+                raise Violation(facts.broken.invariant, f"on node {i + 1}, {facts.broken.text}")
             if facts.forgotten and i == world.leader:
                 raise Violation("no orphans", f"node {i + 1} has no timer for {facts.forgotten}")
-            shown = {grant.resource: grant.token for grant in facts.grants}
-            for resource, token, c in believed:
-                if facts.token >= token and shown.get(resource) != token:
+            shown = {(grant.resource, grant.token) for grant in facts.grants}
+            for (resource, _, _, token, _), c in believed:
+                if facts.token >= token and (resource, token) not in shown:
                     raise Violation(
                         "never early",
                         f"node {i + 1} has ended {resource} {token}, but c{c + 1} still relies on it",
@@ -353,7 +358,7 @@ class LeaseWorld:
             quiet = line.node == world.leader and not (line.up or line.down or client.busy)
             if not quiet or client.next_us <= world.now_us or not client.session:
                 continue
-            known = {token for _, token, _ in client.beliefs}
+            known = {belief.token for belief in client.beliefs}
             for grant in facts.grants:
                 if grant.session == client.session and grant.token not in known:
                     raise Violation(

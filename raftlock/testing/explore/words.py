@@ -12,7 +12,14 @@ def act_in_words(act: Act) -> str:
     if act.verb != "acquire":
         return f"{act.verb} {act.resource}"
     kind = f"with {act.ttl_ms} ms" if act.ttl_ms else "in its session"
-    return f"acquire {act.resource} {kind}" + (", waiting" if act.wait_ms else "")
+    what = " and ".join(_claim_in_words(*claim) for claim in act.claims) or act.resource
+    return f"acquire {what} {kind}" + (", waiting" if act.wait_ms else "")
+
+
+def _claim_in_words(resource: str, weight: int, limit: int) -> str:
+    if limit == 1:
+        return resource
+    return f"{resource} ({weight} of {limit})" if limit else f"{resource} (shared)"
 
 
 def requests_in(frame: bytes) -> str:

@@ -24,7 +24,15 @@ _IN_SESSION = Act("acquire", "r")
 _WAIT_IN_SESSION = Act("acquire", "r", 0, 60_000)
 _RELEASE = Act("release")
 _GIVE_UP = Act("give_up")
+_BREAK = Act("break")
 _END_SOFTLY = Act("end_softly", "r")
+_READ = Act("acquire", wait_ms=60_000, claims=(("r", 1, 0),))
+_WRITE_SOON = Act("acquire", "r", 0, STEP_US // 1_000)
+"""A writer whose wait times out in the first step of time, unless it gives up before."""
+_A_AND_B = Act("acquire", wait_ms=60_000, claims=(("a", 1, 1), ("b", 1, 2)))
+_B_AND_A = Act("acquire", wait_ms=60_000, claims=(("b", 2, 4), ("a", 1, 0)))
+_ONLY_B = Act("acquire", wait_ms=60_000, claims=(("b", 2, 4),))
+"""It fits beside `_B_AND_A`, but not beside `_A_AND_B`, and may overtake neither."""
 
 
 def _vote(term: int, voted_for: int = 0) -> HardState:
@@ -115,6 +123,16 @@ WORLDS: dict[str, Callable[[str], World]] = {
         name,
         [[_IN_SESSION], [_END_SOFTLY, _WAIT_IN_SESSION]],
         LeaseBounds(step_us=SESSION_STEP_US, steps=3, elections=1, moves=1, session_ttl_ms=1_000),
+    ),
+    "writer-gives-up": lambda name: _leases(
+        name,
+        [[_READ, _RELEASE], [_WRITE_SOON, _GIVE_UP], [_READ]],
+        LeaseBounds(step_us=STEP_US, steps=1),
+    ),
+    "names-cancel": lambda name: _leases(
+        name,
+        [[_B_AND_A, _RELEASE], [_A_AND_B, _BREAK, _GIVE_UP], [_ONLY_B]],
+        LeaseBounds(step_us=STEP_US, steps=0),
     ),
     "election": lambda name: _fresh(name, RaftBounds(timeouts=2)),
     "election-uncommitted": lambda name: _uncommitted(name, RaftBounds(timeouts=1)),
