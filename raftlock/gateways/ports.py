@@ -8,7 +8,7 @@ class Priority(Enum):
     """What a request is for. A busy node sheds requests in this order, and never sheds health probes."""
 
     WAIT = auto()
-    """A blocking acquire, which may keep its connection for an hour."""
+    """A blocking acquire or a watch, which may keep its connection for an hour or more."""
     ORDINARY = auto()
     HOLDER = auto()
     """Renews, checks or ends a grant. Refusing it would lose a lock, or keep waiters from getting one."""

@@ -43,7 +43,7 @@ def http(root: str, method: str, path: str, data: bytes | None) -> tuple[int, st
         ("DELETE", "/api/v1/locks/acquire", None, 405, "method-not-allowed"),
         ("POST", "/api/v1/locks/acquire", b"{", 400, "bad-request"),
         ("POST", "/api/v1/locks/acquire", b'{"ttl": 0}', 400, "bad-request"),
-        ("POST", "/api/v1/locks/acquire", b"x" * 20_000, 413, "too-large"),
+        ("POST", "/api/v1/locks/acquire", b"x" * 300_000, 413, "too-large"),
     ],
 )
 def test_a_wrong_http_request_is_a_problem(

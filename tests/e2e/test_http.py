@@ -372,7 +372,7 @@ async def test_bad_input_is_told_what_is_wrong(caller: Caller) -> None:
     url = f"{caller.cluster.http(1)}/api/v1/locks/acquire"
     sent = [
         ({"data": b"{}", "headers": {"Content-Type": "text/plain"}}, 415),
-        ({"data": b"x" * 20_000, "headers": {"Content-Type": "application/json"}}, 413),
+        ({"data": b"x" * 300_000, "headers": {"Content-Type": "application/json"}}, 413),
         ({"data": b"{", "headers": {"Content-Type": "application/json"}}, 400),
         ({"json": {**ACQUIRE, "ttl": -1}}, 400),
         ({"json": ACQUIRE, "headers": {"Authorization": "Basic x"}}, 401),
@@ -400,6 +400,7 @@ async def test_every_documented_path_is_there_and_answers_as_documented(caller: 
     ending = {**grant, "reason": "it is stuck"}
     bodies = {
         "acquire": ACQUIRE, "renew": grant, "release": grant, "check": grant, "force-release": ending,
+        "change-metadata": {**grant, "metadata": {"value": "v"}},
     }  # fmt: skip
 
     def fits(path: str, method: str, code: int, answer: Any) -> None:

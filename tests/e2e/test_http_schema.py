@@ -20,7 +20,9 @@ from tests.properties import examples
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("http_schema"), pytest.mark.slow]
 
-OPERATIONS = [one.ok() for one in schemathesis.openapi.from_dict(document()).get_all_operations()]
+# A watch's response does not end. test_http_claims.py checks its events against the document.
+SCHEMA = schemathesis.openapi.from_dict(document()).exclude(path="/api/v1/watch")
+OPERATIONS = [one.ok() for one in SCHEMA.get_all_operations()]
 
 
 @pytest.fixture(scope="module")

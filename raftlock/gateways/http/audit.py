@@ -10,9 +10,10 @@ from aiohttp import web
 
 from raftlock.audit import Oldest
 from raftlock.audit.query.rows import OPERATIONS
-from raftlock.gateways.http.bodies import check_text, only, query_of, show
+from raftlock.gateways.http.fields import check_text, only, show
 from raftlock.gateways.http.locks import caller_of
 from raftlock.gateways.http.problems import bad_field, line
+from raftlock.gateways.http.queries import number, query_of
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.model import (
     AuditRequest,
@@ -23,8 +24,6 @@ PATH = "/api/v1/audit"
 LIMIT_DEFAULT = 100
 FROM = "INDEX or INDEX.POSITION, such as the `nextFrom` of the previous page"
 MOMENT = "a timestamp such as 2026-11-25T13:00:00Z, or an age such as 90s, 2h or 7d"
-LIMIT = f"a whole number from 1 to {limits.AUDIT_PAGE_MAX}"
-TOKEN = f"a whole number from 1 to {limits.NUMBER_MAX}"
 _TEXTS = {
     "resource": limits.RESOURCE_SIZE_MAX,
     "prefix": limits.RESOURCE_SIZE_MAX,
@@ -101,11 +100,11 @@ def records_page(query: Mapping[str, str]) -> AuditRequest:
         texts["resource"],
         texts["prefix"],
         texts["owner"],
-        _number(query["token"], "token", limits.NUMBER_MAX, TOKEN) if "token" in query else None,
+        number(query["token"], "token", limits.NUMBER_MAX) if "token" in query else None,
         texts["operation"],
         since_us,
         until_us,
-        _number(query.get("limit", str(LIMIT_DEFAULT)), "limit", limits.AUDIT_PAGE_MAX, LIMIT),
+        number(query.get("limit", str(LIMIT_DEFAULT)), "limit", limits.AUDIT_PAGE_MAX),
     )
 
 
@@ -119,12 +118,6 @@ def next_path(page: AuditRequest, index: int, position: int) -> str:
         "from": f"{index}.{position}",
     }
     return f"{PATH}?{urlencode({name: v for name, v in asked.items() if v is not None})}"
-
-
-def _number(text: str, name: str, high: int, allowed: str) -> int:
-    if not (text.isascii() and text.isdigit() and len(text) <= 16 and 1 <= int(text) <= high):
-        raise bad_field(name, f"{show(text)} is not allowed", allowed)
-    return int(text)
 
 
 def _moment(query: Mapping[str, str], name: str, now: datetime) -> int | None:

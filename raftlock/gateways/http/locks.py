@@ -6,15 +6,17 @@ from typing import Any
 
 from aiohttp import web
 
-from raftlock.gateways.http import bodies
+from raftlock.gateways.http import bodies, queries, views
 from raftlock.gateways.http.problems import Problem, bad_field, line
 from raftlock.gateways.local.client import LocalClient
-from raftlock.gateways.local.model import Caller, Lease, LockInfo
+from raftlock.gateways.local.model import Caller, Lease
 from raftlock.transport.connections import address_text
 from raftlock.transport.tls import shown_name
 from raftlock_wire.limits import HTTP_HEADER_TIMEOUT_S
+from raftlock_wire.messages import ListBy
 
 PREFIX = "/api/v1/locks"
+LEADERS = "/api/v1/leaders"
 CALLER = web.RequestKey("caller", Caller)
 NO_STORE = {"Cache-Control": "no-store"}
 
@@ -32,9 +34,11 @@ class LockHandlers:
         router.add_post(f"{PREFIX}/release", self.release)
         router.add_post(f"{PREFIX}/check", self.check)
         router.add_post(f"{PREFIX}/force-release", self.force_release)
+        router.add_post(f"{PREFIX}/change-metadata", self.change_metadata)
         router.add_get(PREFIX, self.list)
         # Not `.+`, which does not match a newline.
         router.add_get(PREFIX + r"/{resource:[\s\S]+}", self.get)
+        router.add_get(LEADERS + r"/{resource:[\s\S]+}", self.leader)
 
     async def acquire(self, request: web.Request) -> web.Response:
         """POST …/acquire."""
@@ -53,8 +57,14 @@ class LockHandlers:
     async def release(self, request: web.Request) -> web.Response:
         """POST …/release."""
         grant = bodies.grant(await read(request))
-        released = await self._client.release(grant, caller_of(request))
-        return answer({"success": True, "released": released})
+        released, forcing = await self._client.release(grant, caller_of(request))
+        return answer({"success": True, "released": released, **views.if_forced(forcing)})
+
+    async def change_metadata(self, request: web.Request) -> web.Response:
+        """POST …/change-metadata."""
+        change = bodies.metadata_change(await read(request))
+        serial = await self._client.change_metadata(change, caller_of(request))
+        return answer({"success": True, "serial": serial})
 
     async def check(self, request: web.Request) -> web.Response:
         """POST …/check."""
@@ -65,6 +75,7 @@ class LockHandlers:
                 "held": checked.held,
                 "status": checked.status.name,
                 "currentToken": checked.current_token or None,
+                **views.if_forced(checked.forcing),
             }
         )
 
@@ -76,22 +87,30 @@ class LockHandlers:
         return answer({"success": True, "ended": ended, "lockToken": token or None, "when": when})
 
     async def get(self, request: web.Request) -> web.Response:
-        """GET …/{resource}."""
-        # Split by position, because the prefix may be percent-encoded too.
-        raw = request.rel_url.raw_path.split("/", PREFIX.count("/") + 1)[-1]
-        resource = bodies.resource_in_path(raw)
-        stale = bodies.stale(bodies.query_of(request.rel_url.raw_query_string))
-        lock, age_ms = await self._client.get(resource, caller_of(request), stale=stale)
+        """GET …/{resource}?cursor=&limit=&stale=."""
+        resource = _resource_of(request)
+        wanted = queries.description(resource, queries.query_of(request.rel_url.raw_query_string))
+        lock, page = await self._client.get(wanted, caller_of(request))
         if lock is None:
-            raise Problem("not-found", f"{resource!r} is not held", ageMs=age_ms)
-        return answer({**lock_of(lock), "ageMs": age_ms})
+            raise Problem("not-found", f"{resource!r} is not held", **views.description(page))
+        return answer({**views.lock(lock), **views.description(page)})
+
+    async def leader(self, request: web.Request) -> web.Response:
+        """GET /api/v1/leaders/{resource}?stale=."""
+        resource = _resource_of(request)
+        stale = queries.stale(queries.query_of(request.rel_url.raw_query_string))
+        leader, age_ms = await self._client.leader(resource, caller_of(request), stale=stale)
+        if leader is None:
+            raise Problem("not-found", f"{resource!r} has no leader", ageMs=age_ms)
+        return answer({**views.leader(leader), "ageMs": age_ms})
 
     async def list(self, request: web.Request) -> web.Response:
-        """GET …?prefix=&owner=&cursor=&limit=&stale=."""
-        page = bodies.page(bodies.query_of(request.rel_url.raw_query_string))
+        """GET …?prefix=&owner=&show=&cursor=&limit=&stale=."""
+        page = queries.page(queries.query_of(request.rel_url.raw_query_string))
         locks, cursor, age_ms = await self._client.list_locks(page, caller_of(request))
+        view = views.claim if page.by >= ListBy.HOLDERS_BY_PREFIX else views.lock
         return answer(
-            {"locks": [lock_of(lock) for lock in locks], "cursor": cursor or None, "ageMs": age_ms}
+            {"locks": [view(lock) for lock in locks], "cursor": cursor or None, "ageMs": age_ms}
         )
 
     def _lease_json(self, lease: Lease) -> dict[str, Any]:
@@ -110,23 +129,9 @@ class LockHandlers:
         return body
 
 
-def lock_of(lock: LockInfo) -> dict[str, Any]:
-    """Return a lock as JSON."""
-    return {
-        "resourceId": lock.resource,
-        "state": lock.state.name,
-        "lockToken": lock.token,
-        "lockId": f"{lock.resource}#{lock.token}",
-        "clientId": lock.owner,
-        "session": lock.session,
-        "ttl": lock.ttl_ms / 1_000,
-        "acquiredAt": lock.since_us // 1_000,
-        "principal": lock.principal,
-        "clientAddress": lock.address,
-        "metadata": lock.metadata,
-        "waiters": lock.waiters,
-        "expiresInMs": lock.expires_in_ms,
-    }
+def _resource_of(request: web.Request) -> str:
+    # Split by position, because the prefix may be percent-encoded too.
+    return queries.resource_in_path(request.rel_url.raw_path.split("/", PREFIX.count("/") + 1)[-1])
 
 
 async def read(request: web.Request) -> dict[str, Any]:

@@ -3,307 +3,11 @@
 from typing import Any
 
 from raftlock.audit.query.rows import OPERATIONS
-from raftlock.gateways.http.bodies import KNOWN_FIELDS
-from raftlock.gateways.http.problems import KINDS, URN
+from raftlock.gateways.http.problems import KINDS
+from raftlock.gateways.http.queries import LISTS
+from raftlock.gateways.http.schemas import NAME, OWNER, SCHEMAS, TOKEN
 from raftlock.version import package_version
 from raftlock_wire import limits
-from raftlock_wire.messages import GrantState
-
-_NAME = {
-    "type": "string",
-    "minLength": 1,
-    "maxLength": limits.RESOURCE_SIZE_MAX,
-    "description": f"The lock's name, at most {limits.RESOURCE_SIZE_MAX} bytes of UTF-8.",
-}
-_OWNER = {
-    "type": "string",
-    "minLength": 1,
-    "maxLength": limits.OWNER_SIZE_MAX,
-    "description": "The owner: a label that identifies the holder to others. It is not authenticated.",
-}
-_TOKEN = {
-    "type": "integer",
-    # Without it, generated clients use 32 bits.
-    "format": "int64",
-    "minimum": 1,
-    "maximum": limits.NUMBER_MAX,
-    "description": "The fencing token. It is larger than every token granted before it.",
-}
-_TTL = {
-    "type": "number",
-    "minimum": limits.TTL_MS_MIN / 1_000,
-    "maximum": limits.TTL_MS_MAX // 1_000,
-    "description": "Lease duration in seconds. The lock expires unless it is renewed within this time.",
-}
-_METADATA = {
-    "type": ["object", "null"],
-    "additionalProperties": {"type": "string"},
-    "maxProperties": limits.METADATA_KEYS_MAX,
-    "description": f"Strings stored with the lock; at most {limits.METADATA_SIZE_MAX} bytes when encoded.",
-}
-_MS = {"type": ["integer", "null"], "format": "int64", "minimum": 0}
-_MAYBE_TOKEN = {"type": ["integer", "null"], "format": "int64", "minimum": 1}
-_CURRENT_TOKEN = {**_MAYBE_TOKEN, "description": "The lock's current token, or null if it is free."}
-_LOCK_ID = {
-    "type": "string",
-    "description": "resourceId#lockToken, for logs. Requests identify a lock by its two parts.",
-}
-_SINCE = {
-    "type": "integer",
-    "format": "int64",
-    "description": "When the lock was granted, in Unix milliseconds.",
-}
-
-
-def _object(properties: dict[str, Any], *, optional: tuple[str, ...] = ()) -> dict[str, Any]:
-    return {
-        "type": "object",
-        "properties": properties,
-        "required": [name for name in properties if name not in optional],
-        "additionalProperties": False,
-    }
-
-
-def _body(properties: dict[str, Any], *, optional: tuple[str, ...] = ()) -> dict[str, Any]:
-    """Describe a request body, in which null means absent and the API's other fields are ignored."""
-    nullable = {
-        name: {**schema, "type": [schema["type"], "null"]} if name in optional else schema
-        for name, schema in properties.items()
-    }
-    ignored = "|".join(sorted(KNOWN_FIELDS - properties.keys()))
-    return {
-        **_object(nullable, optional=optional),
-        "patternProperties": {f"^({ignored})$": {"description": "Ignored by this endpoint."}},
-        "additionalProperties": {"type": "null"},
-    }
-
-
-_LOCK = {
-    "resourceId": _NAME,
-    "state": {
-        "enum": [state.name for state in GrantState],
-        "description": "OFFERED: being handed to the next waiter. ENDING: force-released, and freed when its lease expires.",
-    },
-    "lockToken": {"type": "integer", "format": "int64", "minimum": 0},
-    "lockId": _LOCK_ID,
-    "clientId": _OWNER,
-    "session": {"type": "integer", "description": "The ID of the session that acquired the lock."},
-    "ttl": {
-        "type": "number",
-        "minimum": 0,
-        "description": "Lease duration in seconds, or 0 if the lock lasts as long as its session.",
-    },
-    "acquiredAt": _SINCE,
-    "principal": {
-        "type": "string",
-        "description": "The holder's authenticated name (API key or client certificate); empty without authentication.",
-    },
-    "clientAddress": {
-        "type": "string",
-        "description": "The address that the holder connected from.",
-    },
-    "metadata": _METADATA,
-    "waiters": {"type": "integer", "minimum": 0, "description": "The length of the lock's queue."},
-    "expiresInMs": {
-        **_MS,
-        "description": "Milliseconds until the lease expires, or null if that is not known.",
-    },
-}
-_AGE = {
-    "type": "integer",
-    "minimum": 0,
-    "description": "How out of date the response may be, in milliseconds; 0 unless stale=true.",
-}
-
-_RECORD = {
-    "type": "object",
-    "properties": {
-        "index": {"type": "integer", "minimum": 1},
-        "position": {"type": "integer", "minimum": 0},
-        "time": {"type": "string"},
-        "operation": {"type": "string"},
-        "status": {"type": "string"},
-    },
-    "required": ["index", "position", "time", "operation", "status"],
-    "description": "An audit record. docs/audit.md describes all its fields.",
-}
-
-SCHEMAS: dict[str, Any] = {
-    "Acquire": _body(
-        {
-            "resourceId": _NAME,
-            "clientId": _OWNER,
-            "ttl": _TTL,
-            "blocking": {
-                "type": "boolean",
-                "default": False,
-                "description": "Wait in the queue if the lock is held.",
-            },
-            "timeout": {
-                "type": "number",
-                "minimum": 0,
-                "maximum": limits.HTTP_WAIT_S_MAX,
-                "description": "Seconds to wait; the default is 30. Ignored unless blocking is true.",
-            },
-            "metadata": {
-                **_METADATA,
-                "type": "object",
-                "additionalProperties": {"type": ["string", "null"]},
-            },
-        },
-        optional=("blocking", "timeout", "metadata"),
-    ),
-    "Grant": _body({"resourceId": _NAME, "lockToken": _TOKEN}),
-    "Granted": _object(
-        {
-            "success": {"const": True},
-            "lockToken": _TOKEN,
-            "lockId": _LOCK_ID,
-            "ttl": {
-                "type": "number",
-                "minimum": 0,
-                "description": "Lease duration in seconds, as given to acquire.",
-            },
-            "expiresAt": {
-                **_MS,
-                "description": "When you must stop using the lock unless you renew it, in Unix milliseconds by the node's clock. A margin for clock drift is already subtracted.",
-            },
-            "expiresInMs": {**_MS, "description": "Milliseconds until expiresAt."},
-        }
-    ),
-    "Released": _object(
-        {
-            "success": {"const": True},
-            "released": {
-                "type": "boolean",
-                "description": "False if the token no longer held the lock.",
-            },
-        }
-    ),
-    "Ending": _body(
-        {
-            "resourceId": _NAME,
-            "lockToken": {
-                **_TOKEN,
-                "description": "Release the lock only if this token holds it. Without it, a retry could release the next holder's lock.",
-            },
-            "reason": {
-                "type": "string",
-                "minLength": 1,
-                "maxLength": limits.REASON_SIZE_MAX,
-                "description": "Why you are doing this; recorded in the audit log.",
-            },
-            "now": {
-                "type": "boolean",
-                "default": False,
-                "description": "Free the lock immediately, even though its holder may still be working. By default, renewals are refused and the lock is freed when its lease expires.",
-            },
-        },
-        optional=("lockToken", "now"),
-    ),
-    "Ended": _object(
-        {
-            "success": {"const": True},
-            "ended": {
-                "type": "boolean",
-                "description": "False if the lock was not held, or not by lockToken.",
-            },
-            "lockToken": _MAYBE_TOKEN,
-            "when": {"enum": ["now", "at_expiry"]},
-        }
-    ),
-    "Checked": _object(
-        {
-            "held": {"type": "boolean"},
-            "status": {"enum": ["OK", "OFFERED", "NOT_HELD"]},
-            "currentToken": _CURRENT_TOKEN,
-        }
-    ),
-    "Lock": _object({**_LOCK, "ageMs": _AGE}),
-    "Locks": _object(
-        {
-            "locks": {"type": "array", "items": _object(_LOCK)},
-            "cursor": {
-                "type": ["string", "null"],
-                "description": "Pass this to get the next page; null on the last page. A page before the last may be short or empty.",
-            },
-            "ageMs": _AGE,
-        }
-    ),
-    "Records": _object(
-        {
-            "records": {"type": "array", "items": _RECORD},
-            "next": {
-                "type": ["string", "null"],
-                "description": "The URL of the next page (also in the Link header), or null on the last page. A page before the last may be short or empty.",
-            },
-            "nextFrom": {
-                "type": "string",
-                "description": "The `from` of the next page. After the last page, use it to poll for new records.",
-            },
-            "complete": {
-                "type": "boolean",
-                "description": "True if there are no further records at present.",
-            },
-            "appliedIndex": {
-                "type": "integer",
-                "minimum": 0,
-                "description": "The last log entry that this node had applied. Its records appear within a second.",
-            },
-            "oldest": {
-                **_object(
-                    {
-                        "index": {"type": "integer", "minimum": 1},
-                        "time": {"type": "string", "format": "date-time"},
-                    }
-                ),
-                "type": ["object", "null"],
-                "description": "The oldest record on this node. An empty page says nothing about earlier times.",
-            },
-            "spans": {
-                "type": "array",
-                "items": {
-                    "type": "array",
-                    "items": {"type": "integer"},
-                    "minItems": 2,
-                    "maxItems": 2,
-                },
-                "description": "The ranges of log indexes (first, last) that were searched. This node has no records for a gap between two ranges.",
-            },
-        }
-    ),
-    "Problem": {
-        "type": "object",
-        "properties": {
-            "type": {"enum": [URN + kind for kind in KINDS]},
-            "title": {"type": "string"},
-            "status": {"type": "integer"},
-            "detail": {"type": "string"},
-            "success": {"const": False},
-            "outcome": {
-                "enum": ["refused", "not_taken", "unknown"],
-                "description": "refused: final. not_taken: this attempt changed nothing and can be retried. unknown: the request may have taken effect, or may still do so.",
-            },
-            "field": {"type": "string", "description": "The invalid field, parameter or header."},
-            "allowed": {"type": "string", "description": "The values that would be valid."},
-            "retryAfterMs": {"type": "integer"},
-            "currentToken": _CURRENT_TOKEN,
-            "ageMs": _AGE,
-            "requestId": {"type": "string", "description": "The same as the X-Request-Id header."},
-            "holder": _object(
-                {
-                    "clientId": {"type": "string"},
-                    "lockToken": {"type": "integer"},
-                    "acquiredAt": _SINCE,
-                }
-            ),
-        },
-        "required": ["type", "title", "status", "detail", "success", "outcome"],
-        "additionalProperties": False,
-    },
-    "Health": {"type": "object", "properties": {"status": {"type": "string"}}},
-    "Status": {"type": "object", "properties": {"id": {"type": "integer"}}},
-}
 
 
 def _ref(name: str) -> dict[str, str]:
@@ -361,11 +65,28 @@ _STALE = _query(
     {"type": "boolean"},
     "Read this node's own state, even without a leader. The result may be out of date: see ageMs.",
 )
+_PAGE = (
+    _query("cursor", {"type": "string", "maxLength": limits.CURSOR_SIZE_MAX}, "The cursor from the previous page."),
+    _query("limit", {"type": "integer", "minimum": 1, "maximum": limits.LIST_PAGE_MAX}, "Maximum entries per page; the default is 100."),
+    _STALE,
+)  # fmt: skip
+_WATCH = (
+    _query("resource", NAME, "Watch this lock. Give either resource or prefix."),
+    _query("prefix", {"type": "string", "maxLength": limits.RESOURCE_SIZE_MAX}, "Watch the locks whose names start with this, or all if it is empty."),
+    _query("after", {"type": "string"}, "Resume after the event with this id."),
+    {"name": "Last-Event-ID", "in": "header", "schema": {"type": "string"}, "description": "The same as after, which it overrides."},
+)  # fmt: skip
+_EVENTS = {
+    "200": {
+        "description": "Server-sent events, until either side closes the stream. The schema is that of each event's data.",
+        "content": {"text/event-stream": {"schema": _ref("Event")}},
+    }
+}
 _RECORDS = (
-    _query("resource", _NAME, "Only records of this lock."),
-    _query("prefix", _NAME, "Only records of locks whose names start with this."),
-    _query("owner", _OWNER, "Only records with this owner."),
-    _query("token", _TOKEN, "Only records with this fencing token."),
+    _query("resource", NAME, "Only records of this lock."),
+    _query("prefix", NAME, "Only records of locks whose names start with this."),
+    _query("owner", OWNER, "Only records with this owner."),
+    _query("token", TOKEN, "Only records with this fencing token."),
     _query("operation", {"enum": list(OPERATIONS)}, "Only records of this operation."),
     _query("since", {"type": "string"}, "Start time (inclusive): a timestamp such as 2026-11-25T13:00:00Z, or an age such as 90s, 2h or 7d."),
     _query("until", {"type": "string"}, "End time (exclusive), in the same format. It must be later than `since`."),
@@ -388,7 +109,7 @@ _RESOURCE = {
     "name": "resource",
     "in": "path",
     "required": True,
-    "schema": _NAME,
+    "schema": NAME,
     "description": "The lock's name, percent-encoded. Most HTTP clients remove . and .. from a path, so list those two names by prefix.",
 }
 
@@ -402,16 +123,19 @@ def document() -> dict[str, Any]:
         "info": {"title": "raftlock", "version": package_version(), "description": "A replicated lock service. Any node accepts any request and forwards it to the leader. In a request body, null counts as absent. Errors are RFC 9457 problem details."},
         "paths": {
             f"{locks}/acquire": _post(
-                "acquire", "Acquire a lock", "Acquire", _answers("Granted", 409, 422, *_WRITE), _KEY
+                "acquire", "Acquire a lock, a share of one, or several", "Acquire", _answers("Granted", 409, 422, *_WRITE), _KEY
             ),
             f"{locks}/renew": _post("renew", "Renew a lock's lease", "Grant", _answers("Granted", 409, *_WRITE)),
             f"{locks}/release": _post("release", "Release a lock", "Grant", _answers("Released", *_WRITE)),
             f"{locks}/check": _post("check", "Check whether a token holds a lock", "Grant", _answers("Checked", *_WRITE)),
             f"{locks}/force-release": _post(
-                "end", "Force-release a lock", "Ending", _answers("Ended", *_WRITE)
+                "end", "Force-release a lock", "Ending", _answers("Ended", 409, *_WRITE)
+            ),
+            f"{locks}/change-metadata": _post(
+                "changeMetadata", "Replace a lock's metadata", "MetadataChange", _answers("MetadataChanged", 409, *_WRITE)
             ),
             f"{locks}/{{resource}}": _get(
-                "get", "Show who holds a lock", _answers("Lock", 404, *_READ), _RESOURCE, _STALE
+                "get", "Show who holds a lock and who waits for it", _answers("Lock", 404, *_READ), _RESOURCE, *_PAGE
             ),
             locks: _get(
                 "list",
@@ -419,9 +143,14 @@ def document() -> dict[str, Any]:
                 _answers("Locks", *_READ),
                 _query("prefix", {"type": "string", "maxLength": limits.RESOURCE_SIZE_MAX}, "Only locks whose names start with this."),
                 _query("owner", {"type": "string", "maxLength": limits.RESOURCE_SIZE_MAX}, "Only locks of this owner. Cannot be combined with prefix."),
-                _query("cursor", {"type": "string", "maxLength": limits.CURSOR_SIZE_MAX}, "The cursor from the previous page."),
-                _query("limit", {"type": "integer", "minimum": 1, "maximum": limits.LIST_PAGE_MAX}, "Maximum locks per page; the default is 100."),
-                _STALE,
+                _query("show", {"enum": list(LISTS), "default": "oldest"}, "oldest: by prefix, only the oldest holder of each name. holders: every holder, with its claim. waiters: the waiters of an owner."),
+                *_PAGE,
+            ),
+            "/api/v1/leaders/{resource}": _get(
+                "leader", "Show the leader of an election", _answers("Leader", 404, *_READ), _RESOURCE, _STALE
+            ),
+            "/api/v1/watch": _get(
+                "watch", "Watch a lock or a prefix", _answers("Event", *_READ) | _EVENTS, *_WATCH
             ),
             "/api/v1/audit": _get(
                 "records", "Read this node's audit log, oldest first", _answers("Records", 404, *_READ), *_RECORDS

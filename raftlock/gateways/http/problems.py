@@ -7,6 +7,7 @@ and `unknown` that it may still take effect.
 import json
 from typing import Any, NamedTuple
 
+from raftlock.gateways.http import views
 from raftlock.gateways.local import errors
 
 CONTENT_TYPE = "application/problem+json"
@@ -39,6 +40,8 @@ KINDS = {
     "ending": Kind(409, "The lock was force-released", REFUSED),
     "timeout": Kind(409, "Timed out waiting for the lock", REFUSED),
     "cancelled": Kind(409, "The acquire was cancelled", REFUSED),
+    "several-holders": Kind(409, "The lock has several holders", REFUSED),
+    "stale-serial": Kind(409, "The metadata has a later change", REFUSED),
     "too-large": Kind(413, "The body is too large", REFUSED),
     "unsupported-media-type": Kind(415, "The body must be JSON", REFUSED),
     "key-reused": Kind(422, "The Idempotency-Key was used for a different request", REFUSED),
@@ -49,13 +52,14 @@ KINDS = {
     "unknown": Kind(503, "The outcome is unknown: the request may still take effect", UNKNOWN),
 }
 
-_IDEMPOTENCY_KEY_DETAILS: dict[type[Exception], str] = {
+_OWN_DETAILS: dict[type[Exception], str] = {
     errors.GrantLost: "the lock that this request acquired has since been released or has expired; acquire it again (with a new Idempotency-Key, if you use one)",
     errors.KeyReused: "the Idempotency-Key was already used with a different body; use a new key",
     errors.KeySessionExpired: "the session for this Idempotency-Key has expired",
+    errors.SeveralHolders: "the lock has several holders; send the lockToken of the one that you mean",
     errors.WaitUnconfirmed: "the cluster has not confirmed how the wait ended; retry with the same Idempotency-Key",
 }
-"""Errors that HTTP words itself, in order to name its header."""
+"""Errors that HTTP words itself, in order to name its own headers and fields."""
 
 
 class Problem(Exception):
@@ -104,7 +108,7 @@ def bad_field(field: str, problem: str, allowed: str) -> Problem:
 
 def problem_of(error: errors.Refused | errors.NotServed) -> Problem:
     """Return the problem for an error of the local client."""
-    detail = _IDEMPOTENCY_KEY_DETAILS.get(type(error), error.why)
+    detail = _OWN_DETAILS.get(type(error), error.why)
     match error:
         case errors.InvalidCredentials():
             return Problem("unauthenticated", detail)
@@ -113,18 +117,29 @@ def problem_of(error: errors.Refused | errors.NotServed) -> Problem:
         case errors.NotServed():
             kind = "unknown" if error.unknown else "unavailable"
             return Problem(kind, detail, retry_after_ms=error.retry_after_ms)
-        case errors.Contended(holder=holder) if holder is not None:
-            shown = {
-                "clientId": holder.owner,
-                "lockToken": holder.token,
-                "acquiredAt": holder.since_us // 1_000,
-            }
-            return Problem(error.code, detail, holder=shown)
+        case errors.Contended():
+            return Problem(error.code, detail, **_in_the_way(error))
         case errors.NotHeld():
-            return Problem(error.code, detail, currentToken=error.current_token or None)
+            forced = views.if_forced(error.forcing)
+            return Problem(error.code, detail, currentToken=error.current_token or None, **forced)
+        case errors.ForceReleased():
+            return Problem(error.code, detail, **views.if_forced(error.forcing))
+        case errors.StaleSerial():
+            return Problem(error.code, detail, serial=error.serial)
         case errors.InvalidRequest() if error.field is not None:
             return Problem(error.code, detail, field=error.field)
         case errors.AuditDisabled():
             return Problem("not-found", detail)
         case _:
             return Problem(error.code, detail)
+
+
+def _in_the_way(error: errors.Contended) -> dict[str, Any]:
+    found: dict[str, Any] = {} if error.resource is None else {"resourceId": error.resource}
+    if (holder := error.holder) is not None:
+        found["holder"] = {
+            "clientId": holder.owner,
+            "lockToken": holder.token,
+            "acquiredAt": holder.since_us // 1_000,
+        }
+    return found

@@ -12,7 +12,7 @@ from aiohttp import web
 
 from raftlock.audit import Oldest
 from raftlock.gateways.http.audit import RecordsHandler
-from raftlock.gateways.http.bodies import show
+from raftlock.gateways.http.fields import show
 from raftlock.gateways.http.guard import Guards
 from raftlock.gateways.http.health import NodeHandlers
 from raftlock.gateways.http.hosts import HostCheck
@@ -20,6 +20,7 @@ from raftlock.gateways.http.locks import CALLER, LockHandlers
 from raftlock.gateways.http.ports import HttpHost
 from raftlock.gateways.http.problems import Problem, problem_of
 from raftlock.gateways.http.protocol import REQUEST_ID, Protocol, as_response, new_id
+from raftlock.gateways.http.watch import WatchHandler
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.errors import NotServed, Overloaded, Refused
 from raftlock.gateways.local.model import Caller
@@ -70,9 +71,10 @@ class HttpServer:
         exposition = Exposition(self._samples) if node.config.metrics == "on" else None
         app = web.Application(client_max_size=HTTP_BODY_SIZE_MAX, middlewares=[self._middleware])
         LockHandlers(self._client).add_to(app.router)
+        WatchHandler(self._client).add_to(app.router)
         RecordsHandler(self._client, self._oldest_record).add_to(app.router)
         NodeHandlers(node, exposition).add_to(app.router)
-        # A disconnect cancels the handler, which is how a waiting acquire is withdrawn.
+        # A disconnect cancels the handler, which is how a waiting acquire is withdrawn and a watch is closed.
         self._runner = web.AppRunner(
             app,
             handler_cancellation=True,
@@ -172,7 +174,9 @@ class HttpServer:
         requests_max = descriptors.http_requests_max(priority)
         if descriptors.http_requests < requests_max:
             return
-        what = "blocking acquires" if priority is Priority.WAIT else "this kind of request"
+        what = (
+            "blocking acquires and watches" if priority is Priority.WAIT else "this kind of request"
+        )
         why = f"{requests_max} requests are in progress on this node, which is its limit for {what}"
         self._node.warn("http_refused", address=caller.address, reason="overloaded", why=why)
         raise Overloaded(unknown=False, why=why, retry_after_ms=1_000)

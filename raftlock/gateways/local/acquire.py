@@ -5,10 +5,13 @@ Each acquire has a session of its own, which outlives the request, and uses the 
 Without an idempotency key nobody can ask for the outcome again, so an abandoned acquire is cancelled until the cluster
 confirms it. With one, the caller may be retrying successfully through another node, so it is never cancelled here: the
 leader times the wait out, and an offer that nobody accepts passes to the next waiter (L10).
+
+Since its session holds nothing else, an acquire names no grants that its caller keeps, and never ends in DEADLOCK (P6).
 """
 
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
 from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection, Reply
 from raftlock.gateways.local.errors import (
@@ -21,7 +24,8 @@ from raftlock.gateways.local.errors import (
     WaitUnconfirmed,
     refusal_of,
 )
-from raftlock.gateways.local.model import AcquireRequest, Holder, Lease, lease_deadline_s
+from raftlock.gateways.local.holders import find_holders, get
+from raftlock.gateways.local.model import AcquireRequest, Holder, Lease, LockInfo, lease_deadline_s
 from raftlock_wire import answers
 from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
@@ -80,7 +84,7 @@ class Acquisition:
         try:
             lease = await self._acquire()
         except WaitTimedOut as error:
-            error.holder = await self._find_holder()
+            await self._blame(error)
             raise
         except NotServed as error:
             if error.unknown or not self._in_log or not self._unresolved:
@@ -109,19 +113,8 @@ class Acquisition:
     async def _send_acquire(self) -> Reply:
         """Send the acquire. Its request key makes a repeat harmless."""
         self._unresolved = True
-        resource, owner, ttl_ms, wait_ms, metadata = self._request
         try:
-            reply = await self._call(
-                Op.ACQUIRE,
-                self._session,
-                SLOT,
-                SEQUENCE,
-                resource,
-                owner,
-                ttl_ms,
-                wait_ms,
-                metadata,
-            )
+            reply = await self._call(*acquire_fields(self._session, self._request))
         except NotServed as error:
             # If no attempt can have been appended, there is nothing to withdraw (R4).
             self._unresolved = self._in_log or error.unknown
@@ -242,18 +235,18 @@ class Acquisition:
             and reply.read(answers.SessionAlive).count == self._event_count
         )
 
-    async def _find_holder(self) -> Holder | None:
-        """Return the lock's holder, if there is one and the cluster answers quickly."""
-        with suppress(NotServed):
-            reply = await self._get(until_s=self._clock() + HOLDER_LOOKUP_S)
-            lock = reply.lock() if reply.status is Status.OK else None
-            if lock is not None and lock.state in (GrantState.HELD, GrantState.ENDING):
-                return Holder(lock.owner, lock.token, lock.since_us)
-        return None
-
-    async def _get(self, *, until_s: float | None) -> Reply:
-        stale = False
-        return await self._connection.call(Op.GET, self._request.resource, stale, until_s=until_s)
+    async def _blame(self, error: WaitTimedOut) -> None:
+        """Add a holder that is in the way, if there is one and the cluster answers quickly."""
+        claims = self._request.claims
+        until_s = self._clock() + HOLDER_LOOKUP_S
+        with suppress(NotServed, Refused):
+            # Among several claims, a name's holder is certain to be in the way only of an exclusive one.
+            for claim in [one for one in claims if one.exclusive or len(claims) == 1]:
+                lock, _ = await get(self._connection, claim.resource, until_s=until_s)
+                if lock is not None and lock.state in (GrantState.HELD, GrantState.ENDING):
+                    error.holder = Holder(lock.owner, lock.token, lock.since_us)
+                    error.resource = claim.resource
+                    return
 
     def _timed_out(self) -> WaitTimedOut:
         return WaitTimedOut(f"not granted within {self._request.wait_ms / 1_000:g} s")
@@ -276,20 +269,38 @@ class Acquisition:
 
     async def _release_orphan(self, *, until_s: float | None) -> None:
         """Release this acquire's grant if it has outlived the session, as a lock with a TTL does (R9)."""
-        reply = await self._get(until_s=until_s)
-        if reply.status is not Status.OK:
+        try:
+            lock = await self._find_orphan(until_s=until_s)
+        except Refused as refusal:
             # The access rules have changed and forbid the lookup, so the outcome cannot be known.
-            raise NotServed(unknown=True, why=str(refusal_of(reply.array)))
-        lock = reply.lock()
-        if (
-            lock is not None
-            and (lock.session, lock.slot, lock.sequence) == (self._session, SLOT, SEQUENCE)
-            and lock.state is not GrantState.WAITING
-        ):
-            await self._connection.call(
-                Op.RELEASE, self._request.resource, lock.token, until_s=until_s
-            )
+            raise NotServed(unknown=True, why=str(refusal)) from None
+        if lock is not None:
+            await self._connection.call(Op.RELEASE, lock.resource, lock.token, until_s=until_s)
         self._unresolved = False
+
+    async def _find_orphan(self, *, until_s: float | None) -> LockInfo | None:
+        def is_ours(lock: LockInfo) -> bool:
+            key = (lock.session, lock.slot, lock.sequence)
+            return key == (self._session, SLOT, SEQUENCE) and lock.state is not GrantState.WAITING
+
+        for claim in self._request.claims:
+            if claim.exclusive:
+                lock, _ = await get(self._connection, claim.resource, until_s=until_s)
+                return lock if lock is not None and is_ours(lock) else None
+        # A GET shows only the oldest holder, and ours may be any.
+        found, _ = await find_holders(
+            self._connection, self._request.resource, count=1, where=is_ours, until_s=until_s
+        )
+        return found[0] if found else None
+
+
+def acquire_fields(session: int, request: AcquireRequest) -> tuple[Any, ...]:
+    """Return the code and the fields of an acquire. One exclusive name takes the code that every release knows."""
+    claims, *terms = request
+    if len(request.claims) == 1 and request.claims[0].exclusive:
+        return (Op.ACQUIRE, session, SLOT, SEQUENCE, request.resource, *terms)
+    holding = ()
+    return (Op.ACQUIRE_CLAIMS, session, SLOT, SEQUENCE, claims, *terms, holding)
 
 
 def _session_is_gone(reply: Reply) -> bool:

@@ -6,33 +6,51 @@ forwarded to the leader like any other request. It returns a type from `model`, 
 
 import asyncio
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
 from raftlock.gateways.local.acquire import Acquisition
 from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection, Reply
-from raftlock.gateways.local.errors import AuditDisabled, NotServed
+from raftlock.gateways.local.errors import (
+    AuditDisabled,
+    NotServed,
+    SeveralHolders,
+    StaleSerial,
+    not_held,
+)
+from raftlock.gateways.local.holders import describe, find_holders, get
 from raftlock.gateways.local.model import (
     AcquireRequest,
     AuditPage,
     AuditRequest,
     Caller,
     CheckResult,
+    DescribeRequest,
     ForceReleaseRequest,
     ForceReleaseResult,
     GetResult,
     Grant,
+    LeaderResult,
     Lease,
     ListRequest,
     LockInfo,
     LockPage,
+    MetadataRequest,
+    ReleaseResult,
+    WatchRequest,
     lease_deadline_s,
 )
+from raftlock.gateways.local.watch import LocalWatch
 from raftlock.gateways.ports import LocalNode, Priority
 from raftlock_wire import answers
+from raftlock_wire.limits import NUMBER_MAX
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
+
+SERIALS_TRIED_MAX = 8
+"""Attempts at the next serial of a grant's metadata, which concurrent changes may take first."""
 
 
 class Acquired:
@@ -142,11 +160,35 @@ class LocalClient:
         deadline_s = lease_deadline_s(reply.sent_s, ttl_ms) if ttl_ms else None
         return Lease(grant.resource, grant.token, deadline_s, ttl_ms)
 
-    async def release(self, grant: Grant, caller: Caller) -> bool:
-        """Release a lock. Return whether the token held it until now."""
+    async def release(self, grant: Grant, caller: Caller) -> ReleaseResult:
+        """Release a lock."""
         reply = await self._call(caller, Priority.HOLDER, Op.RELEASE, *grant)
         reply.expect(Status.OK, Status.NOT_HELD)
-        return reply.status is Status.OK
+        if reply.status is Status.NOT_HELD:
+            return ReleaseResult(released=False, forcing=not_held(reply.array).forcing)
+        return ReleaseResult(released=True)
+
+    async def change_metadata(self, request: MetadataRequest, caller: Caller) -> int:
+        """Replace a grant's metadata, and return the change's serial."""
+        grant, metadata, given = request
+        serial = given or 1
+        for _ in range(SERIALS_TRIED_MAX):
+            reply = await self._call(
+                caller, Priority.HOLDER, Op.CHANGE_METADATA, *grant, serial, metadata
+            )
+            if reply.status is Status.NOT_HELD:
+                raise not_held(reply.array)
+            if reply.status is Status.ENDING:
+                # Only the refusal of a renewal says who forced it.
+                await self.renew(grant, caller)
+            reply.expect(Status.OK, Status.HELD)
+            current = reply.read(answers.MetadataSerial).serial
+            if reply.status is Status.OK:
+                return current
+            if given is not None or current == NUMBER_MAX:
+                break
+            serial = current + 1
+        raise StaleSerial(current)
 
     async def force_release(
         self, request: ForceReleaseRequest, caller: Caller
@@ -155,10 +197,12 @@ class LocalClient:
         resource, token, reason, now = request
         if token is None:
             # Name the token, so that a retry cannot end the next holder's grant as well.
-            found = await self.get(resource, caller, stale=False, priority=Priority.HOLDER)
-            if found.lock is None:
+            holders, _ = await self._oldest_holders(resource, caller, Priority.HOLDER, count=2)
+            if not holders:
                 return ForceReleaseResult(0, ended=False)
-            token = found.lock.token
+            if len(holders) > 1:
+                raise SeveralHolders(f"{resource!r} has several holders; give the token of one")
+            token = holders[0].token
         reply = await self._call(
             caller, Priority.HOLDER, Op.FORCE_RELEASE, resource, token, reason, now
         )
@@ -170,16 +214,48 @@ class LocalClient:
         reply = await self._call(caller, Priority.HOLDER, Op.CHECK, *grant)
         reply.expect(Status.OK, Status.OFFERED, Status.NOT_HELD)
         if reply.status is Status.NOT_HELD:
-            return CheckResult(reply.status, reply.read(answers.NotHeld).token)
+            refusal = not_held(reply.array)
+            return CheckResult(reply.status, refusal.current_token, refusal.forcing)
         return CheckResult(reply.status, grant.token)
 
-    async def get(
-        self, resource: str, caller: Caller, *, stale: bool, priority: Priority = Priority.ORDINARY
-    ) -> GetResult:
-        """Look up a lock. A `stale` read is answered from this node's own state."""
-        reply = await self._call(caller, priority, Op.GET, resource, stale)
-        reply.expect(Status.OK)
-        return GetResult(reply.lock(), reply.read(answers.LockFound).age_ms)
+    async def get(self, request: DescribeRequest, caller: Caller) -> GetResult:
+        """Return a name's oldest holder, and a page of its holders and queue.
+
+        A `stale` read is answered from this node's own state.
+        """
+        with self._connected(caller, Priority.ORDINARY) as (connection, until_s):
+            page = await describe(connection, request, until_s=until_s)
+            lock = next(iter(page.holders), None)
+            if request.cursor or (lock is None and page.cursor):
+                lock, _ = await get(
+                    connection, request.resource, stale=request.stale, until_s=until_s
+                )
+            return GetResult(lock, page)
+
+    async def leader(self, resource: str, caller: Caller, *, stale: bool) -> LeaderResult:
+        """Return the leader of an election: the lock's holder, unless that is an offer that was not taken up."""
+        holders, age_ms = await self._oldest_holders(
+            resource, caller, Priority.ORDINARY, count=1, stale=stale
+        )
+        return LeaderResult(next((one for one in holders if not one.offer), None), age_ms)
+
+    async def _oldest_holders(
+        self, resource: str, caller: Caller, priority: Priority, *, count: int, stale: bool = False
+    ) -> tuple[list[LockInfo], int]:
+        with self._connected(caller, priority) as (connection, until_s):
+            return await find_holders(
+                connection, resource, count=count, stale=stale, until_s=until_s
+            )
+
+    async def watch(self, request: WatchRequest, caller: Caller) -> LocalWatch:
+        """Open a watch, which the gateway must close."""
+        watch = LocalWatch(self._connect(caller, Priority.WAIT), self._cluster_id())
+        try:
+            await watch.open(request)
+        except BaseException:
+            watch.close()
+            raise
+        return watch
 
     async def list_locks(self, request: ListRequest, caller: Caller) -> LockPage:
         """Return a page of locks.
@@ -228,12 +304,20 @@ class LocalClient:
         caller.conn = connection.tag
         return connection
 
-    async def _call(self, caller: Caller, priority: Priority, op: Op, *fields: object) -> Reply:
+    @contextmanager
+    def _connected(
+        self, caller: Caller, priority: Priority
+    ) -> Iterator[tuple[LocalConnection, float]]:
+        """Yield a connection for one operation, and the time by which that must be answered."""
         connection = self._connect(caller, priority)
         try:
-            return await connection.call(op, *fields, until_s=self.clock() + ANSWER_TIMEOUT_S)
+            yield connection, self.clock() + ANSWER_TIMEOUT_S
         finally:
             connection.finish()
+
+    async def _call(self, caller: Caller, priority: Priority, op: Op, *fields: object) -> Reply:
+        with self._connected(caller, priority) as (connection, until_s):
+            return await connection.call(op, *fields, until_s=until_s)
 
     def _nonce_of(self, key: str, caller: Caller) -> bytes:
         """Derive a session nonce from an idempotency key, identically on every node of the cluster.

@@ -10,18 +10,19 @@ from typing import Any, NamedTuple
 
 from raftlock.gateways.local.errors import (
     InvalidCredentials,
+    LeaderTooOld,
     NotServed,
     refusal_of,
     renewal_refusal_of,
 )
-from raftlock.gateways.local.model import Caller, LockInfo
+from raftlock.gateways.local.model import Caller
 from raftlock.gateways.ports import LocalNode
 from raftlock_wire.answers import (
     Answer,
+    BadRequest,
     Goodbye,
     LeaseAnswer,
     LeaseState,
-    LockFound,
     NoQuorum,
     Overloaded,
     Pushed,
@@ -40,7 +41,8 @@ ATTEMPT_TIMEOUT_S = 2.0
 BACKOFF_MIN_S = 0.01
 BACKOFF_MAX_S = 0.5
 EVENTS_MAX = 64
-"""Older events are dropped. That is safe, because a waiting acquire detects missed events and asks again."""
+"""Older events are dropped. A waiting acquire detects that and asks again, and a watch ends."""
+UPGRADING = "this request needs a newer release on every node of the cluster; finish the upgrade"
 
 _HELLO_ID = 1
 _RETRY = frozenset({int(Status.NO_QUORUM), int(Status.UNKNOWN), int(Status.OVERLOADED)})
@@ -76,11 +78,6 @@ class Reply(NamedTuple):
             raise renewal_refusal_of(item)
         return LeaseState.from_array(item).ttl_ms
 
-    def lock(self) -> LockInfo | None:
-        """Return the lock in an OK answer to a get."""
-        info: Any = self.read(LockFound).lock
-        return None if info is None else LockInfo.from_wire(info)
-
 
 class LocalConnection:
     """A `ClientPort` for one operation. Call `open` first and `finish` last."""
@@ -99,11 +96,12 @@ class LocalConnection:
         self.wanted = True
         self.tag = 0
         self._credentials = caller.credentials
-        self._clock = clock
+        self.clock = clock
         self._jitter = jitter
         self._next_id = _HELLO_ID
         self._pending: dict[int, asyncio.Future[Array | None]] = {}
         self._events: deque[Array] = deque(maxlen=EVENTS_MAX)
+        self.dropped_events = False
         self._event_arrived = asyncio.Event()
         self.closed_because = ""
         """Why the connection was closed, or "" while it is open."""
@@ -157,6 +155,7 @@ class LocalConnection:
         if Pushed.from_array(event).code == Event.GOODBYE:
             self.closed_because = Goodbye.from_array(event).text
             return
+        self.dropped_events |= len(self._events) == EVENTS_MAX
         self._events.append(event)
         self._event_arrived.set()
 
@@ -172,10 +171,10 @@ class LocalConnection:
         unknown = False
         why = "the cluster did not respond"
         retry_after_ms = 0
-        first_sent_s = self._clock()
+        first_sent_s = self.clock()
         while not self.closed_because:
             attempts += 1
-            sent_s = self._clock()
+            sent_s = self.clock()
             array = await self._attempt(op, fields, _attempt_timeout_s(sent_s, until_s))
             if self._credentials_refused:
                 raise InvalidCredentials(unknown=False, why=self.closed_because)
@@ -185,6 +184,8 @@ class LocalConnection:
                 reply = Reply(
                     array, Status(head.status), head.final, first_sent_s, sent_s, attempts
                 )
+                if reply.status is Status.BAD_REQUEST and reply.read(BadRequest).field == "code":
+                    raise LeaderTooOld(unknown=unknown, why=UPGRADING)
                 if not _needs_retry(reply):
                     return reply
             pause_s = backoff_s * (0.5 + self._jitter())
@@ -194,7 +195,7 @@ class LocalConnection:
             else:
                 why, retry_after_ms = _why_not_taken(reply)
                 pause_s = max(pause_s, retry_after_ms / 1_000)
-            if until_s is not None and self._clock() + pause_s >= until_s:
+            if until_s is not None and self.clock() + pause_s >= until_s:
                 break
             backoff_s = min(backoff_s * 2, BACKOFF_MAX_S)
             await asyncio.sleep(pause_s)
@@ -261,7 +262,8 @@ def _why_not_taken(reply: Reply) -> tuple[str, int]:
     """Return the reason, and the milliseconds to wait before a retry."""
     if reply.status is Status.OVERLOADED:
         answer = reply.read(Overloaded)
-        return f"overloaded ({answer.reason})", answer.retry_after_ms
+        why = UPGRADING if answer.reason == "version" else f"overloaded ({answer.reason})"
+        return why, answer.retry_after_ms
     if reply.status is Status.NO_QUORUM:
         return reply.read(NoQuorum).why, 0
     return "this node is no longer the leader", 0

@@ -5,9 +5,11 @@
 
 from typing import Any, ClassVar
 
-from raftlock.gateways.local.model import Holder
+from raftlock.gateways.local.model import Forcing, Holder
 from raftlock_wire import answers
 from raftlock_wire.status import Status
+
+_NOT_HELD = "the token does not hold the lock; stop any work that relies on it"
 
 
 class NotServed(Exception):
@@ -37,6 +39,19 @@ class WaitUnconfirmed(NotServed):
     """The wait of an acquire with an idempotency key is over, but the cluster has not said how it ended."""
 
 
+class LeaderTooOld(NotServed):
+    """The leader runs a release that does not know the request."""
+
+
+class WatchClosed(Exception):
+    """The node has ended a watch."""
+
+    def __init__(self, cause: str, why: str) -> None:
+        super().__init__(f"{cause}: {why}")
+        self.cause = cause
+        self.why = why
+
+
 class Refused(Exception):
     """The cluster refused the request."""
 
@@ -51,8 +66,10 @@ class Refused(Exception):
 class Contended(Refused):
     """Another grant was in the way."""
 
-    def __init__(self, why: str, holder: Holder | None = None) -> None:
+    def __init__(self, why: str, holder: Holder | None = None, resource: str | None = None) -> None:
         super().__init__(why)
+        self.resource = resource
+        """The name that was in the way, if it is known."""
         self.holder = holder
         """None if it is unknown, or if the lock is between two holders."""
 
@@ -69,13 +86,22 @@ class WaitTimedOut(Contended):
     code = "timeout"
 
 
-class NotHeld(Refused):
+class GrantRefused(Refused):
+    """A grant cannot be used any longer."""
+
+    def __init__(self, why: str, forcing: Forcing | None = None) -> None:
+        super().__init__(why if forcing is None else f"{why} ({forcing})")
+        self.forcing = forcing
+        """None unless it was force-released, and the cluster remembers by whom."""
+
+
+class NotHeld(GrantRefused):
     """The token does not hold the lock."""
 
     code = "not-held"
 
-    def __init__(self, why: str, current_token: int) -> None:
-        super().__init__(why)
+    def __init__(self, why: str, current_token: int, forcing: Forcing | None = None) -> None:
+        super().__init__(why, forcing)
         self.current_token = current_token
         """0 if the lock is free."""
 
@@ -84,10 +110,26 @@ class GrantLost(NotHeld):
     """An earlier attempt of this acquire succeeded, but its grant has since ended."""
 
 
-class ForceReleased(Refused):
+class ForceReleased(GrantRefused):
     """The grant was force-released and lasts only until its lease expires."""
 
     code = "ending"
+
+
+class SeveralHolders(Refused):
+    """A force-release does not say which of several holders it means."""
+
+    code = "several-holders"
+
+
+class StaleSerial(Refused):
+    """A change of metadata with this serial or a later one has already been made."""
+
+    code = "stale-serial"
+
+    def __init__(self, serial: int) -> None:
+        super().__init__(f"the metadata was not changed, because it already has serial {serial}")
+        self.serial = serial
 
 
 class Cancelled(Refused):
@@ -140,12 +182,7 @@ def refusal_of(answer: tuple[Any, ...]) -> Refused:
     """Return the error for an answer that refuses a request, or one attempt of it."""
     match status := Status(answers.Answer.from_array(answer).status):
         case Status.HELD:
-            held = answers.Held.from_array(answer)
-            if not held.token:
-                return Held("the lock is being handed over to the next waiter")
-            return Held(
-                f"held by {held.owner!r}", Holder(held.owner, held.token, held.since_wall_us)
-            )
+            return _held(answer)
         case Status.NOT_HELD:
             why = "the lock that this request acquired has since been released or has expired"
             return GrantLost(why, answers.GrantOver.from_array(answer).token)
@@ -171,15 +208,35 @@ def refusal_of(answer: tuple[Any, ...]) -> Refused:
             return InvalidRequest(f"refused with {status.name}")
 
 
+def _held(answer: tuple[Any, ...]) -> Held:
+    held = answers.Held.from_array(answer)
+    holder = Holder(held.owner, held.token, held.since_wall_us) if held.token else None
+    if len(answer) < len(answers.ClaimHeld.__struct_fields__):
+        if holder is None:
+            return Held("the lock is being handed over to the next waiter")
+        return Held(f"held by {held.owner!r}", holder)
+    resource = answers.ClaimHeld.from_array(answer).resource
+    if holder is None:
+        return Held(f"others are already waiting for {resource!r}", None, resource)
+    return Held(f"{resource!r} is held by {held.owner!r}", holder, resource)
+
+
+def not_held(answer: tuple[Any, ...]) -> NotHeld:
+    """Return the error for a NOT_HELD answer to a request that names a grant."""
+    token = answers.NotHeld.from_array(answer).token
+    return NotHeld(_NOT_HELD, token, Forcing.within(answer, answers.ForcedOut))
+
+
 def renewal_refusal_of(item: tuple[Any, ...]) -> Refused:
     """Return the error for one refused lease in the answer to a renewal."""
     match status := Status(answers.LeaseAnswer.from_array(item).status):
         case Status.NOT_HELD:
-            why = "the token does not hold the lock; stop any work that relies on it"
-            return NotHeld(why, answers.LeaseNotHeld.from_array(item).token)
+            token = answers.LeaseNotHeld.from_array(item).token
+            return NotHeld(_NOT_HELD, token, Forcing.within(item, answers.LeaseForcedOut))
         case Status.ENDING:
             return ForceReleased(
-                "the lock was force-released and cannot be renewed; stop before its lease expires"
+                "the lock was force-released and cannot be renewed; stop before its lease expires",
+                Forcing.within(item, answers.LeaseEnding),
             )
         case Status.FORBIDDEN:
             return Forbidden(answers.LeaseForbidden.from_array(item).why)

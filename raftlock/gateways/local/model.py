@@ -4,8 +4,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
+from raftlock_wire.answers import Record
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
+from raftlock_wire.watching import Cursor
 
 
 @dataclass(slots=True, kw_only=True)
@@ -21,15 +23,34 @@ class Caller:
     """Set by the client to the ID of its latest connection, which both follower and leader log at debug level."""
 
 
-class AcquireRequest(NamedTuple):
-    """The lock to acquire, and on what terms."""
+class Claim(NamedTuple):
+    """What an acquire asks of one name (P1). By default it is an exclusive lock."""
 
     resource: str
+    weight: int = 1
+    limit: int = 1
+    """0 for a shared lock."""
+
+    @property
+    def exclusive(self) -> bool:
+        """Return whether it admits no other holder."""
+        return self.limit == 1
+
+
+class AcquireRequest(NamedTuple):
+    """The names to acquire, all or none, and on what terms."""
+
+    claims: tuple[Claim, ...]
     owner: str
     ttl_ms: int
     wait_ms: int
     """0 to fail at once if the lock is held."""
     metadata: dict[str, str] | None
+
+    @property
+    def resource(self) -> str:
+        """Return the first name, which stands for the grant (P3)."""
+        return self.claims[0].resource
 
 
 class Grant(NamedTuple):
@@ -44,10 +65,36 @@ class ForceReleaseRequest(NamedTuple):
 
     resource: str
     token: int | None
-    """None for whichever grant holds the lock."""
+    """None for whichever grant holds the lock, if only one does."""
     reason: str
     now: bool
     """Whether to free the lock at once, instead of when its lease expires."""
+
+
+class MetadataRequest(NamedTuple):
+    """The new metadata of a grant."""
+
+    grant: Grant
+    metadata: dict[str, str] | None
+    serial: int | None
+    """The change's number. None for the next one."""
+
+
+class DescribeRequest(NamedTuple):
+    """Selects a page of a name's holders and queue. The fields are those of DESCRIBE, in order."""
+
+    resource: str
+    cursor: str
+    limit: int
+    stale: bool
+
+
+class WatchRequest(NamedTuple):
+    """What to watch. The fields are those of WATCH after its number, in order."""
+
+    prefix: bool
+    name: str
+    after: Cursor | None
 
 
 class ListRequest(NamedTuple):
@@ -117,6 +164,11 @@ class LockInfo(NamedTuple):
     metadata: dict[str, str] | None
     waiters: int
     expires_in_ms: int | None
+    # GET and the lists of oldest holders do not state the rest.
+    weight: int = 1
+    limit: int = 1
+    names: int = 1
+    offer: bool = False
 
     @classmethod
     def from_wire(cls, info: Sequence[Any]) -> Self:
@@ -125,13 +177,95 @@ class LockInfo(NamedTuple):
         return cls(resource, GrantState(state), *rest)
 
 
-class GetResult(NamedTuple):
-    """The state of one lock."""
+class Forcing(NamedTuple):
+    """Who force-released a grant, and why. The fields are those of the protocol, in order."""
 
-    lock: LockInfo | None
-    """None if the lock is free."""
+    token: int
+    owner: str
+    """Of the grant."""
+    principal: str
+    address: str
+    reason: str
+    wall_us: int
+
+    @classmethod
+    def from_wire(cls, array: Sequence[Any]) -> Self:
+        """Decode a forcing, ignoring any fields that a newer leader appends."""
+        return cls._make(array[: len(cls._fields)])
+
+    @classmethod
+    def within(cls, array: Sequence[Any], kind: type[Record]) -> Self | None:
+        """Return the forcing of an answer that is of this kind if it has one."""
+        at = kind.__struct_fields__.index("forcing")
+        return cls.from_wire(array[at]) if len(array) > at else None
+
+    def __str__(self) -> str:
+        by = f"{self.principal!r} at {self.address}" if self.principal else self.address
+        return f"force-released by {by}: {self.reason!r}"
+
+
+class Description(NamedTuple):
+    """A page of a name's holders and queue, with the totals of all pages."""
+
+    holder_count: int
+    weight: int
+    limit: int
+    """The smallest that a holder has stated, or 0."""
+    waiters: int
+    holders: list[LockInfo]
+    queue: list[LockInfo]
+    forcings: list[Forcing]
+    cursor: str
+    """Empty on the last page."""
     age_ms: int
     """How stale the answer may be."""
+
+    @classmethod
+    def from_wire(cls, answer: Any) -> Self:
+        """Convert the answer to a DESCRIBE, whose nested records are still arrays."""
+        infos = [LockInfo.from_wire(info) for info in answer.locks]
+        return cls(
+            holder_count=answer.holders,
+            weight=answer.weight,
+            limit=answer.limit,
+            waiters=answer.waiters,
+            holders=[info for info in infos if info.state is not GrantState.WAITING],
+            queue=[info for info in infos if info.state is GrantState.WAITING],
+            forcings=[Forcing.from_wire(array) for array in answer.forcings],
+            cursor=answer.cursor,
+            age_ms=answer.age_ms,
+        )
+
+    @classmethod
+    def of_one(cls, lock: LockInfo | None, age_ms: int) -> Self:
+        """Describe a name by a GET from a leader that has only exclusive locks."""
+        if lock is None:
+            return cls(0, 0, 0, 0, [], [], [], "", age_ms)
+        holder = lock._replace(offer=lock.state is GrantState.OFFERED)
+        return cls(1, 1, 1, lock.waiters, [holder], [], [], "", age_ms)
+
+
+class GetResult(NamedTuple):
+    """The state of one name."""
+
+    lock: LockInfo | None
+    """The oldest holder, or None if there is none."""
+    page: Description
+
+
+class LeaderResult(NamedTuple):
+    """The state of an election."""
+
+    leader: LockInfo | None
+    age_ms: int
+
+
+class ReleaseResult(NamedTuple):
+    """The outcome of a release."""
+
+    released: bool
+    """Whether the token held the lock until now."""
+    forcing: Forcing | None = None
 
 
 class LockPage(NamedTuple):
@@ -150,6 +284,7 @@ class CheckResult(NamedTuple):
     """OK, OFFERED or NOT_HELD."""
     current_token: int
     """0 if the lock is free."""
+    forcing: Forcing | None = None
 
     @property
     def held(self) -> bool:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from raftlock.gateways.local.errors import NotServed, Refused
-from raftlock.gateways.local.model import AcquireRequest, Caller
+from raftlock.gateways.local.model import AcquireRequest, Caller, Claim
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
 from tests.unit.replica.simulated import SESSION, TOKEN, ScriptedCore
@@ -21,8 +21,8 @@ UNKNOWN = (Status.UNKNOWN, False)
 NOT_ATTACHED = (Status.BAD_REQUEST, False, "session", "7 is not attached on this connection")
 
 
-def order(*, wait_s: int = 0, ttl_ms: int = 10_000) -> AcquireRequest:
-    return AcquireRequest("r", "me", ttl_ms, wait_s * 1_000, None)
+def order(*claims: Claim, wait_s: int = 0, ttl_ms: int = 10_000) -> AcquireRequest:
+    return AcquireRequest(claims or (Claim("r"),), "me", ttl_ms, wait_s * 1_000, None)
 
 
 async def ends(task: asyncio.Task[Any], core: ScriptedCore) -> None:
@@ -41,3 +41,7 @@ async def until_asked(core: ScriptedCore, name: str) -> None:
 def info(*, session: int, token: int = TOKEN, state: int = 0) -> tuple[Any, ...]:
     granted_us = 1_700_000_000_000_000
     return ("r", state, token, 5, "me", session, 0, 1, 10_000, granted_us, "", "", None, 0, 900)
+
+
+def described(*infos: object, cursor: str = "") -> tuple[Any, ...]:
+    return (Status.OK, True, 0, len(infos), len(infos), 0, 0, infos, cursor, ())

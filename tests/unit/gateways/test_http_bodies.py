@@ -8,13 +8,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.gateways.http import bodies
+from raftlock.gateways.http import bodies, queries
 from raftlock.gateways.http.locks import answer
-from raftlock.gateways.http.openapi import SCHEMAS
 from raftlock.gateways.http.problems import Problem, bad_field
-from raftlock.gateways.local.model import AcquireRequest, ForceReleaseRequest, Grant, ListRequest
+from raftlock.gateways.http.schemas import SCHEMAS
+from raftlock.gateways.local.acquire import acquire_fields
+from raftlock.gateways.local.model import (
+    AcquireRequest,
+    Claim,
+    ForceReleaseRequest,
+    Grant,
+    ListRequest,
+)
 from raftlock_wire.checks import check_request
-from raftlock_wire.messages import ListBy, Op
+from raftlock_wire.codec import pack, unpack
+from raftlock_wire.messages import ListBy
 
 ACQUIRE: dict[str, Any] = {"resourceId": "order:1", "ttl": 30, "clientId": "me"}
 JSON = st.recursive(
@@ -40,9 +48,9 @@ def test_an_acquire_as_people_write_it() -> None:
     waiting = bodies.acquire_order({**ACQUIRE, "blocking": True})
 
     assert (plain, full, waiting) == (
-        AcquireRequest("order:1", "me", 30_000, 0, None),
-        AcquireRequest("order:1", "me", 250, 1_500, {"a": "b"}),
-        AcquireRequest("order:1", "me", 30_000, 30_000, None),
+        AcquireRequest((Claim("order:1"),), "me", 30_000, 0, None),
+        AcquireRequest((Claim("order:1"),), "me", 250, 1_500, {"a": "b"}),
+        AcquireRequest((Claim("order:1"),), "me", 30_000, 30_000, None),
     )
 
 
@@ -77,7 +85,7 @@ def test_a_wrong_field_is_named(field: str, value: Any) -> None:
     assert field_refused({**ACQUIRE, field: value}) == field
 
 
-PLAIN = AcquireRequest("order:1", "me", 30_000, 0, None)
+PLAIN = AcquireRequest((Claim("order:1"),), "me", 30_000, 0, None)
 NULLS = dict.fromkeys(("blocking", "timeout", "metadata", "lockToken", "now", "comment"))
 GRANTED = {"success": True, "lockToken": 7, "lockId": "order:1#7", "ttl": 30.0, "expiresAt": 1, "expiresInMs": 1}  # fmt: skip
 
@@ -116,9 +124,9 @@ def test_an_answer_may_be_sent_back(schema: str) -> None:
 
 def test_unused_parameters_of_a_list_may_be_empty() -> None:
     """As a form sends them; `True` is how Python's HTTP clients write a boolean."""
-    query = bodies.query_of("prefix=&owner=me&cursor=&limit=&stale=True")
+    query = queries.query_of("prefix=&owner=me&cursor=&limit=&stale=True")
 
-    assert bodies.page(query) == ListRequest(ListBy.OWNER, "me", "", 100, True)
+    assert queries.page(query) == ListRequest(ListBy.OWNER, "me", "", 100, True)
 
 
 @pytest.mark.parametrize("field", ["resourceId", "ttl", "clientId"])
@@ -140,7 +148,8 @@ def test_whatever_is_let_in_the_core_takes(extra: dict[str, Any]) -> None:
         order = bodies.acquire_order({**ACQUIRE, **extra})
     except Problem:
         return
-    check_request((int(Op.ACQUIRE), 1, 1, 0, 1, *order))
+    op, *fields = acquire_fields(1, order)
+    check_request(unpack(pack((int(op), 1, *fields))))
 
 
 @pytest.mark.parametrize(
@@ -192,14 +201,14 @@ def test_a_grant_is_a_resource_and_a_token() -> None:
 )
 def test_a_resource_in_a_path_is_percent_encoded(raw: str, name: str) -> None:
     """Any name fits into a path, slashes included."""
-    assert bodies.resource_in_path(raw) == name
+    assert queries.resource_in_path(raw) == name
 
 
 @pytest.mark.parametrize("raw", ["", "%FF", "x" * 513, "%ED%A0%80"])
 def test_a_path_that_is_no_name_is_refused(raw: str) -> None:
     """Bytes that are no UTF-8, and names too long, are refused."""
     with pytest.raises(Problem) as refused:
-        bodies.resource_in_path(raw)
+        queries.resource_in_path(raw)
 
     assert refused.value.extra["field"] == "resourceId"
 
@@ -208,15 +217,15 @@ def test_a_query_is_decoded_as_a_form_is() -> None:
     """A plus is a space, unless it is encoded; a name without a value is empty."""
     raw = "prefix=a+b%2B%26%C3%A9&owner=&stale"
 
-    assert bodies.query_of(raw) == {"prefix": "a b+&é", "owner": "", "stale": ""}
+    assert queries.query_of(raw) == {"prefix": "a b+&é", "owner": "", "stale": ""}
 
 
 def test_a_page_of_a_list() -> None:
     """By prefix unless by owner; 100 locks unless it says otherwise."""
     assert [
-        bodies.page({}),
-        bodies.page({"prefix": "a", "limit": "5", "cursor": "ab", "stale": "true"}),
-        bodies.page({"owner": "me"}),
+        queries.page({}),
+        queries.page({"prefix": "a", "limit": "5", "cursor": "ab", "stale": "true"}),
+        queries.page({"owner": "me"}),
     ] == [
         ListRequest(ListBy.PREFIX, "", "", 100, False),
         ListRequest(ListBy.PREFIX, "a", "ab", 5, True),
@@ -235,12 +244,14 @@ def test_a_page_of_a_list() -> None:
         ({"cursor": "x" * 1_025}, "cursor"),
         ({"prefix": "\ud800"}, "prefix"),
         ({"page": "1"}, "page"),
+        ({"show": "all"}, "show"),
+        ({"show": "waiters", "prefix": "a"}, "owner"),
     ],
 )
 def test_a_wrong_query_is_named(query: dict[str, str], field: str) -> None:
     """A list's query is checked like a body."""
     with pytest.raises(Problem) as refused:
-        bodies.page(query)
+        queries.page(query)
 
     assert refused.value.extra["field"] == field
 

@@ -122,7 +122,7 @@ async def test_a_bug_is_a_problem_with_the_requests_id(
     [
         ("GET", "/nowhere", "", 404, "not-found"),
         ("DELETE", "/api/v1/locks/acquire", "", 405, "method-not-allowed"),
-        ("POST", "/api/v1/locks/acquire", "x" * 20_000, 413, "too-large"),
+        ("POST", "/api/v1/locks/acquire", "x" * 300_000, 413, "too-large"),
         ("POST", "/api/v1/locks/acquire", "{", 400, "bad-request"),
         ("POST", "/api/v1/locks/acquire", '{"ttl": NaN}', 400, "bad-request"),
         ("POST", "/api/v1/locks/acquire", "[" * 16_000, 400, "bad-request"),

@@ -11,16 +11,20 @@ from raftlock.gateways.local.model import (
     AuditPage,
     AuditRequest,
     CheckResult,
+    DescribeRequest,
+    Description,
     ForceReleaseRequest,
     ForceReleaseResult,
     GetResult,
     Grant,
     Lease,
     ListRequest,
+    MetadataRequest,
+    ReleaseResult,
 )
 from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
-from tests.unit.gateways.local_requests import CALLER, info
+from tests.unit.gateways.local_requests import CALLER, described, info
 from tests.unit.replica.simulated import TOKEN, ScriptedCore, gateway, run
 
 GRANT = Grant("r", TOKEN)
@@ -33,7 +37,10 @@ OPERATIONS: dict[str, Operation] = {
     "renew": lambda client: client.renew(GRANT, CALLER),
     "release": lambda client: client.release(GRANT, CALLER),
     "check": lambda client: client.check(GRANT, CALLER),
-    "get": lambda client: client.get("r", CALLER, stale=False),
+    "describe": lambda client: client.get(DescribeRequest("r", "", 10, False), CALLER),
+    "change_metadata": lambda client: client.change_metadata(
+        MetadataRequest(GRANT, {}, None), CALLER
+    ),
     "list": lambda client: client.list_locks(ListRequest(ListBy.PREFIX, "", "", 10, False), CALLER),
     "force_release": lambda client: client.force_release(
         ForceReleaseRequest("r", 5, "stuck", False), CALLER
@@ -64,11 +71,15 @@ def outcome(name: str, *answers: tuple[Any, ...]) -> Any:
             Lease("r", TOKEN, 110 - 0.105, 10_000),
         ),
         ("renew", (*OK, [(Status.OK, None, 5, 0, 0)]), Lease("r", TOKEN, None, 0)),
-        ("release", OK, True),
-        ("release", NOT_HELD, False),
+        ("release", OK, ReleaseResult(True)),
+        ("release", NOT_HELD, ReleaseResult(False)),
         ("check", OK, CheckResult(Status.OK, TOKEN)),
         ("check", NOT_HELD, CheckResult(Status.NOT_HELD, 77)),
-        ("get", (*OK, 3, None), GetResult(None, age_ms=3)),
+        (
+            "describe",
+            (*OK, 3, 0, 0, 0, 0, (), "", ()),
+            GetResult(None, Description.of_one(None, 3)),
+        ),
         ("force_release", OK, ForceReleaseResult(5, ended=True)),
         ("force_release", NOT_HELD, ForceReleaseResult(5, ended=False)),
         ("audit_read", (*OK, 9, (), 4, 2, False, (), "later"), AuditPage(9, (), 4, 2, False, ())),
@@ -127,7 +138,9 @@ def test_a_force_release_without_a_token_pins_the_current_one(
     lock: object, tokens: list[int]
 ) -> None:
     """Every retry names the same grant, so none can end the next holder's."""
-    core = ScriptedCore(get=[(*OK, 0, lock)], force_release=[(Status.UNKNOWN, False), OK])
+    core = ScriptedCore(
+        describe=[described(*[lock] * bool(lock))], force_release=[(Status.UNKNOWN, False), OK]
+    )
 
     async def main() -> ForceReleaseResult:
         return await gateway(core).force_release(

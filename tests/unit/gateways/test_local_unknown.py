@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from raftlock.gateways.local.errors import Held, NotServed
-from raftlock.gateways.local.model import AcquireRequest, Caller
+from raftlock.gateways.local.model import AcquireRequest, Caller, Claim
 from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
 from tests.unit.replica.simulated import TOKEN, ScriptedCore, gateway, run
@@ -37,7 +37,7 @@ def test_what_the_log_has_is_never_called_not_taken(
 
     async def main() -> NotServed:
         core = ScriptedCore(**scripts)
-        order = AcquireRequest("r", "me", 3_600_000, 30_000, None)
+        order = AcquireRequest((Claim("r"),), "me", 3_600_000, 30_000, None)
         caller = Caller(address="10.0.0.9:1", credentials=None)
         task = asyncio.create_task(gateway(core).acquire(order, key=key, caller=caller))
         while "acquire" not in core.names:
@@ -57,7 +57,7 @@ def test_when_to_come_again_is_said_of_what_is_unknown_too() -> None:
 
     async def main() -> NotServed:
         core = ScriptedCore(acquire=[GRANTED], renew=[OVERLOADED])
-        order = AcquireRequest("r", "me", 10_000, 0, None)
+        order = AcquireRequest((Claim("r"),), "me", 10_000, 0, None)
         caller = Caller(address="10.0.0.9:1", credentials=None)
         with pytest.raises(NotServed) as failed:
             await gateway(core).acquire(order, key="k", caller=caller)
@@ -73,7 +73,7 @@ def test_a_lock_between_two_holders_is_held_by_nobody() -> None:
 
     async def main() -> Held:
         core = ScriptedCore(acquire=[(Status.HELD, True, 0, "", 0, 0)])
-        order = AcquireRequest("r", "me", 10_000, 0, None)
+        order = AcquireRequest((Claim("r"),), "me", 10_000, 0, None)
         caller = Caller(address="10.0.0.9:1", credentials=None)
         with pytest.raises(Held) as refused:
             await gateway(core).acquire(order, key=None, caller=caller)

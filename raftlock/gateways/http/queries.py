@@ -1,0 +1,111 @@
+"""Parses and validates the paths and query strings of reads. Invalid input raises a `Problem`."""
+
+import contextlib
+from collections.abc import Mapping
+from urllib.parse import parse_qsl, unquote_to_bytes
+
+from raftlock.gateways.http.fields import BOOLEAN, NAME, OWNER, check_text, only, show, up_to
+from raftlock.gateways.http.problems import bad_field
+from raftlock.gateways.local.model import DescribeRequest, ListRequest, WatchRequest
+from raftlock_wire import limits
+from raftlock_wire.errors import BadField
+from raftlock_wire.messages import ListBy
+from raftlock_wire.watching import Cursor
+
+PAGE_LIMIT_DEFAULT = 100
+LISTS = {
+    "oldest": {"prefix": ListBy.PREFIX, "owner": ListBy.OWNER},
+    "holders": {"prefix": ListBy.HOLDERS_BY_PREFIX, "owner": ListBy.HOLDERS_BY_OWNER},
+    "waiters": {"owner": ListBy.WAITERS_BY_OWNER},
+}
+"""The list for each value of `show`, by its filter."""
+FROM_THE_HOLDERS = "start"
+"""The event ID of a reader that does not have all the holders yet."""
+EVENT_ID = f"the id of an event, CLUSTER:INDEX:POSITION or {FROM_THE_HOLDERS}"
+
+
+def resource_in_path(raw: str) -> str:
+    """Return the resource of a percent-encoded path segment."""
+    try:
+        name = unquote_to_bytes(raw).decode()
+    except UnicodeDecodeError:
+        raise bad_field("resourceId", "not valid UTF-8", NAME) from None
+    check_text(name, "resourceId", limits.RESOURCE_SIZE_MAX, NAME)
+    return name
+
+
+def query_of(raw: str) -> dict[str, str]:
+    """Decode a query string, refusing invalid UTF-8. aiohttp would substitute U+FFFD, which names a different lock."""
+    try:
+        return dict(parse_qsl(raw, keep_blank_values=True, errors="strict"))
+    except UnicodeDecodeError:
+        raise bad_field("query", "not valid UTF-8", "percent-encoded UTF-8") from None
+
+
+def page(query: Mapping[str, str]) -> ListRequest:
+    """Read the query of a list."""
+    only(query, ("prefix", "owner", "cursor", "limit", "stale", "show"))
+    if "prefix" in query and "owner" in query:
+        # A form or a template sends its unused parameters empty.
+        query = {name: text for name, text in query.items() if text}
+    if "prefix" in query and "owner" in query:
+        raise bad_field("owner", "filter by prefix or by owner, not both", OWNER)
+    name = "owner" if "owner" in query else "prefix"
+    what = query.get(name, "")
+    check_text(what, name, limits.RESOURCE_SIZE_MAX, NAME, low=0)
+    shown = query.get("show") or "oldest"
+    if shown not in LISTS:
+        raise bad_field("show", f"{show(shown)} is not allowed", ", ".join(LISTS))
+    if name not in LISTS[shown]:
+        raise bad_field("owner", f"show={shown} requires it", OWNER)
+    return ListRequest(LISTS[shown][name], what, *_paging(query))
+
+
+def description(resource: str, query: Mapping[str, str]) -> DescribeRequest:
+    """Read the query of a get."""
+    return DescribeRequest(resource, *_paging(query))
+
+
+def _paging(query: Mapping[str, str]) -> tuple[str, int, bool]:
+    cursor = query.get("cursor", "")
+    check_text(cursor, "cursor", limits.CURSOR_SIZE_MAX, "the cursor from the previous page", low=0)
+    limit = number(query.get("limit") or str(PAGE_LIMIT_DEFAULT), "limit", limits.LIST_PAGE_MAX)
+    return cursor, limit, stale(query)
+
+
+def watch(query: Mapping[str, str], last_event_id: str | None) -> WatchRequest:
+    """Read the query of a watch. Last-Event-ID overrides `after`, which stays in the URL on a reconnect."""
+    only(query, ("resource", "prefix", "after"))
+    is_prefix = "prefix" in query and not query.get("resource")
+    if not is_prefix and (query.get("prefix") or "resource" not in query):
+        problem = "give either resource or prefix; an empty prefix matches every lock"
+        raise bad_field("resource", problem, NAME)
+    field = "prefix" if is_prefix else "resource"
+    check_text(query[field], field, limits.RESOURCE_SIZE_MAX, NAME, low=0 if is_prefix else 1)
+    if last_event_id:
+        return WatchRequest(is_prefix, query[field], _cursor(last_event_id, "Last-Event-ID"))
+    return WatchRequest(is_prefix, query[field], _cursor(query.get("after", ""), "after"))
+
+
+def _cursor(text: str, field: str) -> Cursor | None:
+    if text in ("", FROM_THE_HOLDERS):
+        return None
+    if text.isascii():
+        with contextlib.suppress(BadField):
+            return Cursor.parse(text)
+    raise bad_field(field, f"{show(text)} is not allowed", EVENT_ID)
+
+
+def number(text: str, field: str, high: int) -> int:
+    """Return a parameter that is an integer from 1 to `high`."""
+    if not (text.isascii() and text.isdigit() and len(text) <= 16 and 1 <= int(text) <= high):
+        raise bad_field(field, f"{show(text)} is not allowed", up_to(high))
+    return int(text)
+
+
+def stale(query: Mapping[str, str]) -> bool:
+    """Return whether the query allows a stale read from this node's own state."""
+    text = query.get("stale", "false")
+    if text.lower() not in ("true", "false"):
+        raise bad_field("stale", f"{show(text)} is not a boolean", BOOLEAN)
+    return text.lower() == "true"

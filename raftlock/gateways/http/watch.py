@@ -1,0 +1,115 @@
+"""GET /api/v1/watch: a watch as server-sent events."""
+
+import asyncio
+import contextlib
+import itertools
+import json
+from collections.abc import Iterator
+from typing import Any
+
+from aiohttp import web
+
+from raftlock.gateways.http import queries, views
+from raftlock.gateways.http.locks import NO_STORE, caller_of
+from raftlock.gateways.http.protocol import REQUEST_ID
+from raftlock.gateways.local.client import LocalClient
+from raftlock.gateways.local.errors import Overloaded, WatchClosed
+from raftlock.gateways.local.watch import Batch, LocalWatch
+from raftlock_wire import limits
+from raftlock_wire.watching import Cursor, Kind
+
+PATH = "/api/v1/watch"
+GONE, CLOSED = "gone", "closed"
+"""The events that only HTTP has."""
+RECONNECT_MS = 1_000
+EVENTS_AT_ONCE = 100
+"""Events that are encoded in one iteration of the event loop, over all streams: about a millisecond."""
+HEADERS = {
+    **NO_STORE,
+    "Content-Type": "text/event-stream",
+    # nginx would otherwise hold events back until its buffer is full.
+    "X-Accel-Buffering": "no",
+}
+
+
+class WatchHandler:
+    """The node's event streams."""
+
+    def __init__(self, client: LocalClient) -> None:
+        self._client = client
+        self._open = 0
+        self._encoding = asyncio.Lock()
+
+    def add_to(self, router: web.UrlDispatcher) -> None:
+        """Add the route."""
+        router.add_get(PATH, self.watch, allow_head=False)
+
+    async def watch(self, request: web.Request) -> web.StreamResponse:
+        """GET …?resource=&prefix=&after=."""
+        query = queries.query_of(request.rel_url.raw_query_string)
+        wanted = queries.watch(query, request.headers.get("Last-Event-ID"))
+        if self._open >= limits.HTTP_WATCHES_MAX:
+            why = f"{self._open} watches are open on this node, which is its limit over HTTP"
+            raise Overloaded(unknown=False, why=why, retry_after_ms=RECONNECT_MS)
+        self._open += 1
+        try:
+            with contextlib.closing(await self._client.watch(wanted, caller_of(request))) as watch:
+                return await self._stream(request, watch)
+        finally:
+            self._open -= 1
+
+    async def _stream(self, request: web.Request, watch: LocalWatch) -> web.StreamResponse:
+        response = web.StreamResponse(headers={**HEADERS, "X-Request-Id": request[REQUEST_ID]})
+        response.force_close()
+        try:
+            await response.prepare(request)
+            await _write(response, f"retry: {RECONNECT_MS}\n\n")
+            try:
+                while True:
+                    await self._send(response, events_of(await watch.next_batch(), watch))
+            except WatchClosed as closed:
+                await _write(response, event(CLOSED, {"cause": closed.cause, "detail": closed.why}))
+        except ConnectionError, TimeoutError:
+            # A graceful close would wait for a reader that has stopped reading.
+            if request.transport is not None:
+                request.transport.abort()
+        return response
+
+    async def _send(self, response: web.StreamResponse, events: Iterator[str]) -> None:
+        while True:
+            # Streams take turns. If all encoded a large batch at once, the node would miss its heartbeats.
+            async with self._encoding:
+                await asyncio.sleep(0)
+                some = list(itertools.islice(events, EVENTS_AT_ONCE))
+            if some:
+                await _write(response, "".join(some))
+            if len(some) < EVENTS_AT_ONCE:
+                return
+
+
+async def _write(response: web.StreamResponse, text: str) -> None:
+    async with asyncio.timeout(limits.UNREAD_MS / 1_000):
+        await response.write(text.encode())
+
+
+def events_of(batch: Batch, watch: LocalWatch) -> Iterator[str]:
+    """Yield the events of a batch, or a heartbeat if it has none."""
+    if batch.reset:
+        # The reader now forgets its holders, so it must not resume from its last cursor.
+        yield event(Kind.RESET, {"cause": batch.reset}, queries.FROM_THE_HOLDERS)
+    for change in batch.changes:
+        if batch.builds_holders:
+            yield event(GONE if change.kind == Kind.ENDED else Kind.HOLDER, views.change(change))
+        else:
+            yield event(change.kind, views.change(change), watch.cursor_after(change))
+    if batch.builds_holders and batch.cursor is not None:
+        yield event(Kind.SYNCED, {}, batch.cursor)
+    elif not batch.changes:
+        # An ID without data advances the reader's cursor, and is not dispatched.
+        yield ": alive\n\n" if batch.cursor is None else f": alive\nid: {batch.cursor}\n\n"
+
+
+def event(kind: str, data: dict[str, Any], resume_from: Cursor | str | None = None) -> str:
+    """Return one event. Its JSON is a line of ASCII, so a user's text cannot begin another field."""
+    id_line = "" if resume_from is None else f"id: {resume_from}\n"
+    return f"event: {kind}\n{id_line}data: {json.dumps({'kind': kind, **data})}\n\n"

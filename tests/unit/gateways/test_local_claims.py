@@ -1,0 +1,85 @@
+"""Claims and metadata against a scripted node: what a real cluster does too rarely to be tested."""
+
+import pytest
+
+from raftlock.gateways.local import errors
+from raftlock.gateways.local.model import Claim, DescribeRequest, Grant, MetadataRequest
+from raftlock_wire.messages import GrantState
+from raftlock_wire.status import Status
+from tests.unit.gateways.local_requests import CALLER, described, info, order
+from tests.unit.replica.simulated import SESSION, TOKEN, ScriptedCore, gateway, run
+
+SHARED = Claim("r", 1, 0)
+EXPIRED = (Status.SESSION_EXPIRED, True)
+UNKNOWN_CODE = (Status.BAD_REQUEST, False, "code", "24 is not a known request")
+
+
+def call(core, method, *arguments, **more):
+    async def main():
+        return await getattr(gateway(core), method)(*arguments, caller=CALLER, **more)
+
+    return run(main)
+
+
+def test_an_orphan_is_found_among_the_holders_of_a_shared_name():
+    pages = [described(info(session=1, token=5), cursor="next"), described(info(session=SESSION))]
+    core = ScriptedCore(acquire_claims=[EXPIRED], describe=pages)
+
+    with pytest.raises(errors.Cancelled):
+        call(core, "acquire", order(SHARED), key=None)
+
+    assert core.names[2:] == ["describe", "describe", "release"]
+    assert (core.asked[-2][3], core.asked[-1][2:]) == ("next", ("r", TOKEN))
+
+
+def test_the_search_for_an_orphan_ends_at_the_queue():
+    waiter = info(session=SESSION, token=0, state=int(GrantState.WAITING))
+    page = described(info(session=1), waiter, cursor="next")
+    core = ScriptedCore(acquire_claims=[EXPIRED], describe=[page])
+
+    with pytest.raises(errors.Cancelled):
+        call(core, "acquire", order(SHARED), key=None)
+
+    assert core.names[2:] == ["describe"]
+
+
+def test_an_orphan_with_an_exclusive_claim_is_found_by_that_name():
+    core = ScriptedCore(acquire_claims=[EXPIRED], get=[(Status.OK, True, 0, info(session=SESSION))])
+
+    with pytest.raises(errors.Cancelled):
+        call(core, "acquire", order(Claim("big", 1, 0), Claim("r")), key=None)
+
+    assert (core.names[2:], core.asked[-2][2]) == (["get", "release"], "r")
+
+
+@pytest.mark.parametrize("answer", [UNKNOWN_CODE, (Status.OVERLOADED, False, 100, "version")])
+def test_claims_during_an_upgrade_are_not_taken(answer):
+    with pytest.raises(errors.NotServed, match="finish the upgrade") as failed:
+        call(ScriptedCore(acquire_claims=[answer]), "acquire", order(SHARED), key=None)
+
+    assert not failed.value.unknown
+
+
+def test_a_get_works_under_a_leader_without_describe():
+    core = ScriptedCore(describe=[UNKNOWN_CODE], get=[(Status.OK, True, 0, info(session=8))])
+
+    lock, page = call(core, "get", DescribeRequest("r", "", 10, False))
+
+    assert (lock.token, page.holders, page.holder_count) == (TOKEN, [lock], 1)
+
+
+def test_an_offer_is_no_leader_even_when_it_is_ending():
+    offer = (*info(session=8, state=int(GrantState.ENDING)), 1, 1, 1, True)
+    core = ScriptedCore(describe=[described(offer)])
+
+    assert call(core, "leader", "r", stale=False).leader is None
+
+
+def test_a_change_of_metadata_gives_up_when_others_keep_taking_the_next_serial():
+    core = ScriptedCore(change_metadata=[(Status.HELD, True, 10 * n) for n in range(1, 20)])
+
+    with pytest.raises(errors.StaleSerial):
+        call(core, "change_metadata", MetadataRequest(Grant("r", TOKEN), {}, None))
+
+    serials = [request[4] for request in core.asked if len(request) == 6]
+    assert serials == [1, 11, 21, 31, 41, 51, 61, 71]
