@@ -20,6 +20,8 @@ async def follow(watch: Watch) -> AsyncIterator[Change]:
         try:
             async with asyncio.timeout(IDLE_CHECK_S):
                 change = await anext(watch)
+        except StopAsyncIteration:
+            return
         except TimeoutError:
             change = None
             check_stdout()

@@ -41,6 +41,15 @@ class Filter:
     waiting: bool = False
     stale: bool = False
 
+    @property
+    def can_be_watched(self) -> bool:
+        """Whether a watch of the prefix tells when the list changes, at a fair cost.
+
+        Watches do not report waiters. For an owner alone, one would fetch the whole table.
+        """
+        has_waiters = self.waiting or self.session is not None
+        return not has_waiters and (self.owner is None or self.prefix != "")
+
     async def pages(self, client: AsyncClient) -> AsyncIterator[list[LockInfo]]:
         """Yield the matching locks, a page at a time."""
         # The cluster accepts one filter. Send the most selective, and apply the others here.
@@ -100,7 +109,7 @@ def list_locks(
     per refresh.
 
     --watch refreshes at most once a second. Joining a queue changes no lock, so the number of waiters is that of
-    the last refresh, and with --waiting or --session the list is read every second.
+    the last refresh. With --waiting, --session, or --owner without --prefix, the list is read every second.
 
     \b
     Examples:
@@ -144,7 +153,7 @@ class _Trigger:
         self.reads_due = 1
         self._watch: Watch | None = None
         self._task: asyncio.Task[None] | None = None
-        if wanted.session is None and not wanted.waiting:
+        if wanted.can_be_watched:
             self._task = asyncio.create_task(self._listen(client, wanted))
 
     @property

@@ -76,11 +76,11 @@ def details_text(found: Description) -> str:
         sections.append(_fields(found.holders[0]))
     elif found.holders:
         used = f", weight {found.weight} of {found.limit}" if found.limit else ""
-        names = ("owner", "state", "token", "ttl", "age", "kind", "metadata")
+        names = ["owner", "state", "token", "ttl", "age", "kind", "metadata"]
         title = f"holders ({len(found.holders)}{used}):"
         sections.append(_section(title, _table(names, found.holders)))
     if found.queue:
-        names = ("owner", "waiting", "kind", "metadata")
+        names = ["owner", "waiting", "kind", "metadata"]
         sections.append(_section(f"queue ({len(found.queue)}):", _table(names, found.queue)))
     if found.forcings:
         lines = (f"{utc(f.time)}  {f.owner} (token {f.token}) was {f}" for f in found.forcings)
