@@ -11,14 +11,16 @@ import textwrap
 from annotationlib import Format
 from collections.abc import Callable, Iterator
 from itertools import pairwise
+from types import FunctionType, MethodType
 from typing import Any
 
 from docs.generate import table
 from raftlock import client
+from raftlock.client.terms import terms
 
 WIDTH = 100
 INTERNAL = "Internal:"
-FIRST = ("Client", "SyncLock", "AsyncClient", "Lock", "FencingGuard")
+FIRST = ("Client", "SyncLock", "AsyncClient", "Lock", "Claim", "FencingGuard")
 """The order of the main classes. Everything else follows alphabetically."""
 TWINS: dict[type, type] = {client.AsyncClient: client.Client, client.Lock: client.SyncLock}
 """An asyncio class lists by name only the members that are documented like its blocking twin's."""
@@ -26,6 +28,12 @@ SPELLED_OUT = {
     ": Tls": ": ssl.SSLContext | Callable[[], ssl.SSLContext] | None",
     "[Record]": "[dict[str, Any]]",
     "[Record,": "[dict[str, Any],",
+    ": Seconds": ": float | timedelta",
+    ": Names": ": str | Claim | Iterable[str | Claim]",
+    "[Wait,": "[tuple[str, str, str, int],",
+    "-> SyncHolding[SyncTerm]": "-> ContextManager[SyncTerm]",
+    "-> Holding[Term]": "-> AsyncContextManager[Term]",
+    "Unpack[ClientOptions]": "Any",
     "builtins.": "",
     "-> SyncHolding": "-> ContextManager[SyncLock]",
     "-> Holding": "-> AsyncContextManager[Lock]",
@@ -45,7 +53,7 @@ def sections() -> dict[str, str]:
 def _class(cls: type) -> Iterator[str]:
     yield f"## {cls.__name__}"
     yield markdown(_doc(cls))
-    if dataclasses.is_dataclass(cls):
+    if dataclasses.is_dataclass(cls) or issubclass(cls, tuple):
         yield _fields(cls)
     members = _members(cls)
     twin = _members(TWINS[cls]) if cls in TWINS else {}
@@ -84,14 +92,16 @@ def _as_on(twin: type, members: dict[str, Any]) -> str:
 
 def _members(cls: type) -> dict[str, Any]:
     """Return the public methods and properties in source order, the class's own before inherited ones."""
-    names = dict.fromkeys(name for base in cls.__mro__[:-1] for name in vars(base))
+    # What a class inherits from another exported class is documented there.
+    bases = [cls, *(base for base in cls.__mro__[1:-1] if base.__name__ not in client.__all__)]
+    names = dict.fromkeys(name for base in bases for name in vars(base))
     # The constructors of the other classes are generated, or are for the client's own use.
     constructor = cls in (client.Client, client.AsyncClient, client.FencingGuard)
     return {
         name: member
         for name in names
         if not name.startswith("_") or (name == "__init__" and constructor)
-        if inspect.isfunction(member := getattr(cls, name)) or isinstance(member, property)
+        if isinstance(member := getattr(cls, name), FunctionType | MethodType | property)
         if not _doc(member).startswith(INTERNAL)
     }
 
@@ -104,14 +114,19 @@ def _doc(subject: Any) -> str:
 
 def _signature(name: str, member: Callable[..., Any]) -> str:
     signature = inspect.signature(member, annotation_format=Format.STRING)
-    signature = signature.replace(parameters=list(signature.parameters.values())[1:])
+    parameters = list(signature.parameters.values())[0 if inspect.ismethod(member) else 1 :]
+    if parameters and parameters[-1].annotation == "Unpack[Options]":
+        options = inspect.signature(terms, annotation_format=Format.STRING).parameters.values()
+        parameters[-1:] = [each for each in options if each.kind is each.KEYWORD_ONLY]
+    signature = signature.replace(parameters=parameters)
     is_async = inspect.iscoroutinefunction(member)
     head = f"{'async ' * is_async}def {name}"
+    decorator = "@classmethod\n" * inspect.ismethod(member)
     # `max_width` alone would ignore the return annotation.
     text = signature.format(quote_annotation_strings=False)
     if len(head + _spelled_out(text)) > WIDTH:
         text = signature.format(max_width=0, quote_annotation_strings=False)
-    return head + _spelled_out(text)
+    return decorator + head + _spelled_out(text)
 
 
 def _returns(member: property) -> str:
@@ -131,7 +146,7 @@ def _fields(cls: type) -> str:
     assert isinstance(definition, ast.ClassDef)
     rows = []
     for field, after in pairwise([*definition.body, None]):
-        if isinstance(field, ast.AnnAssign):
+        if isinstance(field, ast.AnnAssign) and ast.unparse(field.annotation) != "KW_ONLY":
             doc = ast.literal_eval(after.value) if isinstance(after, ast.Expr) else ""
             if not doc:
                 raise ValueError(f"{cls.__name__}.{ast.unparse(field.target)} has no docstring")

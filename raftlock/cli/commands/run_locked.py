@@ -129,7 +129,7 @@ def lock(
       raftlock lock nightly --ttl 30s --wait 5m -- ./backup.sh --full
       raftlock lock --limit 5 --wait forever partner-api -- ./sync.sh
       raftlock lock account:1 --and account:2 --wait 5s -- ./transfer.sh
-      raftlock lock --min-hold 55m --busy-exit-code 0 --quiet hourly -- ./report.sh
+      raftlock lock --min-hold 55m --busy-exit-code 0 --quiet hourly -- ./job
 
     \b
     Exit codes, besides those of COMMAND:

@@ -3,6 +3,7 @@
 import asyncio
 import enum
 import getpass
+import itertools
 import os
 import re
 import socket
@@ -10,14 +11,14 @@ import struct
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from types import MappingProxyType
 from typing import Any
 
 import numpy as np
 import pytest
 
-from raftlock.client import AsyncClient, AuditQuestion, Client, Unavailable, arguments
+from raftlock.client import AsyncClient, AuditQuestion, Claim, Client, Unavailable, arguments
 from raftlock.client.net.connection import fetch_status, framed
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -63,6 +64,24 @@ CALLS: dict[str, Callable[[Any], object]] = {
     "metadata: 65 pairs exceed the limit of 64": lambda c: c.acquire(
         "a", metadata={str(i): "" for i in range(65)}
     ),
+    "claims: 0 given, but must be 1 to 64": lambda c: c.acquire([]),
+    "claims: 65 given, but must be 1 to 64": lambda c: c.lock(map(str, itertools.count())),
+    "claims: 'a' is named twice": lambda c: c.lock(["a", Claim("a", shared=True)]),
+    "resource: b'a' is not text": lambda c: c.acquire(b"a"),
+    "limit: 0 is not an integer from 1 to 1000000000": lambda c: c.acquire("a", limit=0),
+    "limit: True is not an integer from 1 to": lambda _: Claim("a", limit=True),
+    "weight: 9 is not an integer from 1 to 8, the limit": lambda c: c.lock("a", limit=8, weight=9),
+    "weight: 2 requires a limit": lambda c: c.acquire("a", shared=True, weight=2),
+    "limit: a shared lock has no limit": lambda c: c.acquire("a", shared=True, limit=2),
+    "with a Claim, pass them to the Claim": lambda c: c.acquire(Claim("a"), shared=True),
+    "shared: 1 is neither True nor False": lambda c: c.acquire("a", shared=1),
+    "reentrant: 'no' is neither True nor False": lambda c: c.lock("a", reentrant="no"),
+    "min_hold: 172800.0 is outside the range of 0 to 86400 seconds": lambda c: c.lock(
+        "a", min_hold=timedelta(days=2)
+    ),
+    "wait: nan is outside the range of 0 to 86400": lambda c: c.lock("a", wait=float("nan")),
+    "waiting: True requires an owner": lambda c: c.list(waiting=True),
+    "entries_max: 0 is not an integer from 1 to": lambda c: c.describe("a", entries_max=0),
     "token: '5' " + TOKEN: lambda c: c.check("a", "5"),
     "token: None " + TOKEN: lambda c: c.release_token("a", None),
     "token: 0 " + TOKEN: lambda c: c.renew_token("a", 0),

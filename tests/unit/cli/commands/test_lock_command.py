@@ -1,6 +1,7 @@
 """`raftlock lock` as a process, against a node that does as it is told: how it ends, and what its command gets."""
 
 import asyncio
+import json
 import os
 import signal
 import subprocess
@@ -208,3 +209,41 @@ def test_only_another_holder_is_exit_code_75(
     )
 
     assert (done.returncode, says in done.stderr) == (code, True), done.stderr
+
+
+@pytest.mark.parametrize(
+    ("flags", "problem"),
+    [
+        ("--shared --limit 2", "--shared and --limit exclude each other"),
+        ("--weight 2", "--weight needs --limit"),
+        ("--limit 2 --weight 3", "--weight: 3 is not from 1 to 2"),
+        ("--limit 0", "'0' is not a whole number from 1 to 1000000000"),
+        ("--and job", "--and: 'job' is named twice"),
+        (" ".join(f"--and {n}" for n in range(64)), "--and: 65 names in all, but must be 1 to 64"),
+        ("--min-hold forever", "'forever' is not a duration"),
+        ("--wait 25h", "use 0 to 24h, or forever"),
+        ("--busy-exit-code 256", "'256' is not a whole number from 0 to 255"),
+    ],
+    ids=lambda text: text[:24],
+)
+def test_a_wrong_flag_is_a_usage_error(node: FakeNode, flags: str, problem: str) -> None:
+    ours = ["lock", "job", *flags.split(), "--endpoints", node.endpoint, "--", "true"]
+    result = CliRunner().invoke(main, ours)
+
+    assert (result.exit_code, problem in result.stderr, node.asked) == (2, True, [])
+
+
+@pytest.mark.parametrize(
+    ("answer", "code", "is_silent"),
+    [((Status.HELD, True, 0, "alice", 7, 0), 9, True), ((Status.ENDING, True, 0), 69, False)],
+)
+def test_only_another_holder_is_silenced(
+    node: FakeNode, answer: tuple[Any, ...], code: int, is_silent: bool
+) -> None:
+    """A job that runs on no host because the cluster is unwell must not pass for one that ran elsewhere."""
+    node.refuses = (int(answer[0]), *answer[1:])
+    ours = ["lock", "job", "--quiet", "--json", "--busy-exit-code", "9", "--", "true"]
+    result = CliRunner().invoke(main, ["--endpoints", node.endpoint, *ours])
+
+    assert (result.exit_code, result.stderr == "") == (code, is_silent)
+    assert json.loads(result.stdout)["resource"] == "job"
