@@ -81,6 +81,11 @@ def _auth(field: str, value: Any, _previous: Any) -> None:
     _text(1, limits.AUTH_SIZE_MAX)(field, value, None)
 
 
+def _by(field: str, value: Any, _previous: Any) -> None:
+    if type(value) is not int or value not in ListBy:
+        raise BadField(field, f"{_show(value)} is none of {', '.join(map(str, ListBy))}")
+
+
 def _what(field: str, value: Any, by: int) -> None:
     rule = _number if by == ListBy.SESSION else _text(0, limits.RESOURCE_SIZE_MAX)
     rule(field, value, None)
@@ -206,7 +211,7 @@ FIELDS: dict[int, dict[str, Rule]] = {
     Op.RELEASE: _GRANT,
     Op.CHECK: _GRANT,
     Op.GET: {"resource": _resource, "stale": _boolean},
-    Op.LIST: {"by": _integer(0, len(ListBy) - 1), "what": _what, **_PAGE},
+    Op.LIST: {"by": _by, "what": _what, **_PAGE},
     Op.FORCE_RELEASE: {**_GRANT, "reason": _reason, "now": _boolean},
     Op.NODE_STATUS: {},
     Op.MEMBERS: {},

@@ -99,10 +99,10 @@ class ListBy(IntEnum):
     """The oldest holder of each name."""
     OWNER = 1
     SESSION = 2
-    HOLDERS_BY_PREFIX = 3
+    HOLDERS_BY_PREFIX = 10
     """Every holder of each name. From here on, the infos also state their claims."""
-    HOLDERS_BY_OWNER = 4
-    WAITERS_BY_OWNER = 5
+    HOLDERS_BY_OWNER = 11
+    WAITERS_BY_OWNER = 12
 
 
 class GrantState(IntEnum):
