@@ -204,7 +204,7 @@ class Applier:
             count = sum(map(len, groups)) - 2 * len(groups)
             self._recorder.applied(entry, applied, commands=count, version=version)
             if applied.transitions:
-                self._journal.applied(entry.index, applied.transitions)
+                self._journal.applied(entry.index, entry.wall_us, applied.transitions)
             commands += count + 1
             self._was_large = count >= GATHER_FROM
             if self._counters is not None:

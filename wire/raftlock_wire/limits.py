@@ -204,6 +204,9 @@ WATCH_BACKLOGS_SIZE_MAX = 64 << 20
 """The same for all watches of a node. Watches of the same name or prefix share their backlog."""
 WATCH_HISTORY_SIZE_MAX = 4 << 20
 """The latest changes, which every node keeps so that a watch can resume there."""
+WATCH_HISTORY_PER_S_MAX = 20_000
+WATCH_HISTORY_BURST_MAX = 50_000
+"""A node keeps none of them while grants change faster than this rate and burst allow."""
 WATCH_PROGRESS_MS = 5_000
 """A watch gets an event at least this often."""
 WATCH_SILENCE_MS = 12_000

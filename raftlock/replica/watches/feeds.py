@@ -36,6 +36,8 @@ class Feeds:
 
     def __init__(self) -> None:
         self._by_name: dict[str, Feed] = {}
+        self._names: set[str] = set()
+        """The same names. A set rules out a name with fewer cache misses than a dict."""
         self._by_prefix: dict[str, Feed] = {}
         self._lengths: Counter[int] = Counter()
         """How many of the prefixes have each length."""
@@ -57,6 +59,8 @@ class Feeds:
             feeds[name] = Feed()
             if watcher.request.prefix:
                 self._count_prefix(name, 1)
+            else:
+                self._names.add(name)
         self.is_watched = True
         self._move(watcher, feeds[name], feeds[name].end)
 
@@ -70,6 +74,8 @@ class Feeds:
             del feeds[name]
             if watcher.request.prefix:
                 self._count_prefix(name, -1)
+            else:
+                self._names.remove(name)
         self.is_watched = bool(self._by_name or self._by_prefix)
 
     def restart(self, watcher: Watcher, cause: Reset) -> None:
@@ -134,23 +140,35 @@ class Feeds:
 
     def publish(self, index: int, transitions: Transitions) -> None:
         """Queue the changes of an entry in the feeds that they match."""
-        lengths = sorted(self._lengths)
-        if lengths and lengths[0] != self._head_length:
-            self._head_length = lengths[0]
-            self._heads = Counter([prefix[: lengths[0]] for prefix in self._by_prefix])
-        names, heads, head_length = self._by_name, self._heads, self._head_length
-        position = 0
+        candidates = self._candidates(transitions)
+        if not candidates:
+            return
+        lengths, position = sorted(self._lengths), 0
         for transition, grant in transitions:
-            if type(grant) is Grant:
-                name = grant.resource
-                if not (name in names or (heads and name[:head_length] in heads)):
-                    position += 1
-                    continue
+            if type(grant) is Grant and grant.resource not in candidates:
+                position += 1
+                continue
             for claim in grant.claims:
                 position += 1
                 if feeds := self._matching(claim.resource, lengths):
                     place = (index, position)
                     self._append(feeds, place, encode_change(transition, grant, claim, place))
+
+    def _candidates(self, transitions: Transitions) -> set[str]:
+        """Return the names that may be watched. Most entries have none, so this must be quick."""
+        names = [grant.resource for _, grant in transitions if type(grant) is Grant]
+        if len(names) < len(transitions):
+            others = [grant for _, grant in transitions if type(grant) is not Grant]
+            names += [claim.resource for grant in others for claim in grant.claims]
+        found = self._names.intersection(names) if self._names else set()
+        if self._lengths:
+            length = min(self._lengths)
+            if length != self._head_length:
+                self._head_length = length
+                self._heads = Counter([prefix[:length] for prefix in self._by_prefix])
+            heads = self._heads
+            found.update([name for name in names if name[:length] in heads])
+        return found
 
     def _matching(self, name: str, lengths: list[int]) -> list[Feed]:
         found = [self._by_prefix.get(name[:length]) for length in lengths if length <= len(name)]

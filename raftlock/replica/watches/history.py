@@ -52,6 +52,12 @@ class History:
             self._size -= len(encoded) + ENTRY_KEPT_SIZE
             self.first_index = index + 1
 
+    def skip_to(self, index: int) -> None:
+        """Forget everything, because the transitions up to this entry are not all known."""
+        self._entries.clear()
+        self._size = 0
+        self.first_index = index + 1
+
     def replay(self, watcher: Watcher, parcel: Parcel) -> bool:
         """Add a slice of the changes after a watcher's cursor. Return whether none is left."""
         entries, name = self._entries, watcher.request.name.encode()

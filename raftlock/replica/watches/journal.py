@@ -2,6 +2,10 @@
 
 from raftlock.replica.watches.feeds import Feeds
 from raftlock.replica.watches.history import History, Transitions
+from raftlock_wire import limits
+
+_SURGE_MAX = 1.25
+"""Of the allowed burst: after a surge of any length, the history begins again within a second."""
 
 
 class Journal:
@@ -10,14 +14,26 @@ class Journal:
     def __init__(self, applied_index: int) -> None:
         self.history = History(applied_index)
         self.feeds = Feeds()
+        self._surge = 0.0
+        """A leaky bucket: the transitions beyond WATCH_HISTORY_PER_S_MAX, in the log's time."""
+        self._wall_us = 0
 
-    def applied(self, index: int, transitions: Transitions) -> None:
+    def applied(self, index: int, wall_us: int, transitions: Transitions) -> None:
         """Record the transitions of an entry."""
-        self.history.add(index, transitions)
+        drained = (wall_us - self._wall_us) * limits.WATCH_HISTORY_PER_S_MAX / 1e6
+        surge = max(0.0, self._surge - drained) + len(transitions)
+        self._surge = min(surge, limits.WATCH_HISTORY_BURST_MAX * _SURGE_MAX)
+        self._wall_us = wall_us
         if self.feeds.is_watched:
             self.feeds.publish(index, transitions)
+        if surge > limits.WATCH_HISTORY_BURST_MAX:
+            # At this rate the history would cover two seconds at most, and take a few percent of
+            # a busy node's CPU time although nobody may ever ask for it.
+            self.history.skip_to(index)
+        else:
+            self.history.add(index, transitions)
 
     def installed(self, index: int) -> None:
         """Continue after a snapshot, of whose entries nothing is known."""
-        self.history = History(index)
+        self.history.skip_to(index)
         self.feeds.skipped_to((index + 1, 0))

@@ -37,6 +37,22 @@ def test_a_cursor_that_is_too_old_gets_the_holders_anew(nodes, monkeypatch):
     assert told(observer.drain()) == ["reset too_old", "holder r", "synced"]
 
 
+def test_a_surge_of_changes_is_told_but_not_kept(nodes, monkeypatch):
+    monkeypatch.setattr(limits, "WATCH_HISTORY_PER_S_MAX", 10)
+    monkeypatch.setattr(limits, "WATCH_HISTORY_BURST_MAX", 8)
+    steady, moving, ann = watching(nodes, "r"), watching(nodes, "r"), Locker(nodes)
+    ann.cycle("other", 10)
+    token = ann.hold("r")
+    moving.open(nodes.follower())
+    assert told(moving.drain()) == ["reset too_old", "holder r", "synced"]
+    nodes.run(1_000)
+    ann.release("r", token)
+    moving.open(nodes.leader())
+
+    assert told(moving.drain()) == ["ended r released"]
+    assert told(steady.drain()) == ["granted r", "ended r released"]
+
+
 @pytest.mark.parametrize("cursor", [Cursor("another", 1, 0), Cursor(CLUSTER_ID, 10**9, 0)])
 def test_a_cursor_of_another_log_gets_the_holders_anew(nodes, cursor):
     Locker(nodes).hold("r")
