@@ -347,8 +347,8 @@ SCHEMAS: dict[str, Any] = {
         {
             **_GRANT,
             "value": {
-                "type": ["string", "null"],
-                "description": "The key `value` of the leader's metadata.",
+                "type": "string",
+                "description": "The key `value` of the leader's metadata, or empty.",
             },
             "elapsedMs": _ELAPSED,
             "ageMs": _AGE,

@@ -50,7 +50,7 @@ def description(page: Description) -> dict[str, Any]:
 
 def leader(info: LockInfo) -> dict[str, Any]:
     """Return the leader of an election."""
-    value = (info.metadata or {}).get(LEADER_VALUE_KEY)
+    value = (info.metadata or {}).get(LEADER_VALUE_KEY, "")
     return {**_grant(info), "value": value, "elapsedMs": _elapsed_ms(info.since_us)}
 
 

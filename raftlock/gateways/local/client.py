@@ -233,11 +233,12 @@ class LocalClient:
             return GetResult(lock, page)
 
     async def leader(self, resource: str, caller: Caller, *, stale: bool) -> LeaderResult:
-        """Return the leader of an election: the lock's holder, unless that is an offer that was not taken up."""
+        """Return the leader of an election: the exclusive holder, unless that is an offer that was not taken up."""
         holders, age_ms = await self._oldest_holders(
             resource, caller, Priority.ORDINARY, count=1, stale=stale
         )
-        return LeaderResult(next((one for one in holders if not one.offer), None), age_ms)
+        leaders = (one for one in holders if one.limit == 1 and not one.offer)
+        return LeaderResult(next(leaders, None), age_ms)
 
     async def _oldest_holders(
         self, resource: str, caller: Caller, priority: Priority, *, count: int, stale: bool = False

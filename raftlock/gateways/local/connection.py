@@ -184,7 +184,7 @@ class LocalConnection:
                 reply = Reply(
                     array, Status(head.status), head.final, first_sent_s, sent_s, attempts
                 )
-                if reply.status is Status.BAD_REQUEST and reply.read(BadRequest).field == "code":
+                if _is_from_old_leader(reply):
                     raise LeaderTooOld(unknown=unknown, why=UPGRADING)
                 if not _needs_retry(reply):
                     return reply
@@ -244,6 +244,11 @@ def _attempt_timeout_s(now_s: float, until_s: float | None) -> float:
     return (
         ATTEMPT_TIMEOUT_S if until_s is None else max(0.0, min(ATTEMPT_TIMEOUT_S, until_s - now_s))
     )
+
+
+def _is_from_old_leader(reply: Reply) -> bool:
+    """Return whether the leader does not know the request's code or kind of list, although this node does."""
+    return reply.status is Status.BAD_REQUEST and reply.read(BadRequest).field in ("code", "by")
 
 
 def _needs_retry(reply: Reply) -> bool:

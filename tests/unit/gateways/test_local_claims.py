@@ -3,8 +3,14 @@
 import pytest
 
 from raftlock.gateways.local import errors
-from raftlock.gateways.local.model import Claim, DescribeRequest, Grant, MetadataRequest
-from raftlock_wire.messages import GrantState
+from raftlock.gateways.local.model import (
+    Claim,
+    DescribeRequest,
+    Grant,
+    ListRequest,
+    MetadataRequest,
+)
+from raftlock_wire.messages import GrantState, ListBy
 from raftlock_wire.status import Status
 from tests.unit.gateways.local_requests import CALLER, described, info, order
 from tests.unit.replica.simulated import SESSION, TOKEN, ScriptedCore, gateway, run
@@ -68,11 +74,21 @@ def test_a_get_works_under_a_leader_without_describe():
     assert (lock.token, page.holders, page.holder_count) == (TOKEN, [lock], 1)
 
 
-def test_an_offer_is_no_leader_even_when_it_is_ending():
-    offer = (*info(session=8, state=int(GrantState.ENDING)), 1, 1, 1, True)
-    core = ScriptedCore(describe=[described(offer)])
+@pytest.mark.parametrize(
+    ("limit", "offer", "leads"), [(1, False, True), (1, True, False), (0, False, False)]
+)
+def test_only_an_exclusive_holder_that_took_up_its_offer_leads(limit, offer, leads):
+    holder = (*info(session=8, state=int(GrantState.ENDING)), 1, limit, 1, offer)
+    core = ScriptedCore(describe=[described(holder)])
 
-    assert call(core, "leader", "r", stale=False).leader is None
+    assert (call(core, "leader", "r", stale=False).leader is not None) == leads
+
+
+def test_a_list_that_the_leader_does_not_know_is_not_the_callers_mistake():
+    core = ScriptedCore(list=[(Status.BAD_REQUEST, False, "by", "3 is not from 0 to 2")])
+
+    with pytest.raises(errors.LeaderTooOld):
+        call(core, "list_locks", ListRequest(ListBy.HOLDERS_BY_PREFIX, "", "", 10, False))
 
 
 def test_a_change_of_metadata_gives_up_when_others_keep_taking_the_next_serial():
