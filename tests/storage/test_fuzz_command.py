@@ -22,6 +22,7 @@ from raftlock.audit.segments.format import (
 )
 from raftlock.audit.segments.results import decode_results
 from raftlock.audit.stores.manifest import decode_manifest
+from raftlock.locks.snapshot import chunks
 from raftlock.replica import handshake, peer_messages
 from raftlock.server.config.load import config_from
 from raftlock.server.config.schema import ConfigError
@@ -39,6 +40,7 @@ from raftlock.testing.fuzz.wire import MEMBERS
 from raftlock.transport.frames import FramedProtocol
 from raftlock_wire import codec
 from raftlock_wire.checks import check_request
+from raftlock_wire.effects import Effect
 from raftlock_wire.errors import BadField, BadFrame
 from raftlock_wire.membership import decode_membership
 
@@ -74,9 +76,33 @@ def test_changes_in_every_layer_of_a_snapshot_get_past_its_checksums() -> None:
     *_, layered = target.seeds()
     assert target.mend is not None
 
-    _, chunks = target.run(target.mend(layered.replace(b"abc", b"xyz"), random.Random(0)))
+    _, mended = target.run(target.mend(layered.replace(b"abc", b"xyz"), random.Random(0)))
 
-    assert chunks == (b"xyz", b"xyz")
+    assert mended == (b"xyz", b"xyz")
+
+
+def test_the_seeds_hold_every_kind_of_chunk_and_the_audit_of_claims():
+    """Mutation would hardly invent them."""
+    snapshots_, rows = TARGETS["snapshot-state"], TARGETS["audit-rows"]
+    kinds = {codec.unpack(chunk)[0] for seed in snapshots_.seeds() for chunk in codec.unpack(seed)}
+    records = map(codec.unpack, rows.seeds())
+    results = [decode_results(codec.pack(results), groups, 9) for groups, results in records]
+    effects = {effect[0] for one in results for effect in one.effects}
+
+    assert (kinds, effects) == (set(range(chunks.FORCINGS + 1)), set(Effect))
+
+
+@pytest.mark.parametrize(
+    "name", ["request", "client-frame", "apply", "snapshot-state", "audit-rows"]
+)
+def test_the_seeds_are_accepted(name):
+    target = TARGETS[name]
+
+    assert [
+        judged
+        for seed in target.seeds()
+        if (judged := judge(target, seed, measured=False)).refused or judged.problem
+    ] == []
 
 
 def test_a_seed_is_a_run() -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 INPUT_SIZE_MAX = 2 << 10
 """Larger inputs are not saved: mutation can regrow them from small ones."""
-FILE_SIZE_MAX = 12 << 10
+FILE_SIZE_MAX = 16 << 10
 
 
 class Corpus:

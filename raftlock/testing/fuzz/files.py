@@ -8,7 +8,7 @@ import hashlib
 import random
 import struct
 from collections.abc import Sequence
-from functools import lru_cache
+from functools import cache
 from typing import Any
 
 import lz4.block
@@ -44,8 +44,9 @@ from raftlock.audit.stores.manifest import (
     encode_manifest,
     manifest_key,
 )
-from raftlock.locks import LockTable, UnknownVersion
-from raftlock.locks.snapshot.chunks import CHANGED, INCREMENT, NO_SESSION
+from raftlock.locks import CLAIMS_SINCE, SIZE_SINCE, LockTable, UnknownVersion
+from raftlock.locks.snapshot.chunks import CHANGED, CLAIMED, INCREMENT, NO_SESSION
+from raftlock.locks.store.claimed import PAGE_TOKENS
 from raftlock.storage import Damaged
 from raftlock.storage.metadata import IDENTITY, VOTES, VoteFile, read_identity
 from raftlock.storage.records import (
@@ -228,22 +229,47 @@ def _mend_layer(data: bytes) -> tuple[bytes, bytes]:
     return content + _SIZES.pack(0xFFFF_FFFF, crc32c(content)), b""
 
 
-@lru_cache(maxsize=2)
-def _table(*, newest: bool = False) -> tuple[tuple[bytes, ...], tuple[Recorded, ...]]:
-    """Return the snapshot chunks of a table with one of everything, and the audit records that built it.
+type _Batches = tuple[tuple[tuple[Any, ...], ...], ...]
 
-    With `newest`, the chunks are in the format of the newest state machine version.
+_EXCLUSIVE: _Batches = (
+    ((int(Op.GENESIS), 0, _TOKEN - 1, 60_000),),
+    tuple((int(Op.OPEN_SESSION), n, bytes((n,)) * 16, 10_000) for n in (1, 2)),
+    (REQUESTS[5], REQUESTS[6], (6, 7, 2, 0, 1, "order:1", "b", 0, 9_000, {"k": "v"})),
+    ((6, 8, 2, 1, 1, "b", "b", 0, 0, None), (14, 9, "b", _TOKEN + 2, "why", False)),
+    (REQUESTS[9], REQUESTS[10], (7, 1, 2, 1, 1), (40, 0, {"slots_max": 4_000})),
+    ((6, 8, 1, 2, 1, "order:1", "c", 300, 9_000, None), (5, 9, 2), (35, 0, 2)),
+    ((33, 0, 1, 2), (32, 0, "order:1", _TOKEN, 3), (37, 0, "order:1", _TOKEN)),
+)
+"""A log with one of everything that version 1 has."""
+_CLAIMS: _Batches = (
+    (*_EXCLUSIVE[0], (int(Op.SET_VERSION), 0, CLAIMS_SINCE)),
+    _EXCLUSIVE[1],
+    (
+        (24, 1, 1, 0, 1, (("a", 1, 0), ("b", 2, 5)), "o", 0, 0, None, ()),
+        (24, 2, 2, 0, 1, (("a", 1, 0),), "p", 900, 0, None, ()),
+        (24, 3, 2, 1, 1, (("b", 4, 5),), "p", 0, 0, None, ()),
+        (6, 4, 2, 2, 1, "c", "p", 0, 0, None),
+    ),
+    ((25, 5, "b", _TOKEN, 1, {"k": "v"}), (14, 6, "a", _TOKEN + 1, "why", True)),
+    (
+        (24, 7, 1, 1, 1, (("c", 1, 0), ("d", 1, 1)), "o", 0, 9_000, None, (("a", _TOKEN),)),
+        (24, 8, 2, 3, 1, (("a", 1, 1),), "p", 0, 9_000, None, (("c", _TOKEN + 2),)),
+    ),
+    ((45, 0, ((2, 3, 1, "a", _TOKEN), (1, 1, 1, "c", _TOKEN + 2))),),
+    ((10, 9, "c", _TOKEN + 2), (24, 1, 2, 4, 1, (("d", 1, 0),), "p", 0, 9_000, None, ())),
+)
+"""The same for claims: each kind of holder, waiter and refusal, a forcing and a deadlock."""
+
+
+@cache
+def _table(
+    *, claims: bool = False, version: int = 0
+) -> tuple[tuple[bytes, ...], tuple[Recorded, ...]]:
+    """Return the snapshot chunks of one of those tables, and the audit records that built it.
+
+    With a `version`, the chunks are in its format.
     """
-    table = LockTable()
-    batches: list[tuple[tuple[Any, ...], ...]] = [
-        ((int(Op.GENESIS), 0, _TOKEN - 1, 60_000),),
-        tuple((int(Op.OPEN_SESSION), n, bytes((n,)) * 16, 10_000) for n in (1, 2)),
-        (REQUESTS[5], REQUESTS[6], (6, 7, 2, 0, 1, "order:1", "b", 0, 9_000, {"k": "v"})),
-        ((6, 8, 2, 1, 1, "b", "b", 0, 0, None), (14, 9, "b", _TOKEN + 2, "why", False)),
-        (REQUESTS[9], REQUESTS[10], (7, 1, 2, 1, 1), (40, 0, {"slots_max": 4_000})),
-        ((6, 8, 1, 2, 1, "order:1", "c", 300, 9_000, None), (5, 9, 2), (35, 0, 2)),
-        ((33, 0, 1, 2), (32, 0, "order:1", _TOKEN, 3), (37, 0, "order:1", _TOKEN)),
-    ]
+    table, batches = LockTable(), _CLAIMS if claims else _EXCLUSIVE
     recorded = []
     for index, requests in enumerate(batches, 1):
         data = pack((("p", "host:1", *requests),))
@@ -251,8 +277,8 @@ def _table(*, newest: bool = False) -> tuple[tuple[bytes, ...], tuple[Recorded, 
         entry = Entry(Index(index), Term(1), EntryKind.BATCH, index * 10, index * 20, data)
         results = encode_results(applied)
         recorded.append(Recorded(entry, results, len(requests), table.version))
-    if newest:
-        table.set_version(max(table.versions))
+    if version:
+        table.set_version(version)
     stream = table.begin_snapshot()
     chunks = []
     while (chunk := stream.next_chunk()) is not None:
@@ -273,10 +299,14 @@ def _load(data: bytes) -> bytes:
 
 def _load_seeds() -> list[bytes]:
     chunks, entries = _table()
-    newest, _ = _table(newest=True)
+    sized, _ = _table(version=SIZE_SINCE)
+    claims, later = _table(claims=True)
     changes = pack((CHANGED, ["order:1", "b"], [b"", b""])), pack((NO_SESSION, 1))
-    increment = pack((INCREMENT, len(entries))), newest[0], *changes, *newest[-2:]
-    return list(map(pack, (chunks, (chunks[0], *chunks[-2:]), newest, newest + increment)))
+    increment = pack((INCREMENT, len(entries))), sized[0], *changes, *sized[-2:]
+    emptied = pack((CLAIMED, _TOKEN // PAGE_TOKENS, []))
+    released = pack((INCREMENT, len(later))), claims[0], emptied, *claims[-3:]
+    empty = (chunks[0], *chunks[-2:])
+    return list(map(pack, (chunks, empty, sized, sized + increment, claims, claims + released)))
 
 
 def _mutate_chunk(data: bytes, rng: random.Random) -> bytes:
@@ -287,7 +317,8 @@ def _mutate_chunk(data: bytes, rng: random.Random) -> bytes:
         chunks = list(unpack(data))
         at = rng.randrange(len(chunks))
         if isinstance(chunks[at], bytes):
-            chunks[at] = Mutator(rng, tree="msgpack").mutate(chunks[at], _table()[0])
+            others = _table()[0] + _table(claims=True)[0]
+            chunks[at] = Mutator(rng, tree="msgpack").mutate(chunks[at], others)
         return pack(chunks)
     except BadFrame, TypeError, ValueError:
         return data
@@ -384,7 +415,8 @@ def _rows(data: bytes) -> int:
 
 
 def _rows_seeds() -> list[bytes]:
-    return [pack((unpack(r.entry.data), unpack(r.results))) for r in _table()[1]]
+    records = _table()[1] + _table(claims=True)[1]
+    return [pack((unpack(r.entry.data), unpack(r.results))) for r in records]
 
 
 def _chain(data: bytes) -> bytes:

@@ -4,9 +4,10 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from raftlock.gateways.http import bodies
+from raftlock.gateways.http import bodies, queries
 from raftlock.gateways.http.problems import Problem
-from raftlock.locks import LockTable, queries
+from raftlock.gateways.local.acquire import acquire_fields
+from raftlock.locks import VERSIONS, LockTable, listing
 from raftlock.raft import (
     AppendEntries,
     AppendEntriesResult,
@@ -32,9 +33,10 @@ from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
 from raftlock_wire.errors import BadField, BadFrame, FrameTooLarge
 from raftlock_wire.ids import Index, NodeId, Term
 from raftlock_wire.invariant import InvariantViolation, check
+from raftlock_wire.limits import CLAIMS_MAX
 from raftlock_wire.membership import Member, Membership, cluster_id_of, decode_membership
 from raftlock_wire.own import pack_own
-from raftlock_wire.requests import Acquire, Genesis, Get, List, OpenSession, Request, from_fields
+from raftlock_wire.requests import Describe, Genesis, Get, List, Request, SetVersion, from_fields
 
 _TOKEN = 1_800_000_000_000_001
 REQUESTS: tuple[tuple[Any, ...], ...] = (
@@ -65,6 +67,17 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (21, 21),
     (22, 22, "sessions_max", "1000", "operator asked"),
     (23, 23, 60_000, "operator asked"),
+    (24, 24, 1, 1, 1, (("cache", 1, 0), ("gpus", 3, 8)), "me", 0, 0, None, ()),
+    (24, 24, 1, 2, 1, (("order:1", 1, 1),), "me", 900, 9_000, {"k": "v"}, (("cache", _TOKEN + 2),)),
+    (25, 25, "cache", _TOKEN + 2, 1, {"k": "v"}),
+    (26, 26, "cache", "", 100, False),
+    (26, 26, "cache", "2:3:²", 1, True),
+    (13, 13, 10, "", f"{_TOKEN}:cache", 2, False),
+    (13, 13, 11, "other", "", 2, False),
+    (13, 13, 12, "other", "2:2:0:0", 2, False),
+    (27, 27, 1, True, "order:", None),
+    (27, 27, 1, False, "order:1", ("c" * 32, 900, 2)),
+    (28, 28, 1, True),
 )
 check({int(request[0]) for request in REQUESTS} == set(FIELDS), "every request is a seed")
 MEMBERS = Membership(
@@ -74,6 +87,15 @@ MEMBERS = Membership(
     )
 )
 META = SnapshotMeta(Index(900), Term(7), 10, 20, MEMBERS.encode(), 70_000, bytes(32))
+_BEFORE = (
+    (2, 1, b"1" * 16, 10_000),
+    (2, 1, b"2" * 16, 10_000),
+    (6, 1, 2, 0, 1, "order:1", "other", 9_000, 0, None),
+    (24, 1, 1, 9, 1, (("cache", 1, 0), ("gpus", 2, 5)), "me", 0, 0, None, ()),
+    (24, 1, 2, 1, 1, (("cache", 1, 0),), "other", 9_000, 0, None, ()),
+    (24, 1, 2, 2, 1, (("b", 1, 0), ("gpus", 4, 5)), "other", 0, 9_000, None, ()),
+)
+"""What the table holds when fuzzed requests reach it: holders of each kind, and a waiter."""
 _SPLITS = (1, 3, 4_096)
 
 
@@ -169,19 +191,19 @@ def _applied(data: bytes) -> Any:
     """Apply the requests that pass admission, from their bytes as every node would."""
     found, _ = classify(data, decode_frame(data), {1, 2}, 1_000, QUEUE_FULL)
     table = LockTable()
-    opening = [OpenSession(1, bytes((n,)) * 16, 10_000) for n in (1, 2)]
-    held = Acquire(1, 2, 0, 1, "order:1", "other", 9_000, 0, None)
-    table.apply(1, 0, 0, (("", "", Genesis(0, _TOKEN, 60_000)),))
-    table.apply(2, 0, 0, (("", "host", *opening, held),))
+    table.apply(1, 0, 0, (("", "", Genesis(0, _TOKEN, 60_000), SetVersion(0, max(VERSIONS))),))
+    table.apply(2, 0, 0, (("", "host", *map(from_fields, _BEFORE)),))
     group = array_header(2 + len(found.logged)) + pack("") + pack("host") + found.encode_logged()
     groups = table.decode(array_header(1) + group)
     check(list(groups[0][2:]) == found.logged, "the log holds exactly the admitted commands")
     applied = table.apply(3, 1_000, 1_000, groups)
     for read in found.unlogged:
         if isinstance(read, Get):
-            queries.get(table, read.resource)
+            listing.get(table, read.resource)
+        elif isinstance(read, Describe):
+            listing.describe(table, read)
         elif isinstance(read, List):
-            queries.list_page(table, read.by, read.what, read.cursor, read.limit)
+            listing.list_page(table, read.by, read.what, read.cursor, read.limit)
     # The resulting state must survive a snapshot.
     loader, stream = LockTable.loader(), table.begin_snapshot()
     while (chunk := stream.next_chunk()) is not None:
@@ -191,7 +213,10 @@ def _applied(data: bytes) -> Any:
 
 
 def _client_seeds() -> list[bytes]:
-    return [pack([request]) for request in REQUESTS] + [pack(REQUESTS), pack(REQUESTS[5:11] * 20)]
+    names = tuple((f"n{number}", 1, number) for number in range(CLAIMS_MAX))
+    widest = (24, 24, 1, 3, 1, names, "me", 0, 0, None, ())
+    singles = [pack([request]) for request in (*REQUESTS, widest)]
+    return [*singles, pack(REQUESTS), pack(REQUESTS[5:11] * 20)]
 
 
 # Peer frames
@@ -280,12 +305,14 @@ def _first(data: bytes) -> handshake.FirstFrame:
 
 def _http(data: bytes) -> Any:
     body = bodies.decode(data)
+    if "serial" in body:
+        return bodies.metadata_change(body)
     if "lockToken" in body:
         return bodies.grant(body)
     order = bodies.acquire_order(body)
     # A valid body must translate to a valid protocol acquire.
-    wait_ms, metadata = order.wait_ms, order.metadata
-    check_request((6, 1, 1, 0, 1, order.resource, order.owner, order.ttl_ms, wait_ms, metadata))
+    op, *fields = acquire_fields(1, order)
+    check_request(unpack(pack((int(op), 1, *fields))))
     return order
 
 
@@ -295,17 +322,32 @@ def _http_seeds() -> list[bytes]:
         "metadata": {"k": "ä"},
     }  # fmt: skip
     grant = {"resourceId": "order:1", "lockToken": _TOKEN}
-    return [json.dumps(body).encode() for body in (full, grant)] + [b'{"resourceId":"\\u00e4"}']
+    change = {**grant, "serial": 2, "metadata": {"k": "v"}}
+    claims = [{"resourceId": "a", "shared": True}, {"resourceId": "b", "limit": 5, "weight": 2}]
+    claiming = [{**one, "clientId": "me", "ttl": 1} for one in (*claims, {"claims": claims})]
+    valid = (full, grant, change, *claiming)
+    return [json.dumps(body).encode() for body in valid] + [b'{"resourceId":"\\u00e4"}']
 
 
 def _query(data: bytes) -> Any:
     text = data.decode("latin-1")
     path, _, query = text.partition("?")
-    pairs = (part.partition("=") for part in query.split("&") if part)
-    resource = bodies.resource_in_path(path)
+    parameters = queries.query_of(query)
+    resource = queries.resource_in_path(path)
     bodies.idempotency_key(path)
     bodies.bearer(path)
-    return resource, bodies.page({name: value for name, _, value in pairs})
+    if resource == "watch":
+        return queries.watch(parameters, None)
+    return queries.description(resource, parameters), queries.page(parameters)
+
+
+def _query_seeds() -> list[bytes]:
+    return [
+        b"order%3A1?prefix=a&limit=10&stale=true",
+        b"%C3%A4?owner=b&cursor=c&show=waiters",
+        b"watch?prefix=a&after=start",
+        b"watch?resource=a&after=" + b"c" * 32 + b":900:2",
+    ]
 
 
 def _config(data: bytes) -> ServerConfig:
@@ -352,6 +394,8 @@ _JSON = (
     b'"resourceId":',
     b'"ttl":',
     b'"lockToken":',
+    b'"claims":',
+    b'"weight":',
     b"\xff\xfe",
 )
 _TOML = (
@@ -391,8 +435,8 @@ WIRE_TARGETS = (
         name="http-body", seeds=_http_seeds, run=_http, refuses=(Problem,), tree="json", tokens=_JSON
     ),
     Target(
-        name="http-query", seeds=lambda: [b"order%3A1?prefix=a&limit=10&stale=true", b"%C3%A4?owner=b&cursor=c"],
-        run=_query, refuses=(Problem,), tokens=(b"%", b"%ff", b"&", b"limit=", b"stale=", b"Bearer "),
+        name="http-query", seeds=_query_seeds, run=_query, refuses=(Problem,),
+        tokens=(b"%", b"%ff", b"&", b"limit=", b"stale=", b"show=", b"after=", b"Bearer "),
     ),
     Target(
         name="config", seeds=_config_seeds, run=_config, refuses=(ConfigError,), encode=_encode_config, tokens=_TOML,
