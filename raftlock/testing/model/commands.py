@@ -394,7 +394,7 @@ class Model(Granting):
             return (Status.BAD_REQUEST, True, "token", ANY)
         if serial <= grant.serial:
             return (Status.OK if changed == grant else Status.HELD, True, grant.serial)
-        if changed.size > grant._replace(serial=serial).size and (refusal := self._table_full()):
+        if changed.size > grant.size and (refusal := self._table_full()):
             return refusal
         self.state.grants[token] = changed
         self.transitions.append((Transition.METADATA_CHANGED, token))

@@ -18,6 +18,8 @@ from raftlock_wire.status import Status
 type Position = tuple[Any, ...]
 """A sort key for the infos of one LIST."""
 
+_WITH_CLAIMS = (ListBy.HOLDERS_BY_PREFIX, ListBy.HOLDERS_BY_OWNER, ListBy.WAITERS_BY_OWNER)
+
 
 def within_limits(claim: Claim, holders: Iterable[Acquire]) -> bool:
     """Return whether a claim and these holders together weigh no more than any of them allows."""
@@ -171,7 +173,7 @@ class State:
         grants = [grant for grant in self.grants.values() if not self.is_orphan(grant)]
         waiters = [waiter for waiter in self.waiters if waiter.session in self.sessions]
         found = {
-            position: self._info(one, name, with_claim=by >= ListBy.HOLDERS_BY_PREFIX)
+            position: self._info(one, name, with_claim=by in _WITH_CLAIMS)
             for one in grants + waiters
             for name in one.names
             if (position := self._position(by, what, one, name))
