@@ -10,6 +10,7 @@ version and never again: its purpose is to have been written by that build.
 
 import argparse
 import hashlib
+import itertools
 import json
 import random
 import shutil
@@ -48,6 +49,8 @@ SNAPSHOT_LOG_SIZE = 24 << 10
 AUDIT_RULE = CutRule(block_size=1 << 11, segment_size=1 << 13, span_us=3_600_000_000)
 LOGGED_RENEWAL_TTL_MS = 60_000
 CONN = 1
+DAY_MS = 86_400_000
+CLAIMED = ("cache", "gpus", "from", "to", "leader", "stuck", "x", "y")
 
 
 class Opened(NamedTuple):
@@ -172,6 +175,19 @@ class LoneNode:
             if not cursor:
                 return found
 
+    def claims(self) -> list[str]:
+        """Return what a client is shown of the names that `_claim` uses: totals, holders, queue and forcings."""
+        found = []
+        for name in (f"{prefix}/{name}" for prefix in ("order", "job") for name in CLAIMED):
+            _, status, _, _, *totals, infos, cursor, forcings = self.ask(
+                Op.DESCRIBE, name, "", 100, False
+            )
+            assert (status, cursor) == (Status.OK, "")
+            found.append(repr((name, *totals, forcings)))
+            # Without the time left, as in `locks`.
+            found += [f"  {(*info[:14], *info[15:])!r}" for info in infos]
+        return found
+
     def close(self) -> None:
         """Stop in good order: nothing that was applied is missing from the audit."""
         self.replica.stop()
@@ -247,8 +263,64 @@ def locks_of(path: Path) -> list[str]:
     return found
 
 
+def claims_of(path: Path) -> list[str]:
+    """Start a node on a data directory, and return its holders and queues as a client sees them."""
+    node = LoneNode(path)
+    node.lead()
+    found = node.claims()
+    node.close()
+    return found
+
+
+def _claim(node: LoneNode, prefix: str) -> None:
+    """Leave shared holders, a semaphore, several names, changed metadata, forcings and a deadlock."""
+    nonces = [f"{prefix} claims {i}".encode().ljust(16) for i in range(2)]
+    ann, bob = (node.ask(Op.OPEN_SESSION, nonce, 300_000)[3] for nonce in nonces)
+    cache, gpus, from_, to, leader, stuck, x, y = (f"{prefix}/{name}" for name in CLAIMED)
+    slots = itertools.count()
+
+    def acquire(status, session, *claims, ttl_ms=DAY_MS, wait_ms=0, holding=()):
+        terms = ("ann" if session == ann else "bob", ttl_ms, wait_ms, None, holding)
+        answer = node.ask(Op.ACQUIRE_CLAIMS, session, next(slots), 1, claims, *terms)
+        assert answer[1] == status, answer
+        return answer[4]
+
+    def done(op, *fields):
+        answer = node.ask(op, *fields)
+        assert answer[1] == Status.OK, answer
+
+    readers = [acquire(Status.OK, ann, (cache, 1, 0), ttl_ms=ms) for ms in (DAY_MS, 0, DAY_MS)]
+    done(Op.RELEASE, cache, readers[2])
+    acquire(Status.QUEUED, bob, (cache, 1, 1), wait_ms=DAY_MS)
+    acquire(Status.QUEUED, ann, (cache, 1, 0), wait_ms=DAY_MS)
+
+    acquire(Status.OK, ann, (gpus, 3, 8))
+    first = acquire(Status.OK, bob, (gpus, 4, 10))
+    acquire(Status.HELD, bob, (gpus, 2, 10))
+    acquire(Status.QUEUED, bob, (gpus, 2, 10), wait_ms=DAY_MS)
+    done(Op.RELEASE, gpus, first)
+    done(Op.RENEW, [(gpus, first + 1)])
+
+    transfer = acquire(Status.OK, ann, (from_, 1, 1), (to, 1, 1))
+    done(Op.RENEW, [(to, transfer)])
+    acquire(Status.QUEUED, bob, (to, 1, 1), (from_, 1, 0), wait_ms=DAY_MS)
+
+    term = acquire(Status.OK, ann, (leader, 1, 1))
+    done(Op.CHANGE_METADATA, leader, term, 3, {"value": "http://192.0.2.5:8080"})
+
+    for now in (True, False):
+        done(Op.FORCE_RELEASE, stuck, acquire(Status.OK, bob, (stuck, 1, 0)), "it hangs", now)
+
+    holds_x, holds_y = acquire(Status.OK, ann, (x, 1, 1)), acquire(Status.OK, bob, (y, 1, 1))
+    acquire(Status.QUEUED, ann, (y, 1, 1), wait_ms=DAY_MS, holding=[(x, holds_x)])
+    acquire(Status.QUEUED, bob, (x, 1, 1), wait_ms=DAY_MS, holding=[(y, holds_y)])
+    node.run(30)
+    assert list(node.replica.table.waiters(x)) == [], "the leader has ended the deadlock"
+
+
 def _work(node: LoneNode, prefix: str) -> int:
     """Send every kind of command about locks. Return a session that is still open."""
+    _claim(node, prefix)
     nonces = [(prefix.encode() + bytes([i])).ljust(16) for i in range(4)]
     sessions = [node.ask(Op.OPEN_SESSION, nonce, 300_000)[3] for nonce in nonces]
     for i in range(200):
@@ -298,6 +370,11 @@ def write(path: Path) -> LoneNode:
         resource = f"idle:{i % 20}"
         node.ask(Op.RELEASE, resource, node.ask(Op.GET, resource, False)[4][2])
         node.ask(Op.ACQUIRE, session, 1, i, resource, "next", 86_400_000, 0, None)
+        reader = node.ask(
+            Op.ACQUIRE_CLAIMS, session, 2, i, [("pool", 1, 0)], "next", DAY_MS, 0, None, ()
+        )
+        if i % 4:
+            node.ask(Op.RELEASE, "pool", reader[4])
     node.close()
     # A second start: another term and vote, and whole audit segments that a replay of the log must reproduce.
     again = LoneNode(path, now_us=node.now_us, snapshot_log_size=64 << 20)
@@ -331,9 +408,11 @@ def main() -> int:
         # A start changes what it opens: the golden directory stays as the run left it.
         expected = read(copy_of(data, Path(temporary, "read")))._asdict()
         locks = locks_of(copy_of(data, Path(temporary, "list")))
+        claims = claims_of(copy_of(data, Path(temporary, "describe")))
     found = {"opens_to": expected, "increments": increments, "files": files(data)}
     text = json.dumps(found, indent=1)
     (folder / "locks.txt").write_text("\n".join(locks) + "\n")
+    (folder / "claims.txt").write_text("\n".join(claims) + "\n")
     (folder / "expected.json").write_text(text + "\n")
     return 0
 
