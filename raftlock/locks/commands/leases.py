@@ -7,7 +7,7 @@ from raftlock.locks.commands.acquire import TABLE_SIZE
 from raftlock.locks.context import Applied, Context
 from raftlock.locks.model import ClaimGrant, Grant, is_exclusive
 from raftlock.locks.state import State
-from raftlock.locks.store.size import extra_size
+from raftlock.locks.store.grants import grant_size
 from raftlock.locks.versions import CLAIMS_SINCE, LOST_ON_RELEASE_SINCE
 from raftlock_wire import limits
 from raftlock_wire.answers import (
@@ -104,22 +104,16 @@ def change_metadata(state: State, request: ChangeMetadata, context: Context) -> 
         return before
     grant = before if type(before) is ClaimGrant else granting.with_claims(before, before.claims)
     if request.serial > grant.serial:
-        if state.is_full and _text_size(grant, request.metadata) > _text_size(
-            grant, grant.metadata
-        ):
+        changed = replace(grant, metadata=request.metadata, serial=request.serial)
+        if state.is_full and grant_size(changed) > grant_size(before):
             limit = state.size_limit
             return QuotaExceeded(id=request.id, final=False, quota=TABLE_SIZE, limit=limit)
-        changed = replace(grant, metadata=request.metadata, serial=request.serial)
         state.grants.update(before, changed)
         context.applied.transitions.append((Transition.METADATA_CHANGED, changed))
     elif (request.serial, request.metadata) != (grant.serial, grant.metadata):
         return MetadataSerial(id=request.id, status=int(Status.HELD), serial=grant.serial)
     _audit(grant, context.applied)
     return MetadataSerial(id=request.id, serial=request.serial)
-
-
-def _text_size(grant: Grant, metadata: dict[str, str] | None) -> int:
-    return extra_size(grant.resource, grant.owner, metadata)
 
 
 def logged_renew(state: State, request: LoggedRenew, context: Context) -> LeaseAnswer:

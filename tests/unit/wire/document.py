@@ -52,6 +52,10 @@ class Answer(NamedTuple):
     finals: frozenset[bool]
     names: tuple[str, ...]
 
+    def names_of(self, count: int) -> tuple[str, ...]:
+        """Return the names for a message with so many elements. A last `forcing` is optional."""
+        return self.names[:-1] if self.names[count:] == ("forcing",) else self.names
+
 
 class Request(NamedTuple):
     """One request, as its section has it."""
@@ -73,6 +77,7 @@ class Document(NamedTuple):
     any_answers: tuple[Answer, ...]
     items: tuple[Answer, ...]
     info: tuple[Field, ...]
+    claim_info: tuple[Field, ...]
     member: tuple[Field, ...]
     events: dict[int, Answer]
     fields: dict[str, Field]
@@ -110,7 +115,13 @@ def read(text: str | None = None) -> Document:
         for heading in tables
         if (request := _request(heading, tables[heading])) is not None
     }
-    limits = [row for found in tables.values() for row in found[0] if "limit" in row]
+    # The section of ACQUIRE_CLAIMS lists only the answers in which it differs from ACQUIRE.
+    own = requests[24].answers
+    inherited = [row for row in requests[6].answers if row.status not in {a.status for a in own}]
+    requests[24] = requests[24]._replace(answers=(*own, *inherited))
+    limits = [
+        row for found in tables.values() for row in found[0] if "value" in row and "limit" in row
+    ]
     return Document(
         statuses={
             int(r["code"]): Answer(_name(r["status"]), _finals(r["final"]), ())
@@ -124,6 +135,7 @@ def read(text: str | None = None) -> Document:
             for r in tables["RENEW (8)"][2]
         ),
         info=tuple(map(_field, tables["GET (12)"][2])),
+        claim_info=tuple(map(_field, tables["GET (12)"][2] + tables["DESCRIBE (26)"][2])),
         member=tuple(map(_field, tables["MEMBERS (16)"][1])),
         events={
             int(r["code"]): Answer(

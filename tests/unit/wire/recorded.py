@@ -6,6 +6,7 @@ Each scenario provokes a few of them on production replicas (`served.py`) and na
 from collections.abc import Callable
 from functools import cache
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 from raftlock.replica.admission.connections import goodbye
 from raftlock_wire import limits
@@ -42,8 +43,11 @@ class Recorded(NamedTuple):
 class Recorder:
     """A cluster, one greeted connection of it, and what was recorded there."""
 
-    def __init__(self, nodes: int = 1, *, serving: bool = True, audit: bool = False) -> None:
-        self.served = Served(nodes, audit=audit)
+    def __init__(
+        self, nodes: int = 1, *, serving: bool = True, audit: bool = False, version: int = 7
+    ) -> None:
+        """Released vectors never change, so a scenario stays with the version of its first recording."""
+        self.served = Served(nodes, audit=audit, version=version)
         self.node = self.served.until_served() if serving else 1
         self.found: list[Recorded] = []
         self._next_id = 1
@@ -127,6 +131,17 @@ class Recorder:
         key = (session, SLOT + slot, N + n)
         fields = (*key, resource, how.get("owner", "me"), ttl_ms, wait_ms, how.get("metadata"))
         return self.ask(name, Op.ACQUIRE, *fields)
+
+    def claim(self, name: str, slot: int, *claims: tuple[str, int, int], **how: Any) -> Message:
+        """Acquire claims in the session of the scenario."""
+        terms = (
+            how.get("owner", "me"),
+            10_000,
+            how.get("wait_ms", 0),
+            None,
+            how.get("holding", ()),
+        )
+        return self.ask(name, Op.ACQUIRE_CLAIMS, SESSION, SLOT + slot, N + 1, claims, *terms)
 
 
 def _connection(r: Recorder) -> None:
@@ -391,6 +406,78 @@ def _leader_lost(r: Recorder) -> None:
     r.answered("renew at a leader that lost its majority", renewal)
 
 
+def _claims(r: Recorder) -> None:
+    r.session()
+    reader = r.claim("acquire shared", 0, ("cache", 1, 0))[4]
+    r.claim("acquire several names", 1, ("cache", 1, 0), ("gpus", 3, 8), owner="you")
+    r.claim("acquire of claims that do not fit", 2, ("free", 1, 1), ("gpus", 6, 8))
+    r.claim("acquire of claims that waits", 3, ("gpus", 6, 8), wait_ms=60_000)
+    r.ask("get of a shared name: the oldest holder", Op.GET, "cache", False)
+    r.ask("describe", Op.DESCRIBE, "gpus", "", 100, False)
+    r.ask("describe, the first page", Op.DESCRIBE, "cache", "", 1, True)
+    r.ask("describe what is free", Op.DESCRIBE, "free", "", 100, False)
+    r.ask("list of holders by prefix", Op.LIST, ListBy.HOLDERS_BY_PREFIX, "", "", 100, False)
+    r.ask("list of holders by owner", Op.LIST, ListBy.HOLDERS_BY_OWNER, "you", "", 100, False)
+    r.ask("list of waiters by owner", Op.LIST, ListBy.WAITERS_BY_OWNER, "me", "", 100, False)
+    upgrade: dict[str, Any] = {"wait_ms": 60_000, "holding": [("cache", reader)]}
+    r.claim("", 4, ("cache", 1, 1), **upgrade)
+    r.served.advance(100)
+    r.event("deadlock", 8)
+    r.claim("acquire that ended in a deadlock, again", 4, ("cache", 1, 1), **upgrade)
+    r.ask("", Op.FORCE_RELEASE, "cache", reader, "operator", True)
+    r.ask("describe what was forced", Op.DESCRIBE, "cache", "", 100, False)
+    r.served.replicas[1].table.set_version(7)
+    r.claim("acquire of claims beside older builds", 5, ("cache", 1, 0))
+
+
+def _metadata(r: Recorder) -> None:
+    session = r.session()
+    token = r.acquire("", (session, 0, 1), "leader")[4]
+    r.acquire("", (session, 1, 1), "leader", wait_ms=60_000)
+    change = (Op.CHANGE_METADATA, "leader", token)
+    r.ask("change metadata", *change, 2, {"value": "h1"})
+    r.ask("change metadata under a used serial", *change, 1, {"value": "h2"})
+    r.served.command((int(Op.SET_SETTINGS), 0, {"table_size_max": 1_000}))
+    r.ask("change metadata when the table is full", *change, 3, {"value": "h" * 100})
+    r.ask("", Op.FORCE_RELEASE, "leader", token, "operator", False)
+    r.ask("change metadata of what is ending", *change, 3, None)
+    r.ask("", Op.RELEASE, "leader", token)
+    r.ask("change metadata of what is not held", *change, 3, None)
+    r.ask("change metadata of an offer", Op.CHANGE_METADATA, "leader", token + 1, 1, None)
+    r.connect(1, principal="another")
+    r.ask("change metadata by another principal", Op.CHANGE_METADATA, "leader", token + 1, 1, None)
+
+
+def _told_why(r: Recorder) -> None:
+    token = r.acquire("", (r.session(), 0, 1), "job", ttl_ms=0)[4]
+    r.ask("", Op.FORCE_RELEASE, "job", token, "operator", False)
+    r.event("cut, with the forcing", 4)
+    r.ask("renew of what is ending, with the forcing", Op.RENEW, [("job", token)])
+    r.ask("", Op.FORCE_RELEASE, "job", token, "operator", True)
+    r.event("lost, with the forcing", 3)
+    r.ask("renew of what was forced", Op.RENEW, [("job", token)])
+    r.ask("release of what was forced", Op.RELEASE, "job", token)
+
+
+def _watches(r: Recorder) -> None:
+    session = r.session()
+    token = r.acquire("", (session, 0, 1), "jobs/1", metadata={"host": "h1"})[4]
+    r.ask("watch", Op.WATCH, 1, True, "jobs/", None)
+    r.served.advance(50)
+    r.event("watched: the holders", 9)
+    r.ask("watch under a number in use", Op.WATCH, 1, False, "jobs/1", None)
+    r.ask("acknowledge a watch", Op.WATCH_ACK, 1, True)
+    r.ask("", Op.RELEASE, "jobs/1", token)
+    r.served.advance(50)
+    r.event("watched: a change", 9)
+    with patch.object(limits, "WATCHES_PER_CONNECTION_MAX", 1):
+        r.ask("one watch too many on a connection", Op.WATCH, 2, False, "jobs/1", None)
+    r.served.cut = {r.node}
+    r.served.advance(limits.WATCH_CUT_OFF_MS + 1_000)
+    r.event("watch ended", 10)
+    r.ask("watch on a node that is cut off", Op.WATCH, 3, False, "jobs/1", None)
+
+
 _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _connection: Recorder,
     _sessions: Recorder,
@@ -406,6 +493,10 @@ _SCENARIOS: dict[Callable[[Recorder], None], Callable[[], Recorder]] = {
     _no_leader: lambda: Recorder(3, serving=False),
     _leader_lost: lambda: Recorder(3),
     _principals: Recorder,
+    _claims: lambda: Recorder(version=8),
+    _metadata: lambda: Recorder(version=8),
+    _told_why: lambda: Recorder(version=8),
+    _watches: lambda: Recorder(3, version=8),
 }
 
 

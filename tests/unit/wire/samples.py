@@ -38,6 +38,11 @@ USUAL: dict[Op, Message] = {
     Op.SETTINGS: (21, 21),
     Op.CHANGE_SETTING: (22, 22, "sessions_max", "1000", "one client opened very many"),
     Op.SHORTEN_RECOVERY_WAIT: (23, 23, 600_000, "no lease was longer"),
+    Op.ACQUIRE_CLAIMS: (24, 24, 5, 0, 1, (("order:1", 1, 0),), "me", 10_000, 0, None, ()),
+    Op.CHANGE_METADATA: (25, 25, "order:1", 1_800_000_000_000_001, 1, {"value": "h1"}),
+    Op.DESCRIBE: (26, 26, "order:1", "", 100, False),
+    Op.WATCH: (27, 27, 1, True, "order:", None),
+    Op.WATCH_ACK: (28, 28, 1, True),
 }
 
 
@@ -69,6 +74,19 @@ GOOD: dict[str, tuple[Message, ...]] = {
         ),
     ),
     "acquire, shortest names": ((6, 1, 1, 0, 1, "r", "o", 0, 0, None),),
+    "acquire_claims, each kind, holding a grant": (
+        (
+            *(24, 24, 5, 0, 1, (("schema", 1, 0), ("table:7", 1, 1), ("gpus", 3, 8))),
+            *("me", 0, 5_000, None, (("order:1", 1_800_000_000_000_001),)),
+        ),
+    ),
+    "acquire_claims, 64 names and the largest weight": (
+        (24, 24, 5, 0, 1, tuple((f"r{k}", 10**9, 10**9) for k in range(64)), "me", 0, 0, None, ()),
+    ),
+    "watch of a name, from a cursor": (
+        (27, 27, 1, False, "order:1", ("847bfaea66c3dad911a7ee02d6242e27", 17, 3)),
+    ),
+    "list of waiters by owner": ((13, 13, int(ListBy.WAITERS_BY_OWNER), "me", "", 100, False),),
     "renew, numbers of every width": ((8, 8, tuple(("r", n or 1) for n in WIDTHS)),),
     "renew, 15 leases: fixarray": ((8, 8, tuple(("r", n) for n in range(1, 16))),),
     "renew, 16 leases: array 16": ((8, 8, tuple(("r", n) for n in range(1, 17))),),
@@ -162,6 +180,13 @@ def bad_frames() -> list[Bad]:
     ]
 
 
+def _array(field: Field, count: int) -> Message:
+    """Return an array for a field, with so many elements."""
+    if field.name == "claims":
+        return tuple((f"r{k}", 1, 1) for k in range(count))
+    return ("cluster", 1, 0, 0)[:count] if field.name == "after" else (("r", 1),) * count
+
+
 def outside(field: Field) -> list[tuple[str, Any]]:
     """Return values just outside the ranges that the document gives, and one of another type."""
     found: list[tuple[str, Any]] = [("a float", 1.5)]
@@ -182,7 +207,7 @@ def outside(field: Field) -> list[tuple[str, Any]]:
     elif "bool" in field.types:
         found.append(("1", 1))
     elif "array" in field.types:
-        found += [(f"{n} elements", (("r", 1),) * n) for n in (low - 1, high + 1)]
+        found += [(f"{n} elements", _array(field, n)) for n in (low - 1, high + 1) if n >= 0]
     elif "map" in field.types:
         found += [(f"{high + 1} bytes", _metadata(high + 1)), ("a number in it", {"a": 1})]
     if "nil" not in field.types:
@@ -203,7 +228,7 @@ def inside(field: Field) -> list[Any]:
     elif "bool" in field.types:
         found += [True, False]
     elif "array" in field.types:
-        found += [(("r", 1),) * edge for edge in edges]
+        found += [_array(field, edge) for edge in edges]
     elif "map" in field.types:
         found += [{}, _metadata(edges[-1])]
     return found
@@ -232,6 +257,7 @@ def _bad_requests(document: Document) -> list[Bad]:
         ("code true", (True, 1), "code"),
         ("too few elements", (4, 1), "request"),
         ("too many elements", (4, 1, 5, 0), "request"),
+        ("LIST: by: 3", with_field(USUAL[Op.LIST], 2, 3), "by"),
         ("list by session of a text", (13, 1, 2, "5", "", 1, False), "what"),
         ("list by session of 0", (13, 1, 2, 0, "", 1, False), "what"),
         ("list by prefix of an integer", (13, 1, 0, 5, "", 1, False), "what"),
@@ -240,6 +266,21 @@ def _bad_requests(document: Document) -> list[Bad]:
         ("renew: token 0", (8, 1, (("r", 0),)), "token"),
         ("renew: no resource", (8, 1, (("", 1),)), "resource"),
         ("metadata with bin", with_field(USUAL[Op.ACQUIRE], 9, {"a": b"b"}), "metadata"),
+        *(
+            (f"claims: {name}", with_field(USUAL[Op.ACQUIRE_CLAIMS], 5, claims), field)
+            for name, claims, field in (
+                ("a name twice", (("r", 1, 0), ("r", 1, 1)), "claims"),
+                ("a pair", (("r", 1),), "claims"),
+                ("no name", (("", 1, 1),), "resource"),
+                ("a name of 513 bytes", (("r" * 513, 1, 1),), "resource"),
+                ("weight 0", (("r", 0, 1),), "weight"),
+                ("a weight above its limit", (("r", 3, 2),), "weight"),
+                ("a weight without a limit", (("r", 2, 0),), "weight"),
+                ("a limit above the largest", (("r", 1, 10**9 + 1),), "limit"),
+            )
+        ),
+        ("holding: token 0", with_field(USUAL[Op.ACQUIRE_CLAIMS], 10, (("r", 0),)), "token"),
+        ("a watch of an empty name", (27, 1, 1, False, "", None), "name"),
         ("a resource of 257 two-byte characters", (10, 1, "ä" * 257, 1), "resource"),
     ]
     for code, request in document.requests.items():

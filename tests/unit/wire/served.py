@@ -39,7 +39,9 @@ type Message = tuple[Any, ...]
 class Served:
     """The cluster. Node 1 alone leads at once; of several, one is elected when time is moved."""
 
-    def __init__(self, nodes: int = 1, *, audit: bool = False) -> None:
+    def __init__(
+        self, nodes: int = 1, *, audit: bool = False, version: int = max(VERSIONS)
+    ) -> None:
         self.now_us = START_US
         self.replicas: dict[int, Replica] = {}
         self.frames: dict[int, list[bytes]] = {}
@@ -81,12 +83,15 @@ class Served:
             for i, config in configs.items()
         )
         command = BootstrapSet(
-            cluster_id_of(first), first.encode(), LOGGED_RENEWAL_TTL_MS, first_version=max(VERSIONS)
+            cluster_id_of(first), first.encode(), LOGGED_RENEWAL_TTL_MS, first_version=version
         )
         for i, store in stores.items():
             store.set_cluster(command)
             self._runners[i] = JobRunner(store.store)
-            replica = store.make_replica(configs[i], now_us=self.now_us, rng=random.Random(i))
+            known = {number: VERSIONS[number] for number in VERSIONS if number <= version}
+            replica = store.make_replica(
+                configs[i], now_us=self.now_us, rng=random.Random(i), versions=known
+            )
             replica.config = dataclasses.replace(replica.config, pid=PID)
             self.replicas[i] = replica
             self._readers[i] = RecordsRunner(disks.get(i))

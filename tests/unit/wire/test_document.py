@@ -110,7 +110,7 @@ def test_small_enumerations_have_the_range_of_the_document() -> None:
 
     assert (state.ranges, by.ranges) == (
         ((min(GrantState), max(GrantState)),),
-        ((min(ListBy), max(ListBy)),),
+        ((min(ListBy), ListBy.SESSION), (ListBy.HOLDERS_BY_PREFIX, max(ListBy))),
     )
 
 
@@ -122,6 +122,8 @@ def test_a_field_takes_what_its_range_says_and_nothing_else(
     base = USUAL[op]
     if (op, field.name) == (Op.HELLO, "version_max"):
         base = with_field(base, 2, 1)
+    if op is Op.WATCH:
+        base = with_field(with_field(base, 3, True), 4, "order:")
     good = [with_field(base, position, value) for value in inside(field)]
     if (op, field.name) == (Op.HELLO, "version_min"):
         good = [with_field(request, 3, 65_535) for request in good]
@@ -164,7 +166,7 @@ _MEANING: dict[str, Callable[[Any], bool]] = {
     "cluster_id": lambda v: len(v) == 32,
     "cause": lambda v: " " not in v,
     "goodbye": lambda v: " " not in v,
-    "reason": lambda v: v in ("queue", "restore", "table_size"),
+    "reason": lambda v: v in ("queue", "restore", "table_size", "version"),
     "field": lambda v: " " not in v,
     "problem": lambda v: " " in v,
     "why": lambda v: " " in v,
@@ -189,14 +191,15 @@ def _problems(names: tuple[str, ...], values: tuple[Any, ...]) -> list[str]:
         if name == "items":
             for status, *rest in value:
                 row = next(i for i in DOCUMENT.items if i.status == Status(status).name)
-                found += _problems(row.names, tuple(rest))
+                found += _problems(row.names_of(len(rest)), tuple(rest))
         elif name == "members":
             for member in value:
                 found += [f.problem(v) for f, v in zip(DOCUMENT.member, member, strict=True)]
         elif name in ("info", "infos") and value is not None:
             for info in (value,) if name == "info" else value:
-                found += [f.problem(v) for f, v in zip(DOCUMENT.info, info, strict=True)]
-                found += _meaning(tuple(f.name for f in DOCUMENT.info), info)
+                fields = DOCUMENT.info if len(info) == len(DOCUMENT.info) else DOCUMENT.claim_info
+                found += [f.problem(v) for f, v in zip(fields, info, strict=True)]
+                found += _meaning(tuple(f.name for f in fields), info)
     return [problem for problem in found if problem]
 
 
@@ -204,10 +207,11 @@ def _row(r: Recorded) -> Answer:
     assert r.request is not None
     status, final = Status(r.message[1]).name, r.message[2]
     rows = _rows(DOCUMENT.requests[r.request[0]] if r.request[0] in FIELDS else REQUESTS[Op.CHECK])
+    count = len(r.message) - 3
     fitting = [
         a
         for a in rows
-        if (a.status, len(a.names)) == (status, len(r.message) - 3) and final in a.finals
+        if (a.status, len(a.names_of(count))) == (status, count) and final in a.finals
     ]
     assert fitting, f"{r.name}: {r.message} is not in the document"
     return fitting[0]
@@ -226,7 +230,7 @@ def test_what_a_server_sends_is_what_the_document_says(r: Recorded) -> None:
         # An answer to what has no id that could be read.
         names, values = ("field", "problem"), r.message[3:]
 
-    assert _problems(names, values) == []
+    assert _problems(Answer("", frozenset(), names).names_of(len(values)), values) == []
 
 
 def test_every_answer_of_the_document_was_recorded() -> None:
@@ -240,6 +244,7 @@ def test_every_answer_of_the_document_was_recorded() -> None:
         for request in DOCUMENT.requests.values()
         for row in request.answers
         if (request.code, row) not in seen and row.status not in RESERVED
+        if not (request.code == Op.ACQUIRE_CLAIMS and (Op.ACQUIRE, row) in seen)
     ]
 
     assert missing == []

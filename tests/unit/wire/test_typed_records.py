@@ -25,6 +25,8 @@ RECORD_NAMES = {
     "item_count": "count",
     "quota_max": "limit",
     "refuses_ms": "remaining_ms",
+    "total_weight": "weight",
+    "smallest_limit": "limit",
     "since_us": "since_wall_us",
 }
 """The document's name -> the record's, where they differ. The document has one range per name."""
@@ -64,12 +66,20 @@ ANSWERS: list[tuple[type[answers.Answer], Op, str]] = [
     (answers.NamedValues, Op.SETTINGS, "OK"),
     (answers.MemberList, Op.MEMBERS, "OK"),
     (answers.RecoveryWait, Op.SHORTEN_RECOVERY_WAIT, "OK"),
+    (answers.ForcedOut, Op.RELEASE, "NOT_HELD"),
+    (answers.ClaimsGranted, Op.ACQUIRE_CLAIMS, "OK"),
+    (answers.ClaimHeld, Op.ACQUIRE_CLAIMS, "HELD"),
+    (answers.Deadlocked, Op.ACQUIRE_CLAIMS, "DEADLOCK"),
+    (answers.MetadataSerial, Op.CHANGE_METADATA, "OK HELD"),
+    (answers.Description, Op.DESCRIBE, "OK"),
 ]
 """Each type of answer, a request that it answers, and the statuses that it carries."""
 ITEMS: list[tuple[type[answers.LeaseAnswer], str]] = [
     (answers.LeaseAnswer, "UNKNOWN NO_QUORUM"),
     (answers.LeaseState, "OK ENDING"),
     (answers.LeaseNotHeld, "NOT_HELD"),
+    (answers.LeaseEnding, "ENDING"),
+    (answers.LeaseForcedOut, "NOT_HELD"),
     (answers.LeaseForbidden, "FORBIDDEN"),
 ]
 EVENTS: list[tuple[type[answers.Record], Event]] = [
@@ -79,6 +89,11 @@ EVENTS: list[tuple[type[answers.Record], Event]] = [
     (answers.LockEvent, Event.CUT),
     (answers.SessionEndedEvent, Event.SESSION_ENDED),
     (answers.RoutesLost, Event.ROUTES_LOST),
+    (answers.ForcedEvent, Event.LOST),
+    (answers.ForcedEvent, Event.CUT),
+    (answers.DeadlockEvent, Event.DEADLOCK),
+    (answers.WatchedEvent, Event.WATCHED),
+    (answers.WatchEndedEvent, Event.WATCH_ENDED),
 ]
 
 
@@ -131,7 +146,8 @@ def test_an_answer_has_the_fields_of_its_row(
 
     for status in statuses.split():
         row = next(row for row in rows if row.status == status)
-        assert record.__struct_fields__ == ("id", "status", "final", *record_names(row.names))
+        names = record_names(row.names_of(len(record.__struct_fields__) - 3))
+        assert record.__struct_fields__ == ("id", "status", "final", *names)
     if record not in (answers.GrantOver, answers.WaitOver):
         assert Status(default(record, "status")).name == statuses.split()[0]
 
@@ -143,14 +159,17 @@ def test_an_item_of_a_renewal_has_the_fields_of_its_row(
     """An item has a status, but no id."""
     for status in statuses.split():
         (row,) = (row for row in DOCUMENT.items if row.status == status)
-        assert record.__struct_fields__ == ("status", *record_names(row.names))
+        names = record_names(row.names_of(len(record.__struct_fields__) - 1))
+        assert record.__struct_fields__ == ("status", *names)
     assert default(record, "status") in (NODEFAULT, Status[statuses.split()[0]])
 
 
 @pytest.mark.parametrize(("record", "event"), EVENTS)
 def test_an_event_has_the_fields_of_its_row(record: type[answers.Record], event: Event) -> None:
     """Events have the request id 0."""
-    assert record.__struct_fields__ == ("id", "code", *DOCUMENT.events[event].names)
+    names = DOCUMENT.events[event].names_of(len(record.__struct_fields__) - 2)
+
+    assert record.__struct_fields__ == ("id", "code", *names)
     assert default(record, "id") == 0
     assert default(record, "code") in (NODEFAULT, event)
 
@@ -160,6 +179,10 @@ def test_lock_info_has_the_fields_of_its_table() -> None:
     names = tuple(field.name for field in DOCUMENT.info)
 
     assert answers.LockInfo.__struct_fields__ == record_names(names)
+    assert answers.ClaimInfo.__struct_fields__ == record_names(
+        tuple(field.name for field in DOCUMENT.claim_info)
+    )
+    assert f"`[{', '.join(answers.Forcing.__struct_fields__)}]`" in document.PATH.read_text()
 
 
 def test_a_member_has_the_fields_of_its_table() -> None:
@@ -181,7 +204,13 @@ def test_every_record_is_compared_with_the_document() -> None:
         if isinstance(value, type) and issubclass(value, answers.Record)
     }
     compared = {record for record, *_ in (*ANSWERS, *ITEMS, *EVENTS)}
-    compared |= {answers.LockInfo, answers.MemberInfo, answers.Goodbye}
+    compared |= {
+        answers.LockInfo,
+        answers.ClaimInfo,
+        answers.Forcing,
+        answers.MemberInfo,
+        answers.Goodbye,
+    }
 
     assert defined - compared == {answers.Record, answers.Pushed, answers.SessionEvent}
 

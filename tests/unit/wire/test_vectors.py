@@ -63,9 +63,10 @@ def _masked(vector: Vector) -> Vector:
         request = DOCUMENT.requests.get(vector["request"][0], DOCUMENT.requests[Op.CHECK])
         status = Status(message[1]).name
         rows = [
-            row.names
+            names
             for row in (*request.answers, *DOCUMENT.any_answers)
-            if row.status == status and len(row.names) == len(message) - 3
+            if row.status == status
+            and len(names := row.names_of(len(message) - 3)) == len(message) - 3
         ]
         names = ("", "", "", *rows[0])
     else:

@@ -165,10 +165,12 @@ def load(name: str) -> list[Vector]:
 
 
 def main() -> None:
-    """Write everything anew."""
+    """Write everything anew, except the released example of a node's status, which only grows."""
     doc.VECTORS.mkdir(exist_ok=True)
     for name, make in FILES.items():
-        lines = ",\n".join(json.dumps(vector, ensure_ascii=False) for vector in make())
+        kept = {vector["name"]: vector for vector in load(name) if vector["name"] == "node status"}
+        made = [kept.get(vector["name"], vector) for vector in make()]
+        lines = ",\n".join(json.dumps(vector, ensure_ascii=False) for vector in made)
         (doc.VECTORS / f"{name}.json").write_text(f"[\n{lines}\n]\n")
     text = doc.PATH.read_text()
     doc.PATH.write_text(with_session(text, session_text(example_session())))

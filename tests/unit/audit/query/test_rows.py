@@ -48,12 +48,12 @@ def acquire(log: Log, session: int, n: int, *, wait_ms: int = 0) -> list[dict[st
 def test_every_operation_has_a_name_to_ask_for() -> None:
     """What commands are called, what they cause, and the counts; timers that did nothing are on a disk alone."""
     assert OPERATIONS == (
-        "acquire", "add_member", "cancel", "change_setting", "change_ttl", "close_session", "end", "expire", "force_release", "genesis",
+        "acquire", "add_member", "cancel", "change_metadata", "change_setting", "change_ttl", "close_session", "deadlock", "end", "expire", "force_release", "genesis",
         "membership", "new_life", "offer", "open_session", "promote_member", "refusals", "release", "remove_member", "renew", "renewals", "session_end", "set_settings", "set_version",
         "shorten_recovery_wait", "timeout", "wait_end",
     )  # fmt: skip
     assert TIMERS == (
-        "expire_lock", "expire_session", "sweep_resource", "sweep_session", "wait_timeout",
+        "end_deadlock", "expire_lock", "expire_session", "sweep_resource", "sweep_session", "wait_timeout",
     )  # fmt: skip
 
 

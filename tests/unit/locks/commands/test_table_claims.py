@@ -184,10 +184,10 @@ def test_a_delayed_change_of_metadata_undoes_nothing(log):
 
 
 def test_metadata_does_not_grow_a_full_table(log):
-    log.acquire(log.open(), "r", metadata={"v": "a" * 200})
+    log.acquire(log.open(), "r", metadata={"v": "a" * 999})
     log.do(Op.SET_SETTINGS, {"table_size_max": 1})
 
-    statuses = [log.do(Op.CHANGE_METADATA, "r", 1_001, 1, {"v": "a" * k})[1] for k in (300, 100)]
+    statuses = [log.do(Op.CHANGE_METADATA, "r", 1_001, 1, {"v": "a" * k})[1] for k in (998, 100)]
 
     assert statuses == [Status.QUOTA_EXCEEDED, Status.OK]
 

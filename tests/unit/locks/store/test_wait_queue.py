@@ -50,7 +50,7 @@ def test_a_queue_and_its_copies_are_as_lists(steps: list[str | int], block_max: 
         assert [list(queue.behind(one)) for one in twin] == [
             twin[k + 1 :] for k in range(len(twin))
         ]
-        assert sorted(twin[::-1], key=queue.position) == twin
+        assert all(queue.position(a) < queue.position(b) for a, b in pairwise(twin))
         assert list(queue.behind(waiter(99, 2))) == [one for one in twin if one.wall_us >= 2]
 
 
