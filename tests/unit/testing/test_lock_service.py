@@ -99,10 +99,11 @@ def test_two_services_share_nothing(lock_service):
 
 
 def test_it_leaves_the_process_as_it_was(tmp_path, monkeypatch):
+    def resources():
+        return {*threading.enumerate(), *(path.name for path in Path("/proc/self/fd").iterdir())}
+
     def state():
         return (
-            set(threading.enumerate()),
-            {path.name for path in Path("/proc/self/fd").iterdir()},
             (gc.isenabled(), gc.get_freeze_count(), gc.get_threshold(), sys.getswitchinterval()),
             [signal.getsignal(number) for number in signal.valid_signals()],
             (logging.root.level, logging.root.handlers[:]),
@@ -112,12 +113,14 @@ def test_it_leaves_the_process_as_it_was(tmp_path, monkeypatch):
 
     monkeypatch.chdir(tmp_path)
     gc.collect()
-    before = state()
+    before, used = state(), resources()
 
     with LockService() as service:
         assert service.client().acquire("never released", ttl=30).held
 
     assert state() == before
+    # A subset, because what an earlier test has left may end meanwhile.
+    assert resources() <= used
 
 
 def test_leases_expire_while_the_tests_clock_is_frozen(lock_service, monkeypatch):
