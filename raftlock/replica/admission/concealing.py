@@ -91,5 +91,5 @@ def conceal_event(event: object, rights: Rights) -> object:
 
 def _readable(cycle: Sequence[Wait], rights: Rights) -> list[Wait]:
     # Steps that a follower relays are plain arrays.
-    steps = [Wait(*step[: len(HIDDEN)]) for step in cycle]
+    steps = [Wait._make(step[: len(HIDDEN)]) for step in cycle]
     return [step if step.resource.startswith(rights.read) else HIDDEN for step in steps]

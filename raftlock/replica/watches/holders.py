@@ -9,12 +9,12 @@ The node therefore copies nothing and holds nothing back, however many holders t
 from collections.abc import Iterable
 
 from raftlock.locks import LockTable
+from raftlock.locks.listing import PAGE_STEPS_MAX
+from raftlock.locks.store.index import LEAF_MAX
 from raftlock.replica.watches.changes import Parcel, encode_holder
 from raftlock.replica.watches.watcher import Watcher
 from raftlock_wire.messages import ListBy
 
-NAMES_A_SLICE = 1_000
-"""Index entries that one slice reads, whether or not they are still held."""
 _HOLDER_WORK = 4
 _INDEX_WORK = 20
 
@@ -51,5 +51,6 @@ def _names_from(
     index = table.index.ready(ListBy.PREFIX, request.name)
     if index is None:
         return (None,)
-    parcel.work += min(table.lock_count, NAMES_A_SLICE) // 2
-    return index.keys_from(start, steps=NAMES_A_SLICE)
+    parcel.work += min(table.grants.name_count, LEAF_MAX) // 2
+    # More than a leaf, since the leaf of `start` may have no further name.
+    return index.keys_from(start, steps=PAGE_STEPS_MAX)

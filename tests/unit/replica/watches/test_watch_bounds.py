@@ -4,12 +4,12 @@ import copy
 
 import pytest
 
-from raftlock.locks.store import name_index
+from raftlock.locks.store import index, name_index
 from raftlock.raft.log import Log
 from raftlock.replica.watches import watches as watches_module
 from raftlock.replica.watches.history import History
 from raftlock_wire import limits
-from raftlock_wire.messages import Op
+from raftlock_wire.messages import ListBy, Op
 from raftlock_wire.status import Status
 from raftlock_wire.watching import Cursor
 from tests.unit.census import census
@@ -43,6 +43,7 @@ def test_a_surge_of_changes_is_told_but_not_kept(nodes, monkeypatch):
     steady, moving, ann = watching(nodes, "r"), watching(nodes, "r"), Locker(nodes)
     ann.cycle("other", 10)
     token = ann.hold("r")
+    nodes.run(60)
     moving.open(nodes.follower())
     assert told(moving.drain()) == ["reset too_old", "holder r", "synced"]
     nodes.run(1_000)
@@ -220,6 +221,22 @@ def test_many_holders_come_in_bounded_events_once_the_index_is_built(nodes, monk
 
     assert sorted(one.token for one in observer.drain()[1:-1]) == tokens
     assert [len(event.changes) for event in observer.events] == [0, 1_000, 500]
+
+
+def test_the_holders_continue_past_a_full_leaf_of_the_index():
+    nodes = Nodes(1)
+    nodes.lead()
+    ann = Locker(nodes)
+    ann.hold_each([f"p/{i:04}" for i in range(index.LEAF_MAX + 1)])
+    watching(nodes, "p/", prefix=True)
+    index_of_names = nodes.table().index.ready(ListBy.PREFIX, "p/")
+    first_leaf = index_of_names.leaves[""]
+    ann.hold_each([f"p/0000/{i}" for i in range(index.LEAF_MAX - len(first_leaf))])
+    observer = Observer(nodes, "p/", prefix=True)
+    observer.open()
+
+    assert len(observer.drain()) == nodes.table().lock_count + 2
+    assert len(index_of_names.leaves[""]) == index.LEAF_MAX
 
 
 def test_closed_watches_leave_nothing_behind(nodes):

@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from raftlock.replica.watches import holders as holders_module
 from raftlock_wire import limits
 from raftlock_wire.messages import GrantState, Op
 from raftlock_wire.status import Status
@@ -143,7 +142,6 @@ class Churn:
 @pytest.mark.parametrize("seed", range(4))
 def test_holders_that_are_read_while_they_change_are_those_of_one_index(nodes, monkeypatch, seed):
     monkeypatch.setattr(limits, "WATCH_CHANGES_MAX", 2)
-    monkeypatch.setattr(holders_module, "NAMES_A_SLICE", 2)
     churn = Churn(nodes, random.Random(seed))
     for _ in range(120):
         churn.step()
