@@ -102,7 +102,7 @@ def test_list_watch_reads_only_when_a_lock_changes(client, raftlock, monkeypatch
             if reads[-1]:
                 raise KeyboardInterrupt
             client.acquire("seen", shared=True)
-        assert len(at_turn) < 2_000
+        assert len(at_turn) < 500
 
     monkeypatch.setattr(list_locks.Filter, "read", counted)
     monkeypatch.setattr(list_locks, "check_stdout", turn)
@@ -111,7 +111,7 @@ def test_list_watch_reads_only_when_a_lock_changes(client, raftlock, monkeypatch
         json.loads(line) for line in raftlock("list", "--watch", "--json").stdout.splitlines()
     ]
 
-    assert len(at_turn) < 2_000
+    assert len(at_turn) < 500
     assert (printed[0]["locks"], printed[-1]["locks"][0]["resource"]) == ([], "seen")
 
 
