@@ -149,7 +149,9 @@ def _for_each_name(row: Row, request: r.Request, effects: Sequence[Sequence[Any]
     if len(claims) > 1:
         row["names"] = len(claims)
     # A refusal is about one of the names, and says nothing of who holds the others.
-    obstacle = {column: row.pop(column) for column in ("held_by", "held_by_token") if column in row}
+    obstacle: Row = {
+        column: row.pop(column) for column in ("held_by", "held_by_token") if column in row
+    }
     return [
         {
             **row,

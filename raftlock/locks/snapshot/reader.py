@@ -87,7 +87,8 @@ class SnapshotLoader[Table: State]:
                 number, grants = fields
                 table.grants.claimed.load_page(number, convert(grants, list[ClaimGrant]))
             case chunks.FORCINGS:
-                kept = convert(*fields, type=list[tuple[str, Forcing]])
+                (forcings,) = fields
+                kept = convert(forcings, list[tuple[str, Forcing]])
                 table.forcings.kept = {(resource, one.token): one for resource, one in kept}
             case chunks.SESSION:
                 self._take_session(_session(fields))

@@ -72,8 +72,9 @@ class Grants:
         stored = self._last_bucket.get(resource)
         if stored is not None:
             return decode(resource, stored)
-        holders = self.claimed.holders(resource) if self.claimed.count else None
-        return holders and (holders.grants.get(token) or next(holders.after(0)))
+        if self.claimed.count and (holders := self.claimed.holders(resource)):
+            return holders.grants.get(token) or next(holders.after(0))
+        return None
 
     def holder_count(self, resource: str) -> int:
         """Return how many grants a resource has."""
