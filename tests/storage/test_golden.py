@@ -13,6 +13,8 @@ from typing import Any
 
 import pytest
 
+from raftlock.audit.query.rows import rows_of
+from raftlock.audit.segments import reader
 from raftlock.audit.segments.format import parse_name
 from raftlock.audit.segments.verify import verify
 from raftlock.client import Client
@@ -25,6 +27,7 @@ from tests.storage.golden_run import (
     Directory,
     LoneNode,
     Opened,
+    claims_of,
     copy_of,
     files,
     locks_of,
@@ -33,6 +36,7 @@ from tests.storage.golden_run import (
 )
 
 RELEASES = sorted(path.name for path in GOLDEN.iterdir())
+WITH_CLAIMS = [name for name in RELEASES if (GOLDEN / name / "claims.txt").exists()]
 
 
 def expected(release: str) -> dict[str, Any]:
@@ -46,6 +50,7 @@ def test_each_release_has_one() -> None:
     assert {"v0.1", "version-1", "version-6"} <= set(RELEASES)
     assert [expected(f"version-{n}")["opens_to"]["version"] for n in (1, 6, 7)] == [1, 6, 7]
     assert expected("version-6")["increments"] > 0
+    assert 8 in [expected(name)["opens_to"]["version"] for name in WITH_CLAIMS]
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -68,6 +73,35 @@ def test_a_client_sees_the_same_locks(release: str, tmp_path: Path) -> None:
     listed = locks_of(copy_of(GOLDEN / release / "data", tmp_path))
 
     assert listed == (GOLDEN / release / "locks.txt").read_text().splitlines()
+
+
+@pytest.mark.parametrize("release", WITH_CLAIMS)
+def test_a_client_sees_the_same_holders_and_queues(release, tmp_path):
+    """Weights, limits, changed metadata and forcings, from the snapshot and from the log after it."""
+    shown = claims_of(copy_of(GOLDEN / release / "data", tmp_path))
+
+    assert shown == (GOLDEN / release / "claims.txt").read_text().splitlines()
+
+
+@pytest.mark.parametrize("release", WITH_CLAIMS)
+def test_its_audit_shows_claims_before_and_after_the_snapshot(release, tmp_path):
+    audit = reader.Directory(copy_of(GOLDEN / release / "data", tmp_path) / "audit")
+    snapshot_index = expected(release)["opens_to"]["snapshot_index"]
+    shown = {
+        (row["operation"], row.get("resource"), row["index"] > snapshot_index)
+        for record in reader.Follower(audit).poll()
+        for row in rows_of(record)
+    }
+    events = (
+        ("acquire", "cache"), ("acquire", "gpus"), ("acquire", "from"), ("acquire", "to"),
+        ("change_metadata", "leader"), ("force_release", "stuck"), ("deadlock", "x"),
+    )  # fmt: skip
+
+    assert shown >= {
+        (operation, f"{prefix}/{name}", is_after)
+        for operation, name in events
+        for prefix, is_after in (("order", False), ("job", True))
+    }
 
 
 @pytest.mark.parametrize("release", [name for name in RELEASES if name.startswith("version-")])
