@@ -8,6 +8,7 @@ import pytest
 
 from raftlock.locks import LockTable, listing, open_sweeps, queries
 from raftlock.locks.snapshot import chunks, dirty
+from raftlock.locks.store import claimed, wait_queue
 from raftlock.testing.checks.model import ModelChecks, plain
 from raftlock_wire import limits
 from raftlock_wire.messages import Event, ListBy, Op, Transition
@@ -33,12 +34,19 @@ SELECTIONS = {
 def bounded_log(seed, length):
     """Yield a log, under bounds so small that a few commands reach them."""
     rng = random.Random(seed)
-    with patch.multiple(
-        limits,
-        STEPS_PER_COMMAND_MAX=(1, 2, 3, 500)[seed % 4],
-        HOLDERS_PER_RESOURCE_MAX=rng.choice((3, 100, 100)),
-        FORCINGS_KEPT_MAX=rng.choice((4, 1_000)),
-        FORCINGS_SHOWN_MAX=rng.choice((2, 8)),
+    # These are no part of the rules, so they must change no answer.
+    tokens, waiters, rows = (3, 4, 3) if seed // 4 % 2 else (256, 128, 4_000)
+    with (
+        patch.multiple(
+            limits,
+            STEPS_PER_COMMAND_MAX=(1, 2, 3, 500)[seed % 4],
+            HOLDERS_PER_RESOURCE_MAX=rng.choice((3, 100, 100)),
+            FORCINGS_KEPT_MAX=rng.choice((4, 1_000)),
+            FORCINGS_SHOWN_MAX=rng.choice((2, 8)),
+        ),
+        patch.object(claimed, "PAGE_TOKENS", tokens),
+        patch.object(wait_queue, "BLOCK_MAX", waiters),
+        patch.multiple(listing, PAGE_TOKENS=tokens, PAGE_STEPS_MAX=rows, SCAN_STEPS_MAX=4 * rows),
     ):
         yield claim_log(seed, length, upgrade_at=rng.choice((2, 2, 40)))
 
