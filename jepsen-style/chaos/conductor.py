@@ -18,7 +18,7 @@ from chaos.nodes import SNAPSHOT_LOG_SIZE, Nodes
 from chaos.proxies import ProxyNetwork
 from chaos.report import Fault, Run, write_report
 from chaos.wiring import Wiring
-from chaos.worker import FAIR_RESOURCE, RESOURCES
+from chaos.worker import RESOURCES
 from raftlock.client import AsyncClient, RaftlockError
 
 SETTLE_S = 8.0
@@ -201,7 +201,7 @@ class Conductor:
             return f"{resource} was still held after {AFTERWARDS_S:.0f} s" if lock is None else ""
 
         async with AsyncClient(self._nodes.endpoints) as client:
-            found = await asyncio.gather(*(problem(client, r) for r in (*RESOURCES, FAIR_RESOURCE)))
+            found = await asyncio.gather(*(problem(client, r) for r in RESOURCES))
         return list(filter(None, found))
 
     def _check_large_table(self) -> list[Check]:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from raftlock.testing.linearizability import Operation, Outcome
 
-WIDTH, LEFT, RIGHT, LANE = 1180, 110, 30, 17
+WIDTH, LEFT, RIGHT, LANE = 1180, 150, 30, 17
 AROUND_NS = 400_000_000
 BARS_MAX = 150
 LANES_MAX = 24
@@ -30,10 +30,11 @@ def around(problem: str, ops: Sequence[Operation]) -> str:
     high = low if ended == "?" else int(float(ended) * 1e6)
     middle = max(low, high)
     low, high = middle - AROUND_NS, middle + AROUND_NS // 2
+    names = set(resource.group(1).split(" + "))
     near = [
         op
         for op in ops
-        if op.resource == resource.group(1) and op.call_ns <= high and _end(op, high) >= low
+        if op.call_ns <= high and _end(op, high) >= low and names.intersection(op.names)
     ]
     near.sort(key=lambda op: abs(_end(op, high) - middle))
     near = near[:BARS_MAX]
@@ -63,7 +64,7 @@ def _drawing(
     for number, process in enumerate(lanes):
         y = number * LANE
         parts.append(
-            f"<text class=small x='{LEFT - 6}' y='{y + 11}' text-anchor=end>{html.escape(process[-18:])}</text>"
+            f"<text class=small x='{LEFT - 6}' y='{y + 11}' text-anchor=end>{html.escape(process[-26:])}</text>"
         )
         for op in near:
             if str(op.process) != process:

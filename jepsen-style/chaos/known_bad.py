@@ -16,7 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from chaos import large_table
-from chaos.checks import no_two_believe
+from chaos.beliefs import no_two_believe
+from chaos.checks import WORKLOADS
 from chaos.history import merged
 from chaos.network import die_with_parent
 from chaos.nodes import RIG
@@ -24,7 +25,7 @@ from chaos.register import lost_updates
 from chaos.wiring import free_ports
 from raftlock.testing.linearizability import operations
 
-PROVES = ("linearizable", "no two holders", "no lost update", large_table.NAME)
+PROVES = ("linearizable", "no two holders", *WORKLOADS, large_table.NAME)
 """The checks whose failure says that a bug was found. A node that stops itself is no finding about its answers."""
 PYSYNCOBJ = "pysyncobj"
 TRIES = 3

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from chaos.history import Recorder
-from chaos.register import Register
+from chaos.register import Register, register_path
 
 AUTO_UNLOCK_S = 10.0
 """Its lease: the manager prolongs it in a thread of its own."""
@@ -64,7 +64,7 @@ class Worker:
 
     def _work(self, resource: str) -> int:
         """Hold the lock for a while and add one to the register. Return until when it was believed."""
-        register = Register(self._folder / f"register-{resource.replace(':', '-')}")
+        register = Register(register_path(self._folder, resource))
         value = register.read(TOKENLESS)
         believed_ns = time.monotonic_ns()
         until = time.monotonic() + self._rng.uniform(*HOLD_S)

@@ -3,6 +3,8 @@
 Each holder reads the value, adds one, and writes it back with its token. The register fences, so of two holders at once
 the older one is refused and no update is lost. That refusal is the evidence: it is right only for a holder that has lost
 its lock, and one that still counts on it says so in the journal. Holders that share a token lose an update instead.
+
+Readers that share a lock have different tokens, so a read is refused only after a later write (P5).
 """
 
 import contextlib
@@ -11,12 +13,23 @@ import json
 import os
 from collections.abc import Container, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 LINE_SIZE_MAX = 256
 
 
 class StaleToken(Exception):
-    """The register has seen a larger token: the lock is not this writer's any more."""
+    """The register has seen a larger token: the lock is not this client's any more."""
+
+
+class _Last(NamedTuple):
+    """A register's state, which each line of its journal has in full."""
+
+    largest: int
+    """The largest token that has read or written."""
+    written: int
+    """The token of the last write."""
+    value: int
 
 
 class Register:
@@ -35,38 +48,36 @@ class Register:
             os.close(fd)
 
     def read(self, token: int) -> int:
-        """Return the value. Raise StaleToken for a token that is not the largest; a reader's token counts as seen."""
+        """Return the value. Raise StaleToken for a token below the last write's; a reader's token counts as seen."""
         with self._locked() as fd:
-            return self._check(fd, token, note=True)
+            last = self._last(fd)
+            if token < last.written:
+                raise StaleToken(f"token {token} is below {last.written}")
+            if token > last.largest:
+                _append(fd, token=token, written=last.written, read=last.value)
+            return last.value
 
     def write(self, token: int, value: int) -> None:
-        """Set the value. Raise StaleToken as `read` does."""
+        """Set the value. Raise StaleToken for a token below the largest seen."""
         with self._locked() as fd:
-            self._check(fd, token, note=False)
-            os.write(fd, (json.dumps({"token": token, "value": value}) + "\n").encode())
+            if token < (largest := self._last(fd).largest):
+                raise StaleToken(f"token {token} is below {largest}")
+            _append(fd, token=token, value=value)
 
     def note_refused_holder(self, token: int) -> None:
         """Record that a token was refused although its holder still counted on the lock afterwards."""
         with self._locked() as fd:
-            largest, value = self._last(fd)
-            line = {"token": largest, "read": value, "refused": token}
-            os.write(fd, (json.dumps(line) + "\n").encode())
+            last = self._last(fd)
+            _append(fd, token=last.largest, written=last.written, read=last.value, refused=token)
 
     @staticmethod
-    def _last(fd: int) -> tuple[int, int]:
-        """Return the largest token so far, and the value."""
-        # The last line alone: to read the whole journal each time made a run slower from minute to minute.
+    def _last(fd: int) -> _Last:
+        # The last line alone, so that a run does not get slower as the journal grows.
         tail = os.pread(fd, LINE_SIZE_MAX, max(0, os.fstat(fd).st_size - LINE_SIZE_MAX))
         last = json.loads(tail.splitlines()[-1]) if tail else {"token": 0, "value": 0}
-        return last["token"], last.get("value", last.get("read", 0))
-
-    def _check(self, fd: int, token: int, *, note: bool) -> int:
-        largest, value = self._last(fd)
-        if token < largest:
-            raise StaleToken(f"token {token} is below {largest}")
-        if note and token > largest:
-            os.write(fd, (json.dumps({"token": token, "read": value}) + "\n").encode())
-        return value
+        if "value" in last:
+            return _Last(last["token"], last["token"], last["value"])
+        return _Last(last["token"], last["written"], last["read"])
 
     def lines(self) -> list[dict[str, int]]:
         """Return the journal."""
@@ -75,6 +86,15 @@ class Register:
         except FileNotFoundError:
             return []
         return [json.loads(line) for line in text.splitlines()]
+
+
+def _append(fd: int, **line: int) -> None:
+    os.write(fd, (json.dumps(line) + "\n").encode())
+
+
+def register_path(folder: Path, name: str) -> Path:
+    """Return the journal of the register that a lock guards."""
+    return folder / f"register-{name.replace(':', '-').replace('/', '-')}"
 
 
 def lost_updates(path: Path) -> list[str]:

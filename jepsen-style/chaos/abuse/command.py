@@ -19,7 +19,8 @@ from chaos.abuse import page
 from chaos.abuse.abuser import ABUSES
 from chaos.abuse.verdicts import Phase, read_samples, row
 from chaos.abuse.watching import Usage, Watch, counted, scrape
-from chaos.checks import Check, no_two_believe
+from chaos.beliefs import no_two_believe
+from chaos.checks import Check
 from chaos.history import merged
 from chaos.network import die_with_parent
 from chaos.nodes import RIG, Nodes

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from chaos.checks import all_checks, longest_gap, no_two_believe
+from chaos.beliefs import no_two_believe
+from chaos.checks import WORKLOADS, all_checks, longest_gap
 from chaos.drill import around
 from chaos.history import Recorder, merged
 from chaos.large_table import Book
@@ -139,12 +140,17 @@ def test_a_run_that_tried_too_little_has_not_passed(tmp_path: Path) -> None:
     assert {check.name: check.passed for check in checks} == {
         "linearizable": True,
         "no two holders": True,
-        "no lost update": True,
+        **dict.fromkeys(WORKLOADS, True),
         "nodes": True,
         "service afterwards": True,
         "enough was tried": False,
     }
-    assert checks[-1].problems == ["only 1 locks held", "only 0 register writes", "only 0 faults"]
+    first, second, *_, last = checks[-1].problems
+    assert (first, second, last) == (
+        "only 1 locks held, of at least 50",
+        "only 0 register writes, of at least 25",
+        "only 0 faults, of at least 1",
+    )
 
 
 def test_a_run_without_a_history_is_not_linearizable(tmp_path: Path) -> None:

@@ -1,6 +1,5 @@
 """What a worker writes down of its locks, and of what a lock command did."""
 
-import argparse
 import asyncio
 import contextlib
 import json
@@ -9,10 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from chaos.calls import Calls, CountingClient
 from chaos.checks import all_checks
 from chaos.history import Recorder, deadline_ns
-from chaos.worker import Client, CountingClient
-from raftlock.client import AsyncClient, LockLost
+from chaos.workloads.base import Setting
+from chaos.workloads.exclusive import NAMES, Exclusive
+from raftlock.client import AsyncClient, Claim, LockLost
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 from tests.unit.client.fake_node import FakeNode
@@ -27,12 +28,11 @@ def test_a_lock_that_a_command_left_to_its_ttl_may_still_be_held(
     """The command's own exit code is 0 in both cases; only where an answer came is the lock known to be free."""
     node = FakeNode()
     node.unanswered = unanswered
-    options = argparse.Namespace(
-        name="w", seed="1", endpoints=node.endpoint, folder=tmp_path, seconds=60.0
-    )
     recorder = Recorder(tmp_path / "history")
 
-    asyncio.run(Client(0, options, recorder)._command("r"))
+    asyncio.run(
+        Exclusive("w", Setting([node.endpoint], tmp_path, "1", recorder, recorder))._command("r")
+    )
     recorder.close()
     node.close()
     events = [json.loads(line) for line in (tmp_path / "history").read_text().splitlines()]
@@ -62,12 +62,11 @@ async def test_an_acquire_that_asked_under_a_second_key_says_so(tmp_path: Path) 
     first = [(int(Status.NOT_HELD), True, 0)]
     answer = node.answer
     node.answer = lambda r: first.pop() if first and r[0] == Op.ACQUIRE else answer(r)  # type: ignore[method-assign,assignment]
-    options = argparse.Namespace(name="w", seed="1", endpoints="", folder=tmp_path, seconds=60.0)
     recorder = Recorder(tmp_path / "history")
 
     async with CountingClient([node.endpoint]) as client:
         for resource in "ab":
-            await Client(0, options, recorder)._acquire(client, resource, 600.0, 0.0)
+            await Calls("w", recorder).acquire(client, [Claim(resource)], 600.0, 0.0)
     recorder.close()
     node.close()
     events = [json.loads(line) for line in (tmp_path / "history").read_text().splitlines()]
@@ -81,20 +80,19 @@ async def test_an_acquire_that_asked_under_a_second_key_says_so(tmp_path: Path) 
 async def test_the_register_finds_two_holders_at_once(tmp_path: Path, first_is_lost: bool) -> None:
     """The node grants everything. Fencing saves the value either way, and only a holder that has lost its lock may need that."""
     node = FakeNode()
-    options = argparse.Namespace(name="w", seed="1", endpoints="", folder=tmp_path, seconds=60.0)
     recorder = Recorder(tmp_path / "history")
-    worker = Client(0, options, recorder)
+    worker = Exclusive("w", Setting([], tmp_path, "1", recorder, recorder))
 
     async with AsyncClient([node.endpoint]) as client:
-        first, second = [await client.acquire("r", ttl=600) for _ in range(2)]
+        first, second = [await client.acquire(NAMES[0], ttl=600) for _ in range(2)]
         assert first is not None
         assert second is not None
         if first_is_lost:
-            node.take_away("r", first.token)
+            node.take_away(NAMES[0], first.token)
             await first.lost.wait()
-        await worker._increment(second)
+        await worker.increment(second)
         with pytest.raises(LockLost) if first_is_lost else contextlib.nullcontext():
-            await worker._increment(first)
+            await worker.increment(first)
     recorder.close()
     node.close()
     checks, _ = all_checks([], tmp_path, node_problems=[], afterwards=[], faults=0)
