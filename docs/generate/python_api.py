@@ -25,6 +25,9 @@ FIRST = ("Client", "SyncLock", "AsyncClient", "Lock", "Claim", "FencingGuard")
 TWINS: dict[type, type] = {client.AsyncClient: client.Client, client.Lock: client.SyncLock}
 """An asyncio class lists by name only the members that are documented like its blocking twin's."""
 SPELLED_OUT = {
+    "environment.": "",
+    "records.": "",
+    "values.": "",
     ": Tls": ": ssl.SSLContext | Callable[[], ssl.SSLContext] | None",
     "[Record]": "[dict[str, Any]]",
     "[Record,": "[dict[str, Any],",

@@ -25,18 +25,9 @@ from raftlock.client.errors import (
 )
 from raftlock.client.guard import FencingGuard, StaleToken
 from raftlock.client.lock import Lock
-from raftlock.client.records import AuditPage, AuditQuestion, RecordsMissing
 from raftlock.client.sync_client import Client
 from raftlock.client.sync_lock import SyncLock
 from raftlock.client.terms import Claim
-from raftlock.client.values import (
-    Description,
-    LockDetails,
-    LockInfo,
-    MemberInfo,
-    Members,
-    NodeStatus,
-)
 
 if TYPE_CHECKING:
     from raftlock.client.core.changes import Change, Leader
@@ -44,8 +35,26 @@ if TYPE_CHECKING:
     from raftlock.client.observe.sync_election import SyncElection, SyncTerm
     from raftlock.client.observe.sync_watch import SyncWatch
     from raftlock.client.observe.watch import Watch
+    from raftlock.client.records import AuditPage, AuditQuestion, RecordsMissing
+    from raftlock.client.values import (
+        Description,
+        LockDetails,
+        LockInfo,
+        MemberInfo,
+        Members,
+        NodeStatus,
+    )
 
 _ON_FIRST_USE = {
+    "AuditPage": "records",
+    "AuditQuestion": "records",
+    "RecordsMissing": "records",
+    "Description": "values",
+    "LockDetails": "values",
+    "LockInfo": "values",
+    "MemberInfo": "values",
+    "Members": "values",
+    "NodeStatus": "values",
     "Change": "core.changes",
     "Leader": "core.changes",
     "Election": "observe.election",

@@ -14,7 +14,7 @@ from dataclasses import replace
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack, cast
 
-from raftlock.client import arguments, environment
+from raftlock.client import arguments
 from raftlock.client.arguments import DEFAULT_ENDPOINTS, Seconds, Tls
 from raftlock.client.blocks import Holding
 from raftlock.client.clock import client_now_us
@@ -22,7 +22,7 @@ from raftlock.client.core.acquire import Acquire, by_strictness
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.core.results import AcquireResult, check_taken, not_acquired
-from raftlock.client.environment import ClientOptions
+from raftlock.client.deferred import environment, values
 from raftlock.client.errors import (
     ClientClosed,
     LockLost,
@@ -39,7 +39,6 @@ from raftlock.client.owners import default_owner
 from raftlock.client.pending_calls import PendingCalls, resolver
 from raftlock.client.queries import Queries
 from raftlock.client.terms import Names, Options, Terms, terms
-from raftlock.client.values import lock_info
 from raftlock_wire import limits
 from raftlock_wire.status import Status
 
@@ -134,7 +133,7 @@ class AsyncClient(Queries):
         self._closing: asyncio.Task[None] | None = None
 
     @classmethod
-    def from_env(cls, **options: Unpack[ClientOptions]) -> Self:
+    def from_env(cls, **options: Unpack[environment.ClientOptions]) -> Self:
         """Create a client from the environment variables that the command line reads.
 
         They are `RAFTLOCK_ENDPOINTS`, `RAFTLOCK_TLS_CA`, `RAFTLOCK_TLS_CERT`, `RAFTLOCK_TLS_KEY`,
@@ -338,6 +337,8 @@ class AsyncClient(Queries):
             wanted.give_up(client_now_us())
             self._link.flush()
             raise
+        finally:
+            self._waiting.discard(future)
         if not future.done():
             if not wanted.begun:
                 wanted.give_up(client_now_us())
@@ -358,7 +359,7 @@ class AsyncClient(Queries):
             async with asyncio.timeout(HOLDER_TIMEOUT_S):
                 for resource, _, _ in by_strictness(wanted.claims):
                     if (found := await self._oldest_holder(resource)) is not None:
-                        info = lock_info(found)
+                        info = values.lock_info(found)
                         return replace(
                             result, resource=resource, holder=info.owner, holder_token=info.token
                         )
@@ -512,7 +513,10 @@ class AsyncClient(Queries):
         begin(resolver(future))
         self._waiting.add(future)
         self._link.flush_soon()
-        result = await future
+        try:
+            result = await future
+        finally:
+            self._waiting.discard(future)
         if isinstance(result, RaftlockError):
             raise self._explained(result)
         return cast("tuple[Any, ...]", result)

@@ -1,7 +1,7 @@
 """A client's endpoints, TLS and API key, from the environment. The command line uses it too."""
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, TypedDict
 
@@ -32,6 +32,7 @@ def completed(options: ClientOptions) -> dict[str, Any]:
 
     A variable whose argument is given is not read.
     """
+    readers: dict[str, Callable[[], object]]
     readers = {"endpoints": _endpoints, "tls": _tls, "access_key": lambda: access_key({})}
     return {name: read() for name, read in readers.items() if name not in options} | dict(options)
 

@@ -14,9 +14,12 @@ class PendingCalls:
         self._futures: set[asyncio.Future[Any]] = set()
 
     def add(self, future: asyncio.Future[Any]) -> None:
-        """Track a future until it is done. Add it only once its request has been started."""
+        """Track a future. Add it only once its request has been started."""
         self._futures.add(future)
-        future.add_done_callback(self._futures.discard)
+
+    def discard(self, future: asyncio.Future[Any]) -> None:
+        """Stop tracking a future. A done callback would cost every call a turn of the loop."""
+        self._futures.discard(future)
 
     def close(self) -> None:
         """Resolve every remaining future with ClientClosed, since no response will come."""

@@ -7,24 +7,8 @@ from typing import Any
 
 from raftlock.client import arguments
 from raftlock.client.arguments import Seconds
+from raftlock.client.deferred import records, values
 from raftlock.client.errors import BadRequest, OutcomeUnknown, forcing_of, refusal
-from raftlock.client.records import (
-    AuditPage,
-    AuditQuestion,
-    Record,
-    audit_page,
-    audit_request,
-    check_no_gap,
-)
-from raftlock.client.values import (
-    Description,
-    LockDetails,
-    LockInfo,
-    Members,
-    lock_details,
-    lock_info,
-    members_info,
-)
 from raftlock_wire import limits
 from raftlock_wire.messages import GrantState, ListBy, Op
 from raftlock_wire.status import Status
@@ -66,16 +50,16 @@ class Queries(ABC):
         answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token))
         return bool(answer[1] == Status.OK)
 
-    async def get(self, resource: str, *, stale: bool = False) -> LockDetails | None:
+    async def get(self, resource: str, *, stale: bool = False) -> values.LockDetails | None:
         """Return a name's oldest holder, with all its `holders` and its `queue`, or None if it is free.
 
         With `stale`, the connected node responds from its own table, which may be out of date.
         """
-        return lock_details(await self.describe(resource, stale=stale))
+        return values.lock_details(await self.describe(resource, stale=stale))
 
     async def describe(
         self, resource: str, *, stale: bool = False, entries_max: int | None = None
-    ) -> Description:
+    ) -> values.Description:
         """Return a name's holders, queue and recent force-releases, even if it is free.
 
         Entries are fetched in pages of up to 1,000. Each page is consistent, but the name may change
@@ -100,9 +84,9 @@ class Queries(ABC):
         while page[9] and len(found) < left:
             page = await self._describe_page(resource, page[9], left - len(found), stale)
             found |= {info[5:8]: info for info in page[8]}
-        infos = [lock_info(info) for info in found.values()]
+        infos = [values.lock_info(info) for info in found.values()]
         holder_count, weight, limit, waiters = first[4:8]
-        return Description(
+        return values.Description(
             resource=resource,
             holders=tuple(info for info in infos if info.state is not GrantState.WAITING),
             queue=tuple(info for info in infos if info.state is GrantState.WAITING),
@@ -119,11 +103,11 @@ class Queries(ABC):
         count = min(count, limits.LIST_PAGE_MAX)
         return await self._request(lambda i: (int(Op.DESCRIBE), i, resource, cursor, count, stale))
 
-    async def _describe_exclusive(self, resource: str, stale: bool) -> Description:
+    async def _describe_exclusive(self, resource: str, stale: bool) -> values.Description:
         """Describe a name as well as a node that does not know DESCRIBE can."""
         info = await self._oldest_holder(resource, stale)
-        holders = () if info is None else (lock_info(info, exclusive=True),)
-        return Description(
+        holders = () if info is None else (values.lock_info(info, exclusive=True),)
+        return values.Description(
             resource=resource,
             holders=holders,
             queue=(),
@@ -147,7 +131,7 @@ class Queries(ABC):
         session: int | None = None,
         waiting: bool = False,
         stale: bool = False,
-    ) -> list[LockInfo]:
+    ) -> list[values.LockInfo]:
         """Return every holder of every name, filtered by at most one of `prefix`, `owner` and `session`.
 
         With `owner` and `waiting=True`, return that owner's waiters instead. A session's list
@@ -167,7 +151,7 @@ class Queries(ABC):
         session: int | None = None,
         waiting: bool = False,
         stale: bool = False,
-    ) -> AsyncIterator[builtins.list[LockInfo]]:
+    ) -> AsyncIterator[builtins.list[values.LockInfo]]:
         """Yield the result of `list` one page at a time. A page may be empty."""
         if (prefix != "") + (owner is not None) + (session is not None) > 1:
             raise ValueError("list: pass at most one of prefix, owner and session")
@@ -198,7 +182,10 @@ class Queries(ABC):
                     raise
                 by = _BEFORE_CLAIMS[by]
                 continue
-            yield [lock_info(info, exclusive=by in _BEFORE_CLAIMS.values()) for info in answer[4]]
+            yield [
+                values.lock_info(info, exclusive=by in _BEFORE_CLAIMS.values())
+                for info in answer[4]
+            ]
             cursor = answer[5]
             if not cursor:
                 return
@@ -224,30 +211,30 @@ class Queries(ABC):
 
     async def audit_page(
         self,
-        question: AuditQuestion | None = None,
+        question: records.AuditQuestion | None = None,
         *,
         from_index: int = 1,
         from_position: int = 0,
         limit: int = limits.AUDIT_PAGE_MAX,
-    ) -> AuditPage:
+    ) -> records.AuditPage:
         """Return up to `limit` matching records from the connected node's audit log.
 
         To continue, pass the page's `next_index` and `next_position` as `from_index` and
         `from_position`.
         """
         asked = arguments.checked(
-            lambda: audit_request(
-                question or AuditQuestion(),
+            lambda: records.audit_request(
+                question or records.AuditQuestion(),
                 from_index=from_index,
                 from_position=from_position,
                 limit=limit,
             )
         )
-        return audit_page(await self._request(asked))
+        return records.audit_page(await self._request(asked))
 
     async def audit_records(
-        self, question: AuditQuestion | None = None, *, from_index: int = 1
-    ) -> AsyncIterator[Record]:
+        self, question: records.AuditQuestion | None = None, *, from_index: int = 1
+    ) -> AsyncIterator[records.Record]:
         """Yield the matching records from the connected node's audit log, in log order.
 
         It stops at the newest record. An operation appears within a second of its response.
@@ -258,17 +245,17 @@ class Queries(ABC):
         page, position = None, 0
         while page is None or not page.complete:
             page = await self.audit_page(question, from_index=from_index, from_position=position)
-            check_no_gap(page, from_index)
+            records.check_no_gap(page, from_index)
             for record in page.records:
                 yield record
             from_index, position = page.next_index, page.next_position
 
     # Membership
 
-    async def members(self) -> Members:
+    async def members(self) -> values.Members:
         """Return the cluster's members, as the leader sees them."""
         answer = await self._request(lambda i: (int(Op.MEMBERS), i))
-        return members_info(*answer[3:6])
+        return values.members_info(*answer[3:6])
 
     async def add_member(
         self,

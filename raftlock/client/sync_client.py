@@ -11,11 +11,11 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
-from raftlock.client import arguments, environment
+from raftlock.client import arguments
 from raftlock.client.arguments import DEFAULT_ENDPOINTS, Seconds, Tls
 from raftlock.client.async_client import CLOSE_TIMEOUT_S, REQUEST_TIMEOUT_S, AsyncClient
 from raftlock.client.core.results import AcquireResult, check_taken, not_acquired
-from raftlock.client.environment import ClientOptions
+from raftlock.client.deferred import environment
 from raftlock.client.errors import ClientClosed
 from raftlock.client.lock import Lock
 from raftlock.client.nesting import current_caller
@@ -92,7 +92,7 @@ class Client(SyncQueries):
         self._make()  # Validate the arguments now, not at first use.
 
     @classmethod
-    def from_env(cls, **options: Unpack[ClientOptions]) -> Self:
+    def from_env(cls, **options: Unpack[environment.ClientOptions]) -> Self:
         """Create a client from the environment variables that the command line reads.
 
         They are `RAFTLOCK_ENDPOINTS`, `RAFTLOCK_TLS_CA`, `RAFTLOCK_TLS_CERT`, `RAFTLOCK_TLS_KEY`,

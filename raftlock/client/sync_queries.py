@@ -7,9 +7,8 @@ from typing import Any
 
 from raftlock.client.arguments import Seconds
 from raftlock.client.async_client import AsyncClient
-from raftlock.client.records import AuditPage, AuditQuestion, Record, check_no_gap
+from raftlock.client.deferred import records, values
 from raftlock.client.threads.engine import Engine
-from raftlock.client.values import Description, LockDetails, LockInfo, Members
 from raftlock_wire import limits
 
 
@@ -36,7 +35,7 @@ class SyncQueries(ABC):
         """
         return self._ask(lambda client: client.check(resource, token))
 
-    def get(self, resource: str, *, stale: bool = False) -> LockDetails | None:
+    def get(self, resource: str, *, stale: bool = False) -> values.LockDetails | None:
         """Return a name's oldest holder, with all its `holders` and its `queue`, or None if it is free.
 
         With `stale`, the connected node responds from its own table, which may be out of date.
@@ -45,7 +44,7 @@ class SyncQueries(ABC):
 
     def describe(
         self, resource: str, *, stale: bool = False, entries_max: int | None = None
-    ) -> Description:
+    ) -> values.Description:
         """Return a name's holders, queue and recent force-releases, even if it is free.
 
         Entries are fetched in pages of up to 1,000. Each page is consistent, but the name may change
@@ -67,7 +66,7 @@ class SyncQueries(ABC):
         session: int | None = None,
         waiting: bool = False,
         stale: bool = False,
-    ) -> list[LockInfo]:
+    ) -> list[values.LockInfo]:
         """Return every holder of every name, filtered by at most one of `prefix`, `owner` and `session`.
 
         With `owner` and `waiting=True`, return that owner's waiters instead. A session's list
@@ -88,14 +87,14 @@ class SyncQueries(ABC):
         session: int | None = None,
         waiting: bool = False,
         stale: bool = False,
-    ) -> Iterator[builtins.list[LockInfo]]:
+    ) -> Iterator[builtins.list[values.LockInfo]]:
         """Yield the result of `list` one page at a time. A page may be empty."""
         engine = self._running()
         pages = engine.client.list_pages(
             prefix=prefix, owner=owner, session=session, waiting=waiting, stale=stale
         )
 
-        async def next_page() -> builtins.list[LockInfo] | None:
+        async def next_page() -> builtins.list[values.LockInfo] | None:
             return await anext(pages, None)
 
         while (page := engine.run(next_page)) is not None:
@@ -117,12 +116,12 @@ class SyncQueries(ABC):
 
     def audit_page(
         self,
-        question: AuditQuestion | None = None,
+        question: records.AuditQuestion | None = None,
         *,
         from_index: int = 1,
         from_position: int = 0,
         limit: int = limits.AUDIT_PAGE_MAX,
-    ) -> AuditPage:
+    ) -> records.AuditPage:
         """Return up to `limit` matching records from the connected node's audit log.
 
         To continue, pass the page's `next_index` and `next_position` as `from_index` and
@@ -135,8 +134,8 @@ class SyncQueries(ABC):
         )
 
     def audit_records(
-        self, question: AuditQuestion | None = None, *, from_index: int = 1
-    ) -> Iterator[Record]:
+        self, question: records.AuditQuestion | None = None, *, from_index: int = 1
+    ) -> Iterator[records.Record]:
         """Yield the matching records from the connected node's audit log, in log order.
 
         It stops at the newest record. An operation appears within a second of its response.
@@ -147,13 +146,13 @@ class SyncQueries(ABC):
         page, position = None, 0
         while page is None or not page.complete:
             page = self.audit_page(question, from_index=from_index, from_position=position)
-            check_no_gap(page, from_index)
+            records.check_no_gap(page, from_index)
             yield from page.records
             from_index, position = page.next_index, page.next_position
 
     # Membership
 
-    def members(self) -> Members:
+    def members(self) -> values.Members:
         """Return the cluster's members, as the leader sees them."""
         return self._ask(lambda client: client.members())
 

@@ -94,7 +94,6 @@ def run_shell(block: Block, cluster: Cluster, folder: Path) -> str:
     environment = {
         **os.environ,
         "PATH": f"{BIN}:{os.environ['PATH']}",
-        "RAFTLOCK_ENDPOINTS": ",".join(cluster.endpoints),
         "RAFTLOCK_DATA_DIR": str(cluster.folder / "node-1"),
     }
     script = "set -eu\n" + on_cluster(block.text, cluster).replace(".venv/bin/", "")
@@ -166,12 +165,15 @@ def was_at(moment: Moment, data: Path) -> bool:
 
 
 @pytest.mark.parametrize("block", BLOCKS, ids=lambda b: f"{b.document}:{b.line}")
-def test_a_block_does_what_it_says(block: Block, used_cluster: Cluster, tmp_path: Path) -> None:
+def test_a_block_does_what_it_says(
+    block: Block, used_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A block of an example stands in the example; any other runs without an error and prints what is shown."""
     if block.text.startswith(EXCERPT):
         head, _, excerpt = block.text.partition("\n")
         assert excerpt in (ROOT / head.removeprefix("# ")).read_text()
         return
+    monkeypatch.setenv("RAFTLOCK_ENDPOINTS", ",".join(used_cluster.endpoints))
     printed = (
         run_shell(block, used_cluster, tmp_path)
         if block.language == "sh"

@@ -434,7 +434,8 @@ class Acquire:
                 return True
             if not answer[2]:
                 return False
-            infos, following = (), ""
+            infos: tuple[Any, ...] = ()
+            following = ""
             if answer[1] == Status.OK:
                 infos, following = ((answer[4],), "") if limit == 1 else answer[8:10]
             for info in filter(None, infos):

@@ -9,8 +9,8 @@ from typing import Any, cast
 
 from raftlock.client.arguments import host_and_port
 from raftlock.client.core.core import ClientSession
+from raftlock.client.deferred import values
 from raftlock.client.errors import Unavailable, refusal
-from raftlock.client.values import NodeStatus, node_status
 from raftlock.transport.dialer import Dialer
 from raftlock.transport.tls import why_of
 from raftlock_wire import limits
@@ -159,7 +159,7 @@ async def fetch_status(
     *,
     timeout: float = CONNECT_TIMEOUT_S,  # noqa: ASYNC109 - divided among the addresses
     tls: ssl.SSLContext | None = None,
-) -> NodeStatus:
+) -> values.NodeStatus:
     """Fetch one node's status on a new connection. Raise OSError, TimeoutError or Unavailable.
 
     The timeout is divided among the name's addresses, so that one that accepts the connection and
@@ -176,7 +176,7 @@ async def fetch_status(
         return await _status(dialer, address, tls)
 
 
-async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> NodeStatus:
+async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> values.NodeStatus:
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader()
     protocol = asyncio.StreamReaderProtocol(reader)
@@ -195,7 +195,7 @@ async def _status(dialer: Dialer, address: str, tls: ssl.SSLContext | None) -> N
                 if message[0] == 2 and message[1] != Status.OK:
                     raise Unavailable(f"it refused the status request: {Status(message[1]).name}")
                 if message[0] == 2:
-                    return node_status(message[3])
+                    return values.node_status(message[3])
     except (asyncio.IncompleteReadError, ConnectionResetError, BrokenPipeError) as error:
         raise Unavailable(f"{address}: {CLOSED}") from error
     except Unavailable as error:
