@@ -74,6 +74,7 @@ nav:
       - Command line: cli.md
       - HTTP: http.md
       - Recipes: recipes.md
+      - Testing your code: testing-your-code.md
   - Run a cluster:
       - Operations: operations.md
       - Security: security.md
