@@ -80,7 +80,8 @@ def _renewed_without_quorum(
         inner(self, table, item)
         return
     self.leases.renew(grant, item.receipt_us)
-    self._answer_item(item, queries.renewal_answer(table, grant, item.token), item.receipt_us)
+    answer = queries.renewal_answer(table, grant, item.resource, item.token)
+    self._answer_item(item, answer, item.receipt_us)
 
 
 def _elected_long_ago(

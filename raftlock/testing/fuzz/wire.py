@@ -323,7 +323,10 @@ def _http_seeds() -> list[bytes]:
     }  # fmt: skip
     grant = {"resourceId": "order:1", "lockToken": _TOKEN}
     change = {**grant, "serial": 2, "metadata": {"k": "v"}}
-    claims = [{"resourceId": "a", "shared": True}, {"resourceId": "b", "limit": 5, "weight": 2}]
+    claims: list[dict[str, Any]] = [
+        {"resourceId": "a", "shared": True},
+        {"resourceId": "b", "limit": 5, "weight": 2},
+    ]
     claiming = [{**one, "clientId": "me", "ttl": 1} for one in (*claims, {"claims": claims})]
     valid = (full, grant, change, *claiming)
     return [json.dumps(body).encode() for body in valid] + [b'{"resourceId":"\\u00e4"}']
