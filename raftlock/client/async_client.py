@@ -36,7 +36,7 @@ from raftlock.client.nesting import Caller, Nesting, current_caller
 from raftlock.client.net.connection import fetch_status
 from raftlock.client.net.reconnect import Link
 from raftlock.client.owners import default_owner
-from raftlock.client.pending_calls import PendingCalls, resolver
+from raftlock.client.pending_calls import PendingCall, PendingCalls
 from raftlock.client.queries import Queries
 from raftlock.client.terms import Names, Options, Terms, terms
 from raftlock_wire import limits
@@ -305,8 +305,7 @@ class AsyncClient(Queries):
 
     async def _acquire_once(self, asked: Terms, caller: Caller, wait_ms: int) -> AcquireResult:
         self._check_open()
-        future: asyncio.Future[AcquireResult | RaftlockError]
-        future = asyncio.get_running_loop().create_future()
+        call = PendingCall()
         now_us = client_now_us()
         wanted = Acquire(
             claims=asked.claims,
@@ -317,34 +316,31 @@ class AsyncClient(Queries):
             metadata=asked.metadata,
             # The server times the wait. This limit covers a cluster that does not respond.
             limit_us=now_us + (wait_ms + self._timeout_ms) * 1_000,
-            on_done=resolver(future),
+            on_done=call.resolve,
             renews=asked.renew,
             holding=self._nesting.holding(caller) if wait_ms else (),
             min_hold_ms=asked.min_hold_ms,
         )
         self._core.acquire(wanted, now_us)
-        self._waiting.add(future)
         self._link.flush_soon()
         try:
-            await asyncio.wait({future}, timeout=(self._timeout_ms + wait_ms) / 1_000)
-            if not future.done() and wanted.begun:
-                await asyncio.wait({future}, timeout=GIVE_UP_S)
+            await self._waiting.wait(call, (self._timeout_ms + wait_ms) / 1_000)
+            if not call.done and wanted.begun:
+                await self._waiting.wait(call, GIVE_UP_S)
         except asyncio.CancelledError:
             # The caller is gone. Release or cancel in the background, so no grant is orphaned.
-            result = future.result() if future.done() else None
+            result = call.result
             if isinstance(result, AcquireResult) and result.handle is not None:
                 self.abandon(Lock(self, result.handle))
             wanted.give_up(client_now_us())
             self._link.flush()
             raise
-        finally:
-            self._waiting.discard(future)
-        if not future.done():
+        if not call.done:
             if not wanted.begun:
                 wanted.give_up(client_now_us())
                 raise Unavailable(self._unreachable)
             raise OutcomeUnknown(f"the acquire of {wanted.resource!r} timed out")
-        answer = future.result()
+        answer: AcquireResult | RaftlockError = call.result
         if isinstance(answer, RaftlockError):
             raise self._explained(answer)
         if answer.handle is None:
@@ -509,14 +505,11 @@ class AsyncClient(Queries):
 
     async def _call(self, begin: Callable[[Callable[[Any], None]], None]) -> tuple[Any, ...]:
         self._check_process()
-        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        begin(resolver(future))
-        self._waiting.add(future)
+        call = PendingCall()
+        begin(call.resolve)
         self._link.flush_soon()
-        try:
-            result = await future
-        finally:
-            self._waiting.discard(future)
+        await self._waiting.wait(call)
+        result = call.result
         if isinstance(result, RaftlockError):
             raise self._explained(result)
         return cast("tuple[Any, ...]", result)

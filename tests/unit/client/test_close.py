@@ -164,7 +164,7 @@ async def test_a_call_that_was_not_asked_leaves_nothing_behind(
         with pytest.raises(TooManyRequests):
             await client.acquire("r")
 
-        assert not client._waiting._futures
+        assert not client._waiting._calls
 
 
 async def test_a_closed_client_says_that_it_is_closed(node: FakeNode) -> None:

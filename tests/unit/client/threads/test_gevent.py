@@ -128,3 +128,15 @@ def test_locks_are_left_to_expire_at_exit(node: FakeNode) -> None:
     done = run_program(node, "client = Client(NODE); client.acquire('a', ttl=60)", prelude=PATCH)
 
     assert ("left to expire" in done.stderr, node.seen(Op.RELEASE)) == (True, [])
+
+
+def test_a_greenlet_does_not_enter_the_block_of_another(node: FakeNode) -> None:
+    """They share a thread, but re-entry is per greenlet."""
+    program = """
+        with Client(NODE) as client, client.lock("a") as outer:
+            own = client.acquire("a", reentrant=True)
+            other = gevent.spawn(client.acquire, "a", reentrant=True).get()
+            print(own.token == outer.token, other.token == outer.token)
+    """
+
+    assert output_of(node, program, prelude=PATCH) == "True False"
