@@ -387,6 +387,9 @@ class EndDeadlock(Request, tag=int(Op.END_DEADLOCK)):
     cycle: Annotated[tuple[Edge, ...], Meta(min_length=1, max_length=limits.CYCLE_WAITERS_MAX)]
     """It begins with the waiter to end."""
 
+    def fields(self) -> tuple[Any, ...]:
+        return (self.code, self.id, tuple(map(astuple, self.cycle)))
+
 
 class LoggedRenew(LeaseRequest, tag=int(Op.LOGGED_RENEW)):
     """The first renewal of an offer (L10), or a renewal of a long lease (L6)."""
