@@ -45,10 +45,15 @@ class LocalCluster:
         return [f"127.0.0.1:{self.base_port + i}" for i in range(NODES)]
 
     @staticmethod
+    def http_address(endpoint: str) -> str:
+        """Return the HTTP address of the node with this client address."""
+        return f"127.0.0.1:{int(endpoint.rpartition(':')[2]) + 20}"
+
+    @staticmethod
     def metrics(endpoint: str) -> dict[str, float]:
         """Scrape the node with this client address. Each metric is summed over its labels."""
-        port = int(endpoint.rpartition(":")[2]) + 20
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as answer:
+        address = LocalCluster.http_address(endpoint)
+        with urllib.request.urlopen(f"http://{address}/metrics", timeout=10) as answer:
             text = answer.read().decode()
         sums: defaultdict[str, float] = defaultdict(float)
         for family in text_string_to_metric_families(text):

@@ -48,6 +48,8 @@ def test_every_command_has_help(command: str, capsys: pytest.CaptureFixture[str]
         ("against no-such-branch", 2, "no-such-branch is not a commit"),
         ("against --workload contended --rate 5", 2, "not contended"),
         ("against --env AUDIT", 2, "'AUDIT' is not NAME=VALUE"),
+        ("primitives --parts costs,speed", 2, "'speed' is not one of costs, watchers"),
+        ("primitives --holders 200000", 2, "--holders must be from 1 to 199,000"),
         ("plot no-such.json", 1, "no-such.json: No such file"),
         (f"plot {ROOT}/bench/results/scale.json", 1, "not the --json output of compare or"),
     ],
