@@ -15,6 +15,7 @@ from raftlock.replica.replica import Replica
 from raftlock.testing.checks.claims import fit
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.checks.table import all_grants
+from raftlock.testing.sim.profiles import NAMES_MAX
 from raftlock.testing.sim.world.node import SimNode
 from raftlock.testing.sim.world.world import World
 from raftlock_wire import limits
@@ -55,6 +56,7 @@ class LeaseChecks:
         Their holders may rely on them a little longer (guarantee 3).
         """
         self._applied: dict[int, tuple[int, int]] = {}
+        self._checked_index = 0
         self._turns = 0
         self._serving_since_us: dict[tuple[int, int, int], int] = {}
         """By tenure (node, life, term): the lease clock when the leader was first seen serving."""
@@ -151,7 +153,10 @@ class LeaseChecks:
         if self._applied.get(node.node_id) != applied:
             self._note_applied(node)
             self._applied[node.node_id] = applied
-            self._check_holders(node)
+            # All nodes have the same state at an index, and the first one has it earliest.
+            if applied[1] > self._checked_index:
+                self._checked_index = applied[1]
+                self._check_holders(node)
         self._note_slow_write(node)
         self._turns += 1
         if self._turns % LOOK_EVERY == 0 and replica.serving:
@@ -250,7 +255,8 @@ class LeaseChecks:
         replica, leadership = node.replica, node.replica.leadership
         config = replica.raft.state.config
         bounds = [
-            ("sheddable requests", leadership.sheddable, limits.ORDINARY_REQUESTS_MAX),
+            # An acquire is admitted while there is any room, and then counts for each of its names.
+            ("sheddable names", leadership.sheddable, limits.ORDINARY_REQUESTS_MAX - 1 + NAMES_MAX),
             (
                 "requests",
                 leadership.requests,

@@ -33,7 +33,7 @@ class QuorumContact:
         if before is not None:
             self._count(node.node_id, before)
         if node.replica.is_leader:
-            voters = self._voters[node.node_id] = frozenset(node.replica.raft.membership.voters)
+            voters = self._voters[node.node_id] = node.replica.raft.state.voters
             if voters != before:
                 self._count(node.node_id, voters)
 

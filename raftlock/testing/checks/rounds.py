@@ -21,6 +21,7 @@ class RoundChecks:
 
     def __init__(self) -> None:
         self._heard: dict[Tenure, dict[int, int]] = defaultdict(dict)
+        self._checked: tuple[object, ...] = ()
 
     def hears(
         self,
@@ -40,6 +41,9 @@ class RoundChecks:
         """Check that a majority has received the round that a leader considers confirmed."""
         newest = inner(state)
         own = state.config.node_id
+        checked, self._checked = self._checked, (newest, own, state.current_term, state.voters)
+        if checked == self._checked:
+            return newest
         heard = self._heard[int(own), int(state.current_term)]
         count = sum(voter == own or heard.get(voter, 0) >= newest for voter in state.voters)
         if newest and count < majority(state.voters):

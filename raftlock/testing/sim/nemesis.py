@@ -8,9 +8,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from raftlock.locks import SETTINGS_SINCE, SIZE_SINCE
+from raftlock.testing.checks.deadlocks import on_certain_cycles
 from raftlock.testing.disks.faulty import FaultyDisk
 from raftlock.testing.sim.members import MemberChanges
-from raftlock.testing.sim.profiles import Fault
+from raftlock.testing.sim.profiles import FAULTS_US, Fault
 from raftlock.testing.sim.world.network import NetworkFaults
 from raftlock.testing.sim.world.node import WALL_START_US, SimNode
 from raftlock_wire.requests import ChangeSetting, Request, SetSettings
@@ -91,6 +92,13 @@ class Nemesis:
     def _kill(self, fault: Fault) -> None:
         node = self._leader_or_any(fault.pick) if fault.way < 0.5 else self._any(fault.pick)
         self._down(node, fault.amount, power=False)
+
+    def _in_deadlock(self, fault: Fault) -> None:
+        """Crash the leader as soon as there is a deadlock, before it has looked for one."""
+        if on_certain_cycles(self._cluster.monitor.table.holdings):
+            self._crash_leader(fault)
+        elif self._world.now_us < min(fault.at_us + 3_000_000, FAULTS_US):
+            self._world.after(20_000, partial(self._in_deadlock, fault))
 
     def _crash_all(self, fault: Fault) -> None:
         for number, node in enumerate(self._cluster.nodes.values()):

@@ -6,6 +6,8 @@ from dataclasses import dataclass, replace
 
 FAULTS_US = 25_000_000
 """Faults occur in the first 25 simulated seconds. After that, the cluster must recover."""
+NAMES_MAX = 3
+"""The most names that a simulated client asks for at once."""
 RATE_SPREAD = 0.005
 """Clocks differ by up to 1 % in rate (guarantee 10)."""
 
@@ -73,7 +75,7 @@ class Setup:
 PROCESSES = {
     "crash": 3, "crash_leader": 3, "kill": 2, "crash_all": 1, "crash_in_disk": 3, "crash_in_turn": 3, "pause": 2,
     "pause_leader": 2, "transfer": 2, "snapshot": 2,
-    "diverge": 3, "in_transfer": 2,
+    "diverge": 3, "in_transfer": 2, "in_deadlock": 2,
 }  # fmt: skip
 CLIENTS = {"client_dies": 2, "client_pauses": 3}
 NETWORK = {

@@ -118,7 +118,7 @@ class SimNode:
         self.tear_next_turn = False
         self._turn_due = False
         self._spins = 0
-        self._applied_before = 0
+        self._reached: object = None
         self._waited_before = 0
         self._wake_token = 0
         self._jobs: deque[Job] = deque()
@@ -383,19 +383,18 @@ class SimNode:
 
     def _check_spinning(self, effects: Effects, now_us: int) -> None:
         assert self.replica is not None
-        before, self._applied_before = self._applied_before, self.replica.applied_index
-        arms = self.replica.leadership.leases.wants_turn
-        waited, self._waited_before = self._waited_before, self.replica.admission.inbox.size
+        if effects.wake_us > now_us or effects.jobs or effects.peer_frames:
+            self._spins = 0
+            return
+        replica = self.replica
+        # A watch that resumes may replay many slices of the history without finding a change.
+        reached = (replica.applied_index, [watcher.cursor for watcher in replica.watches.watchers])
+        before, self._reached = self._reached, reached
+        waited, self._waited_before = self._waited_before, replica.admission.inbox.size
         # After a suspend, many turns may do nothing but refuse the requests that queued up.
         consumed_input = self._waited_before < waited
-        progressed = (
-            arms
-            or consumed_input
-            or before != self._applied_before
-            or effects.jobs
-            or effects.peer_frames
-        )
-        self._spins = self._spins + 1 if effects.wake_us <= now_us and not progressed else 0
+        progressed = replica.leadership.leases.wants_turn or consumed_input or before != reached
+        self._spins = 0 if progressed else self._spins + 1
         if self._spins > SPINS_MAX:
             raise Violation(
                 "no spinning",

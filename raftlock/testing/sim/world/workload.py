@@ -8,7 +8,7 @@ from raftlock.client.core.handles import Claims, Handle, HandleState
 from raftlock.client.errors import RaftlockError, TooManyRequests
 from raftlock.locks import CLAIMS_SINCE
 from raftlock.testing.model import Model
-from raftlock.testing.sim.profiles import Setup
+from raftlock.testing.sim.profiles import NAMES_MAX, Setup
 from raftlock.testing.sim.world.client import ASK_US, SimClient
 from raftlock.testing.sim.world.queries import Questions
 from raftlock.testing.sim.world.world import World
@@ -41,7 +41,7 @@ class Workload:
         self._resources = [f"r{number}" for number in range(setup.resources)]
         self._claims_share = setup.claims_share
         self._hoards = client.number <= setup.hoarders
-        self._gap_us = (20_000, 300_000) if setup.busy else (60_000, 900_000)
+        self._gap_us = (20_000, 400_000) if setup.busy else (60_000, 1_200_000)
         """The range of the pause between two operations."""
         self._wanted_max = 8 if setup.busy else WANTED_MAX
         names = [*self._resources, *SHARED_NAMES]
@@ -102,7 +102,7 @@ class Workload:
         if rng.random() < 0.7:
             name = rng.choice(SHARED_NAMES if rng.random() < 0.8 else self._resources)
             return ((name, *rng.choice(TERMS)),)
-        names = rng.sample([*SHARED_NAMES, *self._resources[:3]], rng.choice([2, 2, 3]))
+        names = rng.sample([*SHARED_NAMES, *self._resources[:3]], rng.choice([2, 2, NAMES_MAX]))
         return tuple(
             (name, *rng.choice([(1, 1), rng.choice(TERMS), rng.choice(TERMS)])) for name in names
         )
@@ -134,8 +134,9 @@ class Workload:
         """Queue many acquires for one lock and exit, while other clients queue behind those waiters."""
         rng = self._rng
         resource, exit_us = f"p{rng.randrange(4)}", rng.randint(20_000, 200_000)
+        claims = self._piled(resource)
         for _ in range(rng.randint(3, 10)):
-            _want(self._client, self._piled(resource), ttl_ms=0, wait_ms=3_000)
+            _want(self._client, claims, ttl_ms=0, wait_ms=3_000)
         self._client.at(self._client.now_us() + exit_us, self._client.restart)
         for other in rng.sample(self._others, 2):
             want = partial(
@@ -158,7 +159,7 @@ class Workload:
         With semaphores that may only look like a deadlock: a bystander's share would be enough.
         """
         rng, count = self._rng, self._rng.choice([2, 2, 3, 4])
-        names = [f"d{number}" for number in rng.sample(range(12), count)]
+        names = [f"d{number}" for number in rng.sample(range(40), count)]
         terms = [(1, 1)]
         if self._may_claim():
             terms = rng.choice([terms, terms, [(1, 1), (1, 0)], [(1, 2)]])
@@ -182,7 +183,7 @@ class Workload:
         at_us = client.now_us() + 30_000
         client.at(at_us, partial(_want, client, claims, ttl_ms=0, wait_ms=3_000, holding=holding))
         if self._rng.random() < 0.25:
-            client.at(at_us + self._rng.randint(45_000, 60_000), release)
+            client.at(at_us + self._rng.randint(48_000, 54_000), release)
 
     def _acquire(self, now_us: int) -> None:
         rng = self._rng
