@@ -108,6 +108,7 @@ def test_what_the_documents_show_runs(document: str, installed: Path, empty: Clu
         (installed / "block.mjs").write_text(block)
         done = subprocess.run(
             ["node", "--import", "./elsewhere.mjs", "block.mjs"],
+            env={**os.environ, "RAFTLOCK_ENDPOINTS": ",".join(empty.endpoints)},
             cwd=installed, capture_output=True, text=True, timeout=RUN_S_MAX, check=False,
         )  # fmt: skip
 
@@ -117,7 +118,7 @@ def test_what_the_documents_show_runs(document: str, installed: Path, empty: Clu
 
 
 def test_it_speaks_tls(installed: Path, tmp_path: Path) -> None:
-    """With the nodes' signer, and a certificate of its own where they ask for one."""
+    """Locks and watches use mTLS, from options or from the command line's variables."""
     secured = Secured(tmp_path)
     cert, key = secured.clients.sign("ann")
     script = """
@@ -127,6 +128,10 @@ def test_it_speaks_tls(installed: Path, tmp_path: Path) -> None:
         const client = new Client({ tls: { ca, cert, key } });
         await client.withLock("demo", {}, async (lock) => console.log(lock.token > 0));
         await client.close();
+        const [RAFTLOCK_TLS_CA, RAFTLOCK_TLS_CERT, RAFTLOCK_TLS_KEY] = process.argv.slice(2);
+        Object.assign(process.env, { RAFTLOCK_TLS_CA, RAFTLOCK_TLS_CERT, RAFTLOCK_TLS_KEY });
+        await using configured = Client.fromEnv();
+        console.log((await configured.watch("demo").next()).value.kind);
     """
     (installed / "secured.mjs").write_text(script)
     try:
@@ -140,4 +145,4 @@ def test_it_speaks_tls(installed: Path, tmp_path: Path) -> None:
     finally:
         secured.cluster.stop_all()
 
-    assert (done.returncode, done.stdout, done.stderr) == (0, "true\n", "")
+    assert (done.returncode, done.stdout, done.stderr) == (0, "true\nreset\n", "")

@@ -25,7 +25,7 @@ function emitted() {
   for (const name of files.keys()) {
     const text = fs.readFileSync(path.join(out.path, name), "utf8");
     files.set(name, HEADER + text);
-    for (const [, module] of text.matchAll(/from "\.\/(\w+)\.js"/g))
+    for (const [, module] of text.matchAll(/(?:from |import\()"\.\/(\w+)\.js"/g))
       files.getOrInsert(`${module}.d.ts`, "");
   }
   return files;

@@ -4,13 +4,40 @@
  */
 
 import { setMaxListeners } from "node:events";
+import { isExclusive, labelOf, wireClaims } from "./claims.js";
 import { Backoff, margin } from "./clock.js";
-import { BadRequest, NotAcquired, OutcomeUnknown, QuotaExceeded, Unavailable } from "./errors.js";
-import { Event, forbidden, isForbidden, nameOf, Op, State, Status } from "./protocol.js";
+import {
+  BadRequest,
+  Deadlock,
+  NotAcquired,
+  OutcomeUnknown,
+  QuotaExceeded,
+  Unavailable,
+} from "./errors.js";
+import {
+  Event,
+  forbidden,
+  isForbidden,
+  Limits,
+  nameOf,
+  needsUpgrade,
+  Op,
+  State,
+  Status,
+  UPGRADE_NEEDED,
+} from "./protocol.js";
 
 /**
  * @typedef {import("./frames.js").Answer} Answer
- * @typedef {{name: string, owner: string, ttl: number, wait: number, metadata: Record<string, string> | null}} Wish
+ *
+ * @typedef {object} Wish What an acquire sends, besides its key.
+ * @property {import("./claims.js").CheckedClaim[]} claims
+ * @property {string} owner
+ * @property {number} ttl
+ * @property {number} wait
+ * @property {Record<string, string> | null} metadata
+ * @property {[string, number][]} holding the grants that the caller keeps while it waits (rule P6)
+ *
  * @typedef {{token: number, rev: number, deadline: number, renewNow: boolean}} Grant
  *
  * @typedef {{grant: Grant} | {refused: Error} | {cancel: Error} | {expired: true}} Outcome
@@ -35,6 +62,13 @@ export class Acquire {
     this.clock = cluster.clock;
     this.session = session;
     this.wish = wish;
+    /** Any name identifies a grant (rule P3). */
+    this.name = wish.claims[0].name;
+    this.label = labelOf(wish.claims);
+    /** Whether a plain ACQUIRE asks for the same lock. */
+    this.plain = wish.claims.length === 1 && isExclusive(wish.claims[0]);
+    /** @type {number} */
+    this.op = this.plain && wish.holding.length === 0 ? Op.ACQUIRE : Op.ACQUIRE_CLAIMS;
     this.limit = limit;
     this.stopping = new AbortController();
     setMaxListeners(0, this.stopping.signal);
@@ -83,7 +117,8 @@ export class Acquire {
   /**
    * Run to the end.
    *
-   * @param {(grant: Grant) => void} hold called in the same step in which the grant was found to be good
+   * @template T
+   * @param {(grant: Grant) => T} hold called in the same step in which the grant was found to be good
    * @param {number} patience milliseconds for the CANCEL; then the outcome is unknown to the caller, and it goes on
    */
   async run(hold, patience) {
@@ -132,7 +167,9 @@ export class Acquire {
           const woken = await this.#queued();
           if (woken === STOPPED) return { cancel: this.#reason("timeout") };
           if (woken === AGAIN) break;
-          if (woken.code === Event.TIMEOUT) return this.#refused("timeout");
+          if (woken.code === Event.TIMEOUT)
+            return { refused: new NotAcquired(this.label, { reason: "timeout" }) };
+          if (woken.code === Event.DEADLOCK) return this.#deadlocked(woken.cycle);
           return this.#takeUp(woken.token, pauses);
         }
         default:
@@ -141,21 +178,31 @@ export class Acquire {
     }
   }
 
+  /** @returns {Promise<import("./cluster.js").Asked>} */
   async #ask() {
     this.again = false;
-    const { name, owner, ttl, wait, metadata } = this.wish;
-    const asked = await this.cluster.ask(
-      Op.ACQUIRE,
-      [...this.key, name, owner, ttl, wait, metadata],
-      {
-        until: this.limit,
-        session: this.session,
-        signals: [this.stopping.signal],
-        settles: (answer) => answer.status === Status.QUEUED,
-      },
-    );
+    const { claims, owner, ttl, wait, metadata, holding } = this.wish;
+    const terms = [owner, ttl, wait, metadata];
+    const fields =
+      this.op === Op.ACQUIRE ? [this.name, ...terms] : [wireClaims(claims), ...terms, holding];
+    // Nested exclusive locks keep working during a rolling upgrade, without deadlock detection.
+    const fallsBack = (/** @type {Answer | undefined} */ answer) =>
+      this.plain && this.op !== Op.ACQUIRE && needsUpgrade(answer);
+    const asked = await this.cluster.ask(this.op, [...this.key, ...fields], {
+      until: this.limit,
+      session: this.session,
+      signals: [this.stopping.signal],
+      settles: (answer) => answer.status === Status.QUEUED || fallsBack(answer),
+    });
     this.attempts += asked.attempts;
-    return asked;
+    if (!fallsBack(asked.answer)) return asked;
+    this.op = Op.ACQUIRE;
+    return this.#ask();
+  }
+
+  /** @param {import("./errors.js").DeadlockStep[]} cycle @returns {Outcome} */
+  #deadlocked(cycle) {
+    return { refused: new Deadlock(this.label, cycle) };
   }
 
   /**
@@ -167,8 +214,11 @@ export class Acquire {
   #unanswered(last) {
     const refused = last !== undefined && REFUSALS.has(last.status);
     const nothingLeft = this.attempts === 0 || (this.attempts === 1 && refused);
-    const why = last?.why ?? last?.reason ?? last?.problem ?? (this.cluster.trouble || "no response");
-    const error = this.stopReason ?? new Unavailable(`${this.wish.name}: ${why}`);
+    const why =
+      last?.why ?? last?.reason ?? last?.problem ?? (this.cluster.trouble || "no response");
+    const error =
+      this.stopReason ??
+      new Unavailable(`${this.label}: ${needsUpgrade(last) ? UPGRADE_NEEDED : why}`);
     return nothingLeft ? { refused: error } : { cancel: error };
   }
 
@@ -181,14 +231,17 @@ export class Acquire {
   #ended(answer) {
     const { status } = answer;
     if (status === Status.SESSION_EXPIRED) return { expired: true };
-    if (status === Status.NOT_HELD) return { refused: this.placeLost("the grant had already ended") };
-    if (status === Status.ENDING) return { cancel: this.#reason("an administrator force-released it") };
+    if (status === Status.NOT_HELD)
+      return { refused: this.placeLost("the grant had already ended") };
+    if (status === Status.ENDING)
+      return { cancel: this.#reason("an administrator force-released it") };
+    if (status === Status.DEADLOCK) return this.#deadlocked(answer.cycle);
     if (status === Status.HELD) {
-      return this.#refused(
-        answer.owner ? `held by ${answer.owner}` : "it is being handed to a waiter",
-        answer.owner,
-        answer.holder_token,
-      );
+      const { owner, holder_token: holderToken, resource = this.name } = answer;
+      const reason = owner ? `held by ${owner}` : "it is being handed to a waiter";
+      const which = this.wish.claims.length > 1 ? `${resource}: ` : "";
+      const about = { reason: which + reason, owner, holderToken, blockedOn: resource };
+      return { refused: new NotAcquired(this.label, about) };
     }
     const refused = this.#error(answer);
     return answer.final || this.attempts === 1 ? { refused } : { cancel: refused };
@@ -196,32 +249,23 @@ export class Acquire {
 
   /** @param {Answer} answer @returns {Error} */
   #error({ status, field, problem, quota, quota_max, why }) {
+    if (needsUpgrade({ status, field })) return new Unavailable(`${this.label}: ${UPGRADE_NEEDED}`);
     if (status === Status.BAD_REQUEST) return new BadRequest(field, problem);
     if (isForbidden({ status })) return forbidden({ status, why });
     if (status === Status.QUOTA_EXCEEDED) {
-      return new QuotaExceeded(`${this.wish.name}: the ${quota} quota of ${quota_max} is used up`);
+      return new QuotaExceeded(`${this.label}: the ${quota} quota of ${quota_max} is used up`);
     }
     return this.#reason(nameOf(Status, status).toLowerCase().replaceAll("_", " "));
   }
 
-  /**
-   * @param {string} reason
-   * @param {string} [owner]
-   * @param {number} [holderToken]
-   * @returns {Outcome}
-   */
-  #refused(reason, owner, holderToken) {
-    return { refused: new NotAcquired(this.wish.name, { reason, owner, holderToken }) };
-  }
-
   /** How it ends when others had no part in that: it may be asked for anew. @param {string} reason */
   placeLost(reason) {
-    return new NotAcquired(this.wish.name, { reason, placeLost: true });
+    return new NotAcquired(this.label, { reason, placeLost: true });
   }
 
   /** @param {string} reason */
   #reason(reason) {
-    return this.stopReason ?? new NotAcquired(this.wish.name, { reason });
+    return this.stopReason ?? new NotAcquired(this.label, { reason });
   }
 
   /**
@@ -252,7 +296,7 @@ export class Acquire {
     const { ttl } = this.wish;
     const how = { until: this.limit, signals: [this.stopping.signal] };
     for (;;) {
-      const { answer, sent } = await this.cluster.ask(Op.RENEW, [[[this.wish.name, token]]], how);
+      const { answer, sent } = await this.cluster.ask(Op.RENEW, [[[this.name, token]]], how);
       const item = answer?.items?.[0];
       this.session.met(item?.item_count);
       if (item?.status === Status.NOT_HELD)
@@ -298,7 +342,7 @@ export class Acquire {
     const certain = await this.clock.within(this.#undo(expired), patience);
     if (certain) throw error;
     throw new OutcomeUnknown(
-      `${this.wish.name}: the outcome of the acquire is unknown; it is being cancelled`,
+      `${this.label}: the outcome of the acquire is unknown; it is being cancelled`,
       { cause: error },
     );
   }
@@ -332,19 +376,29 @@ export class Acquire {
    * its own.
    */
   async #releaseWhatItGot() {
-    const until = Number.POSITIVE_INFINITY;
-    const { answer } = await this.cluster.ask(Op.GET, [this.wish.name, false], { until });
-    if (answer?.status !== Status.OK) return false;
-    const { info } = answer;
-    const own =
-      info &&
-      [info.session, info.slot, info.n].join() === this.key.join() &&
-      info.state !== State.WAITING;
-    if (!own) return true;
-    const released = await this.cluster.ask(Op.RELEASE, [this.wish.name, info.info_token], {
-      until,
-    });
-    return released.answer !== undefined;
+    const how = { until: Number.POSITIVE_INFINITY };
+    // GET shows only the oldest holder, which is enough if the claim allows no other.
+    const exclusive = this.wish.claims.find(isExclusive);
+    let cursor = "";
+    do {
+      const { answer } = await (exclusive
+        ? this.cluster.ask(Op.GET, [exclusive.name, false], how)
+        : this.cluster.ask(Op.DESCRIBE, [this.name, cursor, Limits.LIST_PAGE_MAX, false], how));
+      if (answer?.status !== Status.OK) return false;
+      /** @type {Record<string, any>[]} */
+      const infos = answer.infos ?? (answer.info ? [answer.info] : []);
+      const own = infos.find(
+        (info) =>
+          [info.session, info.slot, info.n].join() === this.key.join() &&
+          info.state !== State.WAITING,
+      );
+      if (own) {
+        const released = await this.cluster.ask(Op.RELEASE, [this.name, own.info_token], how);
+        return released.answer !== undefined;
+      }
+      cursor = answer.cursor ?? "";
+    } while (cursor !== "");
+    return true;
   }
 
   #free() {

@@ -1,16 +1,18 @@
-/** The client: its session, its locks, and queries about locks. */
+/** The client's public methods. Each checks its arguments and hands the work on. */
 
-import { setMaxListeners } from "node:events";
-import { Acquire } from "./acquire.js";
+import { Block, enclosing, mayBeNested } from "./blocks.js";
 import { Clock } from "./clock.js";
 import { Cluster } from "./cluster.js";
 import { Dialer } from "./dialer.js";
-import { BadRequest, ClientClosed, NotAcquired, OutcomeUnknown, Unavailable } from "./errors.js";
-import { Lease } from "./lease.js";
+import { Election } from "./election.js";
+import { withEnvironment } from "./environment.js";
+import { BadRequest, NotAcquired } from "./errors.js";
+import { Holder } from "./holder.js";
 import { Lock } from "./lock.js";
 import {
   ACQUIRE_OPTIONS,
   accessKeyOf,
+  BLOCK_OPTIONS,
   CLIENT_OPTIONS,
   CLOSE_OPTIONS,
   checkOptions,
@@ -22,15 +24,13 @@ import {
   LIST_OPTIONS,
   TRY_OPTIONS,
   tokenOf,
+  WATCH_OPTIONS,
 } from "./options.js";
-import { Event, forbidden, isForbidden, nameOf, Op, State, Status } from "./protocol.js";
-import { Renewer } from "./renewer.js";
-import { checkRequest } from "./requests.js";
-import { Session } from "./session.js";
-
-const LIST_BY = { prefix: 0, owner: 1, session: 2 };
-/** What a caller calls the fields of a request. */
-const TYPED = { resource: "name", ttl_ms: "ttl", wait_ms: "wait" };
+import { Op, Status } from "./protocol.js";
+import { ask, describe, list } from "./queries.js";
+import { checkRequest, resource } from "./requests.js";
+import { wantedOf } from "./wanted.js";
+import { Watches } from "./watches.js";
 
 /**
  * @typedef {object} ClientOptions
@@ -47,52 +47,74 @@ const TYPED = { resource: "name", ttl_ms: "ttl", wait_ms: "wait" };
  */
 
 /**
+ * @typedef {object} Claim One name of an acquire, with its own kind of lock. It is exclusive by default.
+ * @property {string} name
+ * @property {boolean | undefined} [shared] Share the name with other shared holders.
+ * @property {number | undefined} [limit] Make it a semaphore: the most that all holders may weigh together, from 1 to 1,000,000,000.
+ * @property {number | undefined} [weight] How much of `limit` this claim takes. Default: 1.
+ */
+
+/** @typedef {string | Claim | readonly (string | Claim)[]} Names One name, or up to 64 that are granted together or not at all. */
+
+/**
  * @typedef {object} AcquireOptions
+ * @property {boolean | undefined} [shared] As in a `Claim`, for each plain name.
+ * @property {number | undefined} [limit] As in a `Claim`, for each plain name.
+ * @property {number | undefined} [weight] As in a `Claim`, for each plain name.
+ * @property {number | undefined} [minHold] Milliseconds after the grant for which the name stays taken, even if the lock is released or this process dies. Up to 86,400,000.
  * @property {number | undefined} [ttl] The lease's TTL in milliseconds, from 100 to 86,400,000, or 0 to tie the lock to the session. Default: 10,000.
- * @property {number | undefined} [wait] Milliseconds to wait in the queue, up to 86,400,000. Default: 0, which does not wait.
+ * @property {number | undefined} [wait] Milliseconds to wait in the queue, up to 86,400,000, or `Infinity`. Default: 0, which does not wait.
  * @property {Readonly<Record<string, string>> | undefined} [metadata] Shown by `get` and `list`. At most 1,024 bytes when encoded.
  * @property {AbortSignal | undefined} [signal] Cancels the acquire. The call rejects once the cluster has confirmed that, or after the client's `timeout`.
  */
 
 /**
+ * @typedef {object} ReentryOptions
+ * @property {boolean | undefined} [reentrant] If an enclosing block already holds these claims, use its grant, with its TTL and metadata.
+ */
+
+/** @typedef {AcquireOptions & ReentryOptions} BlockOptions */
+
+/**
  * @typedef {object} ListOptions
  * @property {string | undefined} [prefix] Only locks whose names start with this.
  * @property {string | undefined} [owner] Only locks with this owner.
+ * @property {boolean | undefined} [waiting] With `owner`: list that owner's waiters in place of its locks.
  * @property {number | undefined} [session] Only the locks, offers and waiters of this session.
  * @property {boolean | undefined} [stale] Read the connected node's own table, which may be out of date.
  * @property {number | undefined} [pageSize] Locks per request, from 1 to 1,000 (the default).
  */
 
 /**
- * @typedef {object} LockInfo
- * @property {string} name The resource.
- * @property {"held" | "offered" | "ending" | "waiting"} state `offered`: granted to a waiter that has not confirmed yet. `ending`: force-released, and left to expire.
- * @property {number} token The fencing token.
- * @property {string} owner The holder's label.
- * @property {number} session The ID of the session that acquired it.
- * @property {number} ttl The TTL in milliseconds, or 0 if the lock is tied to its session.
- * @property {Date} since When it was granted, by the leader's wall clock.
- * @property {string} address The holder's network address.
- * @property {Record<string, string> | null} metadata What the holder passed to `acquire`.
- * @property {number} waiters The number of waiters.
- * @property {number | null} expiresIn Estimated milliseconds until the lease expires, if known.
+ * @typedef {object} GetOptions
+ * @property {boolean | undefined} [stale] Read the connected node's own table, which may be out of date.
+ * @property {number | undefined} [maxEntries] The most holders and waiters to read, together, or `Infinity`. Default: 1,000.
  */
 
-/** @param {Record<string, any>} info @returns {LockInfo} */
-function publicInfo(info) {
-  return {
-    name: info.resource,
-    state: /** @type {LockInfo["state"]} */ (nameOf(State, info.state).toLowerCase()),
-    token: info.info_token,
-    owner: info.owner,
-    session: info.session,
-    ttl: info.ttl_ms,
-    since: new Date(info.since_us / 1_000),
-    address: info.address,
-    metadata: info.metadata,
-    waiters: info.waiters,
-    expiresIn: info.expires_in_ms,
-  };
+/**
+ * @typedef {object} Description Who holds a name, and who waits for it.
+ * @property {string} name The resource.
+ * @property {import("./infos.js").LockInfo[]} holders Oldest first.
+ * @property {import("./infos.js").LockInfo[]} queue The waiters, in the order in which they will be served.
+ * @property {boolean} complete Whether `holders` and `queue` have everyone. See `maxEntries`.
+ * @property {number} holderCount The number of holders.
+ * @property {number} waiters The number of waiters.
+ * @property {number} totalWeight The sum of the holders' weights.
+ * @property {number} smallestLimit The smallest limit that a holder has stated, or `Infinity`.
+ * @property {import("./errors.js").Forcing[]} forcings Up to 8 recent force-releases of this name, latest first.
+ */
+
+/**
+ * @typedef {object} WatchOptions
+ * @property {string | undefined} [prefix] Watch all names that start with this, in place of one name.
+ * @property {string | null | undefined} [cursor] The `cursor` of a change: begin after it, and not with the holders.
+ * @property {AbortSignal | undefined} [signal] Ends the watch, which then throws the signal's reason.
+ */
+
+/** @param {unknown} work @param {string} call */
+function checkWork(work, call) {
+  if (typeof work !== "function")
+    throw new BadRequest("work", `the third argument of ${call} must be a function`);
 }
 
 /**
@@ -110,16 +132,10 @@ export class Client {
   clock;
   /** @internal */
   cluster;
-  /** @internal */
-  renewer;
-  /** The held locks, by token. @internal @type {Map<number, Lease>} */
-  leases = new Map();
-  /** @internal @type {Session | undefined} */
-  session;
-  /** Resolves to the session, or to the reason why there is none. @internal @type {Promise<Session | Error> | undefined} */
-  opening;
-  /** Releases that are running in the background. @internal @type {Set<Promise<unknown>>} */
-  releasing = new Set();
+  /** @internal @type {Holder} */
+  holder;
+  /** @internal @type {Watches} */
+  watches;
   /** @internal */
   closed = false;
   /** Settles when `close` has finished. @internal @type {Promise<void> | undefined} */
@@ -154,103 +170,61 @@ export class Client {
       clock,
       random,
       name: owner,
-      clusterId,
+      pinned: { clusterId },
       accessKey,
       dialer,
-      onEvent: (event) => this.#event(event),
-      onChange: () => this.#keepAlive(),
+      onEvent: (event) => this.holder.event(event),
+      onChange: () => this.holder.keepAlive(),
     });
-    this.renewer = new Renewer(this.cluster);
+    this.holder = new Holder(this);
+    this.watches = new Watches(this);
+  }
+
+  /**
+   * A client configured as the command line is, by RAFTLOCK_ENDPOINTS, RAFTLOCK_TIMEOUT,
+   * RAFTLOCK_TLS_CA, RAFTLOCK_TLS_CERT, RAFTLOCK_TLS_KEY, and RAFTLOCK_ACCESS_KEY_FILE or
+   * RAFTLOCK_ACCESS_KEY.
+   *
+   * @param {ClientOptions} [options] These win over the environment.
+   * @returns {Client}
+   * @throws {BadRequest} A variable or an option is invalid, or a file cannot be read.
+   */
+  static fromEnv(options = {}) {
+    checkOptions(options, CLIENT_OPTIONS, "fromEnv");
+    return new this(withEnvironment(options));
   }
 
   /**
    * Acquire a lock. It is renewed automatically until it is released or lost.
    *
-   * @param {string} name
+   * @param {Names} names
    * @param {AcquireOptions} [options]
    * @returns {Promise<Lock>}
    * @throws {NotAcquired} The lock was still held by someone else after `wait`.
+   * @throws {import("./errors.js").Deadlock} The wait could never end, because of the locks of enclosing `withLock` blocks.
    * @throws {Unavailable} No node responded in time. The acquire had no effect.
    * @throws {OutcomeUnknown} It is unknown whether the lock was granted. The client keeps cancelling the acquire in the background.
    * @throws {import("./errors.js").Unauthenticated} The nodes rejected the API key.
    * @throws {ClientClosed} The client was closed before or during the call.
    */
-  async acquire(name, options = {}) {
+  async acquire(names, options = {}) {
     checkOptions(options, ACQUIRE_OPTIONS, "acquire");
-    const { ttl = 10_000, wait = 0, metadata, signal } = options;
-    checkRequest([Op.ACQUIRE, 1, 1, 0, 1, name, this.owner, ttl, wait, metadata ?? null], TYPED);
-    // A copy: a repeated acquire must be the same, also if the caller changes its object meanwhile.
-    const kept = metadata ? { ...metadata } : null;
-    const wish = { name, owner: this.owner, ttl, wait, metadata: kept };
-    if (this.closed) throw new ClientClosed("the client is closed");
-    signal?.throwIfAborted();
-    // One may end hundreds of acquires, as at the end of a server: Node takes more than ten for a leak, and says so.
-    if (signal) setMaxListeners(Number.POSITIVE_INFINITY, signal);
-    const waitUntil = this.clock.now() + wait;
-    const limit = waitUntil + this.timeout;
-    for (;;) {
-      const session = await this.#sessionWithin(limit, signal);
-      signal?.throwIfAborted();
-      // What begins after `close`, it would not cancel.
-      if (this.closed) throw new ClientClosed("the client was closed during the call");
-      if (!(session instanceof Session)) throw session;
-      const left = Math.max(Math.round(waitUntil - this.clock.now()), 0);
-      const acquire = new Acquire(this.cluster, session, { ...wish, wait: left }, limit);
-      try {
-        return await this.#run(acquire, signal);
-      } catch (error) {
-        if (!(await this.#mayRepeat(acquire, error, signal))) throw error;
-      }
-    }
-  }
-
-  /** @param {Acquire} acquire @param {AbortSignal} [signal] @returns {Promise<Lock>} */
-  async #run(acquire, signal) {
-    const { session, wish } = acquire;
-    const stop = () => acquire.stop(signal?.reason);
-    signal?.addEventListener("abort", stop);
-    if (signal?.aborted) stop();
-    const { rejected } = this.cluster;
-    const reject = () => acquire.stop(rejected.reason);
-    rejected.addEventListener("abort", reject);
-    /** @type {Lock | undefined} */
-    let lock;
-    try {
-      await acquire.run((grant) => {
-        lock = this.#hold(wish.name, wish.ttl, session, grant);
-      }, this.timeout);
-    } finally {
-      signal?.removeEventListener("abort", stop);
-      rejected.removeEventListener("abort", reject);
-    }
-    return /** @type {Lock} */ (/** @type {unknown} */ (lock));
-  }
-
-  /**
-   * Whether an acquire only lost its place, leaves nothing behind, and there is time for another.
-   *
-   * @param {Acquire} acquire @param {unknown} error how it ended @param {AbortSignal} [signal]
-   */
-  async #mayRepeat(acquire, error, signal) {
-    const why = error instanceof OutcomeUnknown ? error.cause : error;
-    if (!(why instanceof NotAcquired && why.placeLost)) return false;
-    const signals = signal ? [signal, this.cluster.closing.signal] : [this.cluster.closing.signal];
-    const ended = acquire.ended.then(() => true);
-    const left = acquire.limit - this.clock.now();
-    return left > 0 && (await this.clock.within(ended, left, ...signals));
+    const wanted = wantedOf(names, options);
+    const blocks = mayBeNested(this, wanted) ? await enclosing(this) : [];
+    return new Lock(await this.holder.acquire(wanted, blocks), this);
   }
 
   /**
    * Acquire a lock without waiting. Resolves to `null` if someone else holds it.
    *
-   * @param {string} name
+   * @param {Names} names
    * @param {Omit<AcquireOptions, "wait">} [options]
    * @returns {Promise<Lock | null>}
    */
-  async tryAcquire(name, options = {}) {
+  async tryAcquire(names, options = {}) {
     checkOptions(options, TRY_OPTIONS, "tryAcquire");
     try {
-      return await this.acquire(name, { ...options, wait: 0 });
+      return await this.acquire(names, { ...options, wait: 0 });
     } catch (error) {
       if (error instanceof NotAcquired && error.holderToken !== undefined) return null;
       throw error;
@@ -259,24 +233,33 @@ export class Client {
 
   /**
    * Acquire a lock, call `work`, and release the lock. `work` must stop when `lock.signal` aborts,
-   * because someone else may hold the lock from then on. Throws what `acquire` throws, and also:
+   * because someone else may hold the lock from then on. The acquires that `work` awaits take
+   * part in deadlock detection, and can be `reentrant`. Throws what `acquire` throws, and also:
    *
    * @template T
-   * @param {string} name
-   * @param {AcquireOptions} options
+   * @param {Names} names
+   * @param {BlockOptions} options
    * @param {(lock: Lock) => PromiseLike<T> | T} work
    * @returns {Promise<T>} The result of `work`.
    * @throws {import("./errors.js").LockLost} The lock was lost before `work` finished.
    * @throws {OutcomeUnknown} `work` finished, but no node confirmed the release in time.
    */
-  async withLock(name, options, work) {
-    if (typeof work !== "function")
-      throw new BadRequest("work", "the third argument of withLock must be a function");
-    const lock = await this.acquire(name, options);
+  async withLock(names, options, work) {
+    checkWork(work, "withLock");
+    checkOptions(options, BLOCK_OPTIONS, "withLock");
+    const wanted = wantedOf(names, options);
+    const blocks = mayBeNested(this, wanted) ? await enclosing(this) : [];
+    const outer = wanted.reentrant && blocks.find((block) => block.covers(wanted));
+    if (outer) {
+      const entered = await outer.reenter(wanted, work);
+      if ("result" in entered) return entered.result;
+      const wait = Math.max(Math.round(wanted.wait - entered.waited), 0);
+      return await this.withLock(names, { ...options, wait }, work);
+    }
+    const lock = new Lock(await this.holder.acquire(wanted, blocks), this);
     let result;
     try {
-      result = await work(lock);
-      if (lock.lost) throw lock.signal.reason;
+      result = await new Block(lock).run(work);
     } catch (error) {
       // It says more than a release that nobody answers.
       await lock[Symbol.asyncDispose]().catch(() => {});
@@ -284,6 +267,33 @@ export class Client {
     }
     await lock[Symbol.asyncDispose]();
     return result;
+  }
+
+  /**
+   * Wrap a function so that each call runs in `withLock`. The function gets the lock, then the
+   * call's arguments, and the call's `this`.
+   *
+   *     const ship = client.locked((id) => `order:${id}`, { wait: 5_000 }, (lock, id) => send(id, lock.token));
+   *     await ship(7);
+   *
+   * @template {unknown[]} Args
+   * @template T
+   * @template [This=unknown]
+   * @param {Names | ((...args: Args) => Names)} names The names, or a function from a call's arguments to them.
+   * @param {BlockOptions} options
+   * @param {(this: This, lock: Lock, ...args: Args) => PromiseLike<T> | T} work
+   * @returns {(this: This, ...args: Args) => Promise<T>}
+   * @throws {BadRequest} An argument is invalid. It is thrown here, not at the first call.
+   */
+  locked(names, options, work) {
+    checkWork(work, "locked");
+    checkOptions(options, BLOCK_OPTIONS, "locked");
+    wantedOf(typeof names === "function" ? "name" : names, options);
+    const client = this;
+    return async function (...args) {
+      const these = typeof names === "function" ? names(...args) : names;
+      return await client.withLock(these, options, (lock) => work.call(this, lock, ...args));
+    };
   }
 
   /**
@@ -295,47 +305,78 @@ export class Client {
    * @returns {Promise<boolean>}
    */
   async check(name, token) {
-    return (await this.#ask(Op.CHECK, [name, tokenOf(token)])).status === Status.OK;
+    return (await ask(this, Op.CHECK, [name, tokenOf(token)])).status === Status.OK;
   }
 
   /**
-   * Look up a lock's holder. Resolves to `null` if the lock is free. With `stale`, the connected node
-   * responds from its own table, which may be out of date.
+   * Look up a lock: its oldest holder, together with all that `describe` reports. Resolves to `null`
+   * if nobody holds it.
    *
    * @param {string} name
-   * @param {{stale?: boolean}} [options]
-   * @returns {Promise<LockInfo | null>}
+   * @param {GetOptions} [options]
+   * @returns {Promise<(import("./infos.js").LockInfo & Description) | null>}
    */
   async get(name, options = {}) {
     checkOptions(options, GET_OPTIONS, "get");
-    const { stale = false } = options;
-    const { info } = await this.#ask(Op.GET, [name, stale]);
-    return info && publicInfo(info);
+    const description = await describe(this, name, options);
+    const [oldest] = description.holders;
+    return oldest ? { ...oldest, ...description } : null;
   }
 
   /**
-   * Iterate over locks, filtered by at most one of `prefix`, `owner` and `session`. Each page is
-   * consistent, but the table may change between pages.
+   * A name's holders, queue and recent force-releases, even if nobody holds it. Up to 1,000 entries
+   * are one consistent page; the table may change between pages.
+   *
+   * @param {string} name
+   * @param {GetOptions} [options]
+   * @returns {Promise<Description>}
+   */
+  async describe(name, options = {}) {
+    checkOptions(options, GET_OPTIONS, "describe");
+    return await describe(this, name, options);
+  }
+
+  /**
+   * Iterate over every holder of every name, filtered by at most one of `prefix`, `owner` and
+   * `session`. Each page is consistent, but the table may change between pages.
    *
    * @param {ListOptions} [options]
-   * @returns {AsyncGenerator<LockInfo, void, void>}
+   * @returns {AsyncGenerator<import("./infos.js").LockInfo, void, void>}
    */
   async *list(options = {}) {
     checkOptions(options, LIST_OPTIONS, "list");
-    const { prefix, owner, session, stale = false, pageSize = 1_000 } = options;
-    const given = Object.entries({ prefix, owner, session }).filter(
-      ([, what]) => what !== undefined,
-    );
-    if (given.length > 1)
-      throw new BadRequest("by", "pass at most one of prefix, owner and session");
-    const [by, what] = /** @type {[keyof typeof LIST_BY, unknown]} */ (given[0] ?? ["prefix", ""]);
-    let cursor = "";
-    do {
-      const fields = [LIST_BY[by], what, cursor, pageSize, stale];
-      const answer = await this.#ask(Op.LIST, fields, { what: by, limit: "pageSize" });
-      yield* answer.infos.map(publicInfo);
-      cursor = answer.cursor;
-    } while (cursor !== "");
+    yield* list(this, options);
+  }
+
+  /**
+   * Iterate over the holders of a name or a prefix, and then over every change, in order and once.
+   * The watch opens when the iteration starts. From then on it resumes on another node whenever its
+   * node fails, until the loop is left or the client is closed. It shows the past, so it proves no
+   * ownership.
+   *
+   *     for await (const change of client.watch({ prefix: "jobs/" })) console.log(change);
+   *
+   * @param {string | WatchOptions} target A name, or options with a `prefix`.
+   * @param {Omit<WatchOptions, "prefix">} [options]
+   * @returns {AsyncGenerator<import("./changes.js").Change, void, void>}
+   * @throws {import("./errors.js").Unavailable} No node accepted the watch within the client's `timeout`.
+   */
+  async *watch(target, options = {}) {
+    checkOptions(options, WATCH_OPTIONS, "watch");
+    if (typeof target === "object") checkOptions(target, WATCH_OPTIONS, "watch");
+    const what = typeof target === "object" ? target : { name: target };
+    yield* this.watches.watch({ ...what, ...options });
+  }
+
+  /**
+   * The election with this name. It needs no set-up, and this call sends nothing.
+   *
+   * @param {string} name
+   * @returns {Election}
+   */
+  election(name) {
+    resource(name, "name");
+    return new Election(this, name);
   }
 
   /**
@@ -352,7 +393,7 @@ export class Client {
     checkOptions(options, FORCE_OPTIONS, "forceRelease");
     const { reason, now = false } = options;
     const fields = [name, tokenOf(token), reason, now];
-    return (await this.#ask(Op.FORCE_RELEASE, fields)).status === Status.OK;
+    return (await ask(this, Op.FORCE_RELEASE, fields)).status === Status.OK;
   }
 
   /**
@@ -361,13 +402,14 @@ export class Client {
    * @returns {Promise<Record<string, string | number | boolean>>}
    */
   async nodeStatus() {
-    return (await this.#ask(Op.NODE_STATUS, [])).values;
+    return (await ask(this, Op.NODE_STATUS, [])).values;
   }
 
   /**
-   * Cancel pending acquires, release all locks and close the session, waiting at most `timeout`
-   * milliseconds (default: 2,000). A lock that is still in use is lost: its signal aborts, and
-   * `withLock` rejects with LockLost. It is safe to call this more than once.
+   * End all watches, cancel pending acquires, release all locks and close the session, waiting at
+   * most `timeout` milliseconds (default: 2,000). A lock that is still in use is lost: its signal
+   * aborts, and `withLock` rejects with LockLost. A lock within its `minHold` is left to expire. It
+   * is safe to call this more than once.
    *
    * @param {{timeout?: number}} [options]
    */
@@ -382,138 +424,12 @@ export class Client {
 
   /** @param {number} timeout */
   async #close(timeout) {
-    const until = this.clock.now() + timeout;
-    if (this.opening) await this.clock.within(this.opening, timeout);
-    const { session } = this;
-    const open = session ? [...session.acquires.values()] : [];
-    for (const acquire of open) acquire.stop(new ClientClosed("the client was closed"));
-    await this.clock.within(
-      Promise.all(open.map((acquire) => acquire.ended)),
-      until - this.clock.now(),
-    );
-    // Whoever holds one did not release it, and may still be at work: to them it is lost.
-    for (const lease of [...this.leases.values()]) {
-      lease.lose("the client was closed");
-      lease.release();
-    }
-    await this.clock.within(Promise.all(this.releasing), until - this.clock.now());
-    await session?.close(until);
+    this.watches.close();
+    await this.holder.close(timeout);
     this.cluster.close("the client was closed");
   }
 
   async [Symbol.asyncDispose]() {
     await this.close();
-  }
-
-  /**
-   * The session, or why there is none, for a caller that waits no longer than it wished. The
-   * opening goes on for the others.
-   *
-   * @param {number} limit @param {AbortSignal} [signal] @returns {Promise<Session | Error>}
-   */
-  async #sessionWithin(limit, signal) {
-    // After a sleep of the machine it may be over.
-    if (this.session && !this.session.late()) return this.session;
-    this.opening ??= this.#open()
-      .catch((error) => error)
-      .finally(() => {
-        this.opening = undefined;
-      });
-    const { rejected } = this.cluster;
-    const signals = signal ? [signal, rejected] : [rejected];
-    const opened = await this.clock.within(this.opening, limit - this.clock.now(), ...signals);
-    const why = this.cluster.trouble || "no response";
-    return opened ?? rejected.reason ?? new Unavailable(`cannot open a session: ${why}`);
-  }
-
-  async #open() {
-    // One that was answered only after its time, which counts from the first attempt, is none.
-    do this.session = await Session.open(this.cluster, this.sessionTtl);
-    while (this.session.late());
-    return this.session;
-  }
-
-  /**
-   * @param {string} name
-   * @param {number} ttl
-   * @param {Session} session
-   * @param {import("./acquire.js").Grant} grant
-   */
-  #hold(name, ttl, session, { token, rev, deadline, renewNow }) {
-    const lease = new Lease({
-      clock: this.clock,
-      name,
-      token,
-      rev,
-      ttl,
-      session,
-      deadline,
-      onEnd: (ended) => {
-        this.leases.delete(token);
-        this.renewer.remove(ended);
-      },
-      tell: (ended) => this.#release(ended),
-    });
-    this.leases.set(token, lease);
-    if (ttl > 0) this.renewer.add(lease, renewNow);
-    return new Lock(lease, this);
-  }
-
-  /**
-   * Tell the cluster that nobody works under a lock any more, until it answers or the lease is over
-   * by itself.
-   *
-   * @param {Lease} lease
-   */
-  #release(lease) {
-    const until = this.clock.now() + lease.span;
-    const released = this.cluster
-      .ask(Op.RELEASE, [lease.name, lease.token], { until })
-      .then(({ answer }) => answer?.status);
-    this.releasing.add(released);
-    released.finally(() => this.releasing.delete(released));
-    return released;
-  }
-
-  /** @param {import("./frames.js").ServerEvent} event */
-  #event(event) {
-    if (event.code === Event.ROUTES_LOST) return this.#keepAlive();
-    if (event.session !== this.session?.id) return undefined;
-    this.session?.event(event);
-    const lease = this.leases.get(event.token);
-    if (event.code === Event.LOST) lease?.lose("the cluster reports that it is no longer held");
-    if (event.code === Event.CUT) lease?.freeze();
-    return undefined;
-  }
-
-  #keepAlive() {
-    this.session?.keepAlive();
-  }
-
-  /**
-   * Ask what needs no key.
-   *
-   * @param {number} op @param {unknown[]} fields
-   * @param {Record<string, string>} [typed] what the caller calls the fields
-   * @returns {Promise<import("./frames.js").Answer>}
-   */
-  async #ask(op, fields, typed = TYPED) {
-    if (this.closed) throw new ClientClosed("the client is closed");
-    checkRequest([op, 1, ...fields], typed);
-    const { rejected } = this.cluster;
-    const { answer, attempts } = await this.cluster.ask(op, fields, {
-      until: this.clock.now() + this.timeout,
-      signals: [rejected],
-    });
-    // One that was sent before may have had its effect.
-    if (rejected.aborted && attempts === 0) throw rejected.reason;
-    if (answer?.status === Status.BAD_REQUEST) throw new BadRequest(answer.field, answer.problem);
-    if (answer && isForbidden(answer)) throw forbidden(answer);
-    if (!answer?.final && this.closed) throw new ClientClosed("the client was closed during the call");
-    if (!answer?.final)
-      throw new Unavailable(
-        `the request timed out after ${this.timeout} ms: ${this.cluster.trouble || "no response"}`,
-      );
-    return answer;
   }
 }

@@ -59,15 +59,16 @@ export class Cluster {
    * @param {import("./clock.js").Clock} options.clock
    * @param {() => number} options.random
    * @param {string} options.name
-   * @param {string | null} options.clusterId
+   * @param {{clusterId: string | null}} options.pinned the only cluster to talk to, once it is known
    * @param {string | null} options.accessKey
    * @param {Pick<import("./dialer.js").Dialer, "connect" | "addressCount">} options.dialer
    * @param {(event: import("./frames.js").ServerEvent) => void} options.onEvent
    * @param {() => void} options.onChange the connection is a new one, or was lost
+   * @param {boolean} [options.follows] whether to move to the leader
    */
   constructor(options) {
-    const { endpoints, clock, random, name, clusterId, accessKey } = options;
-    const { dialer, onEvent, onChange } = options;
+    const { endpoints, clock, random, name, pinned, accessKey } = options;
+    const { dialer, onEvent, onChange, follows = true } = options;
     if (endpoints.length === 0)
       throw new BadRequest("endpoints", "at least one host:port is required");
     endpoints.forEach(parseAddress);
@@ -75,7 +76,8 @@ export class Cluster {
     this.clock = clock;
     this.random = random;
     this.name = name;
-    this.clusterId = clusterId;
+    this.pinned = pinned;
+    this.follows = follows;
     this.accessKey = accessKey;
     this.dialer = dialer;
     this.onEvent = onEvent;
@@ -118,6 +120,19 @@ export class Cluster {
 
   get closed() {
     return this.closing.signal.aborted;
+  }
+
+  /**
+   * A second way to the same cluster, which stays on whichever node it reaches.
+   *
+   * @param {Pick<Cluster, "onEvent" | "onChange">} listener @returns {Cluster}
+   */
+  another(listener) {
+    const { endpoints, clock, random, name, pinned, accessKey, dialer } = this;
+    const options = { endpoints, clock, random, name, pinned, accessKey, dialer, follows: false };
+    const other = new Cluster({ ...options, ...listener });
+    other.nodes = this.nodes;
+    return other;
   }
 
   /** @param {string} why */
@@ -199,11 +214,16 @@ export class Cluster {
     const sent = this.clock.now();
     const answer = await connection.request(op, fields, ANSWER_MS);
     const silent = !answer && this.clock.now() >= sent + ANSWER_MS;
-    if (this.current === connection && (silent || answer?.status === Status.NO_QUORUM)) {
-      this.trouble = `${connection.address}: ${answer ? answer.why : "no response"}`;
-      this.#retire(connection);
-    }
+    if (silent || answer?.status === Status.NO_QUORUM)
+      this.abandon(connection, answer?.why ?? "no response");
     return answer;
+  }
+
+  /** Go on to another node, unless that has happened. @param {Connection} connection @param {string} why */
+  abandon(connection, why) {
+    if (this.current !== connection) return;
+    this.trouble = `${connection.address}: ${why}`;
+    this.#retire(connection);
   }
 
   /**
@@ -285,8 +305,8 @@ export class Cluster {
     }
     this.open.add(connection);
     try {
-      const { clusterId, accessKey, name } = this;
-      await connection.hello({ clusterId, accessKey, name, ms: ANSWER_MS });
+      const { pinned, accessKey, name } = this;
+      await connection.hello({ clusterId: pinned.clusterId, accessKey, name, ms: ANSWER_MS });
       return this.closed ? undefined : connection;
     } catch (error) {
       if (!(error instanceof RaftlockError)) throw error;
@@ -297,7 +317,7 @@ export class Cluster {
 
   /** @param {Connection} connection */
   #use(connection) {
-    this.clusterId = connection.clusterId;
+    this.pinned.clusterId ??= connection.clusterId;
     this.nodes = new Map(connection.nodes);
     const before = this.current;
     this.current = connection;
@@ -335,6 +355,7 @@ export class Cluster {
 
   /** @param {number} leaderId @param {Connection} from */
   #follow(leaderId, from) {
+    if (!this.follows) return;
     const address = this.nodes.get(leaderId);
     const now = this.clock.now();
     if (from !== this.current || leaderId === from.nodeId || !address || now < this.moveAt) return;

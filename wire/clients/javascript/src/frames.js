@@ -3,7 +3,17 @@
 import { encode } from "@msgpack/msgpack";
 import { decode } from "./decode.js";
 import { ProtocolError } from "./errors.js";
-import { answerFields, EVENT_FIELDS, INFO_FIELDS, ITEM_FIELDS, Limits } from "./protocol.js";
+import {
+  answerFields,
+  CHANGE_FIELDS,
+  EVENT_FIELDS,
+  FORCING_FIELDS,
+  INFO_FIELDS,
+  ITEM_FIELDS,
+  Limits,
+  OPTIONAL_FIELDS,
+  STEP_FIELDS,
+} from "./protocol.js";
 
 /**
  * @typedef {{status: number, final: boolean, [field: string]: any}} Answer
@@ -125,28 +135,47 @@ function listed(value, what) {
   return value;
 }
 
+/** @param {string[]} names @param {string} what @returns {(values: any) => unknown} */
+const one = (names, what) => (values) => named(names, values, what);
+
+/** @param {(values: any) => unknown} read @param {string} what @returns {(values: any) => unknown} */
+const each = (read, what) => (values) => listed(values, what).map(read);
+
+const namedInfo = one(INFO_FIELDS, "an info");
+const namedForcing = one(FORCING_FIELDS, "a forcing");
+
+/** How to read the elements that have elements of their own. @type {Record<string, (values: any) => unknown>} */
+const NESTED = {
+  info: (info) => (info === null ? null : namedInfo(info)),
+  infos: each(namedInfo, "infos"),
+  items: each(namedItem, "items"),
+  nodes: each((node) => listed(node, "a node"), "nodes"),
+  forcing: namedForcing,
+  forcings: each(namedForcing, "forcings"),
+  cycle: each(one(STEP_FIELDS, "a step"), "cycle"),
+  changes: each(one(CHANGE_FIELDS, "a change"), "changes"),
+};
+
 /**
+ * Name elements. Those that this client does not know are left out.
+ *
  * @param {string[]} names
  * @param {unknown[]} values
  * @param {string} what
  * @returns {Record<string, any>}
  */
 function named(names, values, what) {
-  if (listed(values, what).length < names.length) {
+  const { length } = listed(values, what);
+  if (length < names.length && !OPTIONAL_FIELDS.has(names[length])) {
     throw new ProtocolError(
       `${what} has ${values.length} fields, not ${names.length} (${names.join(", ")})`,
     );
   }
-  return Object.fromEntries(names.map((name, index) => [name, values[index]]));
-}
-
-/**
- * Name the elements of an info. Elements that this client does not know are left out.
- *
- * @param {unknown[]} info
- */
-export function namedInfo(info) {
-  return named(INFO_FIELDS, info, "an info");
+  return Object.fromEntries(
+    names
+      .slice(0, length)
+      .map((name, index) => [name, NESTED[name] ? NESTED[name](values[index]) : values[index]]),
+  );
 }
 
 /**
@@ -159,17 +188,11 @@ export function namedAnswer(op, message) {
   if (!Number.isSafeInteger(status) || typeof final !== "boolean") {
     throw new ProtocolError("malformed response: expected [id, status, final, …]");
   }
-  /** @type {Answer} */
-  const answer = {
+  return {
     status,
     final,
     ...named(answerFields(op, status), fields, `a response to request ${op}`),
   };
-  if ("items" in answer) answer.items = listed(answer.items, "items").map(namedItem);
-  if (answer.info) answer.info = namedInfo(answer.info);
-  if ("infos" in answer) answer.infos = listed(answer.infos, "infos").map(namedInfo);
-  if ("nodes" in answer) for (const node of listed(answer.nodes, "nodes")) listed(node, "a node");
-  return answer;
 }
 
 /** @param {any[]} item @returns {{status: number, [field: string]: any}} */

@@ -13,11 +13,22 @@
  */
 
 /** @typedef {import("./client.js").AcquireOptions} AcquireOptions */
+/** @typedef {import("./client.js").BlockOptions} BlockOptions */
+/** @typedef {import("./election.js").CampaignOptions} CampaignOptions */
+/** @typedef {import("./changes.js").Change} Change */
+/** @typedef {import("./client.js").Claim} Claim */
 /** @typedef {import("./client.js").ClientOptions} ClientOptions */
+/** @typedef {import("./client.js").Description} Description */
+/** @typedef {import("./client.js").GetOptions} GetOptions */
+/** @typedef {import("./changes.js").GrantChange} GrantChange */
+/** @typedef {import("./election.js").Leader} Leader */
 /** @typedef {import("./client.js").ListOptions} ListOptions */
-/** @typedef {import("./client.js").LockInfo} LockInfo */
+/** @typedef {import("./infos.js").LockInfo} LockInfo */
+/** @typedef {import("./client.js").Names} Names */
+/** @typedef {import("./client.js").WatchOptions} WatchOptions */
 
 export { Client } from "./client.js";
 export { Clock } from "./clock.js";
+export { Election, Term } from "./election.js";
 export * from "./errors.js";
 export { Lock } from "./lock.js";

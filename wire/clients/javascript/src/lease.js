@@ -5,6 +5,7 @@
 
 import { margin } from "./clock.js";
 import { LockLost } from "./errors.js";
+import { publicForcing } from "./infos.js";
 import { Status } from "./protocol.js";
 
 /** @typedef {"held" | "released" | "lost"} LeaseState */
@@ -13,7 +14,7 @@ export class Lease {
   /**
    * @param {object} grant
    * @param {import("./clock.js").Clock} grant.clock
-   * @param {string} grant.name
+   * @param {import("./claims.js").CheckedClaim[]} grant.claims
    * @param {number} grant.token
    * @param {number} grant.rev
    * @param {number} grant.ttl 0: it lives in `session`
@@ -22,9 +23,11 @@ export class Lease {
    * @param {(lease: Lease) => void} grant.onEnd
    * @param {(lease: Lease) => Promise<number | undefined>} grant.tell sends RELEASE; the status that answered it, or undefined: none did
    */
-  constructor({ clock, name, token, rev, ttl, session, deadline, onEnd, tell }) {
+  constructor({ clock, claims, token, rev, ttl, session, deadline, onEnd, tell }) {
     this.clock = clock;
-    this.name = name;
+    this.claims = claims;
+    /** Any name identifies a grant (rule P3). */
+    this.name = claims[0].name;
     this.token = token;
     this.rev = rev;
     this.ttl = ttl;
@@ -33,6 +36,8 @@ export class Lease {
     /** @type {LeaseState} */
     this.state = "held";
     this.frozen = false;
+    /** @type {import("./errors.js").Forcing | undefined} */
+    this.forcing = undefined;
     this.ending = new AbortController();
     this.ownDeadline = deadline;
     /** @type {import("./session.js").Session | null} */
@@ -75,18 +80,23 @@ export class Lease {
           this.ownDeadline = Math.max(this.ownDeadline, sent + this.ttl - margin(this.ttl));
         return true;
       case Status.ENDING:
-        this.freeze();
+        this.freeze(item.forcing);
         return true;
       case Status.NOT_HELD:
-        this.lose("the cluster reports that it is no longer held");
+        this.gone(item.forcing);
         return true;
       default:
         return false;
     }
   }
 
-  /** Keep the deadline as it is, for good: an administrator lets the lease run out. */
-  freeze() {
+  /**
+   * Keep the deadline as it is, for good: an administrator lets the lease run out.
+   *
+   * @param {Record<string, any>} [forcing] as the cluster sent it
+   */
+  freeze(forcing) {
+    if (forcing) this.forcing = publicForcing(forcing);
     if (this.frozen || !this.held) return;
     this.ownDeadline = this.deadline;
     this.frozen = true;
@@ -107,6 +117,18 @@ export class Lease {
     this.#end("lost", why);
   }
 
+  /** The error for a change that the cluster refused because the lease is left to run out. */
+  refusedAsEnding() {
+    this.freeze();
+    return new LockLost(this.name, this.token, "an administrator is ending it", this.forcing);
+  }
+
+  /** The cluster has ended the grant. @param {Record<string, any>} [forcing] as the cluster sent it */
+  gone(forcing) {
+    if (forcing) this.forcing = publicForcing(forcing);
+    this.lose("the cluster reports that it is no longer held");
+  }
+
   /** From now on nobody works under it. @returns {Promise<number | undefined>} as `tell` does */
   release() {
     this.#end("released", "it was released");
@@ -120,8 +142,15 @@ export class Lease {
     this.state = state;
     this.cancelWatch();
     this.session?.leases.delete(this.token);
-    this.ending.abort(new LockLost(this.name, this.token, why));
+    this.ending.abort(new LockLost(this.name, this.token, why, this.forcing));
     this.onEnd(this);
+  }
+
+  /** Rule L8: count on no more than a shorter TTL from the moment it is sent. @param {number} ttl */
+  shorten(ttl) {
+    this.ownDeadline = Math.min(this.ownDeadline, this.clock.now() + ttl - margin(ttl));
+    this.cancelWatch();
+    this.#watch();
   }
 
   #watch() {

@@ -20,9 +20,18 @@ export class Lock {
     this.client = client;
   }
 
-  /** The resource that is locked. */
+  /** The resource that is locked, or the first of several. */
   get name() {
     return this.lease.name;
+  }
+
+  /**
+   * Every resource that is locked. They share one token and one lease.
+   *
+   * @returns {string[]}
+   */
+  get names() {
+    return this.lease.claims.map((claim) => claim.name);
   }
 
   /**
@@ -61,7 +70,8 @@ export class Lock {
 
   /**
    * Release the lock. Call this for a lost lock too, once your work has stopped. The request is
-   * retried until the cluster responds or the lease expires.
+   * retried until the cluster responds or the lease expires. Within `minHold`, this handle ends at
+   * once, but the name stays taken until the hold is over.
    *
    * @returns {Promise<boolean>} `false` if the lock had already ended, possibly through an earlier attempt of this call.
    * @throws {OutcomeUnknown} No node responded within the client's `timeout`. Retries continue in the background.

@@ -1,5 +1,6 @@
 /** The options of the calls, and what this process is called: what a caller may write, before it is a request. */
 
+import { setMaxListeners } from "node:events";
 import os from "node:os";
 import { BadRequest } from "./errors.js";
 
@@ -15,10 +16,15 @@ export const CLIENT_OPTIONS = [
   "tls",
   "connect",
 ];
-export const ACQUIRE_OPTIONS = ["ttl", "wait", "metadata", "signal"];
-export const TRY_OPTIONS = ["ttl", "metadata", "signal"];
-export const GET_OPTIONS = ["stale"];
-export const LIST_OPTIONS = ["prefix", "owner", "session", "stale", "pageSize"];
+export const KIND_OPTIONS = ["shared", "limit", "weight"];
+export const CAMPAIGN_OPTIONS = ["ttl", "wait", "metadata", "signal"];
+export const ACQUIRE_OPTIONS = [...CAMPAIGN_OPTIONS, ...KIND_OPTIONS, "minHold"];
+export const TRY_OPTIONS = ACQUIRE_OPTIONS.filter((name) => name !== "wait");
+export const BLOCK_OPTIONS = [...ACQUIRE_OPTIONS, "reentrant"];
+export const GET_OPTIONS = ["stale", "maxEntries"];
+export const LIST_OPTIONS = ["prefix", "owner", "session", "waiting", "stale", "pageSize"];
+export const OBSERVE_OPTIONS = ["signal"];
+export const WATCH_OPTIONS = ["prefix", "cursor", ...OBSERVE_OPTIONS];
 export const FORCE_OPTIONS = ["reason", "now"];
 export const CLOSE_OPTIONS = ["timeout"];
 
@@ -49,6 +55,20 @@ export function checkTimeout(timeout) {
 }
 
 /**
+ * Check a signal, and let any number of calls listen to it: one may end hundreds of acquires, as
+ * when a server stops, and Node warns of a leak above ten.
+ *
+ * @param {AbortSignal | undefined} signal
+ * @throws {BadRequest}
+ */
+export function shareSignal(signal) {
+  if (!signal) return;
+  if (typeof signal.throwIfAborted !== "function")
+    throw new BadRequest("signal", "must be an AbortSignal, such as controller.signal");
+  setMaxListeners(Number.POSITIVE_INFINITY, signal);
+}
+
+/**
  * The distinct addresses in a string, or in several. Commas or white space separate them.
  *
  * @param {readonly string[] | string | undefined} endpoints
@@ -56,8 +76,7 @@ export function checkTimeout(timeout) {
  */
 export function endpointList(endpoints) {
   // A variable that is set but empty, as compose makes one of what is not set, says nothing.
-  const others =
-    process.env.RAFTLOCK_ENDPOINTS || "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
+  const others = process.env.RAFTLOCK_ENDPOINTS || "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
   const given = endpoints ?? others;
   if (typeof given !== "string" && !Array.isArray(given))
     throw new BadRequest("endpoints", `must be a string or an array of host:port, not ${given}`);

@@ -33,6 +33,11 @@ export const Op = Object.freeze({
   SETTINGS: 21,
   CHANGE_SETTING: 22,
   SHORTEN_RECOVERY_WAIT: 23,
+  ACQUIRE_CLAIMS: 24,
+  CHANGE_METADATA: 25,
+  DESCRIBE: 26,
+  WATCH: 27,
+  WATCH_ACK: 28,
 });
 
 /** Element 1 of an answer ("Statuses"). */
@@ -56,6 +61,7 @@ export const Status = Object.freeze({
   TOO_LARGE: 16,
   UNSUPPORTED_VERSION: 17,
   REFUSED: 18,
+  DEADLOCK: 19,
 });
 
 /** Event codes ("Events"). */
@@ -67,6 +73,19 @@ export const Event = Object.freeze({
   ROUTES_LOST: 5,
   SESSION_ENDED: 6,
   GOODBYE: 7,
+  DEADLOCK: 8,
+  WATCHED: 9,
+  WATCH_ENDED: 10,
+});
+
+/** Element 2 of a LIST. */
+export const ListBy = Object.freeze({
+  PREFIX: 0,
+  OWNER: 1,
+  SESSION: 2,
+  HOLDERS_BY_PREFIX: 10,
+  HOLDERS_BY_OWNER: 11,
+  WAITERS_BY_OWNER: 12,
 });
 
 /** Element 1 of an info. */
@@ -104,6 +123,8 @@ export const Limits = Object.freeze({
   OPERATION_SIZE_MAX: 32,
   SETTING_SIZE_MAX: 64,
   SLOTS_MAX: 4_096,
+  CLAIMS_MAX: 64,
+  CLAIM_LIMIT_MAX: 1_000_000_000,
   REQUESTS_PER_CONNECTION_MAX: 8_192,
 });
 
@@ -121,7 +142,29 @@ const ANY_ANSWER = {
 };
 
 const QUOTA = { [QUOTA_EXCEEDED]: ["quota", "quota_max"] };
-const NOT_THE_HOLDER = { [NOT_HELD]: ["holder_token"] };
+const NOT_THE_HOLDER = { [NOT_HELD]: ["holder_token", "forcing"] };
+const ACQUIRED = {
+  [OK]: ["count", "token", "rev"],
+  [OFFERED]: ["count", "token", "rev"],
+  [QUEUED]: ["count", "place"],
+  [HELD]: ["count", "owner", "holder_token", "since_us"],
+  [NOT_HELD]: ["count", "holder_token"],
+  [ENDING]: ["count", "token"],
+  [SESSION_EXPIRED]: [],
+  [TIMEOUT]: ["count"],
+  [CANCELLED]: ["count"],
+  [Status.DEADLOCK]: ["count", "cycle"],
+  ...QUOTA,
+};
+
+/** Elements that a message may lack. They come after all others. */
+export const OPTIONAL_FIELDS = new Set([
+  "forcing",
+  "claim_weight",
+  "claim_limit",
+  "names",
+  "offer",
+]);
 
 /**
  * The elements of answers from 3 on, by request and status.
@@ -141,18 +184,7 @@ const ANSWERS = {
   },
   [Op.KEEP_ALIVE]: { [OK]: ["count"], [SESSION_EXPIRED]: [] },
   [Op.CLOSE_SESSION]: { [OK]: [], [SESSION_EXPIRED]: [] },
-  [Op.ACQUIRE]: {
-    [OK]: ["count", "token", "rev"],
-    [OFFERED]: ["count", "token", "rev"],
-    [QUEUED]: ["count", "place"],
-    [HELD]: ["count", "owner", "holder_token", "since_us"],
-    [NOT_HELD]: ["count", "holder_token"],
-    [ENDING]: ["count", "token"],
-    [SESSION_EXPIRED]: [],
-    [TIMEOUT]: ["count"],
-    [CANCELLED]: ["count"],
-    ...QUOTA,
-  },
+  [Op.ACQUIRE]: ACQUIRED,
   [Op.CANCEL]: { [CANCELLED]: ["count", "withdrawn", "holder_token"], [SESSION_EXPIRED]: [] },
   [Op.RENEW]: { [OK]: ["items"] },
   [Op.CHANGE_TTL]: {
@@ -178,6 +210,19 @@ const ANSWERS = {
   [Op.SETTINGS]: { [OK]: ["values"] },
   [Op.SHORTEN_RECOVERY_WAIT]: { [OK]: ["refuses_ms"], [REFUSED]: ["cause", "why"] },
   [Op.CHANGE_SETTING]: { [OK]: [], [REFUSED]: ["cause", "why"] },
+  [Op.ACQUIRE_CLAIMS]: { ...ACQUIRED, [HELD]: [...ACQUIRED[HELD], "resource"] },
+  [Op.CHANGE_METADATA]: {
+    [OK]: ["serial"],
+    [HELD]: ["serial"],
+    ...NOT_THE_HOLDER,
+    [ENDING]: [],
+    ...QUOTA,
+  },
+  [Op.DESCRIBE]: {
+    [OK]: ["age_ms", "holders", "weight", "limit", "waiters", "infos", "cursor", "forcings"],
+  },
+  [Op.WATCH]: { [OK]: [], ...QUOTA },
+  [Op.WATCH_ACK]: { [OK]: [] },
 };
 
 /**
@@ -187,8 +232,8 @@ const ANSWERS = {
  */
 export const ITEM_FIELDS = {
   [OK]: ["item_count", "rev", "ttl_ms", "expires_in_ms"],
-  [ENDING]: ["item_count", "rev", "ttl_ms", "expires_in_ms"],
-  [NOT_HELD]: ["holder_token"],
+  [ENDING]: ["item_count", "rev", "ttl_ms", "expires_in_ms", "forcing"],
+  ...NOT_THE_HOLDER,
 };
 
 /** The elements of an info. */
@@ -208,17 +253,47 @@ export const INFO_FIELDS = [
   "metadata",
   "waiters",
   "expires_in_ms",
+  "claim_weight",
+  "claim_limit",
+  "names",
+  "offer",
+];
+
+/** The elements of a forcing: who force-released a grant, and why. */
+export const FORCING_FIELDS = ["token", "owner", "principal", "address", "reason", "wall_us"];
+
+/** The elements of one step of a deadlock's cycle. */
+export const STEP_FIELDS = ["resource", "owner", "other", "token"];
+
+/** The elements of a change in a WATCHED event. */
+export const CHANGE_FIELDS = [
+  "kind",
+  "resource",
+  "token",
+  "owner",
+  "cause",
+  "metadata",
+  "weight",
+  "limit",
+  "state",
+  "offer",
+  "since_us",
+  "index",
+  "position",
 ];
 
 /** The elements of events from 2 on. @type {Record<number, string[]>} */
 export const EVENT_FIELDS = {
   [Event.OFFERED]: ["session", "count", "slot", "n", "resource", "token", "rev"],
   [Event.TIMEOUT]: ["session", "count", "slot", "n"],
-  [Event.LOST]: ["session", "count", "resource", "token"],
-  [Event.CUT]: ["session", "count", "resource", "token"],
+  [Event.LOST]: ["session", "count", "resource", "token", "forcing"],
+  [Event.CUT]: ["session", "count", "resource", "token", "forcing"],
   [Event.ROUTES_LOST]: [],
   [Event.SESSION_ENDED]: ["session", "count"],
   [Event.GOODBYE]: ["goodbye", "why"],
+  [Event.DEADLOCK]: ["session", "count", "slot", "n", "cycle"],
+  [Event.WATCHED]: ["watch", "reset", "synced", "index", "position", "changes"],
+  [Event.WATCH_ENDED]: ["watch", "cause", "why"],
 };
 
 /**
@@ -241,7 +316,29 @@ export function isForbidden({ status }) {
 }
 
 /**
- * The error for such an answer.
+ * Is it how a node refuses a request, or a kind of list, that was added after its release?
+ *
+ * @param {{status: number, field?: string} | undefined} answer
+ */
+export function isTooNew(answer) {
+  return (
+    answer?.status === Status.BAD_REQUEST && (answer.field === "code" || answer.field === "by")
+  );
+}
+
+/**
+ * Is it a refusal that lasts until every node of the cluster is upgraded?
+ *
+ * @param {{status: number, field?: string, reason?: string} | undefined} answer
+ */
+export function needsUpgrade(answer) {
+  return isTooNew(answer) || (answer?.status === Status.OVERLOADED && answer.reason === "version");
+}
+
+export const UPGRADE_NEEDED = "the cluster does not support this yet: upgrade all of its nodes";
+
+/**
+ * The error for an answer of which `isForbidden` is true.
  *
  * @param {{status: number, why?: string}} answer
  */

@@ -6,17 +6,17 @@
 
 import { encode } from "@msgpack/msgpack";
 import { BadRequest } from "./errors.js";
-import { Limits, Op } from "./protocol.js";
+import { Limits, ListBy, Op } from "./protocol.js";
 
 /** @typedef {(value: unknown, field: string) => void} Check Throws BadRequest. */
 
 /** @param {unknown} value */
-function shown(value) {
+export function shown(value) {
   return typeof value === "string" ? JSON.stringify(value.slice(0, 40)) : String(value);
 }
 
 /** @param {number} min @param {number} max @param {string} [unit] @returns {Check} */
-const int =
+export const int =
   (min, max, unit = "") =>
   (value, field) => {
     if (typeof value !== "number" || !Number.isSafeInteger(value) || value < min || value > max) {
@@ -44,9 +44,8 @@ const orNil = (check) => (value, field) => {
 };
 
 /** @type {Check} */
-const bool = (value, field) => {
-  if (typeof value !== "boolean")
-    throw new BadRequest(field, `${shown(value)} is not a boolean`);
+export const bool = (value, field) => {
+  if (typeof value !== "boolean") throw new BadRequest(field, `${shown(value)} is not a boolean`);
 };
 
 /** @type {Check} */
@@ -59,11 +58,15 @@ const nonce = (value, field) => {
 /** @type {Check} */
 const ttlOfAcquire = (value, field) => {
   if (value !== 0)
-    int(Limits.TTL_MS_MIN, Limits.TTL_MS_MAX, " milliseconds (or 0, for a session lock)")(value, field);
+    int(
+      Limits.TTL_MS_MIN,
+      Limits.TTL_MS_MAX,
+      " milliseconds (or 0, for a session lock)",
+    )(value, field);
 };
 
 /** @type {Check} */
-const metadata = (value, field) => {
+export const checkMetadata = (value, field) => {
   if (value === null) return;
   if (
     typeof value !== "object" ||
@@ -86,7 +89,7 @@ const metadata = (value, field) => {
 };
 
 const number = int(1, Limits.NUMBER_MAX);
-const resource = text(1, Limits.RESOURCE_SIZE_MAX);
+export const resource = text(1, Limits.RESOURCE_SIZE_MAX);
 const slot = int(0, Limits.SLOTS_MAX - 1);
 const nodeId = int(1, Limits.NODE_ID_MAX);
 const incarnation = text(1, Limits.INCARNATION_SIZE_MAX);
@@ -109,6 +112,81 @@ const leases = (value, field) => {
   }
 };
 
+/**
+ * @param {unknown} value @param {string} field @param {number} min @param {string[]} parts
+ * @returns {any[][]} the claims or grants in `value`
+ */
+function rows(value, field, min, parts) {
+  if (!Array.isArray(value)) throw new BadRequest(field, `${shown(value)} is not an array`);
+  if (value.length < min || value.length > Limits.CLAIMS_MAX)
+    throw new BadRequest(
+      field,
+      `${value.length} given, but must be ${min} to ${Limits.CLAIMS_MAX}`,
+    );
+  if (!value.every((row) => Array.isArray(row) && row.length === parts.length))
+    throw new BadRequest(field, `each must be [${parts.join(", ")}]`);
+  return value;
+}
+
+/** @type {Check} */
+export const checkClaims = (value, field) => {
+  const seen = new Set();
+  for (const [name, weight, limit] of rows(value, field, 1, ["resource", "weight", "limit"])) {
+    resource(name, "resource");
+    int(0, Limits.CLAIM_LIMIT_MAX)(limit, "limit");
+    int(1, limit || 1, `, the limit of ${shown(name)}`)(weight, "weight");
+    if (seen.has(name))
+      throw new BadRequest(field, `${shown(name)} is named twice, but names must be distinct`);
+    seen.add(name);
+  }
+};
+
+/** @type {Check} */
+const holding = (value, field) => {
+  for (const [name, token] of rows(value, field, 0, ["resource", "token"])) {
+    resource(name, "resource");
+    number(token, "token");
+  }
+};
+
+/** @type {Check} */
+const after = (value, field) => {
+  if (!Array.isArray(value) || value.length !== 3)
+    throw new BadRequest(field, "not [cluster_id, index, position]");
+  text(1, Limits.CLUSTER_ID_SIZE_MAX)(value[0], field);
+  number(value[1], field);
+  int(0, Limits.NUMBER_MAX)(value[2], field);
+};
+
+/** @type {Check} */
+const listBy = (value, field) => {
+  const kinds = Object.values(ListBy);
+  if (!kinds.some((kind) => kind === value))
+    throw new BadRequest(field, `${shown(value)} is not one of ${kinds.join(", ")}`);
+};
+
+/** @type {[string, Check][]} */
+const KEY = [
+  ["session", number],
+  ["slot", slot],
+  ["n", number],
+];
+
+/** @type {[string, Check][]} */
+const TERMS = [
+  ["owner", text(1, Limits.OWNER_SIZE_MAX)],
+  ["ttl_ms", ttlOfAcquire],
+  ["wait_ms", int(0, Limits.WAIT_MS_MAX, " milliseconds")],
+  ["metadata", checkMetadata],
+];
+
+/** @type {[string, Check][]} */
+const PAGE = [
+  ["cursor", text(0, Limits.CURSOR_SIZE_MAX)],
+  ["limit", int(1, Limits.LIST_PAGE_MAX)],
+  ["stale", bool],
+];
+
 /** Elements from 2 on, in order. @type {Record<number, [string, Check][]>} */
 const TABLES = {
   [Op.HELLO]: [
@@ -129,21 +207,8 @@ const TABLES = {
   ],
   [Op.KEEP_ALIVE]: [["session", number]],
   [Op.CLOSE_SESSION]: [["session", number]],
-  [Op.ACQUIRE]: [
-    ["session", number],
-    ["slot", slot],
-    ["n", number],
-    ["resource", resource],
-    ["owner", text(1, Limits.OWNER_SIZE_MAX)],
-    ["ttl_ms", ttlOfAcquire],
-    ["wait_ms", int(0, Limits.WAIT_MS_MAX, " milliseconds")],
-    ["metadata", metadata],
-  ],
-  [Op.CANCEL]: [
-    ["session", number],
-    ["slot", slot],
-    ["n", number],
-  ],
+  [Op.ACQUIRE]: [...KEY, ["resource", resource], ...TERMS],
+  [Op.CANCEL]: KEY,
   [Op.RENEW]: [["leases", leases]],
   [Op.CHANGE_TTL]: [
     ["resource", resource],
@@ -163,13 +228,7 @@ const TABLES = {
     ["resource", resource],
     ["stale", bool],
   ],
-  [Op.LIST]: [
-    ["by", int(0, 2)],
-    ["what", () => {}],
-    ["cursor", text(0, Limits.CURSOR_SIZE_MAX)],
-    ["limit", int(1, Limits.LIST_PAGE_MAX)],
-    ["stale", bool],
-  ],
+  [Op.LIST]: [["by", listBy], ["what", () => {}], ...PAGE],
   [Op.FORCE_RELEASE]: [
     ["resource", resource],
     ["token", number],
@@ -217,6 +276,24 @@ const TABLES = {
     ["remaining_ms", int(0, Limits.TTL_MS_MAX)],
     ["reason", reason],
   ],
+  [Op.ACQUIRE_CLAIMS]: [...KEY, ["claims", checkClaims], ...TERMS, ["holding", holding]],
+  [Op.CHANGE_METADATA]: [
+    ["resource", resource],
+    ["token", number],
+    ["serial", number],
+    ["metadata", checkMetadata],
+  ],
+  [Op.DESCRIBE]: [["resource", resource], ...PAGE],
+  [Op.WATCH]: [
+    ["watch", number],
+    ["prefix", bool],
+    ["name", text(0, Limits.RESOURCE_SIZE_MAX)],
+    ["after", orNil(after)],
+  ],
+  [Op.WATCH_ACK]: [
+    ["watch", number],
+    ["more", bool],
+  ],
 };
 
 /**
@@ -239,10 +316,11 @@ export function checkRequest(request, typed = {}) {
   }
   table.forEach(([field, check], index) => check(fields[index], typed[field] ?? field));
   if (op === Op.LIST)
-    (fields[0] === 2 ? number : text(0, Limits.RESOURCE_SIZE_MAX))(
+    (fields[0] === ListBy.SESSION ? number : text(0, Limits.RESOURCE_SIZE_MAX))(
       fields[1],
       typed.what ?? "what",
     );
+  if (op === Op.WATCH && !fields[1]) resource(fields[2], "name");
   if (op === Op.HELLO && fields[1] < fields[0]) {
     throw new BadRequest("version_max", `${fields[1]} is below version_min ${fields[0]}`);
   }

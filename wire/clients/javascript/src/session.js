@@ -3,9 +3,10 @@
 import { randomBytes } from "node:crypto";
 import { Backoff, margin, renewalAt } from "./clock.js";
 import { BadRequest, QuotaExceeded, Unavailable } from "./errors.js";
-import { Event, forbidden, isForbidden, Limits, Op, State, Status } from "./protocol.js";
+import { Event, forbidden, isForbidden, Limits, ListBy, Op, State, Status } from "./protocol.js";
 
-const BY_SESSION = 2;
+/** Events that end the wait of an acquire. @type {Set<number>} */
+const ENDS_WAIT = new Set([Event.OFFERED, Event.TIMEOUT, Event.DEADLOCK]);
 
 /**
  * @typedef {import("./lease.js").Lease} Lease
@@ -112,8 +113,7 @@ export class Session {
     this.met(event.count);
     if (event.count === this.seen + 1) this.seen = event.count;
     else this.keepAlive();
-    if (event.code === Event.OFFERED || event.code === Event.TIMEOUT)
-      this.acquires.get(event.slot)?.event(event);
+    if (ENDS_WAIT.has(event.code)) this.acquires.get(event.slot)?.event(event);
     return undefined;
   }
 
@@ -168,7 +168,7 @@ export class Session {
     const states = new Map(infos.map((info) => [info.info_token, info.state]));
     for (const lease of had) {
       const state = states.get(lease.token);
-      if (state === undefined) lease.lose("the cluster reports that it is no longer held");
+      if (state === undefined) lease.gone();
       else if (state === State.ENDING) lease.freeze();
     }
     for (const acquire of this.acquires.values()) acquire.askAgain();
@@ -180,7 +180,7 @@ export class Session {
     const infos = [];
     let cursor = "";
     do {
-      const fields = [BY_SESSION, this.id, cursor, Limits.LIST_PAGE_MAX, false];
+      const fields = [ListBy.SESSION, this.id, cursor, Limits.LIST_PAGE_MAX, false];
       const how = { until: this.alive, signals: [this.ending.signal] };
       const { answer } = await this.cluster.ask(Op.LIST, fields, how);
       if (answer?.status !== Status.OK) return undefined;

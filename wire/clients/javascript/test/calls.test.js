@@ -9,34 +9,27 @@ import { test } from "node:test";
 import { BadRequest, Client, ClientClosed, LockLost, Unavailable } from "../src/index.js";
 import { endpointList } from "../src/options.js";
 import { Op, Status } from "../src/protocol.js";
-import { FakeNode, ruled, settle, settled } from "./fake.js";
+import { FakeNode, ruled, settle, settled, thrown } from "./fake.js";
 
 for (const ttl of [0, 30_000]) {
-  ruled(`work under a lock with ttl ${ttl} whose client is closed ends with LockLost`, async (it) => {
-    const { node, clock, client } = it;
-    node.script[Op.ACQUIRE] = () => [Status.OK, true, 0, 50, 4];
-    const told = [];
-    const work = client.withLock("x", { ttl }, async (lock) => {
-      await client.close();
-      told.push(lock.held, lock.lost, lock.signal.aborted);
-    });
-    const error = await settled(clock, work);
+  ruled(
+    `work under a lock with ttl ${ttl} whose client is closed ends with LockLost`,
+    async (it) => {
+      const { node, clock, client } = it;
+      node.script[Op.ACQUIRE] = () => [Status.OK, true, 0, 50, 4];
+      const told = [];
+      const work = client.withLock("x", { ttl }, async (lock) => {
+        await client.close();
+        told.push(lock.held, lock.lost, lock.signal.aborted);
+      });
+      const error = await settled(clock, work);
 
-    assert.deepEqual(told, [false, true, true]);
-    assert.ok(error instanceof LockLost);
-    assert.equal(error.reason, "the client was closed");
-    assert.deepEqual(node.asked(Op.RELEASE), [["x", 50]]);
-  });
-}
-
-/** What a call throws, or what its promise is rejected with. */
-async function thrown(call) {
-  try {
-    await call();
-  } catch (error) {
-    return error;
-  }
-  return undefined;
+      assert.deepEqual(told, [false, true, true]);
+      assert.ok(error instanceof LockLost);
+      assert.equal(error.reason, "the client was closed");
+      assert.deepEqual(node.asked(Op.RELEASE), [["x", 50]]);
+    },
+  );
 }
 
 ruled("an option that there is not is refused with its name", async ({ node, client }) => {
@@ -72,7 +65,7 @@ ruled("a wrong value is called as its caller called it", async ({ node, client }
   const messages = {
     "ttl: 10 is not an integer from 100 to 86400000 milliseconds (or 0, for a session lock)": () =>
       client.acquire("x", { ttl: 10 }),
-    'wait: "5" is not an integer from 0 to 86400000 milliseconds': () =>
+    'wait: "5" is not an integer from 0 to 86400000 milliseconds (or Infinity)': () =>
       client.acquire("x", { wait: "5" }),
     'name: "" is not a string of 1 to 512 UTF-8 bytes': () => client.get(""),
     "prefix: 5 is not a string of 0 to 512 UTF-8 bytes": () => client.list({ prefix: 5 }).next(),
@@ -209,7 +202,7 @@ async function ending(clock, call) {
 ruled("a silent node is left, also by a caller who waits for less", async (it) => {
   const { node, clock, client } = it;
   client.timeout = 500;
-  node.script[Op.GET] = () => null;
+  node.script[Op.DESCRIBE] = () => null;
   const asking = ending(clock, () => client.get("x"));
   await settle();
   const { current } = client.cluster;
@@ -314,7 +307,10 @@ test("RAFTLOCK_ENDPOINTS that is empty is as one that is not set", () => {
   const { RAFTLOCK_ENDPOINTS: before } = process.env;
   process.env.RAFTLOCK_ENDPOINTS = "";
   try {
-    assert.deepEqual(endpointList(undefined), [7401, 7402, 7403].map((port) => `127.0.0.1:${port}`));
+    assert.deepEqual(
+      endpointList(undefined),
+      [7401, 7402, 7403].map((port) => `127.0.0.1:${port}`),
+    );
   } finally {
     if (before === undefined) delete process.env.RAFTLOCK_ENDPOINTS;
     else process.env.RAFTLOCK_ENDPOINTS = before;
@@ -350,7 +346,11 @@ test("a key may be the text of its file, and a token a bigint", async () => {
   node.script[Op.HELLO] = () => [Status.OK, true, 1, "fake", 1, [[1, "fake:1"]], {}];
   node.script[Op.CHECK] = () => [Status.OK, true, 1];
   const accessKey = "\ufeffraftlock_abc\r\n";
-  await using client = new Client({ endpoints: "fake:1", accessKey, connect: () => node.connect() });
+  await using client = new Client({
+    endpoints: "fake:1",
+    accessKey,
+    connect: () => node.connect(),
+  });
   await client.check("x", 1_800_000_000_000_001n);
 
   assert.equal(node.asked(Op.HELLO)[0][3], "raftlock_abc");

@@ -13,6 +13,9 @@ import { FrameReader } from "../src/frames.js";
 import { Client } from "../src/index.js";
 import { Op, Status } from "../src/protocol.js";
 
+/** The answer to a DESCRIBE of a name that nobody holds. */
+export const FREE = [Status.OK, true, 0, 0, 0, 0, 0, [], "", []];
+
 /** A clock of which the test says how late it is. */
 export class FakeClock extends Clock {
   constructor() {
@@ -83,6 +86,9 @@ export class FakeNode {
       [Op.CLOSE_SESSION]: () => [Status.OK, true],
       [Op.LIST]: () => [Status.OK, true, 0, [], ""],
       [Op.GET]: () => [Status.OK, true, 0, null],
+      [Op.DESCRIBE]: () => FREE,
+      [Op.WATCH]: () => [Status.OK, true],
+      [Op.WATCH_ACK]: () => [Status.OK, true],
     };
   }
 
@@ -104,8 +110,10 @@ export class FakeNode {
     return this.requests.filter(([code]) => code === op).map(([, , ...fields]) => fields);
   }
 
+  /** Send an event on the latest connection. */
   push(...event) {
-    for (const socket of this.sockets) this.#send(socket, [0, ...event]);
+    const socket = [...this.sockets].at(-1);
+    if (socket) this.#send(socket, [0, ...event]);
   }
 
   #send(socket, message) {
@@ -160,11 +168,33 @@ export function ruled(name, run) {
     try {
       await run({ node, clock, client });
     } finally {
+      client.watches.close();
       client.cluster.close("the test is over");
-      client.session?.end("the test is over", false);
+      client.holder.session?.end("the test is over", false);
       node.drop();
     }
   });
+}
+
+/** What a call throws, or what its promise is rejected with. */
+export async function thrown(call) {
+  try {
+    await call();
+  } catch (error) {
+    return error;
+  }
+  return undefined;
+}
+
+/** Grant every acquire at once, with tokens from 50, and renew whatever is asked. */
+export function grantAll(node) {
+  let token = 49;
+  node.script[Op.ACQUIRE] = node.script[Op.ACQUIRE_CLAIMS] = () => [Status.OK, true, 0, ++token, 4];
+  node.script[Op.RENEW] = (leases) => [
+    Status.OK,
+    true,
+    leases.map(() => [Status.OK, null, 4, 0, 0]),
+  ];
 }
 
 /** Let sockets and timers run until a promise settles. */

@@ -10,6 +10,8 @@ import { after, before, test } from "node:test";
 import { Client, Clock, LockLost, NotAcquired, OutcomeUnknown, Unavailable } from "../src/index.js";
 import { Connection } from "../src/connection.js";
 import { Op, Status } from "../src/protocol.js";
+// Imported, so that its tests have finished before those below stop and kill the nodes.
+import "./live-primitives.js";
 
 const endpoints = process.env.RAFTLOCK_ENDPOINTS?.split(",");
 const skip = endpoints ? false : "RAFTLOCK_ENDPOINTS names no cluster";
@@ -227,6 +229,7 @@ for (const [ttl, where] of [
     const reason = await lost;
 
     assert.ok(reason instanceof LockLost);
+    assert.equal(reason.forcing.reason, "test");
     assert.deepEqual([ended, reason.token, lock.held, lock.lost], [true, lock.token, false, true]);
   });
 
@@ -242,7 +245,10 @@ for (const [ttl, where] of [
       await new Promise((resolve) => lock.signal.addEventListener("abort", resolve));
 
       assert.deepEqual([state, lock.lost], ["ending", true]);
-      assert.match(lock.signal.reason.message, /its deadline passed/);
+      assert.match(
+        lock.signal.reason.message,
+        /its deadline passed \(force-released by .+: "test"\)/,
+      );
       await client.close();
     },
   );
@@ -309,11 +315,21 @@ test(
 );
 
 test(
-  "kill -9 of the leader: a held lock stays held, and a waiting acquire gets it",
+  "kill -9 of the leader: a held lock stays held, a waiter gets it, and a watch misses nothing",
   { skip: skipKill },
   async () => {
     const name = fresh();
+    await using observer = new Client({ endpoints: [(await leader()).address] });
+    const watch = observer.watch(name);
+    const start = [(await watch.next()).value.kind, (await watch.next()).value.kind];
     const { pid, address } = await leader();
+    // The watch must be on the node that dies, and the leader may have changed since it opened.
+    const { cluster } = observer.watches;
+    const pending = watch.next();
+    while (cluster.current?.address !== address) {
+      cluster.current?.close("not the leader");
+      await clock.sleep(50);
+    }
     const [own, inSession] = [
       await a.acquire(name, { ttl: 30_000 }),
       await a.acquire(`${name}:s`, { ttl: 0 }),
@@ -329,5 +345,19 @@ test(
     assert.ok(next.token > own.token);
     assert.notEqual(b.cluster.current.address, address);
     await Promise.all([next.release(), inSession.release()]);
+    const changes = [(await pending).value];
+    for await (const change of watch) if (changes.push(change) === 5) break;
+
+    assert.deepEqual(start, ["reset", "synced"]);
+    assert.deepEqual(
+      changes.map(({ kind, token }) => [kind, token]),
+      [
+        ["granted", own.token],
+        ["ended", own.token],
+        ["offered", next.token],
+        ["taken_up", next.token],
+        ["ended", next.token],
+      ],
+    );
   },
 );

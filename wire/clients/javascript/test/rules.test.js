@@ -17,7 +17,7 @@ import {
   Unavailable,
 } from "../src/index.js";
 import { Event, Op, State, Status } from "../src/protocol.js";
-import { FakeClock, FakeNode, ruled, settle, settled } from "./fake.js";
+import { FakeClock, FakeNode, FREE, ruled, settle, settled } from "./fake.js";
 
 const { OK, OFFERED, QUEUED, HELD, NOT_HELD, ENDING, SESSION_EXPIRED, NO_QUORUM, UNKNOWN } = Status;
 const TTL = 1_000;
@@ -119,7 +119,7 @@ ruled(
     work.catch(() => {}); // Looked at below, when it has ended.
     while (!finish) await settle();
     await clock.advance(TTL);
-    const during = [client.leases.size, node.asked(Op.RELEASE)];
+    const during = [client.holder.leases.size, node.asked(Op.RELEASE)];
     finish();
     const error = await settled(clock, work);
     await settle();
@@ -259,14 +259,11 @@ ruled(
 ruled("what the access file does not allow is Forbidden, at once", async (it) => {
   const { node, clock, client } = it;
   const refused = [Status.FORBIDDEN, false, "not for you"];
-  node.script[Op.GET] = node.script[Op.ACQUIRE] = () => refused;
-  const errors = [
-    await settled(clock, client.get("x")),
-    await settled(clock, client.acquire("x")),
-  ];
+  node.script[Op.DESCRIBE] = node.script[Op.ACQUIRE] = () => refused;
+  const errors = [await settled(clock, client.get("x")), await settled(clock, client.acquire("x"))];
   node.script[Op.OPEN_SESSION] = () => [Status.UNAUTHENTICATED, false, "who are you"];
-  client.session.end("it is over", false);
-  client.session = undefined;
+  client.holder.session.end("it is over", false);
+  client.holder.session = undefined;
   errors.push(await settled(clock, client.acquire("x")));
 
   assert.deepEqual(
@@ -354,7 +351,7 @@ ruled(
     const other = await settled(clock, client.acquire("y", { ttl: 60_000 }));
     node.script[Op.CANCEL] = () => [Status.CANCELLED, true, 0, 2, 50];
     await clock.advance(1_000);
-    const free = client.session.acquires.size;
+    const free = client.holder.session.acquires.size;
 
     assert.ok(error instanceof OutcomeUnknown && error.cause instanceof Unavailable, String(error));
     assert.deepEqual([other.token, free], [51, 0]);
@@ -466,7 +463,7 @@ ruled(
     const lock = await settled(clock, client.acquire("x", { ttl: TTL, wait: 60_000 }), 100);
 
     assert.deepEqual(
-      [lock.token, client.session.seen, node.asked(Op.LIST)],
+      [lock.token, client.holder.session.seen, node.asked(Op.LIST)],
       [50, 1, [[2, 7, "", 1_000, false]]],
     );
     const [first, second] = node.asked(Op.ACQUIRE);
@@ -503,12 +500,12 @@ for (const [what, answer] of [
       opened += 1;
       return FakeNode.prototype.connect.call(node);
     };
-    node.script[Op.GET] = () => answer(node);
+    node.script[Op.DESCRIBE] = () => answer(node);
     const asking = Array.from({ length: 100 }, () => client.get("x").catch((error) => error));
     await settle();
     await clock.advance(3_000);
     const during = opened;
-    node.script[Op.GET] = () => [OK, true, 0, null];
+    node.script[Op.DESCRIBE] = () => FREE;
     await clock.advance(1_000);
 
     assert.ok(during <= 15, `${during} connections`);
@@ -542,7 +539,7 @@ ruled(
       await settled(clock, client.acquire("ending", { ttl: 0 })),
       await settled(clock, client.acquire("kept", { ttl: 0 })),
     ];
-    const { alive } = client.session;
+    const { alive } = client.holder.session;
     node.script[Op.KEEP_ALIVE] = () => [OK, true, 2];
     node.script[Op.LIST] = () => [
       OK,
@@ -563,7 +560,7 @@ ruled(
   async ({ node, clock, client }) => {
     node.script[Op.ACQUIRE] = grant(50);
     const lock = await settled(clock, client.acquire("x", { ttl: 0 }));
-    const { alive } = client.session;
+    const { alive } = client.holder.session;
     node.script[Op.KEEP_ALIVE] = () => [OK, true, 1];
     node.script[Op.LIST] = () => [UNKNOWN, false];
     await clock.advance(alive - clock.now() - 1);
@@ -632,7 +629,10 @@ ruled(
     node.push(99, "an event of a later version");
     await settle();
 
-    assert.deepEqual([lock.held, client.session.seen, client.session.over], [true, 0, false]);
+    assert.deepEqual(
+      [lock.held, client.holder.session.seen, client.holder.session.over],
+      [true, 0, false],
+    );
   },
 );
 
@@ -650,7 +650,7 @@ ruled(
 
     assert.deepEqual([own.held, inSession.held, next.held], [true, false, true]);
     assert.deepEqual(
-      [node.asked(Op.ACQUIRE).at(-1).slice(0, 3), client.session.id],
+      [node.asked(Op.ACQUIRE).at(-1).slice(0, 3), client.holder.session.id],
       [[8, 0, 1], 8],
     );
   },
@@ -659,9 +659,9 @@ ruled(
 ruled("a lock that was released leaves nothing behind", async ({ node, clock, client }) => {
   node.script[Op.ACQUIRE] = grant(50);
   const remains = () => [
-    getEventListeners(client.session.ending.signal, "abort").length,
-    client.session.acquires.size,
-    client.leases.size,
+    getEventListeners(client.holder.session.ending.signal, "abort").length,
+    client.holder.session.acquires.size,
+    client.holder.leases.size,
     clock.timers.size,
   ];
   const found = [];

@@ -1,8 +1,8 @@
 // Compiled by `npm run check` against types/, as a user's program would be. It is never run.
 
 import { readFileSync } from "node:fs";
-import { Client, LockLost, NotAcquired, RaftlockError } from "raftlock-client";
-import type { AcquireOptions, ClientOptions, Lock, LockInfo } from "raftlock-client";
+import { Client, Deadlock, LockLost, NotAcquired, RaftlockError } from "raftlock-client";
+import type { AcquireOptions, Change, ClientOptions, Description, Leader, Lock, LockInfo, Term } from "raftlock-client";
 
 /** True only if A and B are the same type, so `any` does not pass. */
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
@@ -30,14 +30,36 @@ typeOf(await client.tryAcquire("a")).is<Lock | null>();
 typeOf(await client.withLock("a", {}, async (held) => held.name)).is<string>();
 typeOf(await client.withLock("a", {}, (held) => held.token)).is<number>();
 typeOf(await client.check("a", 1n)).is<boolean>();
-typeOf(await client.get("a", { stale: true })).is<LockInfo | null>();
+typeOf(await client.get("a", { stale: true })).is<(LockInfo & Description) | null>();
 typeOf(await client.forceRelease("a", lock.token, { reason: "stuck" })).is<boolean>();
 typeOf(await Array.fromAsync(client.list({ prefix: "a" }))).is<LockInfo[]>();
+typeOf(await client.describe("a", { maxEntries: Infinity })).is<Description>();
+typeOf(await client.acquire(["a", { name: "b", limit: 8, weight: 3 }], { minHold: 1 })).is<Lock>();
+typeOf(await client.withLock("a", { shared: true, reentrant: true }, (held) => held.names)).is<string[]>();
+typeOf(Client.fromEnv({ owner: "me" })).is<Client>();
+
+const ship = client.locked((id: number) => `order:${id}`, {}, (held, id) => held.token + id);
+typeOf(await ship(7)).is<number>();
+
+for await (const change of client.watch({ prefix: "jobs/" })) {
+  typeOf(change).is<Change>();
+  if (change.kind === "ended") typeOf(change.token).is<number>();
+  client.watch("a", { cursor: change.cursor });
+}
+
+const election = client.election("scheduler");
+await using term = await election.campaign("here");
+typeOf(term).is<Term>();
+typeOf(await term.proclaim("there")).is<void>();
+typeOf(await election.leader()).is<Leader | null>();
+typeOf(await Array.fromAsync(election.observe())).is<(Leader | null)[]>();
 
 try {
   await client.close({ timeout: 100 });
 } catch (error) {
   if (error instanceof NotAcquired) typeOf(error.holderToken).is<number | undefined>();
+  if (error instanceof Deadlock) typeOf(error.cycle[0].other).is<string>();
+  if (error instanceof LockLost) typeOf(error.forcing?.at).is<Date | undefined>();
   if (error instanceof LockLost) typeOf(error.token).is<number>();
   if (error instanceof RaftlockError) typeOf(error.message).is<string>();
 }
@@ -56,6 +78,10 @@ await client.tryAcquire("a", { wait: 1 });
 (await client.tryAcquire("a")).token;
 // @ts-expect-error: the options come before the function.
 await client.withLock("a", () => {});
+// @ts-expect-error: only blocks are re-entered.
+await client.acquire("a", { reentrant: true });
+// @ts-expect-error: a locked function keeps the types of its arguments.
+await ship("7");
 // @ts-expect-error: a reason is required.
 await client.forceRelease("a", 1, { now: true });
 // @ts-expect-error: there is no such state.

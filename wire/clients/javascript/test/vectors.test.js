@@ -7,7 +7,7 @@ import { encode } from "@msgpack/msgpack";
 import { decode } from "../src/decode.js";
 import { BadRequest, ProtocolError } from "../src/errors.js";
 import { decodeFrame, encodeFrames, FrameReader, namedAnswer, namedEvent } from "../src/frames.js";
-import { answerFields, EVENT_FIELDS, Limits } from "../src/protocol.js";
+import { EVENT_FIELDS, Limits } from "../src/protocol.js";
 import { checkRequest } from "../src/requests.js";
 
 const folder =
@@ -54,7 +54,7 @@ for (const vector of load("answers")) {
 
     assert.deepEqual([leaderId, ...messages], vector.payload);
     assert.deepEqual([answer.status, answer.final], [status, final]);
-    assert.equal(answerFields(op, status).length, fields.length);
+    assert.equal(Object.keys(answer).length, 2 + fields.length);
     assert.deepEqual(Buffer.from(encode(vector.payload)), bytesOf(vector).subarray(4));
   });
 }
@@ -86,6 +86,10 @@ test("answers: one with a part of another type is read, or is a ProtocolError", 
   assert.deepEqual(others, []);
 });
 
+/** A value without the names of its elements. */
+const unnamed = (value) =>
+  value !== null && typeof value === "object" ? Object.values(value).map(unnamed) : value;
+
 for (const vector of load("events")) {
   test(`events: ${vector.name}: decodes, and every element has a name`, () => {
     const { leaderId, messages } = decodeFrame(payloadOf(vector));
@@ -94,7 +98,7 @@ for (const vector of load("events")) {
 
     assert.deepEqual([leaderId, ...messages], vector.payload);
     if (code in EVENT_FIELDS) {
-      assert.deepEqual(Object.values(event), [code, ...fields]);
+      assert.deepEqual(unnamed(event), unnamed([code, ...fields]));
     } else {
       // An answer under id 0: no event has its code.
       assert.equal(event, null);

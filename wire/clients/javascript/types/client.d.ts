@@ -1,6 +1,7 @@
 // Generated from the JSDoc in src/ by `npm run types`. Do not edit.
-/** The client: its session, its locks, and queries about locks. */
+/** The client's public methods. Each checks its arguments and hands the work on. */
 import { Clock } from "./clock.js";
+import { Election } from "./election.js";
 import { Lock } from "./lock.js";
 export type ClientOptions = {
     /**
@@ -44,13 +45,45 @@ export type ClientOptions = {
      */
     random?: (() => number) | undefined;
 };
+export type Claim = {
+    name: string;
+    /**
+     * Share the name with other shared holders.
+     */
+    shared?: boolean | undefined;
+    /**
+     * Make it a semaphore: the most that all holders may weigh together, from 1 to 1,000,000,000.
+     */
+    limit?: number | undefined;
+    /**
+     * How much of `limit` this claim takes. Default: 1.
+     */
+    weight?: number | undefined;
+};
+export type Names = string | Claim | readonly (string | Claim)[];
 export type AcquireOptions = {
+    /**
+     * As in a `Claim`, for each plain name.
+     */
+    shared?: boolean | undefined;
+    /**
+     * As in a `Claim`, for each plain name.
+     */
+    limit?: number | undefined;
+    /**
+     * As in a `Claim`, for each plain name.
+     */
+    weight?: number | undefined;
+    /**
+     * Milliseconds after the grant for which the name stays taken, even if the lock is released or this process dies. Up to 86,400,000.
+     */
+    minHold?: number | undefined;
     /**
      * The lease's TTL in milliseconds, from 100 to 86,400,000, or 0 to tie the lock to the session. Default: 10,000.
      */
     ttl?: number | undefined;
     /**
-     * Milliseconds to wait in the queue, up to 86,400,000. Default: 0, which does not wait.
+     * Milliseconds to wait in the queue, up to 86,400,000, or `Infinity`. Default: 0, which does not wait.
      */
     wait?: number | undefined;
     /**
@@ -62,6 +95,13 @@ export type AcquireOptions = {
      */
     signal?: AbortSignal | undefined;
 };
+export type ReentryOptions = {
+    /**
+     * If an enclosing block already holds these claims, use its grant, with its TTL and metadata.
+     */
+    reentrant?: boolean | undefined;
+};
+export type BlockOptions = AcquireOptions & ReentryOptions;
 export type ListOptions = {
     /**
      * Only locks whose names start with this.
@@ -71,6 +111,10 @@ export type ListOptions = {
      * Only locks with this owner.
      */
     owner?: string | undefined;
+    /**
+     * With `owner`: list that owner's waiters in place of its locks.
+     */
+    waiting?: boolean | undefined;
     /**
      * Only the locks, offers and waiters of this session.
      */
@@ -84,51 +128,67 @@ export type ListOptions = {
      */
     pageSize?: number | undefined;
 };
-export type LockInfo = {
+export type GetOptions = {
+    /**
+     * Read the connected node's own table, which may be out of date.
+     */
+    stale?: boolean | undefined;
+    /**
+     * The most holders and waiters to read, together, or `Infinity`. Default: 1,000.
+     */
+    maxEntries?: number | undefined;
+};
+export type Description = {
     /**
      * The resource.
      */
     name: string;
     /**
-     * `offered`: granted to a waiter that has not confirmed yet. `ending`: force-released, and left to expire.
+     * Oldest first.
      */
-    state: "held" | "offered" | "ending" | "waiting";
+    holders: import("./infos.js").LockInfo[];
     /**
-     * The fencing token.
+     * The waiters, in the order in which they will be served.
      */
-    token: number;
+    queue: import("./infos.js").LockInfo[];
     /**
-     * The holder's label.
+     * Whether `holders` and `queue` have everyone. See `maxEntries`.
      */
-    owner: string;
+    complete: boolean;
     /**
-     * The ID of the session that acquired it.
+     * The number of holders.
      */
-    session: number;
-    /**
-     * The TTL in milliseconds, or 0 if the lock is tied to its session.
-     */
-    ttl: number;
-    /**
-     * When it was granted, by the leader's wall clock.
-     */
-    since: Date;
-    /**
-     * The holder's network address.
-     */
-    address: string;
-    /**
-     * What the holder passed to `acquire`.
-     */
-    metadata: Record<string, string> | null;
+    holderCount: number;
     /**
      * The number of waiters.
      */
     waiters: number;
     /**
-     * Estimated milliseconds until the lease expires, if known.
+     * The sum of the holders' weights.
      */
-    expiresIn: number | null;
+    totalWeight: number;
+    /**
+     * The smallest limit that a holder has stated, or `Infinity`.
+     */
+    smallestLimit: number;
+    /**
+     * Up to 8 recent force-releases of this name, latest first.
+     */
+    forcings: import("./errors.js").Forcing[];
+};
+export type WatchOptions = {
+    /**
+     * Watch all names that start with this, in place of one name.
+     */
+    prefix?: string | undefined;
+    /**
+     * The `cursor` of a change: begin after it, and not with the holders.
+     */
+    cursor?: string | null | undefined;
+    /**
+     * Ends the watch, which then throws the signal's reason.
+     */
+    signal?: AbortSignal | undefined;
 };
 /**
  * A connection to a raftlock cluster. It follows the leader, retries requests and renews its locks.
@@ -144,39 +204,68 @@ export declare class Client {
      */
     constructor(options?: ClientOptions);
     /**
+     * A client configured as the command line is, by RAFTLOCK_ENDPOINTS, RAFTLOCK_TIMEOUT,
+     * RAFTLOCK_TLS_CA, RAFTLOCK_TLS_CERT, RAFTLOCK_TLS_KEY, and RAFTLOCK_ACCESS_KEY_FILE or
+     * RAFTLOCK_ACCESS_KEY.
+     *
+     * @param {ClientOptions} [options] These win over the environment.
+     * @returns {Client}
+     * @throws {BadRequest} A variable or an option is invalid, or a file cannot be read.
+     */
+    static fromEnv(options?: ClientOptions): Client;
+    /**
      * Acquire a lock. It is renewed automatically until it is released or lost.
      *
-     * @param {string} name
+     * @param {Names} names
      * @param {AcquireOptions} [options]
      * @returns {Promise<Lock>}
      * @throws {NotAcquired} The lock was still held by someone else after `wait`.
+     * @throws {import("./errors.js").Deadlock} The wait could never end, because of the locks of enclosing `withLock` blocks.
      * @throws {Unavailable} No node responded in time. The acquire had no effect.
      * @throws {OutcomeUnknown} It is unknown whether the lock was granted. The client keeps cancelling the acquire in the background.
      * @throws {import("./errors.js").Unauthenticated} The nodes rejected the API key.
      * @throws {ClientClosed} The client was closed before or during the call.
      */
-    acquire(name: string, options?: AcquireOptions): Promise<Lock>;
+    acquire(names: Names, options?: AcquireOptions): Promise<Lock>;
     /**
      * Acquire a lock without waiting. Resolves to `null` if someone else holds it.
      *
-     * @param {string} name
+     * @param {Names} names
      * @param {Omit<AcquireOptions, "wait">} [options]
      * @returns {Promise<Lock | null>}
      */
-    tryAcquire(name: string, options?: Omit<AcquireOptions, "wait">): Promise<Lock | null>;
+    tryAcquire(names: Names, options?: Omit<AcquireOptions, "wait">): Promise<Lock | null>;
     /**
      * Acquire a lock, call `work`, and release the lock. `work` must stop when `lock.signal` aborts,
-     * because someone else may hold the lock from then on. Throws what `acquire` throws, and also:
+     * because someone else may hold the lock from then on. The acquires that `work` awaits take
+     * part in deadlock detection, and can be `reentrant`. Throws what `acquire` throws, and also:
      *
      * @template T
-     * @param {string} name
-     * @param {AcquireOptions} options
+     * @param {Names} names
+     * @param {BlockOptions} options
      * @param {(lock: Lock) => PromiseLike<T> | T} work
      * @returns {Promise<T>} The result of `work`.
      * @throws {import("./errors.js").LockLost} The lock was lost before `work` finished.
      * @throws {OutcomeUnknown} `work` finished, but no node confirmed the release in time.
      */
-    withLock<T>(name: string, options: AcquireOptions, work: (lock: Lock) => PromiseLike<T> | T): Promise<T>;
+    withLock<T>(names: Names, options: BlockOptions, work: (lock: Lock) => PromiseLike<T> | T): Promise<T>;
+    /**
+     * Wrap a function so that each call runs in `withLock`. The function gets the lock, then the
+     * call's arguments, and the call's `this`.
+     *
+     *     const ship = client.locked((id) => `order:${id}`, { wait: 5_000 }, (lock, id) => send(id, lock.token));
+     *     await ship(7);
+     *
+     * @template {unknown[]} Args
+     * @template T
+     * @template [This=unknown]
+     * @param {Names | ((...args: Args) => Names)} names The names, or a function from a call's arguments to them.
+     * @param {BlockOptions} options
+     * @param {(this: This, lock: Lock, ...args: Args) => PromiseLike<T> | T} work
+     * @returns {(this: This, ...args: Args) => Promise<T>}
+     * @throws {BadRequest} An argument is invalid. It is thrown here, not at the first call.
+     */
+    locked<Args extends unknown[], T, This = unknown>(names: Names | ((...args: Args) => Names), options: BlockOptions, work: (this: This, lock: Lock, ...args: Args) => PromiseLike<T> | T): (this: This, ...args: Args) => Promise<T>;
     /**
      * Whether `token` is the lock's current grant. The read is linearizable, but the result can be out
      * of date when it arrives, so it does not replace fencing.
@@ -187,24 +276,52 @@ export declare class Client {
      */
     check(name: string, token: number | bigint): Promise<boolean>;
     /**
-     * Look up a lock's holder. Resolves to `null` if the lock is free. With `stale`, the connected node
-     * responds from its own table, which may be out of date.
+     * Look up a lock: its oldest holder, together with all that `describe` reports. Resolves to `null`
+     * if nobody holds it.
      *
      * @param {string} name
-     * @param {{stale?: boolean}} [options]
-     * @returns {Promise<LockInfo | null>}
+     * @param {GetOptions} [options]
+     * @returns {Promise<(import("./infos.js").LockInfo & Description) | null>}
      */
-    get(name: string, options?: {
-        stale?: boolean;
-    }): Promise<LockInfo | null>;
+    get(name: string, options?: GetOptions): Promise<(import("./infos.js").LockInfo & Description) | null>;
     /**
-     * Iterate over locks, filtered by at most one of `prefix`, `owner` and `session`. Each page is
-     * consistent, but the table may change between pages.
+     * A name's holders, queue and recent force-releases, even if nobody holds it. Up to 1,000 entries
+     * are one consistent page; the table may change between pages.
+     *
+     * @param {string} name
+     * @param {GetOptions} [options]
+     * @returns {Promise<Description>}
+     */
+    describe(name: string, options?: GetOptions): Promise<Description>;
+    /**
+     * Iterate over every holder of every name, filtered by at most one of `prefix`, `owner` and
+     * `session`. Each page is consistent, but the table may change between pages.
      *
      * @param {ListOptions} [options]
-     * @returns {AsyncGenerator<LockInfo, void, void>}
+     * @returns {AsyncGenerator<import("./infos.js").LockInfo, void, void>}
      */
-    list(options?: ListOptions): AsyncGenerator<LockInfo, void, void>;
+    list(options?: ListOptions): AsyncGenerator<import("./infos.js").LockInfo, void, void>;
+    /**
+     * Iterate over the holders of a name or a prefix, and then over every change, in order and once.
+     * The watch opens when the iteration starts. From then on it resumes on another node whenever its
+     * node fails, until the loop is left or the client is closed. It shows the past, so it proves no
+     * ownership.
+     *
+     *     for await (const change of client.watch({ prefix: "jobs/" })) console.log(change);
+     *
+     * @param {string | WatchOptions} target A name, or options with a `prefix`.
+     * @param {Omit<WatchOptions, "prefix">} [options]
+     * @returns {AsyncGenerator<import("./changes.js").Change, void, void>}
+     * @throws {import("./errors.js").Unavailable} No node accepted the watch within the client's `timeout`.
+     */
+    watch(target: string | WatchOptions, options?: Omit<WatchOptions, "prefix">): AsyncGenerator<import("./changes.js").Change, void, void>;
+    /**
+     * The election with this name. It needs no set-up, and this call sends nothing.
+     *
+     * @param {string} name
+     * @returns {Election}
+     */
+    election(name: string): Election;
     /**
      * Take a lock away from its holder. By default renewals are refused and the lease expires. With
      * `now`, the lock is released at once, while its holder may still be working. `reason` is recorded
@@ -226,9 +343,10 @@ export declare class Client {
      */
     nodeStatus(): Promise<Record<string, string | number | boolean>>;
     /**
-     * Cancel pending acquires, release all locks and close the session, waiting at most `timeout`
-     * milliseconds (default: 2,000). A lock that is still in use is lost: its signal aborts, and
-     * `withLock` rejects with LockLost. It is safe to call this more than once.
+     * End all watches, cancel pending acquires, release all locks and close the session, waiting at
+     * most `timeout` milliseconds (default: 2,000). A lock that is still in use is lost: its signal
+     * aborts, and `withLock` rejects with LockLost. A lock within its `minHold` is left to expire. It
+     * is safe to call this more than once.
      *
      * @param {{timeout?: number}} [options]
      */

@@ -26,26 +26,82 @@ export declare class NotAcquired extends RaftlockError {
     owner: string | undefined;
     /** The current holder's token, if the cluster reported it. */
     holderToken: number | undefined;
+    /** Which of the names was in the way, if the cluster reported it. */
+    blockedOn: string | undefined;
     /** The acquire lost its place because its session or offer expired. The lock may be free. */
     placeLost: boolean;
     /**
      * @param {string} resource
-     * @param {{reason: string, owner?: string, holderToken?: number, placeLost?: boolean}} about
+     * @param {{reason: string, owner?: string, holderToken?: number, blockedOn?: string, placeLost?: boolean}} about
      */
-    constructor(resource: string, { reason, owner, holderToken, placeLost }: {
+    constructor(resource: string, { reason, owner, holderToken, blockedOn, placeLost }: {
         reason: string;
         owner?: string;
         holderToken?: number;
+        blockedOn?: string;
         placeLost?: boolean;
     });
 }
+export type DeadlockStep = {
+    /**
+     * The name that is waited for.
+     */
+    resource: string;
+    /**
+     * Who waits.
+     */
+    owner: string;
+    /**
+     * Whom it waits for, which is the owner of the next step.
+     */
+    other: string;
+    /**
+     * The other's grant, or 0 if the other is ahead in the queue.
+     */
+    token: number;
+};
+/** The acquire waited for itself, directly or through other clients. The enclosing locks are still held. */
+export declare class Deadlock extends NotAcquired {
+    /** The waits that form the cycle, beginning with this acquire's. */
+    cycle: DeadlockStep[];
+    /** @param {string} resource @param {DeadlockStep[]} cycle */
+    constructor(resource: string, cycle: DeadlockStep[]);
+}
+export type Forcing = {
+    /**
+     * The grant that was ended.
+     */
+    token: number;
+    /**
+     * The label of the holder that was forced out.
+     */
+    owner: string;
+    /**
+     * Who forced it out. Empty without authentication.
+     */
+    principal: string;
+    /**
+     * The network address that the request came from.
+     */
+    address: string;
+    /**
+     * The reason that was given.
+     */
+    reason: string;
+    /**
+     * When, by the leader's wall clock.
+     */
+    at: Date;
+};
 /** The lock is no longer held. This is also the reason of an aborted `lock.signal`. */
 export declare class LockLost extends RaftlockError {
     resource: string;
     token: number;
     reason: string;
-    /** @param {string} resource @param {number} token @param {string} reason */
-    constructor(resource: string, token: number, reason: string);
+    /** Who forced the holder out and why, if that happened and the client was told. */
+    forcing: Forcing | undefined;
+    /** @param {string} resource @param {number} token @param {string} reason @param {Forcing} [forcing] */
+    constructor(resource: string, token: number, reason: string, forcing?: Forcing);
 }
 /** No node gave a definite response in time. The request had no effect, or is safe to retry. */
 export declare class Unavailable extends RaftlockError {

@@ -1,9 +1,19 @@
 // Generated from the JSDoc in src/ by `npm run types`. Do not edit.
 /// <reference types="node" preserve="true" />
 export type AcquireOptions = import("./client.js").AcquireOptions;
+export type BlockOptions = import("./client.js").BlockOptions;
+export type CampaignOptions = import("./election.js").CampaignOptions;
+export type Change = import("./changes.js").Change;
+export type Claim = import("./client.js").Claim;
 export type ClientOptions = import("./client.js").ClientOptions;
+export type Description = import("./client.js").Description;
+export type GetOptions = import("./client.js").GetOptions;
+export type GrantChange = import("./changes.js").GrantChange;
+export type Leader = import("./election.js").Leader;
 export type ListOptions = import("./client.js").ListOptions;
-export type LockInfo = import("./client.js").LockInfo;
+export type LockInfo = import("./infos.js").LockInfo;
+export type Names = import("./client.js").Names;
+export type WatchOptions = import("./client.js").WatchOptions;
 /**
  * The raftlock client for Node.js.
  *
@@ -16,10 +26,21 @@ export type LockInfo = import("./client.js").LockInfo;
  *     await client.close();
  */
 /** @typedef {import("./client.js").AcquireOptions} AcquireOptions */
+/** @typedef {import("./client.js").BlockOptions} BlockOptions */
+/** @typedef {import("./election.js").CampaignOptions} CampaignOptions */
+/** @typedef {import("./changes.js").Change} Change */
+/** @typedef {import("./client.js").Claim} Claim */
 /** @typedef {import("./client.js").ClientOptions} ClientOptions */
+/** @typedef {import("./client.js").Description} Description */
+/** @typedef {import("./client.js").GetOptions} GetOptions */
+/** @typedef {import("./changes.js").GrantChange} GrantChange */
+/** @typedef {import("./election.js").Leader} Leader */
 /** @typedef {import("./client.js").ListOptions} ListOptions */
-/** @typedef {import("./client.js").LockInfo} LockInfo */
+/** @typedef {import("./infos.js").LockInfo} LockInfo */
+/** @typedef {import("./client.js").Names} Names */
+/** @typedef {import("./client.js").WatchOptions} WatchOptions */
 export { Client } from "./client.js";
 export { Clock } from "./clock.js";
+export { Election, Term } from "./election.js";
 export * from "./errors.js";
 export { Lock } from "./lock.js";

@@ -3,8 +3,14 @@
  * A held lock, as returned by `Client.acquire`. `await using` releases it at the end of the block.
  */
 export declare class Lock {
-    /** The resource that is locked. */
+    /** The resource that is locked, or the first of several. */
     get name(): string;
+    /**
+     * Every resource that is locked. They share one token and one lease.
+     *
+     * @returns {string[]}
+     */
+    get names(): string[];
     /**
      * The fencing token, which is larger than that of every earlier grant. Send it with each write to
      * the resource that the lock protects.
@@ -26,7 +32,8 @@ export declare class Lock {
     get remaining(): number;
     /**
      * Release the lock. Call this for a lost lock too, once your work has stopped. The request is
-     * retried until the cluster responds or the lease expires.
+     * retried until the cluster responds or the lease expires. Within `minHold`, this handle ends at
+     * once, but the name stays taken until the hold is over.
      *
      * @returns {Promise<boolean>} `false` if the lock had already ended, possibly through an earlier attempt of this call.
      * @throws {OutcomeUnknown} No node responded within the client's `timeout`. Retries continue in the background.

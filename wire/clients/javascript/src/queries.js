@@ -1,0 +1,171 @@
+/** Requests that need no session: asking once, and reading pages of holders and waiters. */
+
+import { BadRequest, ClientClosed, QuotaExceeded, Unavailable } from "./errors.js";
+import { limitOf, publicForcing, publicInfo } from "./infos.js";
+import {
+  forbidden,
+  isForbidden,
+  isTooNew,
+  Limits,
+  ListBy,
+  needsUpgrade,
+  Op,
+  State,
+  Status,
+  UPGRADE_NEEDED,
+} from "./protocol.js";
+import { bool, checkRequest, int } from "./requests.js";
+
+/**
+ * @typedef {import("./client.js").Client} Client
+ * @typedef {import("./frames.js").Answer} Answer
+ */
+
+/** What a caller calls the fields of a request. */
+const TYPED = { resource: "name" };
+/** A node from before claims has only exclusive locks. */
+const EXCLUSIVE = { claim_weight: 1, claim_limit: 1 };
+/** For each filter, its list and the one that such a node has instead. */
+const LISTS = {
+  prefix: [ListBy.HOLDERS_BY_PREFIX, ListBy.PREFIX],
+  owner: [ListBy.HOLDERS_BY_OWNER, ListBy.OWNER],
+  session: [ListBy.SESSION],
+};
+
+/** The nodes are too old for a request. */
+class TooNew extends Unavailable {
+  name = Unavailable.name;
+}
+
+/**
+ * The error for an answer that refuses any kind of request, or undefined.
+ *
+ * @param {Answer | undefined} answer
+ */
+export function refusalOf(answer) {
+  if (!answer) return undefined;
+  if (isTooNew(answer)) return new TooNew(UPGRADE_NEEDED);
+  if (answer.status === Status.BAD_REQUEST) return new BadRequest(answer.field, answer.problem);
+  if (answer.status === Status.QUOTA_EXCEEDED)
+    return new QuotaExceeded(`the ${answer.quota} quota of ${answer.quota_max} is used up`);
+  return isForbidden(answer) ? forbidden(answer) : undefined;
+}
+
+/**
+ * Ask until the answer is final, for at most the client's `timeout`.
+ *
+ * @param {Client} client @param {number} op @param {unknown[]} fields
+ * @param {Record<string, string>} [typed] what the caller calls the fields
+ * @returns {Promise<Answer>}
+ */
+export async function ask(client, op, fields, typed = TYPED) {
+  const { cluster, timeout } = client;
+  if (client.closed) throw new ClientClosed("the client is closed");
+  checkRequest([op, 1, ...fields], typed);
+  const { rejected } = cluster;
+  const { answer, last, attempts } = await cluster.ask(op, fields, {
+    until: cluster.clock.now() + timeout,
+    signals: [rejected],
+  });
+  // One that was sent before may have had its effect.
+  if (rejected.aborted && attempts === 0) throw rejected.reason;
+  const refusal = refusalOf(answer);
+  if (refusal) throw refusal;
+  if (answer?.final) return answer;
+  if (client.closed) throw new ClientClosed("the client was closed during the call");
+  const why = needsUpgrade(last) ? UPGRADE_NEEDED : cluster.trouble || "no response";
+  throw new Unavailable(`the request timed out after ${timeout} ms: ${why}`);
+}
+
+/**
+ * The first holders and waiters of a name, with the totals of the first page.
+ *
+ * @param {Client} client @param {string} name @param {import("./client.js").GetOptions} options
+ * @returns {Promise<{totals: Record<string, any>, infos: Record<string, any>[], complete: boolean}>}
+ */
+export async function readName(client, name, { stale = false, maxEntries = Limits.LIST_PAGE_MAX }) {
+  if (maxEntries !== Number.POSITIVE_INFINITY)
+    int(1, Limits.NUMBER_MAX, " (or Infinity)")(maxEntries, "maxEntries");
+  /** By the acquire's key, because a waiter can be on two pages. */
+  const infos = new Map();
+  let totals;
+  let cursor = "";
+  do {
+    const size = Math.min(maxEntries - infos.size, Limits.LIST_PAGE_MAX);
+    const page = await describePage(client, name, cursor, size, stale);
+    totals ??= page;
+    for (const info of page.infos) infos.set(`${info.session}:${info.slot}:${info.n}`, info);
+    ({ cursor } = page);
+  } while (cursor !== "" && infos.size < maxEntries);
+  const complete = cursor === "" && !totals.partial;
+  return { totals, infos: [...infos.values()], complete };
+}
+
+/**
+ * @param {Client} client @param {string} name @param {string} cursor @param {number} size @param {boolean} stale
+ * @returns {Promise<Record<string, any>>}
+ */
+async function describePage(client, name, cursor, size, stale) {
+  try {
+    return await ask(client, Op.DESCRIBE, [name, cursor, size, stale]);
+  } catch (error) {
+    if (!(error instanceof TooNew) || cursor !== "") throw error;
+  }
+  const { info } = await ask(client, Op.GET, [name, stale]);
+  const infos = info ? [{ ...EXCLUSIVE, offer: info.state === State.OFFERED, ...info }] : [];
+  const [holders, waiters] = [infos.length, info?.waiters ?? 0];
+  const totals = { holders, weight: holders, limit: holders, waiters, forcings: [] };
+  return { ...totals, infos, cursor: "", partial: waiters > 0 };
+}
+
+/**
+ * @param {Client} client @param {string} name @param {import("./client.js").GetOptions} options
+ * @returns {Promise<import("./client.js").Description>}
+ */
+export async function describe(client, name, options) {
+  const { totals, infos, complete } = await readName(client, name, options);
+  const all = infos.map(publicInfo);
+  return {
+    name,
+    holders: all.filter((info) => info.state !== "waiting"),
+    queue: all.filter((info) => info.state === "waiting"),
+    complete,
+    holderCount: totals.holders,
+    waiters: totals.waiters,
+    totalWeight: totals.weight,
+    smallestLimit: limitOf(totals.limit),
+    forcings: totals.forcings.map(publicForcing),
+  };
+}
+
+/**
+ * @param {Client} client @param {import("./client.js").ListOptions} options
+ * @returns {AsyncGenerator<import("./infos.js").LockInfo, void, void>}
+ */
+export async function* list(client, options) {
+  const { prefix, owner, session, waiting = false, stale = false } = options;
+  const { pageSize = Limits.LIST_PAGE_MAX } = options;
+  const given = Object.entries({ prefix, owner, session }).filter(([, what]) => what !== undefined);
+  if (given.length > 1) throw new BadRequest("by", "pass at most one of prefix, owner and session");
+  const [filter, what] = /** @type {[keyof typeof LISTS, unknown]} */ (given[0] ?? ["prefix", ""]);
+  bool(waiting, "waiting");
+  if (waiting && filter !== "owner")
+    throw new BadRequest("waiting", "needs owner; get shows the waiters of a name");
+
+  const pages = async function* (/** @type {number} */ by, implied = {}) {
+    do {
+      const fields = [by, what, cursor, pageSize, stale];
+      const answer = await ask(client, Op.LIST, fields, { what: filter, limit: "pageSize" });
+      for (const info of answer.infos) yield publicInfo({ ...implied, ...info });
+      ({ cursor } = answer);
+    } while (cursor !== "");
+  };
+  let cursor = "";
+  const [by, older] = waiting ? [ListBy.WAITERS_BY_OWNER] : LISTS[filter];
+  try {
+    yield* pages(by);
+  } catch (error) {
+    if (!(error instanceof TooNew) || older === undefined || cursor !== "") throw error;
+    yield* pages(older, EXCLUSIVE);
+  }
+}

@@ -1,0 +1,187 @@
+/**
+ * A client's watches ("Watching" in wire/PROTOCOL.md). They share a connection that is not that of
+ * its locks, so that a flood of changes cannot delay a renewal.
+ */
+
+import { ChangeReader, parseCursor } from "./changes.js";
+import { Backoff } from "./clock.js";
+import { BadRequest, ClientClosed, Forbidden, Unavailable } from "./errors.js";
+import { shareSignal } from "./options.js";
+import { Event, isTooNew, Op, Status } from "./protocol.js";
+import { refusalOf } from "./queries.js";
+import { checkRequest, resource } from "./requests.js";
+
+/** A node sends each watch an event every 5 s. After this long without any, it is presumed dead. */
+const SILENCE_MS = 12_000;
+
+/**
+ * @typedef {import("./cluster.js").Cluster} Cluster
+ * @typedef {import("./connection.js").Connection} Connection
+ * @typedef {import("./frames.js").ServerEvent} ServerEvent
+ */
+
+/** One WATCH on one connection, and its events that have not been read. */
+class Feed {
+  /** At most one has changes, because the node waits for its acknowledgement. @type {ServerEvent[]} */
+  events = [];
+  /** @type {Connection | undefined} */
+  connection;
+  wake = () => {};
+
+  /** @param {Cluster} cluster @param {number} number */
+  constructor(cluster, number) {
+    this.cluster = cluster;
+    this.number = number;
+    this.heardAt = cluster.clock.now();
+  }
+
+  /** @param {ServerEvent} event */
+  add(event) {
+    const last = this.events.at(-1);
+    // Signs of life must not pile up behind a reader that has stopped. A later event says more.
+    const isIdle = (/** @type {ServerEvent | undefined} */ each) => each?.changes?.length === 0;
+    if (isIdle(last) && isIdle(event) && (event.reset || !last?.reset)) this.events.pop();
+    this.events.push(event);
+    this.heardAt = this.cluster.clock.now();
+    this.wake();
+  }
+
+  /**
+   * The next WATCHED event, or undefined if the watch must resume elsewhere or a signal has aborted.
+   *
+   * @param {AbortSignal[]} signals
+   * @throws {Forbidden}
+   */
+  async next(signals) {
+    const { cluster } = this;
+    const connection = /** @type {Connection} */ (this.connection);
+    while (!signals.some((signal) => signal.aborted)) {
+      const event = this.events.shift();
+      if (event?.code === Event.WATCHED) return event;
+      if (event?.cause === "forbidden") throw new Forbidden(event.why);
+      const left = this.heardAt + SILENCE_MS - cluster.clock.now();
+      if (event || left <= 0) cluster.abandon(connection, event?.why ?? "no response");
+      if (cluster.current !== connection) break;
+      /** @type {PromiseWithResolvers<void>} */
+      const { promise: woken, resolve } = Promise.withResolvers();
+      this.wake = resolve;
+      await cluster.clock.within(woken, left, ...signals);
+    }
+    return undefined;
+  }
+
+  /** Ask for the next changes, or close the watch. It is never retried. @param {boolean} more */
+  acknowledge(more) {
+    this.connection?.request(Op.WATCH_ACK, [this.number, more], SILENCE_MS);
+  }
+}
+
+export class Watches {
+  /** Exists only while there are watches. @type {Cluster | undefined} */
+  cluster;
+  /** @type {Map<number, Feed>} */
+  feeds = new Map();
+  #running = 0;
+  #lastNumber = 0;
+
+  /** @param {import("./client.js").Client} client */
+  constructor(client) {
+    this.client = client;
+  }
+
+  /**
+   * @param {import("./client.js").WatchOptions & {name?: string}} options
+   * @returns {AsyncGenerator<import("./changes.js").Change, void, void>}
+   */
+  async *watch({ name, prefix, cursor = null, signal }) {
+    if ((name === undefined) === (prefix === undefined))
+      throw new BadRequest("prefix", 'pass either a name or a prefix; "" matches all names');
+    if (name !== undefined) resource(name, "name");
+    const target = [name === undefined, name ?? prefix];
+    checkRequest([Op.WATCH, 1, 1, ...target, null], { name: "prefix" });
+    const reader = new ChangeReader(cursor === null ? null : parseCursor(cursor));
+    shareSignal(signal);
+    signal?.throwIfAborted();
+    if (this.client.closed) throw new ClientClosed("the client is closed");
+
+    const cluster = this.#join();
+    const signals = signal ? [cluster.closing.signal, signal] : [cluster.closing.signal];
+    const stopped = () => signals.some((each) => each.aborted);
+    try {
+      let until = cluster.clock.now() + this.client.timeout;
+      while (!stopped()) {
+        const feed = await this.#open(cluster, [...target, reader.resume()], until, signals);
+        if (!feed) break;
+        until = Number.POSITIVE_INFINITY;
+        try {
+          for (let event; (event = await feed.next(signals));) {
+            for (const change of reader.read(event, feed.connection?.clusterId ?? "")) {
+              if (stopped()) break;
+              yield change;
+            }
+            if (event.changes.length > 0) feed.acknowledge(true);
+          }
+        } finally {
+          this.#forget(feed);
+        }
+      }
+      signal?.throwIfAborted();
+    } finally {
+      if ((this.#running -= 1) === 0) this.close();
+    }
+  }
+
+  #join() {
+    this.#running += 1;
+    this.cluster ??= this.client.cluster.another({
+      onEvent: (event) => this.feeds.get(event.watch)?.add(event),
+      onChange: () => this.feeds.forEach((feed) => feed.wake()),
+    });
+    return this.cluster;
+  }
+
+  /**
+   * Ask one node after another until one serves the watch.
+   *
+   * @param {Cluster} cluster @param {unknown[]} fields @param {number} until @param {AbortSignal[]} signals
+   * @returns {Promise<Feed | undefined>} undefined if a signal has aborted
+   */
+  async #open(cluster, fields, until, signals) {
+    const { clock, rejected } = cluster;
+    const pauses = new Backoff(cluster.random);
+    const how = { until, signals: [...signals, rejected] };
+    for (;;) {
+      const feed = new Feed(cluster, (this.#lastNumber += 1));
+      // Registered first, because its first event can be in the frame of the answer.
+      this.feeds.set(feed.number, feed);
+      const { answer, connection } = await cluster.attempt(Op.WATCH, [feed.number, ...fields], how);
+      feed.connection = connection;
+      feed.heardAt = clock.now();
+      if (answer?.status === Status.OK) return feed;
+      this.#forget(feed);
+      const refusal = refusalOf(answer);
+      // Another node may be newer, or have room.
+      if (refusal && connection && (isTooNew(answer) || answer?.quota === "watches"))
+        cluster.abandon(connection, refusal.message);
+      else if (refusal) throw refusal;
+      const pause = Math.max(pauses.next(), answer?.retry_after_ms ?? 0);
+      await clock.sleep(Math.min(pause, until - clock.now()), ...how.signals);
+      if (signals.some((signal) => signal.aborted)) return undefined;
+      rejected.throwIfAborted();
+      if (clock.now() >= until)
+        throw new Unavailable(`cannot open a watch: ${cluster.trouble || "no response"}`);
+    }
+  }
+
+  /** @param {Feed} feed */
+  #forget(feed) {
+    this.feeds.delete(feed.number);
+    feed.acknowledge(false);
+  }
+
+  /** End every watch, and close their connection. */
+  close() {
+    this.cluster?.close("no watch is open");
+    this.cluster = undefined;
+  }
+}
