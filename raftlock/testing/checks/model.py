@@ -29,7 +29,9 @@ class Command(NamedTuple):
 class ModelChecks:
     """The model at the newest applied index, and all of its earlier states."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, whole_every: int = 1) -> None:
+        """Answers, events and transitions are compared at each entry, and all holders at every `whole_every`."""
+        self._whole_every = whole_every
         self.model = Model(steps_max=limits.STEPS_PER_COMMAND_MAX)
         self.index = 0
         self.events: set[Answer] = set()
@@ -87,6 +89,8 @@ class ModelChecks:
             (table.token, table.lock_count, table.waiter_count, table.session_count),
             (self.model.token, len(state.grants), len(state.waiters), len(state.sessions)),
         )
+        if self.index % self._whole_every:
+            return
         self._compare("size", table.size, self.model.size)
         for resource in {name: None for grant in state.grants.values() for name in grant.names}:
             info = listing.get(table, resource)

@@ -27,6 +27,9 @@ from raftlock_wire.status import Status
 if TYPE_CHECKING:
     from raftlock.testing.sim.world.client import SimClient
 
+WHOLE_EVERY = 4
+"""Comparing the whole table with the model is slow. `TableChecks` sees what each command changes."""
+
 
 class Monitor:
     """Dispatches the events of a run to the checks."""
@@ -35,7 +38,7 @@ class Monitor:
         self._nodes = nodes
         self.raft = RaftChecks(world, nodes)
         self.table = TableChecks(world, self._applied_first)
-        self.models = ModelChecks()
+        self.models = ModelChecks(whole_every=WHOLE_EVERY)
         self.expiries = ExpiryChecks(world, self.models, self.table.holdings)
         self.pending = PendingChecks(world)
         self.answers = AnswerChecks(world, self.models, self.expiries, self.pending)

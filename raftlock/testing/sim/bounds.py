@@ -24,7 +24,8 @@ SMALL: Bounds = {
           STEPS_PER_COMMAND_MAX=(2, 2, 4, 500), TURN_WORK_MAX=(40, 400, 2_000),
           TURN_FRAMES_FEW=(0, 3, 1_000), TURN_SHARE=(16, 512), TURN_RENEWALS_MAX=(1, 10, 1_000),
           FORCINGS_KEPT_MAX=(3, 1_000), WATCH_CHANGES_MAX=(1, 3, 1_000),
-          WATCH_HISTORY_SIZE_MAX=(2_000, 4 << 20), WATCH_BACKLOG_SIZE_MAX=(2_000, 8 << 20)),
+          WATCH_HISTORY_SIZE_MAX=(2_000, 4 << 20), WATCH_BACKLOG_SIZE_MAX=(2_000, 8 << 20),
+          WATCH_HISTORY_BURST_MAX=(5, 10_000, 10_000)),
 
     **_of("raftlock.locks.commands.sweeps", SWEEP_STEPS_AT_ONCE=(1, 6, 500)),
     # A page must be able to scan a whole leaf, or its cursor would never advance.
@@ -59,7 +60,6 @@ SMALL: Bounds = {
           APPLY_COMMANDS_MAX=(5, 50, 500), APPLY_ENTRIES_MAX=(1, 32), FAR_BEHIND=(2, 64),
           GATHER_FROM=(1, 3, 16), GATHER_SIZE=(300, 256 << 10)),
     **_of("raftlock.replica.watches.history", REPLAY_WORK_MAX=(2, 500)),
-    **_of("raftlock.replica.watches.holders", NAMES_A_SLICE=(7, 1_000)),
     **_of("raftlock.client.core.watch", BACKLOG_MAX=(1, 4, 1_000)),
     **_of("raftlock.replica.maintenance", LONG_TURN_COMMANDS=(1, 4, 256)),
     **_of("raftlock.replica.deferred_free", FREE_SLICE=(100, 2_000)),
@@ -74,7 +74,10 @@ SMALL: Bounds = {
     **_of("raftlock.storage.wal", SLICE_SIZE=(1_000, 5_000, 1 << 20)),
 }
 # fmt: on
-COPIES = {"raftlock.locks.store.claimed.PAGE_TOKENS": ("raftlock.locks.listing",)}
+COPIES = {
+    "raftlock.locks.store.claimed.PAGE_TOKENS": ("raftlock.locks.listing",),
+    "raftlock.locks.listing.PAGE_STEPS_MAX": ("raftlock.replica.watches.holders",),
+}
 """The modules that import a constant by name."""
 BUSY: Bounds = _of("raftlock_wire.limits", ORDINARY_REQUESTS_MAX=(3, 8))
 

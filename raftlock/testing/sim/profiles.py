@@ -124,7 +124,7 @@ PROFILES: dict[str, Profile] = {
     "overload": Profile(weights=OVERLOAD, clients=(16, 32), busy=True),
     "everything": Profile(
         weights=_merge(PROCESSES, CLIENTS, NETWORK, DISK, CLOCK, MEMBERSHIP, OVERLOAD), spares=2, extreme_clocks=True,
-        mixed=0.25, clients=(10, 24), hoarders=2,
+        mixed=0.25, clients=(10, 20), hoarders=2,
     ),
     "versions": Profile(
         weights=_merge(PROCESSES, CLIENTS, {"cut": 2, "cut_leader": 2, "abandon_leader": 2, "add_learner": 2, "lossy": 1}),

@@ -1,6 +1,7 @@
 """A simulated watcher: the production client's watches, read at an uneven pace from changing nodes."""
 
 from collections.abc import Iterator
+from itertools import islice
 
 from raftlock.client.core.watch import Subscription, WatchSession
 from raftlock.testing.checks.invariants import Violation
@@ -63,7 +64,7 @@ class SimWatcher(SimProcess[WatchSession]):
             self.pause()
             self._world.after(stall_us, self.resume)
         else:
-            self._read(10_000)
+            self._read()
         self.flush()
         self._act_later()
 
@@ -80,11 +81,11 @@ class SimWatcher(SimProcess[WatchSession]):
         self._watches[watch] = follower
         self.core.watch(watch, self.now_us())
 
-    def _read(self, count_max: int) -> None:
+    def _read(self, count_max: int | None = None) -> None:
         for watch, follower in self._watches.items():
             if watch.over:
                 raise Violation("watchers catch up", f"c{self.number} gives up: {watch.error!r}")
-            for _, change in zip(range(count_max), iter(watch.take, None), strict=False):
+            for change in islice(iter(watch.take, None), count_max):
                 self.note(f"sees {change.kind} {change.resource} {change.token} {change.cursor}")
                 follower.took(change)
                 for situation in self._situations(follower, change.kind, change.cause):
@@ -116,6 +117,10 @@ class SimWatcher(SimProcess[WatchSession]):
         super()._received(conn_id, payload)
         if self._greeted and not was_greeted:
             self._note_resumption()
+        if self._world.now_us > FAULTS_US:
+            # Small bounds may allow one change for each read, so catching up needs a prompt reader.
+            self._read()
+            self.flush()
 
     def _note_resumption(self) -> None:
         replica = self._cluster.nodes[self._node].replica
