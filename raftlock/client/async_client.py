@@ -5,7 +5,6 @@ arguments and turns the core's callbacks into futures.
 """
 
 import asyncio
-import contextlib
 import os
 import random
 import warnings
@@ -15,20 +14,19 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack, cast
 
 from raftlock.client import arguments
+from raftlock.client.acquiring import Acquiring
 from raftlock.client.arguments import DEFAULT_ENDPOINTS, Seconds, Tls
 from raftlock.client.blocks import Holding
 from raftlock.client.clock import client_now_us
-from raftlock.client.core.acquire import Acquire, by_strictness
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle, HandleState
 from raftlock.client.core.results import AcquireResult, check_taken, not_acquired
-from raftlock.client.deferred import environment, values
+from raftlock.client.deferred import environment
 from raftlock.client.errors import (
     ClientClosed,
     LockLost,
     OutcomeUnknown,
     RaftlockError,
-    Unavailable,
     refusal,
 )
 from raftlock.client.lock import Lock, Reentry
@@ -37,7 +35,6 @@ from raftlock.client.net.connection import fetch_status
 from raftlock.client.net.reconnect import Link
 from raftlock.client.owners import default_owner
 from raftlock.client.pending_calls import PendingCall, PendingCalls
-from raftlock.client.queries import Queries
 from raftlock.client.terms import Names, Options, Terms, terms
 from raftlock_wire import limits
 from raftlock_wire.status import Status
@@ -51,14 +48,9 @@ __all__ = ["DEFAULT_ENDPOINTS", "AsyncClient", "Lock", "client_now_us", "fetch_s
 REQUEST_TIMEOUT_S = 10.0
 REQUEST_TIMEOUT_MS_MIN, REQUEST_TIMEOUT_MS_MAX = 100, 600_000
 CLOSE_TIMEOUT_S = 2.0
-HOLDER_TIMEOUT_S = 1.0
-GIVE_UP_S = 2.0
-"""How long to wait for the cancel of a timed-out acquire before raising OutcomeUnknown."""
-_PLACE_LOST = (Status.SESSION_EXPIRED, Status.NOT_HELD)
-"""An acquire loses its place in the queue if its session expires or it misses an offer."""
 
 
-class AsyncClient(Queries):
+class AsyncClient(Acquiring):
     """The client for asyncio. It belongs to one event loop in one process.
 
     Share it between tasks: it keeps one connection and one session, and batches their requests.
@@ -284,83 +276,6 @@ class AsyncClient(Queries):
             result = replace(result, resource=wanted.claims[0][0])
         return result if wanted.wait_ms == 0 else await self._with_holder(wanted, result)
 
-    async def _acquire_within(self, wanted: Terms, caller: Caller, wait_ms: int) -> AcquireResult:
-        end_us = client_now_us() + wait_ms * 1_000
-        while True:
-            result = await self._acquire_once(wanted, caller, wait_ms)
-            if result.status not in _PLACE_LOST:
-                return result
-            left_ms = round((end_us - client_now_us()) / 1_000)
-            if left_ms <= -self._timeout_ms:
-                return result
-            wait_ms = max(0, left_ms)
-
-    async def _acquire_for_ever(self, wanted: Terms, caller: Caller) -> AcquireResult:
-        """Wait as long as the protocol allows, again and again. Only a refusal is an error."""
-        while True:
-            with contextlib.suppress(Unavailable, OutcomeUnknown):
-                result = await self._acquire_once(wanted, caller, limits.WAIT_MS_MAX)
-                if result.status not in (*_PLACE_LOST, Status.TIMEOUT, Status.ENDING):
-                    return result
-
-    async def _acquire_once(self, asked: Terms, caller: Caller, wait_ms: int) -> AcquireResult:
-        self._check_open()
-        call = PendingCall()
-        now_us = client_now_us()
-        wanted = Acquire(
-            claims=asked.claims,
-            owner=asked.owner or self._owner,
-            # A minimum hold must outlive the session, so it needs a lease of its own.
-            ttl_ms=asked.ttl_ms or (self._session_ttl_ms if asked.min_hold_ms else 0),
-            wait_ms=wait_ms,
-            metadata=asked.metadata,
-            # The server times the wait. This limit covers a cluster that does not respond.
-            limit_us=now_us + (wait_ms + self._timeout_ms) * 1_000,
-            on_done=call.resolve,
-            renews=asked.renew,
-            holding=self._nesting.holding(caller) if wait_ms else (),
-            min_hold_ms=asked.min_hold_ms,
-        )
-        self._core.acquire(wanted, now_us)
-        self._link.flush_soon()
-        try:
-            await self._waiting.wait(call, (self._timeout_ms + wait_ms) / 1_000)
-            if not call.done and wanted.begun:
-                await self._waiting.wait(call, GIVE_UP_S)
-        except asyncio.CancelledError:
-            # The caller is gone. Release or cancel in the background, so no grant is orphaned.
-            result = call.result
-            if isinstance(result, AcquireResult) and result.handle is not None:
-                self.abandon(Lock(self, result.handle))
-            wanted.give_up(client_now_us())
-            self._link.flush()
-            raise
-        if not call.done:
-            if not wanted.begun:
-                wanted.give_up(client_now_us())
-                raise Unavailable(self._unreachable)
-            raise OutcomeUnknown(f"the acquire of {wanted.resource!r} timed out")
-        answer: AcquireResult | RaftlockError = call.result
-        if isinstance(answer, RaftlockError):
-            raise self._explained(answer)
-        if answer.handle is None:
-            self._check_open()
-        return answer
-
-    async def _with_holder(self, wanted: Terms, result: AcquireResult) -> AcquireResult:
-        """Add a current holder to a TIMEOUT, which does not name one. It is only a hint."""
-        if result.status is not Status.TIMEOUT or result.overloaded == "version":
-            return result
-        with contextlib.suppress(TimeoutError, RaftlockError):
-            async with asyncio.timeout(HOLDER_TIMEOUT_S):
-                for resource, _, _ in by_strictness(wanted.claims):
-                    if (found := await self._oldest_holder(resource)) is not None:
-                        info = values.lock_info(found)
-                        return replace(
-                            result, resource=resource, holder=info.owner, holder_token=info.token
-                        )
-        return result
-
     def abandon(self, lock: Lock) -> None:
         """Internal: give back a lock that its caller never received, despite its `min_hold`."""
         if not isinstance(lock, Reentry):
@@ -389,10 +304,13 @@ class AsyncClient(Queries):
         """Release a lock in the background. If the client is closed, the lock is left to expire."""
         if isinstance(lock, Reentry):
             lock.leave()
-            return
-        self._nesting.leave(lock.handle)
+        else:
+            self._give_back(lock.handle)
+
+    def _give_back(self, handle: Handle) -> None:
+        self._nesting.leave(handle)
         if self._link.started:
-            self._core.release(lock.handle, client_now_us())
+            self._core.release(handle, client_now_us())
             self._link.flush()
 
     async def change_ttl(self, lock: Lock, ttl: Seconds) -> None:
@@ -513,18 +431,6 @@ class AsyncClient(Queries):
         if isinstance(result, RaftlockError):
             raise self._explained(result)
         return cast("tuple[Any, ...]", result)
-
-    def _explained(self, error: RaftlockError) -> RaftlockError:
-        """Replace an Unavailable without a message, from a request that was never sent."""
-        asked = str(error) or not isinstance(error, Unavailable)
-        return error if asked else Unavailable(self._unreachable)
-
-    @property
-    def _unreachable(self) -> str:
-        if self._link.wire is not None:
-            none = "the request timed out: the cluster has no leader or no quorum"
-            return self._core.why_no_session or none
-        return "; ".join(["no node could be reached in time", *self._link.failures.values()])
 
     def _check_process(self) -> None:
         if os.getpid() != self._pid:

@@ -26,7 +26,7 @@ RENEWED_S = 8.0
 
 def test_both_clients_offer_the_same() -> None:
     """What AsyncClient and its lock offer, Client and its lock offer under the same names."""
-    of_asyncio_only = {"deadline_us", "release_later"}
+    of_asyncio_only = {"abandon", "deadline_us", "release_later", "take"}
     public = [
         {name for name in dir(kind) if not name.startswith("_")} - of_asyncio_only
         for kind in (AsyncClient, Client)
@@ -77,7 +77,7 @@ def test_a_lock_that_is_taken_away_is_lost(empty: Cluster) -> None:
     with (
         Client(empty.endpoints) as client,
         Client(empty.endpoints) as admin,
-        pytest.raises(LockLost, match=r"taken away|not held"),
+        pytest.raises(LockLost, match=r"force-released by .*: 'test'"),
     ):
         body()
 

@@ -4,14 +4,14 @@ import asyncio
 
 import pytest
 
-from raftlock.client import async_client, lock
+from raftlock.client import acquiring, async_client, lock
 from raftlock.client.net import reconnect as link
 
 
 @pytest.fixture
 def loop_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the client's clock be that of the simulated loop."""
-    for module in (async_client, link, lock):
+    for module in (acquiring, async_client, link, lock):
         monkeypatch.setattr(
             module, "client_now_us", lambda: int(asyncio.get_running_loop().time() * 1e6)
         )
