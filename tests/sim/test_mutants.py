@@ -155,6 +155,12 @@ def test_an_edit_that_only_crashes_on_a_missing_name_is_not_caught(
         "an unknown version skipped",
         "a check that accepts a token of another resource",
         "a list of a session answered without a quorum",
+        "a reader that overtakes a writer",
+        "a queue not served after a waiter leaves",
+        "the smallest limit forgotten",
+        "half of a grant released",
+        "a false deadlock",
+        "a change lost when a watch resumes",
     ],
 )
 @pytest.mark.slow

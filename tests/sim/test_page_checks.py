@@ -1,7 +1,8 @@
-"""The simulator's check of list pages: it must bear short pages and changes between them, and nothing else."""
+"""The simulator's check of pages: it must bear short pages and changes between them, and nothing else."""
 
 import pytest
 
+from raftlock.locks import CLAIMS_SINCE
 from raftlock.testing.checks.pages import PageChecks
 from raftlock.testing.model import Model, State
 from raftlock_wire.messages import ListBy, Op
@@ -47,3 +48,30 @@ def test_a_second_page_goes_on_where_the_first_ended(
     first = fits(checks, holding("ace"), "", "a", "cursor")
 
     assert (first, fits(checks, holding(held), "cursor", shown, following)) == (True, passes)
+
+
+@pytest.mark.parametrize(
+    ("shown", "passes"),
+    [
+        pytest.param([1, 2, 3], True, id="the rest"),
+        pytest.param([2, 3], False, id="a holder is skipped"),
+        pytest.param([0, 1, 2, 3], False, id="a holder is repeated"),
+        pytest.param([1, 3, 2], False, id="the queue is out of order"),
+        pytest.param([1, 2], False, id="it ends early"),
+    ],
+)
+def test_a_description_goes_on_where_its_first_page_ended(shown: list[int], passes: bool) -> None:
+    """Two readers hold, two writers wait, and the first page showed one reader."""
+    model, checks = Model(steps_max=500), PageChecks()
+    model.version = CLAIMS_SINCE
+    model.command((Op.OPEN_SESSION, 1, bytes(16), 10_000), "", "host")
+    for slot, limit in enumerate([0, 0, 1, 1]):
+        terms = ((("r", 1, limit),), "owner", 0, 1_000, None, ())
+        model.command((Op.ACQUIRE_CLAIMS, 1, 1, slot, 1, *terms), "", "host")
+    infos = model.state.describe("r")[4]
+
+    first = checks.describes((Op.DESCRIBE, 1, "r", "", 1, False), infos[:1], "cursor", infos)
+    page = [infos[place] for place in shown]
+    second = checks.describes((Op.DESCRIBE, 1, "r", "cursor", 9, False), page, "", infos)
+
+    assert (first, second) == (True, passes)

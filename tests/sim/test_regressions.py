@@ -148,7 +148,7 @@ def quiet_cluster() -> tuple[SimCluster, MemberChanges]:
     """Return three nodes that have a leader, a spare and who changes the members. There is no client and no fault."""
     world = World(0)
     drawn = draw("default", world.stream("setup"))
-    setup = replace(drawn, nodes=3, spares=1, node_rates=(1.0,) * 4, client_rates=(), next_build=())
+    setup = replace(drawn, nodes=3, spares=1, node_rates=(1.0,) * 4, client_rates=(), watchers=0)
     cluster = SimCluster(world, setup)
     world.run(STEP_US)
     return cluster, MemberChanges(cluster)

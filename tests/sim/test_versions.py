@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftlock.locks import VERSIONS
+from raftlock.locks import CLAIMS_SINCE, VERSIONS, Versions
 from raftlock.testing.checks.probes import watching
 from raftlock.testing.sim.bounds import small_bounds
 from raftlock.testing.sim.next_version import NEXT, WITH_NEXT
@@ -24,12 +24,12 @@ OURS = NEXT - 1
 class Upgrade:
     """Three nodes without faults, of which some have the next release's build."""
 
-    def __init__(self, *new: int) -> None:
+    def __init__(self, *new: int, before_claims: bool = False) -> None:
         self.world = World(1)
         setup = replace(
             draw("versions", self.world.stream("setup")),
             nodes=3, spares=0, faults=(), next_build=tuple(i in new for i in (1, 2, 3)),
-            snapshot_log_size=1 << 24, compact_keep_size=0,
+            snapshot_log_size=1 << 24, compact_keep_size=0, before_claims=before_claims, claims_share=0.7,
         )  # fmt: skip
         self.cluster = SimCluster(self.world, setup)
         self.nodes = self.cluster.nodes
@@ -40,11 +40,11 @@ class Upgrade:
         with large, watching(self.cluster):
             self.world.run(self.world.now_us + int(seconds * SECOND_US))
 
-    def upgrade(self, node_id: int) -> None:
+    def upgrade(self, node_id: int, build: Versions = WITH_NEXT) -> None:
         """Restart a node with the next build."""
         node = self.nodes[node_id]
         node.kill()
-        node.versions = WITH_NEXT
+        node.versions = build
         node.start()
 
     @property
@@ -80,6 +80,21 @@ def test_the_last_upgrade_switches_all_nodes_at_one_index() -> None:
 
     after = (upgrade.versions, upgrade.same_state())
     assert (before, after) == (([OURS] * 3, True), ([NEXT] * 3, True))
+
+
+def test_claims_are_refused_until_the_last_node_supports_them() -> None:
+    """Exclusive locks are held through the upgrade, and shared ones are granted only after it."""
+    upgrade = Upgrade(1, 2, before_claims=True)
+    seen = upgrade.world.situations.counts
+    upgrade.run(4)
+    before = (upgrade.versions, seen["claims are refused before the switch"] > 0)
+    shared_before = seen["several clients rely on one name"]
+    upgrade.upgrade(3, VERSIONS)
+    upgrade.run(4)
+
+    assert (before, shared_before) == (([CLAIMS_SINCE - 1] * 3, True), 0)
+    assert seen["claims come into force while locks are held"] == 1
+    assert seen["several clients rely on one name"] > 0
 
 
 def test_a_node_may_go_back_before_the_switch() -> None:

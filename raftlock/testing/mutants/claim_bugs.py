@@ -92,7 +92,6 @@ BUGS: tuple[Mutant, ...] = (
                 f"{_DEADLOCKS}:confirm", "not all(_holds(state, *step) for step in steps)", "False"
             ),
         ),
-        profiles=("disk",),
     ),
     Mutant(
         name="a deadlock through a queue overlooked",

@@ -1,7 +1,7 @@
 """A simulated client process: a production client core on a simulated connection and clock."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from raftlock.client.core.core import ClientSession
@@ -84,15 +84,17 @@ class SimProcess[Core: ClientSession](ABC):
     def _greeted(self) -> bool:
         return self._link.wire is not None
 
+    def _choose_node(self, members: Sequence[int]) -> int:
+        node = self.rng.choice(members)
+        if self.core.leader_id in self._cluster.nodes and self.rng.random() < 0.5:
+            return self.core.leader_id
+        return node
+
     def _connect(self) -> None:
         if self.dead or self._conn_id:
             return
-        members = [m.node_id for m in self._cluster.members().members]
-        node: int = self.rng.choice(members)
-        if self.core.leader_id in self._cluster.nodes and self.rng.random() < 0.5:
-            node = self.core.leader_id
-        self._node = node
-        self._conn_id = self._cluster.open_connection(self, node)
+        self._node = self._choose_node([m.node_id for m in self._cluster.members().members])
+        self._conn_id = self._cluster.open_connection(self, self._node)
         conn_id = self._conn_id
         self.send([ClientSession.hello(f"c{self.number}")])
 

@@ -1,6 +1,6 @@
 """A simulated watcher: the production client's watches, read at an uneven pace from changing nodes."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from raftlock.client.core.watch import Subscription, WatchSession
@@ -37,6 +37,14 @@ class SimWatcher(SimProcess[WatchSession]):
     def _new_core(self) -> WatchSession:
         return WatchSession(self.rng)
 
+    def _choose_node(self, members: Sequence[int]) -> int:
+        """Choose any member, or the one that is furthest behind."""
+        replicas = {member: self._cluster.nodes[member].replica for member in members}
+        applied = {member: one.applied_index for member, one in replicas.items() if one}
+        if applied and self.rng.random() < 0.5:
+            return min(applied, key=applied.__getitem__)
+        return self.rng.choice(members)
+
     @property
     def late(self) -> list[str]:
         """Describe the watches that have not been given everything."""
@@ -51,6 +59,7 @@ class SimWatcher(SimProcess[WatchSession]):
         rng = self.rng
         choice = rng.random() if self._world.now_us < FAULTS_US else 1
         if choice < 0.12:
+            self._read()
             self.drop(pause_us=rng.choice([5_000, 5_000, 400_000]))
         elif choice < 0.18:
             self._restart()

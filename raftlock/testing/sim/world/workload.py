@@ -12,6 +12,7 @@ from raftlock.testing.sim.profiles import NAMES_MAX, Setup
 from raftlock.testing.sim.world.client import ASK_US, SimClient
 from raftlock.testing.sim.world.queries import Questions
 from raftlock.testing.sim.world.world import World
+from raftlock_wire.messages import Op
 
 WANTED_MAX = 3
 QUERY_CHANCE = 0.3
@@ -85,8 +86,7 @@ class Workload:
         elif client.wanted and choice < 0.61:
             client.give_up(rng.choice(client.wanted), now_us)
         elif held and choice < 0.67 and self._may_claim():
-            metadata = rng.choice([None, {"at": str(now_us)}, {"at": str(now_us)}])
-            client.change_metadata(rng.choice(held), metadata)
+            self._change_metadata(rng.choice(held))
         elif len(client.wanted) < self._wanted_max:
             self._acquire(now_us)
 
@@ -118,6 +118,16 @@ class Workload:
         elif self._rng.random() < 0.4:
             at_us = handle.next_renew_us + early_us // 2
         self._client.at(at_us, lambda: self._client.change_ttl(handle, ttl_ms))
+
+    def _change_metadata(self, handle: Handle) -> None:
+        """Change the metadata. Sometimes do it twice, and repeat the first as a delayed duplicate would."""
+        client = self._client
+        metadata = self._rng.choice([None, {"at": str(client.now_us())}])
+        client.change_metadata(handle, metadata)
+        if self._rng.random() < 0.25:
+            first = (handle.resource, handle.token, handle.serial, metadata)
+            client.change_metadata(handle, {"then": "again"})
+            client.ask(Op.CHANGE_METADATA, *first)
 
     def _force(self, handle: Handle) -> None:
         """Force-release a grant. Any client can act as the administrator, including the holder."""
@@ -158,7 +168,7 @@ class Workload:
 
         With semaphores that may only look like a deadlock: a bystander's share would be enough.
         """
-        rng, count = self._rng, self._rng.choice([2, 2, 3, 4])
+        rng, count = self._rng, self._rng.choice([1, 2, 2, 3, 4])
         names = [f"d{number}" for number in rng.sample(range(40), count)]
         terms = [(1, 1)]
         if self._may_claim():
@@ -182,8 +192,8 @@ class Workload:
         holding = ((outer.resource, outer.token),)
         at_us = client.now_us() + 30_000
         client.at(at_us, partial(_want, client, claims, ttl_ms=0, wait_ms=3_000, holding=holding))
-        if self._rng.random() < 0.25:
-            client.at(at_us + self._rng.randint(48_000, 54_000), release)
+        if self._rng.random() < 0.35:
+            client.at(at_us + self._rng.randint(49_800, 51_500), release)
 
     def _acquire(self, now_us: int) -> None:
         rng = self._rng
