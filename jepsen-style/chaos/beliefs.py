@@ -27,7 +27,9 @@ def forced_tokens(ops: Sequence[Operation]) -> set[int]:
     return {
         op.token
         for op in ops
-        if op.f == "force_release" and op.asked.get("now") and op.outcome is not Outcome.FAIL
+        if op.f == "force_release" and op.asked.get("now")
+        # NOT_HELD may answer the retry of an attempt that worked.
+        if op.outcome is not Outcome.FAIL or op.status == "NOT_HELD"
     }
 
 

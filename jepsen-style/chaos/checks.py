@@ -70,7 +70,7 @@ def all_checks(
             f"{report.configurations} configurations searched",
             report.problems,
         ),
-        Check("no two holders", f"{held}, none beside a conflicting one", no_two_believe(ops)),
+        Check("no two holders", str(held), no_two_believe(ops)),
         *(Check(name, ", ".join(map(str, one.tried)), one.problems) for name, one in found.items()),
         Check("nodes", "no crash, no traceback, no start on corrupted files", node_problems),
         Check("service afterwards", "every lock can be acquired after the faults end", afterwards),

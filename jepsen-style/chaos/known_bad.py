@@ -52,6 +52,10 @@ KNOWN = (
     Known("a keep-alive that re-arms nothing", ("slow disk", "pause one")),
     Known("the same n executed again", ("links reset", "kill -9 leader")),
     Known("an increment without a changed lock", ("kill -9 one",), ("--large-table",)),
+    Known("a reader that overtakes a writer", ("links reset",)),
+    Known("the smallest limit forgotten", ("links reset",)),
+    Known("a false deadlock", ("links reset",)),
+    Known("a change lost when a watch resumes", ("links reset",)),
 )
 
 

@@ -1,7 +1,8 @@
 """The workload through raw sockets: waiters of one queue, by the protocol's document and without our client.
 
 A waiter opens a session, waits in line, takes up its offer, holds the lock for a moment and releases it. It records when
-it was told that it waits, so that the checker can see who was overtaken.
+it was told that it waits, so that the checker can see who was overtaken. Half of the acquires are shared, so that
+this includes a reader that overtakes a writer (P2).
 """
 
 import asyncio
@@ -15,7 +16,7 @@ import msgpack
 
 from chaos.history import Recorder
 
-HELLO, OPEN_SESSION, KEEP_ALIVE, ACQUIRE, RENEW, RELEASE = 1, 2, 4, 6, 8, 10
+HELLO, OPEN_SESSION, KEEP_ALIVE, ACQUIRE, RENEW, RELEASE, ACQUIRE_CLAIMS = 1, 2, 4, 6, 8, 10, 24
 OK, OFFERED, QUEUED, HELD, NOT_HELD = 0, 1, 2, 3, 4
 NAMES = {
     3: "HELD", 4: "NOT_HELD", 5: "ENDING", 6: "SESSION_EXPIRED", 7: "TIMEOUT", 8: "CANCELLED",
@@ -105,12 +106,14 @@ class Line:
             await self._ask(KEEP_ALIVE, self._session)
             self._kept = time.monotonic()
         self._n += 1
-        asked = {
+        asked: dict[str, Any] = {
             "resource": self._resource, "session": self._session, "slot": 0, "n": self._n,
             "ttl_ms": TTL_MS, "wait_ms": WAIT_MS,
         }  # fmt: skip
+        if rng.random() < 0.5:
+            asked["claims"] = [[self._resource, 1, 0]]
         sent_ns = self._recorder.event(self._process, "invoke", "acquire", asked, None)
-        told = await self._acquire(sent_ns)
+        told = await self._acquire(sent_ns, asked.get("claims"))
         kind = {"OK": "ok", "UNKNOWN": "info"}.get(told["status"], "fail")
         self._recorder.event(self._process, kind, "acquire", told, None)
         if kind == "ok":
@@ -119,11 +122,14 @@ class Line:
         elif told["status"] == "SESSION_EXPIRED":
             raise Gone
 
-    async def _acquire(self, sent_ns: int) -> dict[str, Any]:
-        fields = (self._session, 0, self._n, self._resource, "raw", TTL_MS, WAIT_MS, None)
+    async def _acquire(self, sent_ns: int, claims: list[Any] | None) -> dict[str, Any]:
+        key, terms = (self._session, 0, self._n), ("raw", TTL_MS, WAIT_MS, None)
+        request: tuple[Any, ...] = (ACQUIRE, *key, self._resource, *terms)
+        if claims:
+            request = (ACQUIRE_CLAIMS, *key, claims, *terms, [])
         queued_ns = 0
         while True:
-            answer = await self._ask(ACQUIRE, *fields)
+            answer = await self._ask(*request)
             status = answer[1]
             if status == OK:
                 deadline_ns = sent_ns + _counts_ns(TTL_MS)

@@ -29,7 +29,7 @@ CLIENTS: dict[type[Workload], int] = {
     readers.ReaderOrWriter: 3,
     semaphore.Permits: 3,
     transfers.Teller: 2,
-    nested.Nested: 2,
+    nested.Nested: 3,
     election.Candidate: 2,
     election.Observer: 1,
 }
@@ -44,9 +44,10 @@ async def work(options: argparse.Namespace) -> None:
         contextlib.closing(Recorder(folder / f"notes-{name}.jsonl")) as notes,
     ):
         setting = Setting(endpoints, folder, options.seed, history, notes)
+        counts: list[tuple[type[Workload], int]] = [(exclusive.Exclusive, options.clients)]
         clients = [
             kind(f"{name}.{kind.__name__.lower()}{number}", setting)
-            for kind, count in {exclusive.Exclusive: options.clients, **CLIENTS}.items()
+            for kind, count in [*counts, *CLIENTS.items()]
             for number in range(count)
         ]
         clients += [

@@ -36,7 +36,8 @@ class Nested(Workload):
     def _block(
         self, client: CountingClient, name: str
     ) -> contextlib.AbstractAsyncContextManager[Lock]:
-        claim, ttl = Claim(name, shared=self.rng.random() < 0.3), self.any_ttl()
+        kinds = [Claim(name), Claim(name), Claim(name, shared=True), Claim(name, limit=2)]
+        claim, ttl = self.rng.choice(kinds), self.any_ttl()
         block = client.lock(claim, owner=self.label, ttl=ttl, wait=WAIT_S)
         return self.calls.block(client, block, claim, owner=self.label, ttl=ttl, wait=WAIT_S)
 

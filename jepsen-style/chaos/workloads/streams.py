@@ -114,7 +114,8 @@ def _split(stream: Stream, problems: list[str]) -> Iterator[Stretch]:
             case "holder" if holders is not None and seen.key not in holders:
                 holders[seen.key] = seen
             case "synced" if holders is not None:
-                holders, stretch = None, Stretch(stream, seen.place, holders, [])
+                stretch = Stretch(stream, seen.place, holders, [])
+                holders = None
             case kind if kind == RESUMED:
                 pass
             case kind if stretch and kind not in ("holder", "synced"):
@@ -142,7 +143,7 @@ def _nonsense(stretch: Stretch) -> Iterator[str]:
         if seen.kind == "ended":
             del holders[seen.key]
         elif not fit_together([h.claim for h in holders.values() if h.resource == seen.resource]):
-            yield f"{seen} does not fit beside the holders, so an end is missing"
+            yield f"{seen} does not fit beside the holders that the watch has shown"
 
 
 class Others:

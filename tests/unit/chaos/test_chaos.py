@@ -126,6 +126,20 @@ def test_one_after_the_other_is_no_violation() -> None:
     assert found == [[], []]
 
 
+@pytest.mark.parametrize(("status", "overlaps"), [("NOT_HELD", 0), ("NO_QUORUM", 1)])
+def test_a_refused_force_release_excuses_an_overlap_only_if_it_may_have_worked(
+    status: str, overlaps: int
+) -> None:
+    events = [
+        *held("a", 5, 0, 50),
+        event("c", "invoke", "force_release", 20, token=5, now=True),
+        event("c", "fail", "force_release", 22, status=status),
+        *held("b", 6, 30, 90),
+    ]
+
+    assert len(no_two_believe(operations(sorted(events, key=lambda e: e["time_ns"])))) == overlaps
+
+
 def test_the_longest_gap_is_between_two_answers() -> None:
     """In seconds, with the time at which it began."""
     ops = operations(held("a", 5, 0, 1_500))

@@ -305,7 +305,7 @@ def test_watchers_may_start_late_resume_and_be_reset(tmp_path):
         (CHANGES[:1], "out of place"),
         ([*without(), CHANGES[-1]], "repeated or out of order"),
         (without(0), "a grant that is not held"),
-        (without(4), "an end is missing"),
+        (without(4), "does not fit beside the holders"),
         (changed(5, kind="granted", offer=False), "does not follow"),
     ],
 )
