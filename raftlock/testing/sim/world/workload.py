@@ -148,6 +148,11 @@ class Workload:
         for _ in range(rng.randint(3, 10)):
             _want(self._client, claims, ttl_ms=0, wait_ms=3_000)
         self._client.at(self._client.now_us() + exit_us, self._client.restart)
+        if not claims[0][2]:
+            # A writer that arrives between the end of the readers' session and its sweep.
+            writer = rng.choice(self._others)
+            write = partial(_want, writer, ((resource, 1, 1),), ttl_ms=300, wait_ms=0)
+            writer.at(writer.now_us() + exit_us + rng.randint(0, 1_500), write)
         for other in rng.sample(self._others, 2):
             want = partial(
                 _want,
