@@ -47,6 +47,8 @@ def play(test: str) -> str:
     path = ROOT / "tests" / test
     failures = _Failures()
     options = ["-q", "-x", "-p", "no:cacheprovider", "-p", "no:randomly", f"--rootdir={ROOT}"]
+    # raftlock ships a pytest plugin, and pytest warns that the package was imported before it.
+    options += ["-W", "ignore::pytest.PytestAssertRewriteWarning"]
     output = io.StringIO()
     with contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
         pytest.main([*options, str(path)], plugins=[failures])
