@@ -9,6 +9,7 @@ from raftlock.locks import LockTable
 from raftlock.raft import Raft, RaftConfig
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.disk.jobs import WriteDone
+from raftlock.replica.leases.suspects import SEARCH_AFTER_US, Suspects
 from raftlock.replica.replica import Replica
 from raftlock.storage.metadata import VoteFile
 from raftlock.testing.disks.simulated import Kept, SimDisk
@@ -84,6 +85,15 @@ def test_a_new_leader_counts_leases_from_the_highest_stamp_of_its_log() -> None:
     replica.leadership.leases.keep_alive(7, 1_000, 0)
 
     assert dict(replica.leadership.leases.sessions.items()) == {7: stamp_us + 1_000_000}
+
+
+def test_a_slots_next_wait_is_the_one_that_is_suspected() -> None:
+    """A slot can begin another wait before the search from its last one was due (P6)."""
+    suspects = Suspects()
+    suspects.add(7, 0, 1, 0)
+    suspects.add(7, 0, 2, 0)
+
+    assert [key for _, key in suspects.timers.take_due(2 * SEARCH_AFTER_US, 9)] == [(7, 0, 2)]
 
 
 def test_a_leader_that_hears_nobody_refuses_nobody() -> None:

@@ -460,9 +460,9 @@ BUGS: tuple[Mutant, ...] = (
     ),
     Mutant(
         name="a slot's next wait keeps the timer of the last",
-        breaks="a stale timer is mistaken for the slot's next wait, which never times out (R5)",
+        breaks="the leader looks for a cycle from the slot's last wait, and misses a deadlock (P6)",
         edits=(Edit(f"{_TIMERS}.arm", "= item, deadline_us", "= previous or item, deadline_us"),),
-        directed="unit/replica/leases/test_deadlines.py::test_a_wait_that_ended_before_a_new_leader_came_to_it_hides_no_later_one",
+        directed="sim/test_directed.py::test_a_slots_next_wait_is_the_one_that_is_suspected",
     ),
     Mutant(
         name="a page that counts as sorted after a renewal",
