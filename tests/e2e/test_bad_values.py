@@ -85,7 +85,7 @@ def test_a_value_out_of_range_is_named_with_its_range(
         ({"ttl": 86_401}, "ttl: 86401 is outside the range of 0.1 to 86400 seconds"),
         (
             {"wait": -1},
-            "wait: -1 is outside the range of 0 to 86400 seconds; use 0 not to wait (there is no unlimited wait)",
+            "wait: -1 is outside the range of 0 to 86400 seconds; use 0 not to wait, or math.inf to wait for ever",
         ),
         ({"owner": "x" * 257}, "owner: 257 bytes of UTF-8, but must be 1 to 256"),
         (

@@ -162,7 +162,8 @@ def test_a_lock_that_is_taken_away_ends_the_command(raftlock: CommandLine) -> No
     _, err = process.communicate(timeout=60)
 
     assert (forced[0], process.returncode) == (0, 70)
-    assert "the lock 'r' was lost or about to expire: the command was terminated" in err
+    assert "the lock 'r' was lost, force-released by 127.0.0.1:" in err
+    assert err.endswith(": 'test'; the command was terminated\n")
 
 
 def test_the_life_of_a_token(raftlock: CommandLine) -> None:

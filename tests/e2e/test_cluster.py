@@ -229,7 +229,7 @@ async def test_the_body_is_cancelled_when_the_lock_is_taken_away(empty: Cluster)
                 assert await admin.force_release("forced", lock.token, reason="test", now=True)
                 await asyncio.Event().wait()
 
-        with pytest.raises(LockLost, match="taken away"):
+        with pytest.raises(LockLost, match=r"force-released by .*: 'test'"):
             await body()
 
 

@@ -110,7 +110,7 @@ def variants(op: Op, request_id: int, session: int) -> Iterator[bytes]:
     for at, field in enumerate((None, None, *DOCUMENT.requests[op].fields)):
         for value in (*WRONG_TYPES, *(borderline(field) if field else ())):
             yield array([*valid[:at], value, *valid[at + 1 :]])
-    for code in (float(op), 24, *(code for code in Op if code >= Op.EXPIRE_LOCK)):
+    for code in (float(op), Op.EXPIRE_LOCK - 1, *(code for code in Op if code >= Op.EXPIRE_LOCK)):
         yield array([pack(code), *valid[1:]])
     for length in range(len(valid) + 1):
         yield array(valid[:length])
@@ -196,7 +196,12 @@ def is_from_validation(answer: Message) -> bool:
     """Return whether an answer refuses a request for its form, whatever the node's state."""
     if answer[1:3] != (Status.BAD_REQUEST, False):
         return False
-    stateful = ("is not attached", "already the id of another request", "HELLO was answered")
+    stateful = (
+        "is not attached",
+        "already the id of another request",
+        "HELLO was answered",
+        "is open on this connection",
+    )
     return not any(words in answer[4] for words in stateful)
 
 
