@@ -8,7 +8,7 @@ import pytest
 
 from raftlock.client import AsyncClient, LockLost, NotAcquired
 from raftlock.client.core.core import ClientSession
-from raftlock.locks import LockTable, queries
+from raftlock.locks import LockTable, listing
 from raftlock.locks.snapshot import chunks
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import Event, ListBy, Op
@@ -125,7 +125,7 @@ def test_released_locks_leave_nothing() -> None:
     log.acquire(session, "first", n=1)
     log.release("first", log.token("first"))
     before = size(log.table)
-    queries.list_page(log.table, ListBy.PREFIX, "", "", 1)
+    listing.list_page(log.table, ListBy.PREFIX, "", "", 1)
     for n in range(2, 10_002):
         token = log.acquire(session, f"name:{n}", n=n)[4]
         log.table.index.maintain()

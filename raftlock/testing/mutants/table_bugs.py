@@ -192,7 +192,7 @@ BUGS: tuple[Mutant, ...] = (
             Edit(
                 f"{_ACQUIRE}:_enqueue",
                 "state.queues.append(waiter)",
-                "queue = state.queues.by_resource.get(waiter.resource, ())\n"
+                "queue = state.waiters(waiter.resource)\n"
                 "    behind = [other for other in queue if other.address > waiter.address]\n"
                 "    state.queues.append(waiter)\n"
                 "    for other in behind:\n"
@@ -215,10 +215,10 @@ BUGS: tuple[Mutant, ...] = (
                 f"{_GRANTING}:hand_over",
                 "_offer(state, session, waiter, applied)",
                 "_offer(state, session, waiter, applied)\n"
-                "                if steps % 2 == 0 and (waiter := next(state.waiters(resource), None)):\n"
-                "                    session = state.sessions.to_change(waiter.session)\n"
-                "                    _dequeue(state, session, waiter, applied)\n"
-                "                    _offer(state, session, waiter, applied)",
+                "                if steps % 2 == 0 and (other := next(state.waiters(resource), None)):\n"
+                "                    session = state.sessions.to_change(other.session)\n"
+                "                    _dequeue(state, session, other, applied)\n"
+                "                    _offer(state, session, other, applied)",
             ),
         ),
     ),
