@@ -17,6 +17,7 @@ from raftlock.client.core.acquire import Acquire
 from raftlock.client.core.core import ClientSession
 from raftlock.locks import LockTable
 from raftlock.raft import Raft, RaftConfig
+from raftlock.replica import deferred_free
 from raftlock.replica.config import ReplicaConfig
 from raftlock.replica.disk.jobs import WriteDone, WriteJob
 from raftlock.replica.leases import inherited
@@ -37,6 +38,7 @@ from raftlock_wire.limits import PROTOCOL_VERSION
 from raftlock_wire.membership import Member, Membership
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
+from tests.unit.locks.kit import Log
 from tests.unit.replica.kit import LATE_MS, MS, with_lock
 
 TOKEN, REV = 77, 5
@@ -142,6 +144,22 @@ def test_an_idle_leader_arms_its_leases_without_a_pause(monkeypatch: pytest.Monk
         effects = node.turn(now_us, 0)
 
     assert now_us == 300_000
+
+
+def test_a_replaced_table_with_a_long_queue_is_freed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A follower that installs a snapshot frees its old table in slices, and one may end inside a queue."""
+    monkeypatch.setattr(deferred_free, "FREE_SLICE", 2)
+    log, freeing = Log(), deferred_free.DeferredFree()
+    session = log.open()
+    log.acquire(session, "r")
+    for slot in range(1, 6):
+        log.queue(session, "r", slot=slot)
+    freeing.add(log.table.give_up())
+
+    for _ in range(20):
+        freeing.free()
+
+    assert len(freeing) == 0
 
 
 def quiet_cluster() -> tuple[SimCluster, MemberChanges]:
