@@ -60,6 +60,10 @@ class WaitQueue:
         """Take out a waiter from anywhere. Raise KeyError if its slot does not wait here."""
         self._take(self._block_of(waiter), (waiter.session, waiter.slot))
 
+    def pop(self) -> None:
+        """Take out the oldest waiter, which is how a replaced table is freed in slices."""
+        self.remove(self.first)
+
     def position(self, waiter: Queued) -> tuple[int, int]:
         """Return something that sorts as the waiters do. Raise KeyError like `remove`."""
         at = self._block_of(waiter)
