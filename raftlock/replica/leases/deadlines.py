@@ -146,8 +146,6 @@ class Deadlines:
         ended = set(over)
         for session, slot, n, wait_ms in queued:
             if (session, slot, n) not in ended:
-                # This replaces any timer of the slot. A new leader arms waits from a copy of their
-                # queue, so it may have armed one that was already over.
                 timeout = WaitTimeout(0, session, slot, n)
                 self.waits.arm(wait_key(session, slot), timeout, now_us + wait_ms * 1_000)
 
