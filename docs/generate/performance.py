@@ -162,12 +162,32 @@ def _soak() -> str:
     return table(header, rows)
 
 
+def _primitives() -> str:
+    results = _results("primitives")
+    rows = [
+        [
+            row["case"].capitalize(),
+            _figure(row["nodes_us"]),
+            f"{row['ratio']:.2f}",
+            f"{row['low']:.2f} to {row['high']:.2f}",
+        ]
+        for row in results["costs"]
+    ]
+    (readers,) = results["readers"]
+    return (
+        f"{table(['Lock', 'CPU µs', 'Ratio', '95% interval'], rows)}\n\n"
+        f"When a writer released, all {readers['let_in']:,} readers behind it held the lock within "
+        f"{_figure(readers['took_ms'])} ms, and no node stalled for more than {_figure(readers['longest_stall_ms'])} ms."
+    )
+
+
 def sections() -> dict[str, str]:
     """Return the tables by section name."""
     return {
         "throughput": _closed_loops(),
         "waiting": _waiting(),
         "timed-workloads": _timed_workloads(),
+        "primitives": _primitives(),
         "failover": _failover(),
         "scale": _scale(),
         "turnover": _turnover(),
