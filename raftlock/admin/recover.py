@@ -109,7 +109,7 @@ def refuse_for_us(old: Old, *, longest_us: int, stopped_us: int | None, now_us: 
     """
     table = old.table
     sessions = (session.ttl_ms for session in table.sessions if not session.ended)
-    locks = (grant.ttl_ms for grant in table.grants)
+    locks = (grant.ttl_ms for grant in chain.from_iterable(table.grants.slices()))
     longest_ms = max(chain(sessions, locks), default=0)
     if longest_ms * 1_000 > longest_us:
         raise CannotRecover(

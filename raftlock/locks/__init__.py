@@ -3,7 +3,7 @@
 from raftlock.locks.commands.cluster import AUTO, setting_problem
 from raftlock.locks.commands.sweeps import open_sweeps
 from raftlock.locks.context import Applied, Result
-from raftlock.locks.model import ClaimGrant, ClaimWaiter, Grant, Settings, Waiter
+from raftlock.locks.model import ClaimGrant, ClaimWaiter, Grant, KeyLease, Settings, Waiter
 from raftlock.locks.queries import OwnLease, RenewalClass, Terms
 from raftlock.locks.snapshot.reader import SnapshotLoader
 from raftlock.locks.snapshot.writer import SnapshotStream
@@ -11,6 +11,7 @@ from raftlock.locks.state_machine import VERSIONS, LockTable, Versions
 from raftlock.locks.store.session import Session
 from raftlock.locks.versions import (
     CLAIMS_SINCE,
+    KEYS_SINCE,
     SETTINGS_SINCE,
     SIZE_SINCE,
     UnknownCommand,
@@ -20,6 +21,7 @@ from raftlock.locks.versions import (
 __all__ = [
     "AUTO",
     "CLAIMS_SINCE",
+    "KEYS_SINCE",
     "SETTINGS_SINCE",
     "SIZE_SINCE",
     "VERSIONS",
@@ -27,6 +29,7 @@ __all__ = [
     "ClaimGrant",
     "ClaimWaiter",
     "Grant",
+    "KeyLease",
     "LockTable",
     "OwnLease",
     "RenewalClass",

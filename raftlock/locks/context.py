@@ -5,6 +5,7 @@ from typing import Any
 from raftlock.locks.model import Grant
 from raftlock_wire.answers import Answer, LeaseAnswer, SessionEvent
 from raftlock_wire.effects import Effect
+from raftlock_wire.keys import KeyEvent
 from raftlock_wire.messages import Transition
 
 type Result = Answer | LeaseAnswer
@@ -21,6 +22,8 @@ class Applied:
         "effects",
         "ended",
         "events",
+        "key_events",
+        "key_work",
         "new_grants",
         "owners",
         "queued",
@@ -38,13 +41,17 @@ class Applied:
         """For each group that only granted and released: (the last token before it, the sessions'
         event count). Its answers follow from these. None for any other group."""
         self.new_grants: list[Grant] = []
-        """Grants that acquires got at once, in token order."""
+        """Grants that acquires got at once, and new leases of the key space, by token."""
         self.updated_grants: list[Grant] = []
         """Offers, and leases that were changed or renewed. They come after `new_grants`."""
         self.ended: list[int] = []
         """The tokens of grants that are over."""
         self.transitions: list[tuple[Transition, Grant]] = []
         """For watches: what happened to grants, in order, and each grant as it was afterwards."""
+        self.key_events: list[KeyEvent] = []
+        """The changes of the key space, in order."""
+        self.key_work = 0
+        """What its commands have done so far, in the unit of `KEY_WORK_MAX`."""
         self.queued: list[tuple[int, int, int, int]] = []
         """(session, slot, n, wait_ms)"""
         self.dequeued: list[tuple[int, int, int]] = []

@@ -56,6 +56,17 @@ class ClaimGrant(Grant):
     """Of the last change of its metadata, or 0."""
 
 
+class KeyLease(Grant):
+    """A lease of the key space. It claims nothing, and its resource is empty."""
+
+    lease: int
+    """The id by which etcd's clients know it."""
+
+    @property
+    def claims(self) -> tuple[Claim, ...]:
+        return ()
+
+
 class Waiter(Struct, array_like=True, gc=False, forbid_unknown_fields=True):
     """An acquire in a queue."""
 

@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-from raftlock.locks.commands import acquire, cluster, leases, sessions, sweeps
+from raftlock.locks.commands import acquire, cluster, keys, leases, sessions, sweeps
 from raftlock.locks.context import Context, Result
 from raftlock.locks.state import State
-from raftlock.locks.versions import CLAIMS_SINCE, RECOVERY_WAIT_SINCE, SETTINGS_SINCE
+from raftlock.locks.versions import CLAIMS_SINCE, KEYS_SINCE, RECOVERY_WAIT_SINCE, SETTINGS_SINCE
 from raftlock_wire import requests as r
 
 type Handler = Callable[[State, Any, Context], Result]
@@ -45,6 +45,8 @@ class Permission(Enum):
     READ = auto()
     LIST = auto()
     AUDIT = auto()
+    KEYS = auto()
+    """To lock every key that it may change, and to read every key that it examines."""
     FORCE = auto()
     MEMBERS = auto()
     SETTINGS = auto()
@@ -129,6 +131,16 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
                                since=SETTINGS_SINCE),
     r.ShortenRecoveryWait: Operation(ADMIN, P.RECOVERY, cluster.shorten_recovery_wait, "reason",
                                since=RECOVERY_WAIT_SINCE),
+
+    r.WriteKeys:     Operation(LOG, P.KEYS, keys.write_keys, sheddable=True, since=KEYS_SINCE),
+    r.CompactKeys:   Operation(LOG, P.KEYS, keys.compact_keys, "revision", since=KEYS_SINCE),
+    r.GrantLease:    Operation(LOG, P.ANY_LOCK, keys.grant_lease, "lease ttl_ms",
+                               sheddable=True, since=KEYS_SINCE),
+    r.RevokeLease:   Operation(LOG, P.NONE, keys.revoke_lease, "lease", since=KEYS_SINCE),
+    r.KeepLease:     Operation(RENEW, P.NONE),
+    r.ReadKeys:      Operation(READ, P.KEYS, sheddable=True),
+    r.ReadLease:     Operation(READ, P.NONE, sheddable=True),
+    r.ListLeases:    Operation(READ, P.NONE, sheddable=True),
 
     r.ExpireLock:    Operation(INTERNAL, None, leases.expire_lock, "resource token"),
     r.LoggedRenew:   Operation(INTERNAL, None, leases.logged_renew, "resource token"),

@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 from itertools import filterfalse
 
-from raftlock.locks.model import Grant, Queued, Settings, Waiter
+from raftlock.locks.keys.space import KeySpace
+from raftlock.locks.model import Grant, KeyLease, Queued, Settings, Waiter
 from raftlock.locks.store.forcings import Forcings
 from raftlock.locks.store.grants import Grants
 from raftlock.locks.store.ledger import Ledger
@@ -14,7 +15,7 @@ from raftlock.locks.store.sessions import Sessions
 
 
 class State:
-    """All grants, queues, sessions and settings of the cluster, as of `applied_index`."""
+    """All grants, queues, sessions, keys and settings of the cluster, as of `applied_index`."""
 
     def __init__(self) -> None:
         self.applied_index = 0
@@ -34,12 +35,13 @@ class State:
         self.clear()
 
     def clear(self) -> None:
-        """Drop all grants, waiters and sessions, and any snapshot that is reading them."""
+        """Drop all grants, waiters, sessions and keys, and any snapshot that is reading them."""
         self.ledger = Ledger()
         self.grants = Grants(self.ledger)
         self.queues = Queues(self.ledger)
         self.sessions = Sessions(self.ledger)
         self.forcings = Forcings()
+        self.keys = KeySpace()
         self.index = NameIndex(self.grants)
         self.configure(self.settings)
 
@@ -59,6 +61,10 @@ class State:
     def holders(self, resource: str) -> Iterator[Grant]:
         """Iterate over the current grants and offers of a resource, oldest first."""
         return filterfalse(self.is_orphan, self.grants.holders(resource))
+
+    def key_lease(self, lease: int) -> KeyLease | None:
+        """Return the lease of the key space that has this id."""
+        return self.grants.key_leases.get(self.keys.lease_tokens.get(lease, 0))
 
     def waiter(self, queued: Queued) -> Waiter:
         """Return the waiter that an element of a queue stands for."""

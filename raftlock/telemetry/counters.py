@@ -13,7 +13,11 @@ from raftlock_wire.requests import Request
 from raftlock_wire.status import Status
 from raftlock_wire.watching import Reset, WatchEnd
 
-OPERATIONS = {int(op): op.name.lower() for op in Op if Op.OPEN_SESSION <= op < Op.EXPIRE_LOCK}
+OPERATIONS = {
+    int(op): op.name.lower()
+    for op in Op
+    if op > Op.HELLO and not Op.EXPIRE_LOCK <= op < Op.WRITE_KEYS
+}
 STATUSES = tuple(status.name.lower() for status in Status)
 EVENTS = {int(event): event.name.lower() for event in Event}
 REFUSALS = (

@@ -22,3 +22,9 @@ class Effect(IntEnum):
     """[5, group, position, claims]: the command acted on a grant that is not one exclusive lock"""
     DEADLOCK = 6
     """[6, group, position, resource, owner, session, slot, n, cycle]: a wait ended for a deadlock"""
+    KEY_PUT = 7
+    """[7, group, position, key, create_revision, revision, lease]"""
+    KEY_DELETED = 8
+    """[8, group, position, key, create_revision, revision, lease]"""
+    KEY_LEASE_ENDED = 9
+    """[9, group, position, lease, token, principal, address]: the deletions of its keys follow"""

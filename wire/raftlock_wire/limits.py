@@ -214,6 +214,24 @@ WATCH_SILENCE_MS = 12_000
 WATCH_CUT_OFF_MS = 3_000
 """A node that has not been up to date with a leader for this long closes its watches."""
 
+# The key space for etcd's clients. Logs are decoded against the limits on a request.
+KEY_SIZE_MAX = 1_024
+KEY_VALUE_SIZE_MAX = 256 << 10
+KEY_TXN_DEPTH_MAX = 8
+KEY_WORK_MAX = 20_000
+"""The work of one request: one unit for each key that it examines, `KEY_CHANGE_WORK` for each that it
+changes, and one for every `KEY_BYTES_PER_WORK` that it returns. Once the requests of an entry, or the
+reads of a turn, have done this much, further ones get OVERLOADED."""
+KEY_CHANGE_WORK = 2
+KEY_BYTES_PER_WORK = 200
+KEY_SPACE_SIZE_MAX = 64 << 20
+"""All keys and values, with a fixed overhead for each."""
+KEY_LEASES_MAX = 200_000
+KEYS_PER_LEASE_MAX = 5_000
+"""They are deleted in one step when the lease ends."""
+KEY_EVENTS_SIZE_MAX = 8 << 20
+"""The latest changes, from which watches are served."""
+
 # HTTP
 HTTP_BODY_SIZE_MAX = 256 << 10
 """Room for 64 names of the largest size with every byte written as a JSON escape."""

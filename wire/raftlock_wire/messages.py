@@ -70,6 +70,16 @@ class Op(IntEnum):
     MEMBER_CHANGE = 44
     END_DEADLOCK = 45
 
+    # Requests about the key space, which only a node's etcd gateway sends.
+    WRITE_KEYS = 48
+    READ_KEYS = 49
+    COMPACT_KEYS = 50
+    GRANT_LEASE = 51
+    REVOKE_LEASE = 52
+    KEEP_LEASE = 53
+    READ_LEASE = 54
+    LIST_LEASES = 55
+
 
 class Event(IntEnum):
     """The code of a pushed event. One that names a session carries its event count (L9)."""

@@ -11,13 +11,15 @@ from collections.abc import Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 
-from msgspec import Meta, Raw, Struct
+from msgspec import Meta, Raw, Struct, convert
 from msgspec.msgpack import Decoder, encode
 from msgspec.structs import astuple
 
 from raftlock_wire import limits
 from raftlock_wire.checks import check_request
 from raftlock_wire.codec import array_count
+from raftlock_wire.errors import BadField
+from raftlock_wire.keys import Delete, Int64, KeyOperation, Put, depth_of, parts_of
 from raftlock_wire.messages import Op
 
 type Number = Annotated[int, Meta(ge=1, le=limits.NUMBER_MAX)]
@@ -212,6 +214,13 @@ class Renew(Request, tag=int(Op.RENEW), gc=True, dict=True):
     id: Number
     raw_leases: Raw
 
+    @classmethod
+    def of_one(cls, request_id: int, resource: str, token: int) -> Renew:
+        """Return the renew of one lease, which need not be one that a client can name."""
+        renew = cls(request_id, Raw(encode([(resource, token)])))
+        renew.leases = ((resource, token),)
+        return renew
+
     @cached_property
     def encoded(self) -> bytes:
         """Return the encoding of the array of leases."""
@@ -344,10 +353,79 @@ class ShortenRecoveryWait(Request, tag=int(Op.SHORTEN_RECOVERY_WAIT)):
     reason: str
 
 
+# The key space. `keys` has the operations and the answers.
+
+
+class KeyRequest(Request):
+    """A request of a node's etcd gateway. Its types express every limit, unless `check` says more."""
+
+    id: Number
+
+    def check(self) -> None:
+        pass
+
+
+class WriteKeys(KeyRequest, tag=int(Op.WRITE_KEYS)):
+    """All its changes share one revision."""
+
+    operation: KeyOperation
+
+    def check(self) -> None:
+        _check_depth(self.operation)
+
+
+class ReadKeys(KeyRequest, tag=int(Op.READ_KEYS)):
+    operation: KeyOperation
+    stale: bool
+
+    def check(self) -> None:
+        _check_depth(self.operation)
+        if any(isinstance(part, Put | Delete) for part in parts_of(self.operation)):
+            raise BadField("operation", "a read must not write")
+
+
+def _check_depth(operation: KeyOperation) -> None:
+    if depth_of(operation) > limits.KEY_TXN_DEPTH_MAX:
+        raise BadField("operation", f"more than {limits.KEY_TXN_DEPTH_MAX} nested transactions")
+
+
+class CompactKeys(KeyRequest, tag=int(Op.COMPACT_KEYS)):
+    """Forget the events before a revision."""
+
+    revision: Int64
+
+
+class GrantLease(KeyRequest, tag=int(Op.GRANT_LEASE)):
+    lease: Int64
+    """0 lets the cluster choose."""
+    ttl_ms: Annotated[int, Meta(ge=limits.TTL_MS_MIN, le=limits.TTL_MS_MAX)]
+
+
+class RevokeLease(KeyRequest, tag=int(Op.REVOKE_LEASE)):
+    lease: Int64
+
+
+class KeepLease(KeyRequest, tag=int(Op.KEEP_LEASE)):
+    """It is handled and answered as a renew of one lease."""
+
+    lease: Int64
+
+
+class ReadLease(KeyRequest, tag=int(Op.READ_LEASE)):
+    lease: Int64
+    with_keys: bool
+
+
+class ListLeases(KeyRequest, tag=int(Op.LIST_LEASES)):
+    """The leases of the sender's principal."""
+
+
 # Commands that only a leader writes
 
 
 class ExpireLock(LeaseRequest, tag=int(Op.EXPIRE_LOCK)):
+    resource: str
+    """Empty for a lease of the key space."""
     token: int
     """After a recovery with the largest floor, tokens exceed what clients can name."""
     rev: int
@@ -393,6 +471,9 @@ class EndDeadlock(Request, tag=int(Op.END_DEADLOCK)):
 
 class LoggedRenew(LeaseRequest, tag=int(Op.LOGGED_RENEW)):
     """The first renewal of an offer (L10), or a renewal of a long lease (L6)."""
+
+    resource: str
+    """Empty for a lease of the key space."""
 
 
 class Genesis(Request, tag=int(Op.GENESIS)):
@@ -481,6 +562,8 @@ def from_fields(fields: Sequence[Any]) -> Request:
     request = TYPES[code](*values)
     if isinstance(request, AcquireClaims):
         request.claims = tuple([Claim(*claim) for claim in values[4]])
+    elif isinstance(request, WriteKeys | ReadKeys):
+        request.operation = convert(values[1], KeyOperation)
     elif isinstance(request, EndDeadlock):
         request.cycle = tuple([Edge(*edge) for edge in values[1]])
     return request

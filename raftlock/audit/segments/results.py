@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from raftlock.locks import Applied
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
+from raftlock_wire.keys import KeysResult, TxnResult
 from raftlock_wire.messages import Op
 from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
@@ -37,9 +38,19 @@ def encode_results(applied: Applied) -> bytes:
     """Return the encoded results of a batch."""
     pairs = zip(applied.answers, applied.compact, strict=True)
     answers = [full if compact is None else compact for full, compact in pairs]
+    if applied.key_work:
+        answers = [list(map(_without_keys, one)) if type(one) is list else one for one in answers]
     if applied.owners:
         return pack_own((answers, applied.effects, applied.owners))
     return pack_own((answers, applied.effects))
+
+
+def _without_keys(answer: Any) -> Any:
+    """Leave out the keys and values that a write returned: a short request can ask for megabytes."""
+    if type(answer) is not KeysResult:
+        return answer
+    succeeded = answer.result.succeeded if type(answer.result) is TxnResult else True
+    return (answer.id, answer.status, answer.final, answer.revision, succeeded)
 
 
 def decode_results(results: bytes, groups: Sequence[Any], index: int) -> Results:

@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from typing import Any
 
+from raftlock.locks.commands.keys import keep_unleased
 from raftlock.locks.context import Context
 from raftlock.locks.state import State
-from raftlock.locks.versions import SIZE_SINCE
+from raftlock.locks.versions import KEYS_SINCE, SIZE_SINCE
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer, BadRequest, RecoveryWait
 from raftlock_wire.requests import (
@@ -46,10 +47,13 @@ def genesis(state: State, request: Genesis, _: Context) -> Answer:
 
 
 def recover(state: State, request: Recover, _: Context) -> Answer:
-    """End every lock and session, and refuse acquires until the old leases are over (T2)."""
+    """End every lock, lease and session, and refuse new ones until the old ones are over (T2)."""
     state.token = max(state.token + 1, state.wall_us, request.token_floor)
     state.refuse_until_us = request.refuse_until_us
+    keys = state.keys
     state.clear()
+    if state.version >= KEYS_SINCE:
+        keep_unleased(state, keys)
     return Answer(id=0)
 
 

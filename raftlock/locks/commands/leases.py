@@ -4,8 +4,9 @@ from msgspec.structs import asdict, replace
 
 from raftlock.locks import granting, queries
 from raftlock.locks.commands.acquire import TABLE_SIZE
+from raftlock.locks.commands.keys import end_lease
 from raftlock.locks.context import Applied, Context
-from raftlock.locks.model import ClaimGrant, Grant, is_exclusive
+from raftlock.locks.model import ClaimGrant, Grant, KeyLease, is_exclusive
 from raftlock.locks.state import State
 from raftlock.locks.store.grants import grant_size
 from raftlock.locks.versions import CLAIMS_SINCE, LOST_ON_RELEASE_SINCE
@@ -146,6 +147,9 @@ def expire_lock(state: State, request: ExpireLock, context: Context) -> Answer:
     """End a lease, if its token and rev are still those that the leader found due (L2)."""
     grant = state.lookup(request.resource, request.token)
     if grant is not None and grant.token == request.token and grant.rev == request.rev:
+        if type(grant) is KeyLease:
+            end_lease(state, grant, context.applied)
+            return Answer(id=0)
         cause = Transition.FORCED if grant.state is GrantState.ENDING else Transition.EXPIRED
         granting.revoke(state, grant, cause, context.applied)
         if grant.offer or grant.detached:

@@ -3,11 +3,13 @@
 An encoder that may take long is a generator. It yields b"" whenever it has done a turn's work.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from io import BytesIO
-from itertools import islice
+from itertools import chain, islice
 from typing import Any
 
+from raftlock.locks.keys.ring import event_size
+from raftlock.locks.keys.space import key_size
 from raftlock.locks.model import (
     ClaimContent,
     ClaimGrant,
@@ -20,23 +22,26 @@ from raftlock.locks.model import (
 from raftlock.locks.state import State
 from raftlock.locks.store.encoding import Stored, decode_all
 from raftlock.locks.store.session import Session
+from raftlock.locks.store.size import LOCK_SIZE
 from raftlock.locks.store.wait_queue import WaitQueue
-from raftlock.locks.versions import CLAIMS_SINCE, INCREMENTS_SINCE, SIZE_SINCE
+from raftlock.locks.versions import CLAIMS_SINCE, INCREMENTS_SINCE, KEYS_SINCE, SIZE_SINCE
 from raftlock_wire.codec import array_header
 from raftlock_wire.limits import SLOTS_MAX
 from raftlock_wire.own import pack_own
 
 HEAD, LOCKS, QUEUE, SESSION, ORDER, END, PACKED, INCREMENT, CHANGED, NO_SESSION = range(10)
-CLAIMED, FORCINGS = 10, 11
-FORMATS = 1, 2, 3, 4
+CLAIMED, FORCINGS, KEY_SPACE, KEY_LEASES, KEYS, KEY_EVENTS = range(10, 16)
+FORMATS = 1, 2, 3, 4, 5
 """1 has LOCKS chunks. 2 has PACKED chunks, and counts the logged leases. 3 adds the table's size.
-4 adds claims, in CLAIMED chunks, queues and slots, and the FORCINGS chunk."""
+4 adds claims, in CLAIMED chunks, queues and slots, and the FORCINGS chunk. 5 adds the key space."""
 OUTCOME_TYPES = (type(None), Grant, Waiter, Content, ClaimGrant, ClaimWaiter, ClaimContent)
 """What a slot's outcome may be of. The chunk holds the position in this tuple."""
 STEP_WORK = 500
 """Waiters, sessions or slots that one turn encodes, in a few milliseconds."""
 LOCKS_PER_SLOT = 8
 """So many of a session's locks take as long as one of its slots."""
+KEY_CHUNK_SIZE = 256 << 10
+"""A chunk of the key space ends once its records count this much."""
 
 
 def head(state: State) -> bytes:
@@ -45,7 +50,9 @@ def head(state: State) -> bytes:
     return pack_own(
         (
             HEAD,
-            FORMATS[packed + sized + (state.version >= CLAIMS_SINCE)],
+            FORMATS[
+                packed + sized + (state.version >= CLAIMS_SINCE) + (state.version >= KEYS_SINCE)
+            ],
             state.applied_index,
             state.stamp_us,
             state.wall_us,
@@ -78,6 +85,31 @@ def forcings(state: State) -> list[bytes]:
     """Return the chunk of the remembered forcings, if there are any."""
     kept = [(resource, forcing) for (resource, _), forcing in state.forcings.kept.items()]
     return [pack_own((FORCINGS, kept))] if kept else []
+
+
+def key_space(state: State) -> Iterator[bytes]:
+    """Return the chunks of the key space as it is now, whenever they are taken.
+
+    Its quotas keep it small enough to be listed at once, and to be written in full in an increment.
+    """
+    if state.version < KEYS_SINCE:
+        return iter(())
+    space = state.keys
+    return chain(
+        [pack_own((KEY_SPACE, space.revision, space.ring.floor))],
+        _in_parts(KEY_LEASES, list(state.grants.key_leases.values()), lambda _: LOCK_SIZE),
+        _in_parts(KEYS, list(map(space.by_key.__getitem__, space.by_key)), key_size),
+        _in_parts(KEY_EVENTS, space.ring.copy(), event_size),
+    )
+
+
+def _in_parts[T](kind: int, records: list[T], size_of: Callable[[T], int]) -> Iterator[bytes]:
+    start = size = 0
+    for end, record in enumerate(records, 1):
+        size += size_of(record)
+        if size >= KEY_CHUNK_SIZE or end == len(records):
+            yield pack_own((kind, records[start:end]))
+            start, size = end, 0
 
 
 def queue(resource: str, waiters: WaitQueue) -> Iterator[bytes]:
@@ -136,6 +168,7 @@ def canonical(state: State) -> Iterator[bytes]:
         for session_id in sorted(sessions):
             yield from session(sessions[session_id], in_order=True)
     yield from forcings(state)
+    yield from key_space(state)
     yield order(state)
 
 

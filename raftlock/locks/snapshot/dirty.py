@@ -121,9 +121,15 @@ def increment_pays(state: State, file_size: int) -> bool:
     share = INCREMENTS_PERCENT / 100
     pages = state.grants.claimed.pages
     rewritten = sum([len(pages.get(number, ())) for number in changes.claimed_pages])
-    return changes.count + rewritten <= count * share and file_size <= full_size * (1 + share)
+    return changes.count + rewritten + _key_records(
+        state
+    ) <= count * share and file_size <= full_size * (1 + share)
 
 
 def item_count(state: State) -> int:
-    """Return how many locks, waiters and sessions there are."""
-    return state.lock_count + state.waiter_count + state.session_count
+    """Return how many locks, waiters, sessions and records of the key space there are."""
+    return state.lock_count + state.waiter_count + state.session_count + _key_records(state)
+
+
+def _key_records(state: State) -> int:
+    return len(state.keys.by_key) + len(state.keys.ring) + len(state.grants.key_leases)

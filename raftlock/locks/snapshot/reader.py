@@ -5,7 +5,8 @@ from typing import Any
 
 from msgspec import convert
 
-from raftlock.locks.model import ClaimGrant, Grant, Outcome, Place, Settings, Waiter
+from raftlock.locks.keys.space import KeySpace
+from raftlock.locks.model import ClaimGrant, Grant, KeyLease, Outcome, Place, Settings, Waiter
 from raftlock.locks.snapshot import chunks
 from raftlock.locks.snapshot.dirty import FullSnapshot, item_count, start_tracking
 from raftlock.locks.state import State
@@ -19,6 +20,7 @@ from raftlock_wire.answers import Forcing
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.invariant import check
+from raftlock_wire.keys import KeyEvent, KeyValue
 from raftlock_wire.status import Status
 
 _ARRAY_MAX = 1 << 24
@@ -90,6 +92,13 @@ class SnapshotLoader[Table: State]:
                 (forcings,) = fields
                 kept = convert(forcings, list[tuple[str, Forcing]])
                 table.forcings.kept = {(resource, one.token): one for resource, one in kept}
+            case chunks.KEY_SPACE:
+                table.keys, table.grants.key_leases = (
+                    KeySpace(*convert(fields, tuple[int, int])),
+                    {},
+                )
+            case chunks.KEY_LEASES | chunks.KEYS | chunks.KEY_EVENTS:
+                self._take_key_records(kind, *fields)
             case chunks.SESSION:
                 self._take_session(_session(fields))
             case chunks.NO_SESSION:
@@ -134,6 +143,18 @@ class SnapshotLoader[Table: State]:
         for name in filter(queues.by_resource.__contains__, names):
             queues.drop(name)
 
+    def _take_key_records(self, kind: int, records: Any) -> None:
+        space = self._table.keys
+        if kind == chunks.KEY_LEASES:
+            for lease in convert(records, list[KeyLease]):
+                self._table.grants.key_leases[lease.token] = lease
+                space.lease_tokens[lease.lease] = lease.token
+        elif kind == chunks.KEYS:
+            for kv in convert(records, list[KeyValue]):
+                space.replace(kv.key, kv)
+        else:
+            space.ring.add(convert(records, list[KeyEvent]))
+
     def _take_session(self, session: Session) -> None:
         self._drop_session(session.session_id)
         sessions = self._table.sessions
@@ -156,6 +177,7 @@ class SnapshotLoader[Table: State]:
 def measure(state: State) -> int:
     """Return the table's size, counted from its records. Older snapshots do not state it."""
     size = sum(session.size for session in state.sessions) + sum(map(grant_size, state.grants))
+    size += state.keys.size + sum(map(grant_size, state.grants.key_leases.values()))
     waiting = (session.slots[slot].of for session in state.sessions for slot in session.waiting)
     return size + sum(waiter_size(one) for one in waiting if isinstance(one, Waiter))
 

@@ -31,6 +31,7 @@ FEW = 32
 _BUCKET_WORK = 4
 _LOOKUPS_PER_UNIT = 4
 _CLAIMED_PER_UNIT = 4
+_KEY_BYTES_PER_UNIT = 200
 _FREED_PER_UNIT = 32
 
 
@@ -46,6 +47,7 @@ class SnapshotStream:
         self._version = state.version
         self._head, self._order = chunks.head(state), chunks.order(state)
         self._forcings = chunks.forcings(state)
+        self._key_space = chunks.key_space(state)
         self._old_grants: list[dict[str, Stored | None]] = [{} for _ in state.grants.buckets]
         """By bucket: what the resources that have changed had at the index."""
         self._old_queues: dict[int, dict[str, WaitQueue]] = {}
@@ -127,6 +129,9 @@ class SnapshotStream:
         yield from self._stream_claimed()
         yield from self._stream_sessions()
         yield from self._forcings
+        for chunk in self._key_space:
+            self._work += len(chunk) // _KEY_BYTES_PER_UNIT
+            yield chunk
         yield self._order
         yield pack_own((chunks.END,))
         if self._next_changes is not None:

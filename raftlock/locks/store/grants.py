@@ -3,13 +3,16 @@
 An exclusive lock is stored as bytes, under its name. These are spread over many dicts, because one
 dict of millions would stall the event loop whenever it grows. The hash is fixed, since a snapshot
 holds one chunk for each bucket. All other grants are in `claimed`. No resource has both kinds.
+
+The leases of the key space are kept here too, as the grants of the empty resource, which no client
+can name.
 """
 
 from collections.abc import Iterable, Iterator
-from itertools import chain
+from itertools import batched, chain
 from zlib import crc32
 
-from raftlock.locks.model import ClaimGrant, Grant
+from raftlock.locks.model import ClaimGrant, Grant, KeyLease
 from raftlock.locks.store.claimed import ClaimedGrants
 from raftlock.locks.store.encoding import Stored, decode, decode_all, encode
 from raftlock.locks.store.holders import EXCLUSIVE, FREE, Holders, Load
@@ -18,6 +21,7 @@ from raftlock.locks.store.size import CLAIM_SIZE, LOCK_SIZE, claims_size, extra_
 from raftlock_wire.limits import LOGGED_RENEWAL_TTL_MS_DEFAULT
 
 BUCKETS = 4_096
+SLICE_LEASES = 256
 
 
 def number_of(resource: str) -> int:
@@ -40,6 +44,8 @@ class Grants:
         self.count = 0
         """How many grants the buckets hold."""
         self.claimed = ClaimedGrants(ledger, number_of)
+        self.key_leases: dict[int, KeyLease] = {}
+        """By token, in ascending order."""
         self.logged_ttl_ms = LOGGED_RENEWAL_TTL_MS_DEFAULT
         """The setting `logged_renewal_ttl_ms`, which is fixed before the first grant."""
         self.logged_count = 0
@@ -50,7 +56,8 @@ class Grants:
         self._last_resource, self._last_bucket = "", self.buckets[number_of("")]
 
     def __iter__(self) -> Iterator[Grant]:
-        return chain.from_iterable(self.slices())
+        """Iterate over the grants of locks."""
+        return (grant for grant in chain.from_iterable(self.slices()) if grant.resource)
 
     @property
     def name_count(self) -> int:
@@ -74,7 +81,7 @@ class Grants:
             return decode(resource, stored)
         if self.claimed.count and (holders := self.claimed.holders(resource)):
             return holders.grants.get(token) or next(holders.after(0))
-        return None
+        return None if resource else self.key_leases.get(token)
 
     def holder_count(self, resource: str) -> int:
         """Return how many grants a resource has."""
@@ -94,12 +101,14 @@ class Grants:
         return [buckets[crc32(name.encode()) % BUCKETS].get(name) for name in resources]
 
     def slices(self) -> Iterator[list[Grant]]:
-        """Iterate over all grants, a few at a time. One that exists throughout is not missed."""
+        """Iterate over all grants and leases, a few at a time. One that exists throughout is not missed."""
         for bucket in self.buckets:
             yield decode_all(bucket, list(bucket.values())) if bucket else []
         # The pages come last, because a change of metadata moves a grant there.
         for page in list(self.claimed.pages.values()):
             yield list(page.values())
+        for tokens in batched(list(self.key_leases), SLICE_LEASES, strict=False):
+            yield list(filter(None, map(self.key_leases.get, tokens)))
 
     def is_logged(self, grant: Grant) -> bool:
         """Return whether a lease is renewed through the log (L6). A detached one is not (L9)."""
@@ -113,6 +122,8 @@ class Grants:
         if type(grant) is ClaimGrant:
             self.claimed.add(grant)
             self._ledger.size += claims_size(grant.claims, CLAIM_SIZE)
+        elif not resource and type(grant) is KeyLease:
+            self.key_leases[grant.token] = grant
         else:
             self._bucket_to_change(resource, ADDED)[resource] = encode(grant)
             self.count += 1
@@ -131,6 +142,8 @@ class Grants:
             return
         if type(after) is ClaimGrant:
             self.claimed.update(after)
+        elif type(after) is KeyLease:
+            self.key_leases[after.token] = after
         else:
             self._bucket_to_change(after.resource, MODIFIED)[after.resource] = encode(after)
         self.logged_count += self.is_logged(after) - self.is_logged(before)
@@ -143,6 +156,8 @@ class Grants:
         if type(grant) is ClaimGrant:
             self.claimed.remove(grant)
             self._ledger.size -= claims_size(grant.claims, CLAIM_SIZE)
+        elif not resource:
+            del self.key_leases[grant.token]
         else:
             del self._bucket_to_change(resource, REMOVED)[resource]
             self.count -= 1

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 
+from raftlock.locks.keys.reads import KeyReads
 from raftlock.replica.admission.classify import bad_request
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.outbox import Outbox
@@ -20,6 +21,7 @@ from raftlock_wire.requests import (
     Hello,
     List,
     NodeStatus,
+    ReadKeys,
     Request,
     Watch,
     WatchAck,
@@ -54,10 +56,12 @@ class LocalRequests:
         self._report: StatusReport | None = None
         """The status is computed at most once per turn."""
         self._now_us = 0
+        self._key_reads = KeyReads()
 
     def begin_turn(self, now_us: int) -> None:
         """Start a turn at this monotonic time."""
         self._report, self._now_us = None, now_us
+        self._key_reads.begin_turn()
 
     def handle(self, origin: ClientConnection, requests: Sequence[Request]) -> set[int]:
         """Answer or queue the requests that need no leader, and return their ids."""
@@ -73,6 +77,8 @@ class LocalRequests:
                 answer = NamedValues(id=request.id, values=self._report)
             elif isinstance(request, (Get, Describe, List)) and request.stale:
                 answer = self._read_stale(request)
+            elif type(request) is ReadKeys and request.stale:
+                answer = self._key_reads.keys(self._applier.table, request)
             elif type(request) is AuditRead:
                 answer = self._audit_queries.ask(origin, request)
                 self._refusals.refused(origin, [answer] if answer else [])

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from raftlock.locks import Applied, LockTable, queries
+from raftlock.locks.keys.reads import KeyReads
 from raftlock.locks.operations import OPERATIONS, Route
 from raftlock.replica.admission.classify import ClassifiedFrame, bad_request, overloaded, page_rows
 from raftlock.replica.admission.connection import ClientConnection
@@ -47,8 +48,12 @@ from raftlock_wire.requests import (
     Get,
     GetSettings,
     KeepAlive,
+    KeepLease,
     LeaseRequest,
     List,
+    ListLeases,
+    ReadKeys,
+    ReadLease,
     Renew,
     Request,
 )
@@ -97,10 +102,12 @@ class Leadership:
         self._confirmed: list[Read] = []
         """Confirmed reads that no turn has had room to answer yet."""
         self._answers_left = 0
+        self._key_reads = KeyReads()
 
     def begin_turn(self, table: LockTable, now_us: int) -> None:
         """Renew the per-turn budgets, and continue with what did not fit into earlier turns."""
         self._answers_left = limits.TURN_RENEWALS_MAX
+        self._key_reads.begin_turn()
         self.renewals.go_on(table, now_us)
         if self._confirmed:
             self._answer_confirmed(table, now_us)
@@ -156,6 +163,8 @@ class Leadership:
     def _admit_unlogged(
         self, table: LockTable, origin: ClientConnection, request: Request, receipt_us: int
     ) -> None:
+        if type(request) is KeepLease:
+            request = Renew.of_one(request.id, "", table.keys.lease_tokens.get(request.lease, 0))
         if type(request) is Renew:
             self.requests += request.lease_count - 1
             origin.leases_in_flight += request.lease_count
@@ -222,6 +231,13 @@ class Leadership:
             case Get() | Describe() | List():
                 self.pages -= page_rows(request)
                 return read_answer(table, request, age_ms=0, leases=self.leases, now_us=now_us)
+            case ReadKeys():
+                return self._key_reads.keys(table, request)
+            case ReadLease():
+                left_ms = partial(self.leases.shown_ms, table, "", now_us=now_us)
+                return self._key_reads.lease(table, request, read.origin.principal, left_ms)
+            case ListLeases():
+                return self._key_reads.leases(table, request, read.origin.principal)
             case GetSettings():
                 return settings_answer(table, request.id, audit_full=self._audit_full)
         if OPERATIONS[type(request)].route is Route.LOCAL:

@@ -5,7 +5,7 @@ What does not fit stays armed, and comes first in the next entry.
 
 from collections.abc import Container
 
-from raftlock.locks import ClaimGrant, LockTable
+from raftlock.locks import ClaimGrant, KeyLease, LockTable
 from raftlock.replica.leases.renewal_groups import LockTimers
 from raftlock.replica.leases.timers import TICK_US, Timers
 from raftlock_wire.limits import (
@@ -59,7 +59,9 @@ def expire_locks(
             taken.append(token)
             if (grant := table.lookup(resource, token)) is not None and grant.token == token:
                 expires.append(ExpireLock(0, resource, token, grant.rev))
-                if has_queue or isinstance(grant, ClaimGrant):
+                if isinstance(grant, KeyLease):
+                    room -= table.keys.key_count_of(grant.lease)
+                elif has_queue or isinstance(grant, ClaimGrant):
                     names = [claim.resource for claim in grant.claims]
                     room -= len(names) - 1
                     steps += _handover_steps(table, set(names) - served)
