@@ -238,9 +238,14 @@ class Replica:
 
     # Input, buffered until the next turn
 
-    def client_opened(self, conn_id: int, address: str, principal: str = "") -> None:
-        """Register a new client connection. Connection ids are never reused."""
-        self.clients.opened(conn_id, address, principal)
+    def client_opened(
+        self, conn_id: int, address: str, principal: str = "", *, gateway: bool = False
+    ) -> None:
+        """Register a new client connection. Connection ids are never reused.
+
+        Only a connection of the etcd `gateway` may send key requests.
+        """
+        self.clients.opened(conn_id, address, principal, gateway=gateway)
 
     def allow(self, access: Access) -> bool:
         """Apply a new access file, and close the connections whose key it no longer lists.

@@ -14,7 +14,8 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from raftlock_wire import limits
-from raftlock_wire.answers import Answer
+from raftlock_wire.answers import Answer, Pushed
+from raftlock_wire.messages import Event
 from raftlock_wire.status import Status
 
 NO_END = b"\0"
@@ -228,3 +229,34 @@ class LeaseFound(KeysAnswer, kw_only=True):
 
 class LeaseList(KeysAnswer, kw_only=True):
     leases: Sequence[int]
+
+
+# Watches
+
+
+class KeyWatchEnd(StrEnum):
+    """Why a watch cannot continue on this node."""
+
+    COMPACTED = auto()
+    CUT_OFF = auto()
+    """This node is not up to date with a leader."""
+    FORBIDDEN = auto()
+    """The access file no longer allows the client to read these keys."""
+
+
+class KeysWatched(Pushed, kw_only=True):
+    """The one event of a watch, which is closed by it."""
+
+    code: int = int(Event.KEYS_WATCHED)
+    watch: int
+    events: Sequence[KeyEvent]
+    """Whole revisions, in order."""
+    revision: int
+    """No change of these keys is missing up to and including this revision."""
+    next_start: int
+    """The `start_revision` of the watch that continues this one."""
+    end: KeyWatchEnd | None
+    floor: int
+    """The oldest revision from which any watch can start."""
+    wants_ack: bool
+    """If set, no watch of this connection gets an event until it sends `AckKeyEvents`."""

@@ -231,6 +231,13 @@ KEYS_PER_LEASE_MAX = 5_000
 """They are deleted in one step when the lease ends."""
 KEY_EVENTS_SIZE_MAX = 8 << 20
 """The latest changes, from which watches are served."""
+KEY_WATCHES_MAX = 20_000
+KEY_WATCHES_PER_CONNECTION_MAX = 10_000
+"""A gateway's connection is shared by all clients with the same host and identity."""
+KEY_WATCH_BATCH_SIZE = 256 << 10
+"""An event takes no further revision once it has this many bytes."""
+KEY_WATCH_WINDOW_SIZE = 1 << 20
+"""After this many bytes of events, a connection gets no more until it has acknowledged them."""
 
 # HTTP
 HTTP_BODY_SIZE_MAX = 256 << 10

@@ -79,6 +79,10 @@ class Op(IntEnum):
     KEEP_LEASE = 53
     READ_LEASE = 54
     LIST_LEASES = 55
+    WATCH_KEYS = 56
+    CANCEL_KEY_WATCH = 57
+    FLUSH_KEY_WATCH = 58
+    ACK_KEY_EVENTS = 59
 
 
 class Event(IntEnum):
@@ -100,6 +104,9 @@ class Event(IntEnum):
     WATCHED = 9
     """The next changes of a watch (P7)."""
     WATCH_ENDED = 10
+
+    KEYS_WATCHED = 48
+    """The one event of a watch of keys. Only a node's etcd gateway gets it."""
 
 
 class ListBy(IntEnum):

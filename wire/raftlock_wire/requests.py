@@ -19,7 +19,7 @@ from raftlock_wire import limits
 from raftlock_wire.checks import check_request
 from raftlock_wire.codec import array_count
 from raftlock_wire.errors import BadField
-from raftlock_wire.keys import Delete, Int64, KeyOperation, Put, depth_of, parts_of
+from raftlock_wire.keys import Delete, Int64, Key, KeyOperation, Put, depth_of, parts_of
 from raftlock_wire.messages import Op
 
 type Number = Annotated[int, Meta(ge=1, le=limits.NUMBER_MAX)]
@@ -418,6 +418,31 @@ class ReadLease(KeyRequest, tag=int(Op.READ_LEASE)):
 
 class ListLeases(KeyRequest, tag=int(Op.LIST_LEASES)):
     """The leases of the sender's principal."""
+
+
+class WatchKeys(KeyRequest, tag=int(Op.WATCH_KEYS)):
+    """Open a watch that ends with its first event, a `KeysWatched`. The gateway then opens the next."""
+
+    watch: Number
+    key: Key
+    range_end: Key
+    start_revision: Int64
+    """Inclusive. 0 means after this node's present revision."""
+    prev_kv: bool
+
+
+class CancelKeyWatch(KeyRequest, tag=int(Op.CANCEL_KEY_WATCH)):
+    watch: Number
+
+
+class FlushKeyWatch(KeyRequest, tag=int(Op.FLUSH_KEY_WATCH)):
+    """Make a watch send its event even if nothing has changed, which tells its progress."""
+
+    watch: Number
+
+
+class AckKeyEvents(KeyRequest, tag=int(Op.ACK_KEY_EVENTS)):
+    """The gateway has read an event that asked for this."""
 
 
 # Commands that only a leader writes

@@ -213,7 +213,7 @@ class Admission:
     def _handle(self, origin: ClientConnection, payload: bytes) -> int:
         """Handle a frame, and return the work that it took."""
         try:
-            messages = decode_frame(payload, self._leadership.leases.locks.requests)
+            messages = self._decode(origin, payload)
         except BadFrame as error:
             if self._counters is not None:
                 self._counters.refusals["bad_frame"] += 1
@@ -248,6 +248,11 @@ class Admission:
             else:
                 self._dispatch(origin, frame)
         return work
+
+    def _decode(self, origin: ClientConnection, payload: bytes) -> Sequence[Message]:
+        # A follower forwards key requests only from its gateway.
+        keys = origin.gateway or not origin.local
+        return decode_frame(payload, self._leadership.leases.locks.requests, keys=keys)
 
     def _authorize(
         self, origin: ClientConnection, frame: ClassifiedFrame, rights: Rights
@@ -316,7 +321,7 @@ class Admission:
     def _shed_frame(self, origin: ClientConnection, payload: bytes) -> None:
         """Refuse every request of a frame that arrived while the inbox was full."""
         try:
-            messages = decode_frame(payload, self._leadership.leases.locks.requests)
+            messages = self._decode(origin, payload)
         except BadFrame as error:
             self._close_bad(origin, error)
             return

@@ -27,6 +27,7 @@ class ClientConnection:
         "concealed",
         "conn_id",
         "envelope",
+        "gateway",
         "greeted",
         "in_flight",
         "key",
@@ -58,6 +59,8 @@ class ClientConnection:
         self.concealed: set[int] = set()
         """The ids of requests about locks that it may not read. They are kept until all requests
         are answered, so that reusing an id for another request cannot clear it."""
+        self.gateway = False
+        """Whether it comes from this node's etcd gateway, and so may send key requests."""
         self.client_name = ""
         self.greeted = False
         """Whether its hello was accepted."""

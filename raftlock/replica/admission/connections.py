@@ -53,14 +53,15 @@ class Clients:
         self._access: Access | None = None
         """The access rules, or None if everything is allowed."""
 
-    def opened(self, conn_id: int, address: str, principal: str) -> None:
+    def opened(self, conn_id: int, address: str, principal: str, *, gateway: bool = False) -> None:
         """Register a new connection."""
         # Ids start at a random value in each process, and so do these numbers. A late result for
         # an earlier process therefore matches no connection.
         self._last_number = self._last_number or RENUMBERED_FROM + conn_id
-        self.local[conn_id] = ClientConnection(
+        self.local[conn_id] = origin = ClientConnection(
             node=NO_NODE, conn_id=conn_id, principal=principal, address=address
         )
+        origin.gateway = gateway
 
     def resume(self) -> list[int]:
         """Unpause the connections that can take input again, and return their ids."""

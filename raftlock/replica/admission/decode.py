@@ -4,7 +4,7 @@ msgspec decodes and checks nearly every frame. If it finds any fault, the strict
 frame again, because that one words the errors and tells a bad frame from a bad request.
 """
 
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Container, Sequence
 from operator import attrgetter
 from typing import Annotated, Any, NamedTuple, Union
 
@@ -16,7 +16,7 @@ from raftlock_wire import limits
 from raftlock_wire.checks import check_request
 from raftlock_wire.codec import unpack
 from raftlock_wire.errors import BadField, BadFrame
-from raftlock_wire.requests import Renew, Request, from_fields
+from raftlock_wire.requests import KeyRequest, Renew, Request, from_fields
 
 
 class Malformed(NamedTuple):
@@ -30,25 +30,32 @@ class Malformed(NamedTuple):
 
 type Message = Request | Malformed
 
-_FROM_CLIENTS = [kind for kind, op in OPERATIONS.items() if op.route is not Route.INTERNAL]
-_AnyRequest: Any = Union[*_FROM_CLIENTS]
-# msgspec checks an array's length before it allocates, so a header cannot ask for much memory.
-_decode = Decoder(
-    Annotated[tuple[_AnyRequest, ...], Meta(min_length=1, max_length=limits.FRAME_MESSAGES_MAX)]
-).decode
+
+def _decoder(kinds: Sequence[type[Request]]) -> Callable[[bytes], Any]:
+    request: Any = Union[*kinds]
+    # msgspec checks an array's length before it allocates, so a header cannot ask for much memory.
+    length = Meta(min_length=1, max_length=limits.FRAME_MESSAGES_MAX)
+    return Decoder(Annotated[tuple[request, ...], length]).decode
+
+
+_SENT = [kind for kind, op in OPERATIONS.items() if op.route is not Route.INTERNAL]
+_decode = _decoder([kind for kind in _SENT if not issubclass(kind, KeyRequest)])
+_decode_with_keys = _decoder(_SENT)
 _PLAIN_CODES = frozenset(kind.code for kind, op in OPERATIONS.items() if op.plain)
 _code = attrgetter("code")
 
 
-def decode_frame(payload: bytes, known: Container[bytes] = ()) -> Sequence[Message]:
+def decode_frame(
+    payload: bytes, known: Container[bytes] = (), *, keys: bool = False
+) -> Sequence[Message]:
     """Return the messages of a frame. Raise BadFrame unless it is an array of them.
 
     `known` holds encoded arrays of leases that were validated before. A renew that repeats one is
-    not decoded.
+    not decoded. Without `keys`, the codes of key requests are unknown ones.
     """
     messages: Sequence[Message]
     try:
-        messages = requests = _decode(payload)
+        messages = requests = _decode_with_keys(payload) if keys else _decode(payload)
         has_map = False
         for request in requests:
             if type(request) is not Renew or request.encoded not in known:
