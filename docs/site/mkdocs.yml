@@ -68,6 +68,7 @@ nav:
       - Tutorial: tutorial.md
       - Concepts and guarantees: concepts.md
       - Comparison: comparison.md
+      - Moving from etcd: etcd.md
   - Take locks:
       - Python: python.md
       - JavaScript: javascript.md

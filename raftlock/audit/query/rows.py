@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
+from raftlock.audit.query import key_rows
 from raftlock.audit.segments.format import Record, decode_groups
 from raftlock.audit.segments.results import decode_results
 from raftlock.locks import operations
@@ -63,7 +64,7 @@ OPERATIONS = tuple(
     sorted(
         {_NAMES[kind.code] for kind in _COLUMNS if kind not in (*_TIMERS, r.MemberChange)}
         | {_NAMES[kind.code] for kind in r.MemberRequest.__subclasses__()}
-        | {*_EFFECTS, "membership"}
+        | {*_EFFECTS, *key_rows.OPERATIONS.values(), "membership"}
     )
 )
 """Every other operation that a row may have."""
@@ -122,11 +123,15 @@ def _batch_rows(record: Record, *, everything: bool) -> Iterator[Row]:
             if isinstance(request, _TIMERS):
                 if everything and not rows:
                     rows = [_command(request, answer, index, current)]
+            elif rows and isinstance(request, r.WriteKeys):
+                rows = [row | {"principal": principal, "address": address} for row in rows]
             else:
                 row = _command(request, answer, index, current)
                 row["principal"], row["address"] = principal, address
                 if owners and isinstance(request, r.LeaseRequest) and row["status"] == "OK":
                     row["owner"] = next_owners.popleft()
+                if isinstance(request, r.LoggedRenew) and not request.resource:
+                    row = {name: row[name] for name in row if name not in ("resource", "owner")}
                 own = _for_each_name(row, request, its_effects)
                 # An acquire first clears away dead holders and its slot's earlier wait.
                 rows = rows + own if isinstance(request, _ACQUIRES) else own + rows
@@ -172,7 +177,7 @@ def claim_columns(weight: int = 1, limit: int = 1) -> Row:
 
 def _add_renewals(rows: list[Row], token: int, renewals: dict[int, int]) -> None:
     """Move the count of a lease's unlogged renewals to the first row about each of its names."""
-    firsts = {row["resource"]: row for row in reversed(rows) if row.get("token") == token}
+    firsts = {row.get("resource"): row for row in reversed(rows) if row.get("token") == token}
     for row in firsts.values():
         row["renewals"] = renewals[token]
     if firsts:
@@ -186,6 +191,8 @@ def _command(request: r.Request, answer: Sequence[Any], index: int, current: set
     else:
         _, status, _, *fields = answer
     row: Row = {"operation": _NAMES[request.code], "status": _STATUSES[status]}
+    if isinstance(request, r.KeyRequest):
+        return row | key_rows.command_columns(request, status, fields)
     if isinstance(request, r.OpenSession):
         row["session"] = fields[0] if status == Status.OK else None
     row |= _asked(request)
@@ -258,6 +265,8 @@ def _member_change(change: r.MemberChange) -> Row:
 
 def _effect(request: r.Request, code: int, *fields: Any) -> Row:
     """Return the row of something that a command caused."""
+    if code in key_rows.OPERATIONS:
+        return key_rows.effect_row(request, code, *fields)
     if isinstance(request, r.ForceRelease):
         reason = f"forced: {request.reason}"
     else:

@@ -1,12 +1,13 @@
 """`raftlock history`: the grants and waits of one lock."""
 
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import datetime
 from typing import Any
 
 import click
 
 from raftlock.audit.query.filter import Cost, RowFilter
+from raftlock.audit.query.key_history import DELETED, REVOKED, KeyLife, key_lives
 from raftlock.audit.query.lock_history import (
     CANCELLED,
     DEADLOCK,
@@ -49,10 +50,22 @@ _WAITED = {
     GIVEN_UP: "replaced by a later acquire from the same client",
     UNKNOWN: "the reason is not recorded",
 }
+_KEY_ENDS = {
+    DELETED: "deleted",
+    REVOKED: "its lease was revoked",
+    EXPIRED: "its lease expired",
+    UNKNOWN: _HELD[UNKNOWN],
+}
 
 
 @click.command()
 @click.argument("resource", metavar="NAME", type=Text())
+@click.option(
+    "--etcd",
+    "of_keys",
+    is_flag=True,
+    help="Show the etcd key NAME and the keys under NAME/, instead of the lock.",
+)
 @source_options
 @times_options
 @click.option(
@@ -66,6 +79,7 @@ _WAITED = {
 @click.option("--json", "form", flag_value="json", help="The same as --format json.")
 def history(
     resource: str,
+    of_keys: bool,
     since: str | None,
     until: str | None,
     form: str,
@@ -82,6 +96,7 @@ def history(
     \b
     Examples:
       raftlock history order:7
+      raftlock history --etcd /service/pg/leader
       raftlock history order:7 --from s3://locks-audit/prod --since 7d --json
 
     \b
@@ -93,11 +108,13 @@ def history(
       69  the object store or all nodes are unreachable
     """
     began, ended = span(since, until)
-    question = RowFilter(resource=resource, since=began, until=ended)
+    named = RowFilter(prefix=resource) if of_keys else RowFilter(resource=resource)
+    question = replace(named, since=began, until=ended)
     sources = open_sources(flags)
     cost, count = Cost(), 0
     with reading(f"reading the history of {resource!r}", cost) as update_progress:
-        for episode in LockHistory().tell(sources.rows(question, cost)):
+        rows = sources.rows(question, cost)
+        for episode in key_lives(resource, rows) if of_keys else LockHistory().tell(rows):
             update_progress()
             if form == "json":
                 head = "[\n" if not count else ",\n"
@@ -121,15 +138,17 @@ def history(
             message += (
                 "; it may have been acquired earlier and held throughout: try without --since"
             )
+        if not of_keys and began is None:
+            message += "; for a lock of an etcd client, add --etcd"
         if not sources.nodes:
             message += "; to include records that are not shipped yet, add --endpoints"
         warn(message)
         click.get_current_context().exit(EXIT_NOT_HELD)
 
 
-def to_json(episode: Episode) -> dict[str, object]:
+def to_json(episode: Episode | KeyLife) -> dict[str, object]:
     """Return an episode's JSON form, without empty fields."""
-    kind = "held" if isinstance(episode, Holding) else "waited"
+    kind = "key" if isinstance(episode, KeyLife) else "waited"
     values = asdict(episode)
     if isinstance(episode, Holding):
         del values["taken_up"]
@@ -138,9 +157,31 @@ def to_json(episode: Episode) -> dict[str, object]:
     return {"what": kind, **{name: v for name, v in values.items() if v is not None and v != ""}}
 
 
-def in_words(episode: Episode) -> str:
+def in_words(episode: Episode | KeyLife) -> str:
     """Format an episode as one line."""
+    if isinstance(episode, KeyLife):
+        return printable(_key(episode))
     return printable(_holding(episode) if isinstance(episode, Holding) else _waiting(episode))
+
+
+def _key(life: KeyLife) -> str:
+    verb = "still exists" if life.end == OPEN else f"existed{_how_long(life.since, life.until)}"
+    parts = [f"{_clock(life.since)}  {life.key} {verb}"]
+    if life.end != OPEN:
+        parts.append(_KEY_ENDS[life.end])
+    if life.address:
+        parts.append(f"written by {' at '.join(filter(None, (life.principal, life.address)))}")
+    if not life.first_in_line:
+        parts.append("behind an older key throughout")
+    elif life.since and life.waited_until:
+        parts.append(
+            f"behind an older key for {duration(milliseconds(life.since, life.waited_until))}"
+        )
+    if life.writes > 1:
+        parts.append(counted(life.writes, "write"))
+    if life.lease:
+        parts.append(f"lease {life.lease}")
+    return "; ".join([*parts, f"create revision {life.create_revision}"])
 
 
 def _holding(holding: Holding) -> str:

@@ -38,7 +38,11 @@ def test_a_row_has_what_its_route_needs(op: Op) -> None:
     row = OPERATIONS[kind]
 
     assert (row.handler is not None) == (row.route in LOGGED)
-    assert (row.permission is None) == (row.route is Route.INTERNAL) == (op >= Op.EXPIRE_LOCK)
+    assert (
+        (row.permission is None)
+        == (row.route is Route.INTERNAL)
+        == (Op.EXPIRE_LOCK <= op < Op.WRITE_KEYS)
+    )
     assert set(row.audit.split()) <= set(dir(kind))
     assert not row.in_session or "session" in kind.__struct_fields__
     assert row.since in VERSIONS
@@ -53,6 +57,12 @@ def test_each_version_has_the_commands_that_it_was_released_with() -> None:
         {ChangeSetting},
         {ShortenRecoveryWait},
     )
+    assert {kind.code for kind in VERSIONS[9].handlers.keys() ^ eighth} == {
+        Op.WRITE_KEYS,
+        Op.COMPACT_KEYS,
+        Op.GRANT_LEASE,
+        Op.REVOKE_LEASE,
+    }
     assert eighth ^ seventh == {AcquireClaims, ChangeMetadata, EndDeadlock}
 
 

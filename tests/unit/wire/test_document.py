@@ -59,8 +59,8 @@ INTERNAL = {
     "TURN_SHARE",
     "WAITING_SIZE_MAX",
     "WRITE_BUFFER_PAUSE_SIZE",
-    # HTTP's are in docs/http.md: its callers do not speak this protocol.
-    *(name for name in vars(limits) if name.startswith("HTTP_")),
+    # These are in docs/http.md and docs/etcd.md: their callers do not speak this protocol.
+    *(name for name in vars(limits) if name.startswith(("HTTP_", "KEY_", "KEYS_"))),
 }
 """Limits that no client of the protocol meets. A new limit is either in the document or here."""
 RESERVED = {"UNAUTHENTICATED"}

@@ -9,6 +9,7 @@ from raftlock_wire.codec import pack
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index, Term
 from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
 from raftlock_wire.status import Status
 from tests.unit.audit.kit import records
 from tests.unit.locks.kit import ADDRESS, Log
@@ -33,7 +34,7 @@ def did(log: Log, op: Op, *fields: Any, everything: bool = False) -> list[dict[s
 def of_entry(log: Log, *groups: tuple[Any, ...]) -> list[dict[str, Any]]:
     """Apply an entry and return its rows."""
     log.entry(*groups)
-    entry = Entry(Index(log.index), Term(1), EntryKind.BATCH, 0, 0, pack(groups))
+    entry = Entry(Index(log.index), Term(1), EntryKind.BATCH, 0, 0, pack_own(groups))
     results = encode_results(log.last)
     rows = list(rows_of(Record(entry, results)))
     assert {row["operation"] for row in rows} <= set(OPERATIONS)
@@ -48,9 +49,10 @@ def acquire(log: Log, session: int, n: int, *, wait_ms: int = 0) -> list[dict[st
 def test_every_operation_has_a_name_to_ask_for() -> None:
     """What commands are called, what they cause, and the counts; timers that did nothing are on a disk alone."""
     assert OPERATIONS == (
-        "acquire", "add_member", "cancel", "change_metadata", "change_setting", "change_ttl", "close_session", "deadlock", "end", "expire", "force_release", "genesis",
-        "membership", "new_life", "offer", "open_session", "promote_member", "refusals", "release", "remove_member", "renew", "renewals", "session_end", "set_settings", "set_version",
-        "shorten_recovery_wait", "timeout", "wait_end",
+        "acquire", "add_member", "cancel", "change_metadata", "change_setting", "change_ttl", "close_session", "compact_keys", "deadlock",
+        "delete", "end", "expire", "force_release", "genesis", "grant_lease", "lease_end", "membership", "new_life", "offer", "open_session",
+        "promote_member", "put", "refusals", "release", "remove_member", "renew", "renewals", "revoke_lease", "session_end", "set_settings",
+        "set_version", "shorten_recovery_wait", "timeout", "wait_end", "write_keys",
     )  # fmt: skip
     assert TIMERS == (
         "end_deadlock", "expire_lock", "expire_session", "sweep_resource", "sweep_session", "wait_timeout",

@@ -294,7 +294,7 @@ def test_a_snapshot_of_another_format_is_refused() -> None:
     head = unpack(chunks_of(full_table())[0])
 
     with pytest.raises(InvariantViolation, match="known format"):
-        LockTable.loader().feed(pack((HEAD, 5, *head[2:])))
+        LockTable.loader().feed(pack((HEAD, 99, *head[2:])))
 
 
 def test_a_later_builds_snapshot_is_refused_for_its_version() -> None:
@@ -303,7 +303,7 @@ def test_a_later_builds_snapshot_is_refused_for_its_version() -> None:
     rest[3] = max(LockTable().versions) + 1
 
     with pytest.raises(UnknownVersion, match="start a build that supports it"):
-        LockTable.loader().feed(pack((HEAD, 5, *rest)))
+        LockTable.loader().feed(pack((HEAD, 99, *rest)))
 
 
 @pytest.mark.parametrize(
