@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -71,6 +72,13 @@ def read_config(config_file: Path | None, flags: dict[str, Any]) -> ServerConfig
         else:
             where = f"{error.field}{_flag_or_variable(error.field)}"
         raise click.UsageError(f"{where}: {error.problem}") from error
+
+
+def need_etcd_extra(asked_by: str) -> None:
+    """Raise UsageError with installation advice unless the etcd gateway's libraries are available."""
+    # Looking for a submodule raises if its parent is missing.
+    if not all(map(find_spec, ("ngh2", "google", "google.protobuf"))):
+        raise click.UsageError(f"{asked_by} needs ngh2 and protobuf: pip install 'raftlock[etcd]'")
 
 
 def _flag_or_variable(field: str) -> str:

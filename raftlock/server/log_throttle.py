@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from raftlock.telemetry import logs
 
-log = logging.getLogger("raftlock.node")
+NODE_LOG = logging.getLogger("raftlock.node")
 
 LINES_MAX = 10
 WINDOW_S = 1.0
@@ -17,7 +17,10 @@ REPEAT_AFTER_S = 60.0
 class LogThrottle:
     """Logs at most `LINES_MAX` lines a second per event. Event names come from the code, so their number is bounded."""
 
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, clock: Callable[[], float] = time.monotonic, *, log: logging.Logger = NODE_LOG
+    ) -> None:
+        self._log = log
         self._clock = clock
         self._windows: dict[str, tuple[float, int]] = {}
         """Per event: when its window began, and the lines logged in it."""
@@ -38,7 +41,7 @@ class LogThrottle:
         self._windows[event] = (began_s, count + 1)
         left_out = self._suppressed.pop(event, 0)
         extra: dict[str, object] = {"left_out": left_out} if left_out else {}
-        logs.notice(log, event, {**known, **extra}, level=logging.WARNING)
+        logs.notice(self._log, event, {**known, **extra}, level=logging.WARNING)
 
     def _is_repeat(self, event: str, fields: dict[str, str], now_s: float) -> bool:
         # Ignore the port, which changes with every reconnect.

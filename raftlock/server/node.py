@@ -26,10 +26,11 @@ from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.reload import Reloader
 from raftlock.server.data_dir import DataDir
 from raftlock.server.election_log import WINDOW_S, Elections
+from raftlock.server.etcd.supervisor import GatewaySupervisor
 from raftlock.server.log_throttle import LogThrottle
 from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.net.client_listener import ClientListener
-from raftlock.server.net.listening import listen
+from raftlock.server.net.listening import check_free, listen
 from raftlock.server.net.peer_listener import PeerListener
 from raftlock.server.net.peers import Peers
 from raftlock.server.runtime import gc_policy
@@ -40,6 +41,7 @@ from raftlock.server.runtime.timer import TurnTimer
 from raftlock.server.samples import node_samples
 from raftlock.telemetry import logs
 from raftlock.telemetry.exposition import Samples
+from raftlock.transport.client_connection import GatewayConnection
 from raftlock.transport.connections import Connection
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
@@ -87,11 +89,15 @@ class Node:
         self.shipping: ShipperSupervisor | None = None
         if config.audit_tier:
             self.shipping = ShipperSupervisor(shipper_command(config), ShippedFile(config))
+        self.gateway: GatewaySupervisor | None = None
+        """The etcd gateway, once a node with `etcd_address` has a cluster."""
 
     # Lifecycle
 
     async def run(self) -> None:
         """Serve until `stop` or `fail` is called, and raise the error given to `fail`."""
+        if self._config.etcd_address:
+            await check_free("etcd_address", *self._config.listeners["etcd_address"])
         peer_server = await listen(
             "peer_address",
             *self._config.listeners["peer_address"],
@@ -116,6 +122,7 @@ class Node:
                 client=self._config.client_address,
                 peer=self._config.peer_address,
                 http=self._config.http_address if self._http is not None else "off",
+                etcd=self._config.etcd_address or "off",
                 tls="on" if self._config.tls_cert else "off",
             )
             if ports := open_ports(self._config):
@@ -131,6 +138,8 @@ class Node:
             peer_server.close()
             self.reloader.stop()
             self.meter.stop()
+            if self.gateway is not None:
+                self.gateway.close()
             if self.shipping is not None:
                 self.shipping.stop()
             if self._http is not None:
@@ -161,6 +170,14 @@ class Node:
         self.audit_threads.start()
         if self.shipping is not None:
             self.shipping.start()
+        if self._config.etcd_address:
+            self.gateway = GatewaySupervisor(
+                self._config,
+                cluster_id=self.cluster_id,
+                incoming=self._client_listener.from_gateway,
+            )
+            self._list_gateways()
+            self.gateway.start()
         self._peers.follow()
         gc_policy.begin(self._loop)
         self.meter.watch(self._loop)
@@ -194,6 +211,8 @@ class Node:
                     await asyncio.sleep(0.01)
             if self._http is not None:
                 await self._http.withdraw()
+            if self.gateway is not None:
+                await self.gateway.withdraw()
             replica.stop()
             self._turn()
         for connection in list(self._connections.values()):
@@ -235,6 +254,7 @@ class Node:
         self._peers.follow()
         if self._replica.raft.membership is not self._membership:
             self._check_advertised(self._replica.raft.membership)
+            self._list_gateways()
         if self._replica.raft.leader_id == NO_NODE and not self._replica.removal.known:
             self._warn_if_leaderless()
         if self.shipping is not None:
@@ -298,6 +318,10 @@ class Node:
             for mismatch in mismatches(self._config, member):
                 logs.event(log, "address_differs", level=logging.WARNING, **mismatch._asdict())
 
+    def _list_gateways(self) -> None:
+        if self.gateway is not None and self._replica is not None:
+            self.gateway.list_members(self._replica.raft.membership, self._peers.etcd_addresses)
+
     def _count_elections(self, term: int, leader: int) -> None:
         times = self._elections.led(time.monotonic(), term=term, leader=leader)
         if times:
@@ -340,6 +364,11 @@ class Node:
         """Return whether the node is shutting down and refuses new clients."""
         return self._stopping
 
+    @property
+    def gateway_is_down(self) -> bool:
+        """Return whether the node should serve etcd's clients, and does not."""
+        return self.gateway is not None and not self.gateway.serving
+
     def attach(self, port: ClientPort) -> str:
         """Admit a client. Return the reason for refusing it, or ""."""
         _, why = self.refusal()
@@ -349,7 +378,9 @@ class Node:
         self._next_conn_id += 1
         self._connections[port.tag] = port
         self._count(port, 1)
-        self._replica.client_opened(port.tag, port.address, port.principal)
+        self._replica.client_opened(
+            port.tag, port.address, port.principal, gateway=isinstance(port, GatewayConnection)
+        )
         return ""
 
     def _count(self, port: ClientPort, change: int) -> None:
@@ -430,6 +461,7 @@ class Node:
         """Tell the replica that a peer is connected, and the highest state machine version that it supports."""
         if self._replica is not None:
             self._replica.link_made(peer, version_max)
+            self._list_gateways()
             self.wake()
 
     def greeted(self, peer: NodeId, *, removed: bool) -> None:

@@ -71,3 +71,17 @@ class ClientConnection(Connection):
             self._frame_timer.cancel()
         self._partial = bytearray()
         super().connection_lost(exc)
+
+
+class GatewayConnection(ClientConnection):
+    """A Unix socket from the node's own gateway process, which has stated the client that it stands for."""
+
+    def __init__(
+        self, handler: ClientHandler, *, closer: Closer, address: str, principal: str
+    ) -> None:
+        super().__init__(handler, closer=closer)
+        self.address = address
+        self.principal = principal
+
+    def set_up(self, transport: asyncio.BaseTransport) -> None:
+        """Do nothing: there are no TCP options, and the client is known."""

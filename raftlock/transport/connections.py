@@ -165,7 +165,7 @@ class Connection(FramedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Configure the socket and notify the handler."""
-        tune(transport, silence_ms=self._silence_ms)
+        self.set_up(transport)
         if self._send_buffer_size:
             sock = transport.get_extra_info("socket")
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, self._send_buffer_size)
@@ -177,9 +177,13 @@ class Connection(FramedProtocol):
             # connection.
             transport.set_read_buffer_limits(high=self._read_size_max)  # type: ignore[attr-defined]
         self._transport = transport
+        self._handler.connected(self)
+
+    def set_up(self, transport: asyncio.BaseTransport) -> None:
+        """Set the TCP options, and find out who the other side is."""
+        tune(transport, silence_ms=self._silence_ms)
         self.address = address_text(transport)
         self.principal = shown_name(transport)
-        self._handler.connected(self)
 
     def given_up(self) -> None:
         """Report the connection as lost, after the attempt to connect was abandoned.

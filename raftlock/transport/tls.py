@@ -54,13 +54,18 @@ def calling(ca: str, cert: str = "", key: str = "") -> ssl.SSLContext:
     return context
 
 
-def called(cert: str, key: str, *, callers: Iterable[str] = ()) -> ssl.SSLContext:
+def called(
+    cert: str, key: str, *, callers: Iterable[str] = (), alpn: Iterable[str] = ()
+) -> ssl.SSLContext:
     """Return a server context. Raise BadPem.
 
     With `callers`, each client must present a certificate issued by a CA in one of these files.
+    `alpn` names the protocols that are offered, in order of preference.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _load_certificate(context, cert, key)
+    if alpn:
+        context.set_alpn_protocols(alpn)
     for ca in callers:
         _trust(context, ca)
         context.verify_mode = ssl.CERT_REQUIRED

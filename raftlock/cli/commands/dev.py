@@ -19,11 +19,13 @@ from raftlock.cli.connection_flags import given, tls_options, variable_of
 from raftlock.cli.output import emit, fail
 from raftlock.cli.params import Integer, json_option
 from raftlock.cli.progress import Progress
+from raftlock.cli.server_flags import need_etcd_extra
 from raftlock.cli.signals import on_signal
 from raftlock.cli.supervise.child import die_with_parent
 from raftlock.cli.tls import tls
 from raftlock.client import NodeStatus, Unavailable
 from raftlock.client.async_client import fetch_status
+from raftlock.server.config.addresses import split_address
 from raftlock.server.config.load import config_from
 from raftlock.server.config.schema import SETTINGS, ConfigError
 from raftlock.server.config.user_paths import data_directory
@@ -108,8 +110,9 @@ def data_option(context: click.Context, option: click.Parameter, text: str) -> P
     metavar="PORT",
     default=7401,
     show_default=True,
-    help="First client port. Peer ports start at PORT+10 and HTTP ports at PORT+20.",
+    help="First client port. Peer ports start at PORT+10, HTTP ports at PORT+20 and etcd ports at PORT+30.",
 )
+@click.option("--etcd", is_flag=True, help="Also serve the etcd API. Needs raftlock[etcd].")
 @click.option(
     "--audit-s3",
     "tier",
@@ -124,6 +127,7 @@ def dev(
     nodes: int,
     data: Path,
     base_port: int,
+    etcd: bool,
     tier: str | None,
     no_restart: bool,
     as_json: bool,
@@ -142,6 +146,7 @@ def dev(
     \b
     Examples:
       raftlock dev
+      raftlock dev --etcd
       raftlock dev --nodes 5 --data /tmp/raftlock --base-port 17401
 
     \b
@@ -149,6 +154,8 @@ def dev(
       0   stopped by a signal
       1   the cluster failed to start
     """
+    if etcd:
+        need_etcd_extra("--etcd")
     if tier:
         # Here, so that the other commands work where only the client is installed.
         from raftlock.cli.audit.sources.store import check_tier
@@ -161,7 +168,14 @@ def dev(
             os.environ[variable_of(name)] = value
     flags = timing_flags(timing)
     cluster = DevCluster(
-        nodes, data, base_port, restart=not no_restart, as_json=as_json, flags=flags, tls=tls()
+        nodes,
+        data,
+        base_port,
+        restart=not no_restart,
+        etcd=etcd,
+        as_json=as_json,
+        flags=flags,
+        tls=tls(),
     )
     try:
         data.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -181,6 +195,7 @@ class DevCluster:
         base_port: int,
         *,
         restart: bool,
+        etcd: bool = False,
         as_json: bool = False,
         flags: Sequence[str] = (),
         tls: ssl.SSLContext | None = None,
@@ -189,6 +204,7 @@ class DevCluster:
         self._data = data
         self._base_port = base_port
         self._restart = restart
+        self._etcd = etcd
         self._as_json = as_json
         self._flags = flags
         self._tls = tls
@@ -202,7 +218,8 @@ class DevCluster:
 
     def ports(self) -> list[int]:
         """Return every port that the nodes listen on."""
-        return [self._base_port + ten + node - 1 for ten in (0, 10, 20) for node in self._ids]
+        tens = (0, 10, 20, 30) if self._etcd else (0, 10, 20)
+        return [self._base_port + ten + node - 1 for ten in tens for node in self._ids]
 
     def client(self, node_id: int) -> str:
         """Return a node's client address."""
@@ -215,6 +232,10 @@ class DevCluster:
     def http(self, node_id: int) -> str:
         """Return a node's HTTP address."""
         return f"{HOST}:{self._base_port + 20 + node_id - 1}"
+
+    def etcd(self, node_id: int) -> str:
+        """Return a node's etcd address."""
+        return f"{HOST}:{self._base_port + 30 + node_id - 1}"
 
     async def run(self) -> int:
         """Run until a signal. Return the exit code."""
@@ -245,6 +266,7 @@ class DevCluster:
                 "--client", self.client(node_id),
                 "--peer", self.peer(node_id),
                 "--http", self.http(node_id),
+                *(["--etcd", self.etcd(node_id)] if self._etcd else []),
                 *self._flags,
                 stdout=log_file,
                 stderr=log_file,
@@ -317,7 +339,12 @@ class DevCluster:
                     if s is not None and s.role == "leader" and s.healthy and self._is_ours(s)
                 ]
                 now_s = asyncio.get_running_loop().time()
-                if leaders:
+                if leaders and not self._ready and (silent := await self._without_gateway()):
+                    progress.detail = f"the etcd gateway of node {silent} is starting"
+                    if now_s > deadline:
+                        log = self._data / f"node-{silent}.log"
+                        fail(f"the etcd gateway of node {silent} did not start; its log: {log}")
+                elif leaders:
                     until_ready.close()
                     self._leads(max(leaders, key=lambda s: s.term))
                 elif not self._ready:
@@ -349,9 +376,25 @@ class DevCluster:
             endpoints = [self.client(node_id) for node_id in self._ids]
             scheme = "http" if self._tls is None else "https"
             pages = [f"{scheme}://{self.http(node_id)}" for node_id in self._ids]
+            etcd = {"etcd": [self.etcd(node_id) for node_id in self._ids]} if self._etcd else {}
             if not self._as_json:
                 self._report("http: " + " ".join(pages))
-            self._report("cluster ready: " + ",".join(endpoints), endpoints=endpoints, http=pages)
+                if etcd:
+                    self._report("etcd: " + ",".join(etcd["etcd"]))
+            text = "cluster ready: " + ",".join(endpoints)
+            self._report(text, endpoints=endpoints, http=pages, **etcd)
+
+    async def _without_gateway(self) -> int:
+        """Return a node whose etcd gateway does not accept connections yet, or 0."""
+        for node_id in self._ids if self._etcd else ():
+            try:
+                async with asyncio.timeout(1.0):
+                    host, port = split_address(self.etcd(node_id))
+                    _, writer = await asyncio.open_connection(host, port, ssl=self._tls)
+            except OSError:
+                return node_id
+            writer.transport.abort()
+        return 0
 
     async def _ask(self, node_id: int) -> NodeStatus | None:
         try:

@@ -14,7 +14,7 @@ from raftlock.cli.lazy import Group
 from raftlock.cli.output import EXIT_ERROR, emit, fail, warn
 from raftlock.cli.params import Duration, json_option
 from raftlock.cli.progress import Progress
-from raftlock.cli.server_flags import read_config, settings_options
+from raftlock.cli.server_flags import need_etcd_extra, read_config, settings_options
 from raftlock.cli.tls import tls
 from raftlock.server.config.access_file import read_access
 from raftlock.server.config.addresses import split_advertised
@@ -67,7 +67,9 @@ def server(config_file: Path | None, **flags: Any) -> None:
 
 
 def check_start(config: ServerConfig) -> None:
-    """Raise UsageError for an unusable TLS or access file, or an unauthenticated public port."""
+    """Raise UsageError for a missing extra, an unusable TLS or access file, or an unauthenticated public port."""
+    if config.etcd_address:
+        need_etcd_extra("etcd_address")
     try:
         if config.tls_cert:
             Certificates(config)

@@ -24,6 +24,7 @@ def open_ports(config: ServerConfig) -> list[str]:
     authenticated = {
         "client_address": clients,
         "http_address": clients,
+        "etcd_address": clients,
         "peer_address": bool(config.tls_cert),
     }
     return [

@@ -26,6 +26,7 @@ class ServerConfig:
     http_address: str = "127.0.0.1:7421"
     http: str = "on"
     http_hosts: str = ""
+    etcd_address: str = ""
     metrics: str = "on"
     listen_host: str = ""
     tls_cert: str = ""
@@ -137,9 +138,10 @@ class ServerConfig:
     def listeners(self) -> dict[str, tuple[str, int]]:
         """Return the host and port that each open port binds to, by the name of its setting."""
         found = {}
-        for name in ("client_address", "peer_address"):
-            host, port = split_address(getattr(self, name))
-            found[name] = (self.listen_host.strip("[]") or host, port)
+        for name in ("client_address", "peer_address", "etcd_address"):
+            if address := getattr(self, name):
+                host, port = split_address(address)
+                found[name] = (self.listen_host.strip("[]") or host, port)
         if self.http == "on":
             found["http_address"] = split_address(self.http_address)
         return found
@@ -147,8 +149,8 @@ class ServerConfig:
     @property
     def own_hosts(self) -> list[str]:
         """Return the hosts in this node's own addresses."""
-        addresses = (self.client_address, self.peer_address, self.http_address)
-        return [*(address.rpartition(":")[0] for address in addresses), self.listen_host]
+        addresses = (self.client_address, self.peer_address, self.http_address, self.etcd_address)
+        return [*(address.rpartition(":")[0] for address in addresses if address), self.listen_host]
 
     @property
     def http_host_patterns(self) -> list[str]:

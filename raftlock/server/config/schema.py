@@ -105,7 +105,7 @@ class Setting:
             raise ConfigError(self.name, f"{_show(value)} is not {self.allowed}")
         elif not isinstance(value, str):
             raise ConfigError(self.name, f"{_show(value)} is not text")
-        elif self.address:
+        elif self.address and value != self.default:
             check_address(self.name, value, advertised=self.advertised)
 
 
@@ -166,6 +166,16 @@ SETTINGS = (
         "separated by commas, such as locks.example.com or *.example.com.",
     ),
     Setting(
+        name="etcd_address",
+        flag="--etcd",
+        kind=str,
+        address=True,
+        advertised=True,
+        default="",
+        doc="The address that etcd clients connect to. The node listens on it and advertises it in "
+        "etcd's member list. Without it, the etcd API is off.",
+    ),
+    Setting(
         name="metrics",
         kind=str,
         choices=ON_OFF,
@@ -176,8 +186,8 @@ SETTINGS = (
         name="listen_host",
         kind=str,
         default="",
-        doc="Bind the client and peer ports to this host instead of the advertised ones; 0.0.0.0 "
-        "means all interfaces. It does not affect the HTTP port.",
+        doc="Bind the client, peer and etcd ports to this host instead of the advertised ones; "
+        "0.0.0.0 means all interfaces. It does not affect the HTTP port.",
     ),
     Setting(
         name="tls_cert",

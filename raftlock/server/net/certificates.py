@@ -4,16 +4,18 @@ import logging
 import math
 import ssl
 import time
-from collections.abc import Callable
-from typing import NamedTuple
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.schema import ConfigError
 from raftlock.server.config.watched_files import WatchedFiles
+from raftlock.server.log_throttle import NODE_LOG
 from raftlock.telemetry import logs
 from raftlock.transport.tls import BadPem, called, calling, earliest_expiry
 
-log = logging.getLogger("raftlock.node")
+if TYPE_CHECKING:
+    from raftlock.gateways.etcd.order import Order
 
 FIELDS = ("tls_cert", "tls_key", "tls_ca", "tls_client_ca")
 SOON_S = 14 * 86_400.0
@@ -33,9 +35,16 @@ class Certificates:
     """Provides the current TLS contexts, or None without TLS. Thread-safe; ask again for every connection."""
 
     def __init__(
-        self, config: ServerConfig, *, clock: Callable[[], float] = time.monotonic
+        self,
+        config: ServerConfig | Order,
+        *,
+        clock: Callable[[], float] = time.monotonic,
+        alpn: Sequence[str] = (),
+        log: logging.Logger = NODE_LOG,
     ) -> None:
-        """Read the files, or raise a ConfigError that names the setting at fault."""
+        """Read the files, or raise a ConfigError that names the setting at fault. `alpn` is offered to clients."""
+        self._alpn = alpn
+        self._log = log
         self._files = {name: getattr(config, name) for name in FIELDS if getattr(config, name)}
         self._watched = WatchedFiles(self._files.values(), clock=clock)
         self._clock = clock
@@ -45,7 +54,7 @@ class Certificates:
         self._contexts = self._read()
 
     def for_clients(self) -> ssl.SSLContext | None:
-        """Return the server context of the client and HTTP ports."""
+        """Return the server context of the client, HTTP and etcd ports."""
         return self._contexts.for_clients
 
     def for_members(self) -> ssl.SSLContext | None:
@@ -63,17 +72,21 @@ class Certificates:
 
     def read_again(self) -> None:
         """Reload the files if they have changed, and warn once a day of certificates that expire soon."""
+        self.reload()
+        self._warn()
+
+    def reload(self) -> None:
+        """Reload the files if they have changed."""
         if self._watched.changed():
             try:
                 self._contexts = self._read()
             except (ConfigError, OSError) as error:
                 # Perhaps only half of a new pair is written. Keep the old one, and retry at the next check.
-                logs.event(log, "tls_unreadable", level=logging.WARNING, why=str(error))
+                logs.event(self._log, "tls_unreadable", level=logging.WARNING, why=str(error))
             else:
                 self._watched.mark_in_use()
-                logs.event(log, "tls_read_again", files=" ".join(self._files.values()))
+                logs.event(self._log, "tls_read_again", files=" ".join(self._files.values()))
                 self._warn_at_s = self._clock()
-        self._warn()
 
     def soon(self) -> dict[str, int]:
         """Return the days left for each setting whose certificate expires soon: 0 or less if it has expired."""
@@ -90,7 +103,11 @@ class Certificates:
             self._warn_at_s = now_s + WARN_EVERY_S
             for name, days in self.soon().items():
                 logs.event(
-                    log, "tls_expires", level=logging.WARNING, file=self._files[name], days=days
+                    self._log,
+                    "tls_expires",
+                    level=logging.WARNING,
+                    file=self._files[name],
+                    days=days,
                 )
 
     def _read(self) -> Contexts:
@@ -101,7 +118,7 @@ class Certificates:
         try:
             contexts = Contexts(
                 # Members may act as clients: a node's health check presents the node's own certificate.
-                called(cert, key, callers=(client_ca, ca) if client_ca else ()),
+                called(cert, key, callers=(client_ca, ca) if client_ca else (), alpn=self._alpn),
                 called(cert, key, callers=(ca,)),
                 calling(ca, cert, key),
             )

@@ -1,14 +1,15 @@
-"""Accepts or refuses connections to the client port, and passes their frames to the node."""
+"""Accepts or refuses connections from clients and from the etcd gateway, and passes their frames to the node."""
 
 import asyncio
 from typing import Protocol
 
+from raftlock.gateways.etcd.order import Identity
 from raftlock.gateways.ports import LocalNode
 from raftlock.replica.admission.connections import goodbye
 from raftlock.replica.replica import Replica
 from raftlock.server.meter import Meter
 from raftlock.server.runtime.rlimit import Descriptors
-from raftlock.transport.client_connection import ClientConnection
+from raftlock.transport.client_connection import ClientConnection, GatewayConnection
 from raftlock.transport.connections import Closer, Connection
 from raftlock.transport.frames import why_too_large
 from raftlock_wire import limits
@@ -45,6 +46,12 @@ class ClientListener:
     def incoming(self) -> Connection:
         """Create the protocol for a new connection."""
         return ClientConnection(self, closer=self._closer)
+
+    def from_gateway(self, identity: Identity) -> Connection:
+        """Create the protocol for a new connection from the etcd gateway."""
+        return GatewayConnection(
+            self, closer=self._closer, address=identity.address, principal=identity.principal
+        )
 
     def tls_failed(self, address: str, why: str) -> None:
         """Report a failed TLS handshake."""

@@ -44,3 +44,11 @@ async def listen(
         message = error.strerror or str(error)
         why = os.strerror(error.errno) if error.errno and error.errno > 0 else message
         raise OSError(f"{field}: cannot listen on {host}:{port}: {why}") from error
+
+
+async def check_free(field: str, host: str, port: int) -> None:
+    """Raise an OSError like `listen` unless another process could listen at this address."""
+    listener = await listen(
+        field, host, port, asyncio.Protocol, tls=lambda: None, refused=lambda _address, _why: None
+    )
+    listener.close()

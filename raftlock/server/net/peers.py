@@ -93,6 +93,8 @@ class Peers:
         """The incarnations of peers with an inbound connection."""
         self._replaced_at: dict[NodeId, deque[float]] = {}
         """When each peer recently replaced an inbound connection that was still open."""
+        self.etcd_addresses: dict[NodeId, str] = {}
+        """Each member's `etcd_address` as of its last answer to a hello. It is kept while the member is down."""
 
     # Membership
 
@@ -123,6 +125,8 @@ class Peers:
         self._tries_moved &= wanted.keys()
         earlier, self._members = self._members, wanted
         for peer, member in earlier.items():
+            if peer not in wanted or member.incarnation != wanted[peer].incarnation:
+                self.etcd_addresses.pop(peer, None)
             if peer not in wanted:
                 self._links.pop(peer).end()
             elif member.incarnation != wanted[peer].incarnation and peer in self._out:

@@ -8,6 +8,8 @@ from raftlock_wire import limits
 
 FILES_OWN = 384
 """Descriptors that clients may not use, kept for the log, snapshots, the audit and the peer port."""
+GATEWAY_FILES_OWN = 64
+"""The same in the etcd gateway's process, for its event loop and certificate files."""
 RESERVE = 128
 """Descriptors that each of the client port and HTTP keeps, whatever the other uses. No long poll may use HTTP's."""
 SHARED_MIN = 16
@@ -68,6 +70,13 @@ def file_limit() -> int:
 def handshakes_max(files: int) -> int:
     """Return the limit on concurrent TLS handshakes per port. Even a silent one uses a descriptor."""
     return max(1, min(limits.TLS_HANDSHAKES_MAX, files // 16))
+
+
+def gateway_connections_max(*, to_node: int, tls: bool) -> int:
+    """Return how many clients fit into the etcd gateway's process, beside at most `to_node` connections to its node."""
+    files = file_limit()
+    left = files - GATEWAY_FILES_OWN - (handshakes_max(files) if tls else 0)
+    return max(SHARED_MIN, left - min(to_node, left // 2))
 
 
 def raise_file_limit(*, tls: bool) -> None:
