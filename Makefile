@@ -9,7 +9,7 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled compiled-test compiled-proof compiled-bench cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd docs image docker-cluster docker-test compose-test clean
+.PHONY: help setup compiled compiled-test compiled-proof compiled-bench cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd go docs image docker-cluster docker-test compose-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -114,6 +114,13 @@ bench: $(STAMP) ## Measure the throughput of a temporary local cluster
 
 etcd: $(STAMP) ## Put Debian's etcd 3.5 into .venv, for `bench compare` (needs apt)
 	@bench/peers/get-etcd $(BIN)
+
+GO := $(VENV)/go/go
+
+$(GO): | $(RUN_STAMP)
+	@tests/etcd/clients/get-go $(@D)
+
+go: $(GO) ## Put Go and etcd's Go client into .venv/go (needs apt and micromamba; 1.2 GB)
 
 docs: $(STAMP) ## Build the documentation as a site, into .site/
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --config-file docs/site/mkdocs.yml
