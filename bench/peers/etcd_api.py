@@ -1,4 +1,4 @@
-"""The part of etcd's gRPC API that the comparison needs, as raw protobuf.
+"""The part of etcd's gRPC API that the comparison needs.
 
 Acquire puts a key with a lease if it does not exist. Release deletes it if it is still the same
 grant. The revision serves as the fencing token.
@@ -11,7 +11,7 @@ from typing import Any
 import grpc  # type: ignore[import-untyped]
 
 from bench.harness.servers import Refused
-from bench.peers.protobuf import chunk, fields, number
+from raftlock.gateways.etcd.proto import etcd_pb2 as pb
 
 CALL_TIMEOUT_S = 10.0
 LEASE_S = 300
@@ -19,31 +19,19 @@ LEASE_S = 300
 
 def acquire_request(key: bytes, lease: int) -> bytes:
     """Return a Txn: if the key's create revision is 0, put it with the lease."""
-    compare = chunk(1, number(2, 1) + chunk(3, key) + number(5, 0))
-    put = chunk(2, chunk(2, chunk(1, key) + chunk(2, b"bench") + number(3, lease)))
-    return compare + put
+    put = pb.PutRequest(key=key, value=b"bench", lease=lease)
+    return _if_created_at(key, 0, pb.RequestOp(request_put=put))
 
 
 def release_request(key: bytes, revision: int) -> bytes:
     """Return a Txn: if the key's create revision is this grant's, delete it."""
-    compare = chunk(1, number(2, 1) + chunk(3, key) + number(5, revision))
-    return compare + chunk(2, chunk(3, chunk(1, key)))
+    delete = pb.DeleteRangeRequest(key=key)
+    return _if_created_at(key, revision, pb.RequestOp(request_delete_range=delete))
 
 
-def outcome(response: bytes) -> tuple[bool, int]:
-    """Return whether a Txn succeeded, and the revision after it."""
-    decoded = fields(response)
-    header = decoded.get(1, b"")
-    revision = fields(header).get(3, 0) if isinstance(header, bytes) else 0
-    return bool(decoded.get(2, 0)), revision if isinstance(revision, int) else 0
-
-
-def leads(status: bytes) -> bool | None:
-    """Return whether the node that answered a Status leads; None if it knows no leader."""
-    decoded = fields(status)
-    header, leader = decoded.get(1, b""), decoded.get(4, 0)
-    member = fields(header).get(2, 0) if isinstance(header, bytes) else 0
-    return member == leader if leader else None
+def _if_created_at(key: bytes, revision: int, then: pb.RequestOp) -> bytes:
+    compare = pb.Compare(target=pb.Compare.CREATE, key=key, create_revision=revision)
+    return pb.TxnRequest(compare=[compare], success=[then]).SerializeToString()
 
 
 @contextlib.contextmanager
@@ -80,28 +68,30 @@ class Client:
     async def txn(self, request: bytes, timeout_s: float = CALL_TIMEOUT_S) -> int:
         """Return the revision after a transaction. Raise Refused unless its condition held."""
         with _refusals():
-            succeeded, revision = outcome(await self._txn(request, timeout=timeout_s))
-        if not succeeded:
+            answer = pb.TxnResponse.FromString(await self._txn(request, timeout=timeout_s))
+        if not answer.succeeded:
             raise Refused("not succeeded")
-        return revision
+        return answer.header.revision
 
     async def role(self) -> bool | None:
+        """Return whether the node leads; None if it knows no leader."""
         with _refusals():
-            return leads(await self._status(b"", timeout=1.0))
+            status = pb.StatusResponse.FromString(await self._status(b"", timeout=1.0))
+        return status.header.member_id == status.leader if status.leader else None
 
     async def lease(self) -> int:
+        request = pb.LeaseGrantRequest(TTL=LEASE_S).SerializeToString()
         with _refusals():
-            return int(fields(await self._grant(number(1, LEASE_S), timeout=CALL_TIMEOUT_S))[2])
+            answer = await self._grant(request, timeout=CALL_TIMEOUT_S)
+        return pb.LeaseGrantResponse.FromString(answer).ID
 
     async def aclose(self) -> None:
         await self.channel.close()
 
     async def lock(self, name: bytes, lease: int) -> bytes:
         """Wait for a lock, and return the key that represents it."""
-        answer = await self._lock(chunk(1, name) + number(2, lease))
-        key = fields(answer)[2]
-        assert isinstance(key, bytes)
-        return key
+        answer = await self._lock(pb.LockRequest(name=name, lease=lease).SerializeToString())
+        return pb.LockResponse.FromString(answer).key
 
     async def unlock(self, key: bytes) -> None:
-        await self._unlock(chunk(1, key), timeout=CALL_TIMEOUT_S)
+        await self._unlock(pb.UnlockRequest(key=key).SerializeToString(), timeout=CALL_TIMEOUT_S)

@@ -17,8 +17,7 @@ from bench.__main__ import main
 from bench.commands import compare
 from bench.loads.closed_loop import result_of
 from bench.peers import selection, warm_up
-from bench.peers.etcd_api import acquire_request, outcome, release_request
-from bench.peers.protobuf import chunk, number
+from bench.peers.etcd_api import acquire_request, release_request
 from bench.peers.zookeeper_session import Request, Session
 from bench.stats.ratios import entry
 from raftlock.loadgen.load import Tally
@@ -96,12 +95,6 @@ def test_etcd_requests_are_the_bytes_of_its_schema() -> None:
     compare, put = "0a0710011a016b2800", "120e120c0a016b120562656e63681805"
     assert acquire_request(b"k", 5).hex() == compare + put
     assert release_request(b"k", 300).hex() == "0a0810011a016b28ac0212051a030a016b"
-
-
-def test_etcd_outcome_reads_header_and_success() -> None:
-    header = chunk(1, number(1, 1 << 63) + number(3, 77))
-
-    assert [outcome(header + number(2, 1)), outcome(header)] == [(True, 77), (False, 77)]
 
 
 def reply(error: int, body: bytes = b"") -> bytes:
