@@ -29,7 +29,7 @@ SLOTS = 5
 
 def claim_log(seed, length, *, upgrade_at=2):
     """Return a log that moves from version 7 to the newest with the entry `upgrade_at`."""
-    author = _Author(random.Random(seed))
+    author = Author(random.Random(seed))
     log = [author.entry(1, (Op.GENESIS, FIRST_TOKEN, 5_000), (Op.SET_VERSION, 7))]
     for index in range(2, length + 1):
         fixed = [(Op.SET_VERSION, max(VERSIONS))] if index == upgrade_at else []
@@ -37,7 +37,9 @@ def claim_log(seed, length, *, upgrade_at=2):
     return log
 
 
-class _Author:
+class Author:
+    """Draws one command after another, and applies each to its own model."""
+
     def __init__(self, rng):
         self.rng = rng
         self.model = Model(steps_max=limits.STEPS_PER_COMMAND_MAX)

@@ -125,11 +125,15 @@ def test_sweeps_serve_every_queue(seed):
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_snapshots_and_reloads_change_no_result(seed):
+    with bounded_log(seed, 200) as log:
+        check_snapshots_and_reloads(log, random.Random(seed))
+
+
+def check_snapshots_and_reloads(log, rng):
     """Full and incremental snapshots hold the state at their index, although commands go on."""
-    rng, idle, saving = random.Random(seed), LockTable(), LockTable()
+    idle, saving = LockTable(), LockTable()
     file, expected, found = [], [], []
     with (
-        bounded_log(seed, 200) as log,
         patch.multiple(dirty, LARGE_FROM=0, RECENT_MAX=rng.choice((1, 3, 100))),
         patch.object(chunks, "STEP_WORK", rng.choice((2, 500))),
     ):
@@ -137,6 +141,9 @@ def test_snapshots_and_reloads_change_no_result(seed):
             decoded = saving.apply(index, stamp_us, wall_us, saving.decode(pack_own(groups)))
 
             assert results(decoded) == results(idle.apply(index, stamp_us, wall_us, groups))
+            if saving.stream is None and len(found) < len(expected):
+                # A recovery has dropped the snapshot that was being saved.
+                file, expected = [], expected[:-1]
             if saving.stream is None and rng.random() < 0.2:
                 file = file if saving.changes and rng.random() < 0.8 else []
                 saving.begin_snapshot(increment=bool(file))

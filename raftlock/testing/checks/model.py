@@ -14,6 +14,7 @@ from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.model import Answer, Model, Request, State
 from raftlock_wire import limits
 from raftlock_wire.messages import Op
+from raftlock_wire.requests import KeyRequest
 from raftlock_wire.status import Status
 
 
@@ -40,6 +41,7 @@ class ModelChecks:
         self.principals: dict[int, str] = {}
         """The principal that acquired each token."""
         self.session_principals: dict[int, str] = {}
+        self._keys_compared: object = None
         self._indexes = [0]
         self._states = [State()]
 
@@ -50,7 +52,9 @@ class ModelChecks:
         commands = []
         for (principal, address, *requests), answers in zip(groups, applied.answers, strict=True):
             for typed_request, typed_answer in zip(requests, answers, strict=True):
-                request, answer = typed_request.fields(), plain(typed_answer)
+                is_about_keys = isinstance(typed_request, KeyRequest)
+                request = plain(typed_request) if is_about_keys else typed_request.fields()
+                answer = plain(typed_answer)
                 expected = model.command(request, principal, address)
                 if request[0] == Op.LOGGED_RENEW:
                     self.renewals[request[2], request[3]].append((self.index, expected))
@@ -62,6 +66,7 @@ class ModelChecks:
                 commands.append(Command(principal, address, request, expected))
         self._compare("events", list(map(plain, applied.events)), model.events)
         self._compare_transitions(applied)
+        self._compare("key events", list(map(plain, applied.key_events)), model.key_changes)
         self.events.update(model.events)
         if commands:
             self._compare_state(table)
@@ -89,12 +94,34 @@ class ModelChecks:
             (table.token, table.lock_count, table.waiter_count, table.session_count),
             (self.model.token, len(state.grants), len(state.waiters), len(state.sessions)),
         )
+        space, keys = table.keys, state.keys
+        self._compare(
+            "revision, floor, keys and leases",
+            (space.revision, space.ring.floor, len(space.by_key), len(space.lease_tokens)),
+            (keys.revision, keys.floor, len(keys.pairs), len(keys.leases)),
+        )
         if self.index % self._whole_every:
             return
+        self._compare_keys(table)
         self._compare("size", table.size, self.model.size)
         for resource in {name: None for grant in state.grants.values() for name in grant.names}:
             info = listing.get(table, resource)
             self._compare(resource, info and astuple(info), state.get(resource))
+
+    def _compare_keys(self, table: LockTable) -> None:
+        space, keys = table.keys, self.model.state.keys
+        # Records are never changed, so an equal list has been compared before.
+        found = (list(space.by_key.values()), space.ring.copy(), keys)
+        if found != self._keys_compared:
+            self._keys_compared = found
+            self._compare("keys", list(plain(found[0])), sorted(keys.pairs.values()))
+            self._compare("ring", plain(found[1]), keys.ring)
+        self._compare("size of the keys", space.size, keys.size)
+        for lease_id, expected in keys.leases.items():
+            one = table.key_lease(lease_id)
+            terms = one and (one.token, one.ttl_ms, one.principal, one.rev, one.stamp_us)
+            self._compare(f"lease {lease_id}", terms, expected)
+            self._compare(f"keys of {lease_id}", space.keys_of(lease_id), keys.keys_of(lease_id))
 
     def _compare(self, what: object, found: object, expected: object) -> None:
         if expected != found:
@@ -113,5 +140,6 @@ class ModelChecks:
 def plain(value: Any) -> Any:
     """Return a record as a client decodes it, with tuples for all records and lists within it."""
     if isinstance(value, Struct):
-        value = astuple(value)
+        tag = value.__struct_config__.tag
+        value = astuple(value) if tag is None else (tag, *astuple(value))
     return tuple(map(plain, value)) if isinstance(value, tuple | list) else value

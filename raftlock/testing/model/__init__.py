@@ -1,4 +1,4 @@
-"""A slow, simple reference model of the lock table.
+"""A slow, simple reference model of the lock table and the key space.
 
 It shares only the record sizes and the order of sessions in a list with `raftlock.locks`.
 """

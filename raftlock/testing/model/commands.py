@@ -8,7 +8,8 @@ from unittest.mock import ANY
 from msgspec import to_builtins
 
 from raftlock.locks.store import size
-from raftlock.testing.model.granting import Granting
+from raftlock.testing.model.key_commands import RESTORING, KeyCommands
+from raftlock.testing.model.key_space import Keys, Refused
 from raftlock.testing.model.records import (
     Acquire,
     Answer,
@@ -17,7 +18,6 @@ from raftlock.testing.model.records import (
     Request,
     Session,
     Slot,
-    Timer,
 )
 from raftlock.testing.model.state import State, fits, within_limits
 from raftlock.testing.sim.next_version import NEXT, PASS_OVER
@@ -31,26 +31,23 @@ FORBIDDEN: Answer = (Status.FORBIDDEN, True, ANY)
 LOST_ON_RELEASE_SINCE = 6
 BOUNDED_CANCEL_SINCE = 7
 FORCINGS_SINCE = 8
+KEYS_SINCE = 9
 AUTO = "auto"
 
 
-class Model(Granting):
+class Model(KeyCommands):
     """The lock table, one command at a time. It has no index and no snapshot."""
 
     def __init__(self, *, steps_max: int) -> None:
         """`steps_max` is how many names of grants and waiters one command may remove."""
         super().__init__(steps_max=steps_max)
         self.version = 1
-        self.expired: list[Timer] = []
-        """The timers that the current entry expired."""
         self._next_version = 1
         self._last_session = 0
         self._closed_slots: dict[int, int] = {}
         """By session: the lowest slot that a CANCEL beyond `slots_max` has closed."""
         self._unswept: set[int] = set()
         """Ended sessions that still count in the table's size."""
-        self._refuse_until_us = 0
-        self._principal = self._address = ""
         self._handlers: dict[int, Callable[..., Answer | None]] = {
             Op.OPEN_SESSION: self._open_session,
             Op.CLOSE_SESSION: self._close_session,
@@ -74,6 +71,10 @@ class Model(Granting):
             Op.SHORTEN_RECOVERY_WAIT: self._shorten_recovery_wait,
             Op.SET_SETTINGS: self._set_settings,
             Op.CHANGE_SETTING: self._change_setting,
+            Op.WRITE_KEYS: self._write_keys,
+            Op.COMPACT_KEYS: self._compact_keys,
+            Op.GRANT_LEASE: self._grant_lease,
+            Op.REVOKE_LEASE: self._revoke_lease,
             PASS_OVER: self._pass_over,
             **dict.fromkeys((Op.REFUSALS, Op.RENEWALS, Op.MEMBER_CHANGE), lambda *_: None),
         }
@@ -83,6 +84,7 @@ class Model(Granting):
         self._index, self._stamp_us, self._wall_us = index, stamp_us, wall_us
         self.version = self._next_version
         self.events, self.transitions, self.expired = [], [], []
+        self.key_changes, self._key_work = [], 0
 
     def command(self, request: Request, principal: str, address: str) -> Answer:
         """Apply one command.
@@ -90,7 +92,10 @@ class Model(Granting):
         Return its answer without the request id or, for a logged renewal, its item.
         """
         self._principal, self._address, self._steps = principal, address, self._steps_max
-        return self._handlers[request[0]](*request[2:]) or DONE
+        try:
+            return self._handlers[request[0]](*request[2:]) or DONE
+        except Refused as refused:
+            return refused.answer
 
     # Cluster commands
 
@@ -105,7 +110,8 @@ class Model(Granting):
     def _recover(self, token_floor: int, refuse_until_us: int) -> None:
         self.token = max(self.token + 1, self._wall_us, token_floor)
         self._refuse_until_us = refuse_until_us
-        self.state = State(settings=self.state.settings)
+        keys = self._recovered_keys() if self.version >= KEYS_SINCE else Keys()
+        self.state = State(settings=self.state.settings, keys=keys)
         self._slots.clear()
         self._unswept.clear()
         self._postponed.clear()
@@ -138,7 +144,8 @@ class Model(Granting):
         acquires = sum(one.size for one in (*state.grants.values(), *state.waiters))
         slots = sum(slot.size for slot in self._slots.values())
         sessions = len(state.sessions) + len(self._unswept)
-        return size.SESSION_SIZE * sessions + acquires + slots
+        keys = state.keys.size + size.LOCK_SIZE * len(state.keys.leases)
+        return size.SESSION_SIZE * sessions + acquires + slots + keys
 
     @property
     def _size_limit(self) -> int:
@@ -211,7 +218,7 @@ class Model(Granting):
         if slot >= self._slots_max(session_id):
             return (Status.QUOTA_EXCEEDED, False, "slots", self._slots_max(session_id))
         if self._stamp_us < self._refuse_until_us:
-            return (Status.OVERLOADED, False, ANY, "restore")
+            return RESTORING
         if refusal := self._table_full():
             return refusal
         if known and (superseded := self.state.waiter(session_id, slot, known.n)):
@@ -401,6 +408,8 @@ class Model(Granting):
         return (Status.OK, True, serial)
 
     def _logged_renew(self, resource: str, token: int) -> Answer:
+        if not resource:
+            return self._renew_key_lease(token)
         grant = self.state.held(resource, token)
         if grant is not None and not grant.ending:
             self._restart(grant._replace(offer=False))
@@ -443,6 +452,9 @@ class Model(Granting):
         self.transitions.append((Transition.ENDING, grant.token))
 
     def _expire_lock(self, resource: str, token: int, rev: int) -> None:
+        if not resource:
+            self._expire_key_lease(token, rev)
+            return
         grant = self.state.held(resource, token)
         if grant is None or grant.rev != rev:
             return

@@ -10,6 +10,7 @@ from typing import Any
 from unittest.mock import ANY
 
 from raftlock.locks.store.sessions import SESSION_BUCKETS
+from raftlock.testing.model.key_space import Keys, Lease
 from raftlock.testing.model.records import Acquire, Answer, Claim, Forcing, Session, Timer
 from raftlock_wire import limits
 from raftlock_wire.messages import ListBy
@@ -35,7 +36,7 @@ def fits(claim: Claim, holders: list[Acquire]) -> bool:
 
 @dataclass(slots=True)
 class State:
-    """Sessions, grants and queues at one index of the log."""
+    """Sessions, grants, queues and keys at one index of the log."""
 
     sessions: dict[int, Session] = field(default_factory=dict)
     grants: dict[int, Acquire] = field(default_factory=dict)
@@ -55,11 +56,12 @@ class State:
     )
     forcings: tuple[tuple[str, Forcing], ...] = ()
     """Under each name of the grant, oldest first."""
+    keys: Keys = field(default_factory=Keys)
 
     def copy(self) -> State:
         """Return a copy that later commands do not affect."""
         parts = dict(self.sessions), dict(self.grants), list(self.waiters), dict(self.settings)
-        return State(*parts, self.forcings)
+        return State(*parts, self.forcings, self.keys)
 
     def is_orphan(self, grant: Acquire) -> bool:
         """Return whether a grant is bound to a session that has ended. Reads do not show it."""
@@ -234,7 +236,18 @@ class State:
         status = Status.ENDING if grant.ending else Status.OK
         return (status, count, grant.rev, grant.ttl_ms, ANY, *forcing)
 
+    def key_renewal(self, lease_id: int) -> Answer:
+        """Return the item that describes a lease of the key space in the answer to a KEEP_LEASE."""
+        lease = self.keys.leases.get(lease_id)
+        return (Status.OK, None, lease.rev, lease.ttl_ms, ANY) if lease else (Status.NOT_HELD, 0)
+
     # Timers
+
+    def key_lease_timer(self, lease: Lease) -> Timer:
+        """Return the timer of a lease of the key space."""
+        is_logged = lease.ttl_ms >= self.settings["logged_renewal_ttl_ms"]
+        times = (lease.rev, lease.stamp_us, lease.ttl_ms)
+        return Timer("logged lease" if is_logged else "lease", lease.token, *times)
 
     def lease_timer(self, grant: Acquire) -> Timer | None:
         """Return the timer of a current grant or offer.
@@ -268,6 +281,7 @@ class State:
         grants = {token: one for token, one in self.grants.items() if not self.is_orphan(one)}
         waiters = [waiter for waiter in self.waiters if waiter.session in self.sessions]
         yield from filter(None, map(self.lease_timer, grants.values()))
+        yield from map(self.key_lease_timer, self.keys.leases.values())
         yield from map(self.wait_timer, waiters)
         swept = State(self.sessions, grants, waiters)
         for waiter in filter(swept.may_grant, waiters):
