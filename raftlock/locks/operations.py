@@ -45,6 +45,8 @@ class Permission(Enum):
     READ = auto()
     LIST = auto()
     AUDIT = auto()
+    LEASE = auto()
+    """Nothing for a named client, which can use only its own leases of keys (R8)."""
     KEYS = auto()
     """To lock every key that it may change, and to read every key that it examines."""
     FORCE = auto()
@@ -72,6 +74,8 @@ class Operation:
     """The first version of the state machine that has the command."""
     acquires: bool = False
     """Whether it asks for a lock. That keeps its session alive (L4), and a full audit refuses it."""
+    grows: bool = False
+    """Whether it can add to the key space, so that a full audit refuses it too."""
     attaches: bool = False
     """Whether its success attaches a session to the connection (R6)."""
     holds_renewals: bool = False
@@ -132,15 +136,16 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
     r.ShortenRecoveryWait: Operation(ADMIN, P.RECOVERY, cluster.shorten_recovery_wait, "reason",
                                since=RECOVERY_WAIT_SINCE),
 
-    r.WriteKeys:     Operation(LOG, P.KEYS, keys.write_keys, sheddable=True, since=KEYS_SINCE),
+    r.WriteKeys:     Operation(LOG, P.KEYS, keys.write_keys,
+                               sheddable=True, grows=True, since=KEYS_SINCE),
     r.CompactKeys:   Operation(LOG, P.KEYS, keys.compact_keys, since=KEYS_SINCE),
     r.GrantLease:    Operation(LOG, P.ANY_LOCK, keys.grant_lease,
-                               sheddable=True, since=KEYS_SINCE),
-    r.RevokeLease:   Operation(LOG, P.NONE, keys.revoke_lease, since=KEYS_SINCE),
-    r.KeepLease:     Operation(RENEW, P.NONE),
+                               sheddable=True, grows=True, since=KEYS_SINCE),
+    r.RevokeLease:   Operation(LOG, P.LEASE, keys.revoke_lease, since=KEYS_SINCE),
+    r.KeepLease:     Operation(RENEW, P.LEASE),
     r.ReadKeys:      Operation(READ, P.KEYS, sheddable=True),
-    r.ReadLease:     Operation(READ, P.NONE, sheddable=True),
-    r.ListLeases:    Operation(READ, P.NONE, sheddable=True),
+    r.ReadLease:     Operation(READ, P.LEASE, sheddable=True),
+    r.ListLeases:    Operation(READ, P.LEASE, sheddable=True),
     r.WatchKeys:     Operation(LOCAL, P.KEYS),
     r.CancelKeyWatch: Operation(LOCAL, P.NONE),
     r.FlushKeyWatch: Operation(LOCAL, P.NONE),

@@ -18,10 +18,13 @@ from raftlock.telemetry.counters import Counters
 from raftlock_wire.entry import Entry, EntryKind
 from raftlock_wire.ids import Index
 from raftlock_wire.invariant import check
+from raftlock_wire.keys import KeyEvent
 
 APPLY_COMMANDS_MAX = 500
 """A turn starts no further entry after this many commands. The node must keep answering its
 leader, and candidates, whose elections take four of its turns."""
+KEY_WORK_A_COMMAND = 20
+"""This much work on keys counts as one more command. It also bounds the bytes of a turn's answers."""
 APPLY_ENTRIES_MAX = 32
 """The same for entries, each of which has a fixed cost of some dozens of commands."""
 FAR_BEHIND = 64
@@ -39,7 +42,8 @@ GATHER_FROM = 16
 GATHER_US = 50_000
 GATHER_SIZE = 256 << 10
 """After an entry of GATHER_FROM commands, a follower lets entries accumulate up to this time or
-size. Applied back to back, they find the table in the CPU cache, and delay no log write."""
+size. Applied back to back, they find the table in the CPU cache, and delay no log write. It does
+not while a key is watched, because that is how etcd's clients wait for a lock."""
 YIELD_US = 25_000
 """For this long after that, apply pauses for each log write, because the disk thread hardly gets
 the GIL otherwise, and the leader waits for that write. The bound is needed because a slow disk
@@ -88,6 +92,8 @@ class Applier:
         """Applied since the last `tick`."""
         self.paused = False
         """Whether deferred maintenance runs first."""
+        self.key_events: list[KeyEvent] | None = None
+        """The changes that the watches of keys have not taken yet. None while there is no watch."""
         self._rests_until_us: int | None = None
         self._gathers_until_us: int | None = None
         self._yields_until_us: int | None = None
@@ -145,7 +151,9 @@ class Applier:
             self._yields_until_us = None
         if has_applied and self._is_far_behind and now_us - self._passed_us >= AWAITED_AFTER_US:
             self._yields_until_us = now_us + min(took_us, YIELD_US)
-        if self._gathers_until_us is not None:
+        if self.key_events is not None:
+            self._gathers_until_us = None
+        elif self._gathers_until_us is not None:
             size = sum([len(entry.data) for entry in self.entries])
             if now_us >= self._gathers_until_us or size >= GATHER_SIZE:
                 self._gathers_until_us, self._yields_until_us = None, now_us + YIELD_US
@@ -157,7 +165,8 @@ class Applier:
     def wake_us(self) -> int | None:
         """Return when the current pause of apply ends, or None if there is none."""
         yields_until_us = None if self._log_writer.since_us is None else self._yields_until_us
-        return self._rests_until_us or self._gathers_until_us or yields_until_us
+        gathers_until_us = self._gathers_until_us if self.key_events is None else None
+        return self._rests_until_us or gathers_until_us or yields_until_us
 
     @property
     def _may_apply(self) -> bool:
@@ -205,7 +214,9 @@ class Applier:
             self._recorder.applied(entry, applied, commands=count, version=version)
             if applied.transitions:
                 self._journal.applied(entry.index, entry.wall_us, applied.transitions)
-            commands += count + 1
+            if self.key_events is not None:
+                self.key_events += applied.key_events
+            commands += count + 1 + applied.key_work // KEY_WORK_A_COMMAND
             self._was_large = count >= GATHER_FROM
             if self._counters is not None:
                 self._counters.applied(entry.index)

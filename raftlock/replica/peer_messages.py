@@ -55,6 +55,8 @@ REFUSALS = 19
 """[19, [[since_us, [[status, reason, principal, address, count], ...]]]]: a follower's refusal counts"""
 MEMORY = 20
 """[20, [bytes]]: the sender's memory limit, sent after each hello"""
+WATCHES_KEYS = 21
+"""[21, []]: the sender has watches of keys. Only builds that have the key space understand it."""
 EXTENDED_SINCE = 7
 """Builds that support this state machine version understand PROBE, LOG_LOST and MEMORY.
 
@@ -96,6 +98,7 @@ _SHAPES: dict[int, Any] = {
     FORWARD_CLOSED: tuple[int, Annotated[tuple[_N, ...], _MANY]],
     REFUSALS: tuple[int, Annotated[tuple[tuple[_N, _Refusals], ...], _MANY]],
     MEMORY: tuple[int, tuple[_N]],
+    WATCHES_KEYS: tuple[int, tuple[()]],
 }
 _DECODERS = {
     array_header(len(get_args(shape))) + pack_own(code): Decoder(shape).decode
@@ -155,6 +158,11 @@ def encode_refusals(since_us: int, items: list[Refused]) -> bytes:
 def encode_memory(size: int) -> bytes:
     """Encode this node's memory limit, in bytes."""
     return pack_own((MEMORY, (size,)))
+
+
+def encode_watches_keys() -> bytes:
+    """Encode a follower's request to be told of commits at once."""
+    return pack_own((WATCHES_KEYS, ()))
 
 
 def decode(payload: bytes) -> Message | Forwarded:

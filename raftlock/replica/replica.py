@@ -12,8 +12,8 @@ timeout:
 2. client requests (`Admission`);
 3. expired leases (`Leadership`) and the next proposal (`Proposer`);
 4. Raft's output: log writes (`LogWriter`), messages and committed entries (`Applier`);
-5. background work, if the turn is a tick (`Ticks`), the events of watches (`Watches`), and the
-   answers to clients.
+5. background work, if the turn is a tick (`Ticks`), the events of watches (`Watches`,
+   `KeyWatches`), and the answers to clients.
 """
 
 from collections.abc import Callable
@@ -50,7 +50,10 @@ from raftlock.replica.removal import Removal
 from raftlock.replica.stalls import Stalls
 from raftlock.replica.status import ReplicaStatus
 from raftlock.replica.ticks import Ticks
+from raftlock.replica.watches.cut_off import CutOff
 from raftlock.replica.watches.journal import Journal
+from raftlock.replica.watches.keys.prompt_commits import PromptCommits
+from raftlock.replica.watches.keys.watches import KeyWatches
 from raftlock.replica.watches.watches import Watches
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.entry import SnapshotMeta
@@ -84,10 +87,10 @@ class Replica:
         self.raft = raft
         self.clock = LeaseClock()
         self._effects = Effects()
-        self._outbox = Outbox()
-        self.leadership = Leadership(self._outbox, counters, audit_full=config.audit_full)
+        self.outbox = Outbox()
+        self.leadership = Leadership(self.outbox, counters, audit_full=config.audit_full)
         self.clients = Clients(
-            node_id=config.node_id, cluster_id=config.cluster_id, outbox=self._outbox
+            node_id=config.node_id, cluster_id=config.cluster_id, outbox=self.outbox
         )
         self.recorder = AuditRecorder(
             on=config.audit, ships=config.audit_ships, at_limit=config.audit_full
@@ -136,13 +139,26 @@ class Replica:
             effects=self._effects,
             counters=counters,
         )
+        cut_off = CutOff(
+            election_min_us=config.election_min_us, applier=self.applier, leadership=self.leadership
+        )
+        self.key_watches = KeyWatches(
+            applier=self.applier,
+            cut_off=cut_off,
+            clients=self.clients,
+            outbox=self.outbox,
+            counters=counters,
+        )
+        self._prompt_commits = PromptCommits(
+            raft=raft, versions=self.versions, effects=self._effects
+        )
         self.watches = Watches(
             config=config,
             journal=journal,
             applier=self.applier,
-            leadership=self.leadership,
+            cut_off=cut_off,
             clients=self.clients,
-            outbox=self._outbox,
+            outbox=self.outbox,
             counters=counters,
         )
         self.status = ReplicaStatus(self)
@@ -152,7 +168,7 @@ class Replica:
             log_writer=self.log_writer,
             leadership=self.leadership,
             clients=self.clients,
-            outbox=self._outbox,
+            outbox=self.outbox,
             effects=self._effects,
             counters=counters,
             refusals=self.refusals,
@@ -160,6 +176,7 @@ class Replica:
             status=self.status.report,
             applier=self.applier,
             watches=self.watches,
+            key_watches=self.key_watches,
             trace=config.trace,
         )
         self._peer_input: list[tuple[NodeId, Message | peer_messages.Forwarded | None]] = []
@@ -225,6 +242,7 @@ class Replica:
                 self.applier,
                 self._stalls,
                 self.watches,
+                self.key_watches,
             ),
         )
         self._may_be_due = False
@@ -254,6 +272,7 @@ class Replica:
         """
         revoked = self.clients.allow(access)
         self.watches.rights_changed()
+        self.key_watches.rights_changed()
         for origin in revoked[:CLOSED_AT_ONCE]:
             self.admission.close(origin, "refused", UNKNOWN_KEY, "access_key")
         return len(revoked) > CLOSED_AT_ONCE
@@ -408,6 +427,8 @@ class Replica:
         if leads:
             self._may_be_due |= is_tick
             self._propose(applier.table, stamp_us, wall_us)
+        if self._prompt_commits.until_us:
+            self._prompt_commits.turn(applier.table.keys.revision, now_us)
         if leads and raft.has_ready:
             # If entries are still unapplied, this turn has used up its apply budget.
             self._consensus(now_us, wall_us, applies=not applier.entries)
@@ -420,7 +441,9 @@ class Replica:
             self._background(applier.table, now_us)
         if self.watches.watchers:
             self.watches.turn(now_us)
-        self._outbox.flush(leader_id, self._effects)
+        if self.key_watches.count:
+            self._serve_key_watches(now_us)
+        self.outbox.flush(leader_id, self._effects)
         if self.clients.paused:
             self._effects.client_resumes += self.clients.resume()
         wake_us = self.ticks.after_tick(now_us) if is_tick else self.ticks.after_turn(now_us)
@@ -440,6 +463,12 @@ class Replica:
         if self.leadership.member_requests:
             self.members.turn(stamp_us=stamp_us, wall_us=wall_us)
         self.proposer.propose(table, stamp_us=stamp_us, wall_us=wall_us)
+
+    def _serve_key_watches(self, now_us: int) -> None:
+        self.key_watches.turn(now_us)
+        self._prompt_commits.ask(now_us)
+        if self.key_watches.wake_us == 0:
+            self.ticks.hasten()
 
     def _take_audit_jobs(self) -> None:
         jobs, self._audit_jobs_done = self._audit_jobs_done, []
@@ -462,6 +491,8 @@ class Replica:
             elif isinstance(message, tuple):
                 if message[0] == peer_messages.MEMORY:
                     (self._memory_sizes[peer],) = message[1]
+                elif message[0] == peer_messages.WATCHES_KEYS:
+                    self._prompt_commits.asked(now_us)
                 else:
                     self.admission.forwarded(peer, message)
             else:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from raftlock.telemetry.histogram import COUNT, DURATION_US, SIZE, Histogram
 from raftlock_wire.answers import Answer, Overloaded
+from raftlock_wire.keys import KeyWatchEnd
 from raftlock_wire.messages import Event, Op
 from raftlock_wire.requests import Request
 from raftlock_wire.status import Status
@@ -56,6 +57,8 @@ class Counters:
         self.watch_changes = 0
         self.watch_resets = {cause.value: 0 for cause in Reset}
         self.watch_ends = {cause.value: 0 for cause in WatchEnd}
+        self.key_watch_changes = 0
+        self.key_watch_ends = {cause.value: 0 for cause in KeyWatchEnd}
         self.batch_requests = Histogram(COUNT)
         self.batch_bytes = Histogram(SIZE)
         self.log_requests = Histogram(DURATION_US)
@@ -109,6 +112,13 @@ class Counters:
         """Count a watch that this node has closed."""
         self.events[Event.WATCH_ENDED] += 1
         self.watch_ends[cause] += 1
+
+    def keys_watched(self, changes: int, end: KeyWatchEnd | None) -> None:
+        """Count the event of a watch of keys."""
+        self.events[Event.KEYS_WATCHED] += 1
+        self.key_watch_changes += changes
+        if end is not None:
+            self.key_watch_ends[end] += 1
 
     def by_operation(self) -> dict[tuple[str, ...], float]:
         """Return the nonzero response counts, by operation and status."""

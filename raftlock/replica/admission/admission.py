@@ -32,6 +32,7 @@ from raftlock.replica.audit.refusal_counts import RefusalCounts
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.effects import CloseClient, Effects
 from raftlock.replica.leader.leadership import Leadership
+from raftlock.replica.watches.keys.watches import KeyWatches
 from raftlock.replica.watches.watches import Watches
 from raftlock.telemetry.counters import Counters
 from raftlock_wire import limits
@@ -60,6 +61,7 @@ class Admission:
         status: Callable[[], StatusReport],
         applier: Applier,
         watches: Watches,
+        key_watches: KeyWatches,
         trace: bool,
     ) -> None:
         """`status` answers NODE_STATUS. With `trace`, the route of each frame is logged."""
@@ -73,6 +75,7 @@ class Admission:
         self._refusals = refusals
         self._applier = applier
         self._watches = watches
+        self._key_watches = key_watches
         self._trace = trace
         self.inbox = Inbox()
         self.leaderless = PendingForLeader()
@@ -86,6 +89,7 @@ class Admission:
             leadership=leadership,
             audit_queries=self.records,
             watches=watches,
+            key_watches=key_watches,
             status=status,
             outbox=outbox,
             refusals=refusals,
@@ -103,6 +107,7 @@ class Admission:
         """Handle the closing of a connection. What it sent before is still processed."""
         self._forwarder.closed(self._clients.closed(conn_id))
         self._watches.connection_closed(conn_id)
+        self._key_watches.connection_closed(conn_id)
 
     def frame(self, conn_id: int, payload: bytes) -> bool:
         """Queue a client's frame. Return False if the caller must pause reading the connection."""
@@ -183,7 +188,7 @@ class Admission:
         budget, work_left = self._budget, 4 * limits.TURN_WORK_MAX
         while self.leaderless.origins and work_left > 0:
             origin, frame = self.leaderless.take()
-            work_left -= FRAME_WORK + REQUEST_WORK * (len(frame.logged) + frame.extra_names)
+            work_left -= FRAME_WORK + REQUEST_WORK * (len(frame.logged) + frame.extra_weight)
             work_left -= unlogged_work(frame.unlogged)
             self.inbox.charge(origin, -len(frame.payload))
             if self._leadership.serving:
@@ -232,7 +237,7 @@ class Admission:
         frame, refused = classify(payload, messages, attached, budget.room(origin), budget.shortage)
         if refused:
             self._refuse(origin, refused)
-        work += REQUEST_WORK * frame.extra_names
+        work += REQUEST_WORK * frame.extra_weight
         if origin.rights is not None and not (frame.plain and origin.rights.locks_all):
             frame = self._authorize(origin, frame, origin.rights)
         if not frame.plain:

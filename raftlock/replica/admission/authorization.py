@@ -6,8 +6,20 @@ from typing import Any, NamedTuple
 
 from raftlock.locks.operations import OPERATIONS, Permission
 from raftlock_wire.answers import Answer, Forbidden
+from raftlock_wire.keys import NO_END, Delete, Put, parts_of
 from raftlock_wire.messages import ListBy
-from raftlock_wire.requests import AcquireClaims, AuditRead, List, Renew, Request, Watch
+from raftlock_wire.requests import (
+    AcquireClaims,
+    AuditRead,
+    CompactKeys,
+    List,
+    ReadKeys,
+    Renew,
+    Request,
+    Watch,
+    WatchKeys,
+    WriteKeys,
+)
 from raftlock_wire.status import Status
 
 EVERYBODY = "*"
@@ -22,7 +34,7 @@ class Rule(NamedTuple):
     who: frozenset[str]
     may: frozenset[str]
     locks: tuple[str, ...]
-    """Prefixes of lock names. The empty prefix matches every lock."""
+    """Prefixes of lock names and of etcd keys. The empty prefix matches all."""
 
 
 class Rights(NamedTuple):
@@ -119,16 +131,58 @@ def _may_audit(request: AuditRead, rights: Rights, _: Collection[int]) -> bool:
     return any((name or "").startswith(rights.read) for name in (request.resource, request.prefix))
 
 
+def may_use_keys(request: WriteKeys | ReadKeys | CompactKeys | WatchKeys, rights: Rights) -> bool:
+    """Return whether a client may lock what a request can change, and read what it can examine.
+
+    Both paths of a transaction count, so the decision depends on no key's value.
+    """
+    if rights.locks_all:
+        return True
+    if isinstance(request, CompactKeys):
+        # It ends other clients' watches.
+        return False
+    if isinstance(request, WatchKeys):
+        return _covers(rights.read, request.key, request.range_end)
+    return all(
+        _covers(
+            rights.lock if isinstance(part, Put | Delete) else rights.read,
+            part.key,
+            b"" if isinstance(part, Put) else part.range_end,
+        )
+        for part in parts_of(request.operation)
+    )
+
+
+def _covers(prefixes: tuple[str, ...], key: bytes, range_end: bytes) -> bool:
+    """Return whether a range lies within one of these prefixes."""
+    for prefix in map(str.encode, prefixes):
+        if not key.startswith(prefix):
+            continue
+        if not prefix or not range_end:
+            return True
+        # No byte of UTF-8 is 0xFF, so the last one can be raised.
+        if range_end != NO_END and range_end <= prefix[:-1] + bytes([prefix[-1] + 1]):
+            return True
+    return False
+
+
 type _Check = Callable[[Any, Rights, Collection[int]], bool]
 
 _LOCKS: tuple[_Check, str] = (
     lambda request, rights, _: names_only(request, rights.lock),
     "acquire this lock",
 )
+_ANY_LOCK: tuple[_Check, str] = (lambda _, rights, __: bool(rights.lock), "acquire any lock")
+_OF_OWNER = (Permission.HOLDER, Permission.LEASE)
 _CHECKS: Mapping[Permission, tuple[_Check, str]] = {
     Permission.NONE: (lambda _, __, ___: True, ""),
     Permission.HOLDER: _LOCKS,
-    Permission.ANY_LOCK: (lambda _, rights, __: bool(rights.lock), "acquire any lock"),
+    Permission.ANY_LOCK: _ANY_LOCK,
+    Permission.LEASE: _ANY_LOCK,
+    Permission.KEYS: (
+        lambda request, rights, _: may_use_keys(request, rights),
+        "use all of these keys",
+    ),
     Permission.LOCK: _LOCKS,
     Permission.READ: (
         lambda request, rights, _: names_only(request, rights.read),
@@ -155,15 +209,15 @@ def denied(
 ) -> str:
     """Return why a valid request is not allowed, or "". `attached` are the client's sessions.
 
-    A holder may use its lock whatever the file says by now, since apply checks the principal (R8).
-    Clients that are not `named` all share one principal, so they still need the rule.
+    A holder may use its lock or lease whatever the file says by now, since apply checks the principal
+    (R8). Clients that are not `named` all share one principal, so they still need the rule.
     """
     operation = OPERATIONS.get(type(request))
     permission = operation.permission if operation else None
     if permission is None or permission not in _CHECKS:
         return "no access rule covers this operation"
     allows, action = _CHECKS[permission]
-    if (named and permission is Permission.HOLDER) or allows(request, rights, attached):
+    if (named and permission in _OF_OWNER) or allows(request, rights, attached):
         return ""
     return f"the access file does not allow this client to {action}"
 

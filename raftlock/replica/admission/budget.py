@@ -12,12 +12,13 @@ from raftlock.replica.admission.classify import (
     page_rows,
 )
 from raftlock.replica.admission.connection import ClientConnection
+from raftlock.replica.admission.key_writes import weigh
 from raftlock.replica.audit.recorder import AuditRecorder
 from raftlock.replica.disk.log_writer import LogWriter
 from raftlock.replica.leader.leadership import Leadership
 from raftlock_wire import limits
 from raftlock_wire.answers import Answer
-from raftlock_wire.requests import Describe, Renew, Request
+from raftlock_wire.requests import Describe, ReadKeys, Renew, Request
 
 REQUESTS_MAX = limits.ORDINARY_REQUESTS_MAX + limits.RESERVED_REQUESTS_MAX
 SPARE_ROWS = 3
@@ -38,6 +39,9 @@ def unlogged_work(requests: Sequence[Request]) -> int:
     for request in requests:
         if type(request) is Renew:
             work += request.lease_count // _LEASES_PER_UNIT
+        elif type(request) is ReadKeys:
+            weight, _ = weigh(request.operation)
+            work += REQUEST_WORK * weight
         else:
             work += page_rows(request) // _ROWS_PER_UNIT
     return work

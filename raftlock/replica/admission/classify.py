@@ -9,10 +9,11 @@ from typing import Any
 
 from raftlock.locks.operations import OPERATIONS, Route
 from raftlock.replica.admission.decode import Message
+from raftlock.replica.admission.key_writes import classify_write
 from raftlock_wire.answers import Answer, BadRequest, Overloaded
 from raftlock_wire.codec import array_body_offset, array_header, split_array
 from raftlock_wire.limits import LIST_PAGE_MAX
-from raftlock_wire.requests import AcquireClaims, Describe, List, Request
+from raftlock_wire.requests import AcquireClaims, Describe, List, Request, WriteKeys
 
 QUEUE_FULL = "queue"
 DISK_FULL = "disk"
@@ -35,9 +36,9 @@ class ClassifiedFrame:
     """Those that are appended to the log as they are."""
     unlogged: list[Request]
     sheddable: int
-    """How many of `logged` are sheddable. An acquire counts once for each of its names."""
-    extra_names: int
-    """The names of its acquires, other than the first of each."""
+    """How many of `logged` are sheddable. Each counts with its weight."""
+    extra_weight: int
+    """What `logged` weighs beyond one each. An acquire weighs its names, and a key write its size."""
     sessions: list[int]
     """The sessions that its acquires keep alive."""
     plain: bool
@@ -74,19 +75,23 @@ def classify(
     unlogged: list[Request] = []
     sessions: list[int] = []
     refused: dict[int, Answer] = {}
-    sheddable = extra_names = session = 0
+    sheddable = extra_weight = session = 0
     plain = True
     # The operation says which fields a request has, which a type checker cannot follow.
     requests: Sequence[Any] = messages
     for request in requests:
-        operation = OPERATIONS.get(type(request))
+        operation, weight = OPERATIONS.get(type(request)), 1
+        if type(request) is AcquireClaims:
+            weight = len(request.claims)
+        elif type(request) is WriteKeys:
+            operation, weight = classify_write(request)
         refusal: Answer
         if operation is None:
             refusal = bad_request(request.id, request.field, request.problem)
         elif operation.in_session and attached is not None and request.session not in attached:
             problem = f"{request.session} is not attached on this connection"
             refusal = bad_request(request.id, "session", problem)
-        elif operation.acquires and shortage == AUDIT_FULL:
+        elif shortage == AUDIT_FULL and (operation.acquires or operation.grows):
             refusal = overloaded(request.id, AUDIT_FULL, AUDIT_RETRY_MS)
         elif (
             operation.sheddable
@@ -98,10 +103,10 @@ def classify(
         else:
             if operation.route is _LOG:
                 logged.append(request)
-                sheddable += operation.sheddable
-                if type(request) is AcquireClaims:
-                    extra_names += len(request.claims) - 1
-                    sheddable += len(request.claims) - 1
+                if operation.sheddable:
+                    sheddable += weight
+                if weight > 1:
+                    extra_weight += weight - 1
                 if operation.acquires and request.session != session:
                     session = request.session
                     sessions.append(session)
@@ -115,7 +120,7 @@ def classify(
         payload, requests = _remove(payload, requests, refused)
         answers += refused.values()
     frame = ClassifiedFrame(
-        payload, requests, logged, unlogged, sheddable, extra_names, sessions, plain
+        payload, requests, logged, unlogged, sheddable, extra_weight, sessions, plain
     )
     return frame, answers
 

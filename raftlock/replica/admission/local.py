@@ -11,6 +11,7 @@ from raftlock.replica.audit.queries import AuditQueries
 from raftlock.replica.audit.refusal_counts import RefusalCounts
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.queries import read_answer
+from raftlock.replica.watches.keys.watches import KeyWatches, KeyWatchRequest
 from raftlock.replica.watches.watches import Watches
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.answers import Answer, NamedValues
@@ -40,6 +41,7 @@ class LocalRequests:
         leadership: Leadership,
         audit_queries: AuditQueries,
         watches: Watches,
+        key_watches: KeyWatches,
         status: Callable[[], StatusReport],
         outbox: Outbox,
         refusals: RefusalCounts,
@@ -49,6 +51,7 @@ class LocalRequests:
         self._leadership = leadership
         self._audit_queries = audit_queries
         self._watches = watches
+        self._key_watches = key_watches
         self._status = status
         self._outbox = outbox
         self._refusals = refusals
@@ -87,6 +90,9 @@ class LocalRequests:
                 self._refusals.refused(origin, [answer])
             elif type(request) is WatchAck:
                 answer = self._watches.acknowledged(origin, request)
+            elif isinstance(request, KeyWatchRequest):
+                answer = self._key_watches.handle(origin, request, self._now_us)
+                self._refusals.refused(origin, [answer])
             else:
                 continue
             handled.add(request.id)

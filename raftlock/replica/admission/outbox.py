@@ -4,17 +4,22 @@ They go directly to this node's own connections, and through the follower to any
 """
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import Any
 
 from raftlock.replica.admission.concealing import conceal, conceal_cycle, conceal_event
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.peer_messages import encode_forward_result
-from raftlock_wire.answers import Answer, Deadlocked, SessionEndedEvent, SessionOpened
+from raftlock_wire.answers import Answer, Deadlocked, SessionEndedEvent, SessionOpened, Unknown
 from raftlock_wire.codec import array_body_offset, array_header
 from raftlock_wire.ids import NodeId
 from raftlock_wire.limits import FRAME_MESSAGES_MAX
 from raftlock_wire.own import pack_own
+
+GATEWAY_UNREAD_SIZE_MAX = 6 << 20
+"""More than the largest answer. With the events of watches, it stays below WRITE_BUFFER_CLOSE_SIZE."""
+SMALL_ANSWER_SIZE = 1 << 10
 
 
 class Outbox:
@@ -23,6 +28,8 @@ class Outbox:
     def __init__(self) -> None:
         self._messages: defaultdict[ClientConnection, list[object]] = defaultdict(list)
         self._pages: list[tuple[ClientConnection, bytes]] = []
+        self.unread_size: Callable[[int], int] = lambda _: 0
+        """Given a connection's id, returns the bytes in its write buffer."""
 
     def answers(self, origin: ClientConnection, answers: Sequence[Answer]) -> None:
         """Add answers, each of which ends the attempt with its request id."""
@@ -63,6 +70,8 @@ class Outbox:
         own = effects.client_frames
         for origin, messages in self._messages.items():
             frames = own if origin.local else forwarded.setdefault(origin.node, [])
+            if origin.gateway:
+                self._drop_overflow(origin, messages)
             if 0 < len(messages) <= FRAME_MESSAGES_MAX:
                 frames.append((origin.conn_id, pack_own((leader_id, *messages))))
                 continue
@@ -77,6 +86,23 @@ class Outbox:
         self._pages.clear()
         for node, results in forwarded.items():
             effects.peer_frames.append(PeerFrame(node, encode_forward_result(results)))
+
+    def _drop_overflow(self, origin: ClientConnection, messages: list[Any]) -> None:
+        """Answer UNKNOWN in place of the large answers that a gateway's connection has no room for.
+
+        Many clients share it. If it were closed for its backlog, all their calls would fail.
+        """
+        room = GATEWAY_UNREAD_SIZE_MAX - self.unread_size(origin.conn_id)
+        if len(pack_own(messages)) <= room:
+            return
+        for at, message in enumerate(messages):
+            # Those that a follower relays are plain arrays. An event has the id 0.
+            request_id = message[0] if type(message) is tuple else message.id
+            size = len(pack_own(message))
+            if request_id and size > max(room, SMALL_ANSWER_SIZE):
+                messages[at] = Unknown(id=request_id)
+            else:
+                room -= size
 
 
 def screen(origin: ClientConnection, answer: Answer) -> Answer:

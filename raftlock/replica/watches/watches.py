@@ -14,8 +14,8 @@ from raftlock.replica.admission.connections import Clients
 from raftlock.replica.admission.outbox import Outbox
 from raftlock.replica.apply import Applier
 from raftlock.replica.config import ReplicaConfig
-from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.watches.changes import Parcel
+from raftlock.replica.watches.cut_off import WHY_CUT_OFF, CutOff
 from raftlock.replica.watches.holders import read_holders
 from raftlock.replica.watches.journal import Journal
 from raftlock.replica.watches.watcher import UNSYNCED, Watcher
@@ -32,11 +32,10 @@ EVENT_WORK = 10
 EVENT_SIZE_MAX = 256 << 10
 PROGRESS_US = limits.WATCH_PROGRESS_MS * 800
 """Less than what clients are promised, because an event may have to wait for its turn."""
-CUT_OFF_ELECTIONS = 4
 _COPIED_A_UNIT = 4
 
 _WHY = {
-    WatchEnd.CUT_OFF: "this node is not up to date with a leader",
+    WatchEnd.CUT_OFF: WHY_CUT_OFF,
     WatchEnd.FORBIDDEN: "the access file no longer allows this client to read these locks",
 }
 
@@ -50,27 +49,22 @@ class Watches:
         config: ReplicaConfig,
         journal: Journal,
         applier: Applier,
-        leadership: Leadership,
+        cut_off: CutOff,
         clients: Clients,
         outbox: Outbox,
         counters: Counters | None,
     ) -> None:
         self._cluster_id = config.cluster_id
-        self._cut_off_us = max(
-            limits.WATCH_CUT_OFF_MS * 1_000, CUT_OFF_ELECTIONS * config.election_min_us
-        )
         self._journal = journal
         self._feeds = journal.feeds
         self._applier = applier
-        self._leadership = leadership
+        self._cut_off = cut_off
         self._clients = clients
         self._outbox = outbox
         self._counters = counters
         self._by_connection: dict[int, dict[int, Watcher]] = {}
         self.watchers: OrderedDict[Watcher, int] = OrderedDict()
         """All of them, each with the time at which its next event is due. The earliest first."""
-        self._fresh_us = 0
-        """When this node last had everything that a leader had committed. 0: never."""
 
     @property
     def backlog_size(self) -> int:
@@ -108,7 +102,7 @@ class Watches:
         ):
             if count >= most:
                 return QuotaExceeded(id=request.id, final=False, quota=quota, limit=most)
-        if self._is_cut_off(now_us):
+        if self._cut_off.holds(now_us):
             return NoQuorum(id=request.id, why=_WHY[WatchEnd.CUT_OFF])
         return None
 
@@ -154,12 +148,6 @@ class Watches:
 
     # The turn
 
-    def _is_cut_off(self, now_us: int) -> bool:
-        # A leader that loses its quorum steps down within two election timeouts.
-        fresh_us = now_us if self._leadership.serving else self._applier.fresh_us
-        self._fresh_us = max(self._fresh_us, fresh_us)
-        return not self._fresh_us or now_us >= self._fresh_us + self._cut_off_us
-
     @property
     def wake_us(self) -> int | None:
         """Return when a watch next needs a turn, or None if there is no watch."""
@@ -167,13 +155,13 @@ class Watches:
             return None
         if self._feeds.ready:
             return 0
-        return min(next(iter(self.watchers.values())), self._fresh_us + self._cut_off_us)
+        return min(next(iter(self.watchers.values())), self._cut_off.due_us)
 
     def turn(self, now_us: int) -> None:
         """Send one turn's worth of events."""
         most = TURN_WORK_MAX // EVENT_WORK
         ready = self._feeds.ready
-        if self._is_cut_off(now_us):
+        if self._cut_off.holds(now_us):
             for watcher in list(islice(self.watchers, most)):
                 self._end(watcher, WatchEnd.CUT_OFF)
             return
@@ -237,7 +225,7 @@ class Watches:
             return Reset.TOO_OLD.value
         # By now this node has all that was committed when the watch was opened, even if it was
         # following a leader that had been deposed.
-        has_caught_up = self._fresh_us > watcher.opened_us + self._cut_off_us // 2
+        has_caught_up = self._cut_off.fresh_us > watcher.opened_us + self._cut_off.after_us // 2
         if has_caught_up and watcher.cursor > (self._applier.applied_index + 1, 0):
             return Reset.UNKNOWN.value
         return ""

@@ -10,7 +10,7 @@ from tests.unit.instructions import counted
 def frame(size: int) -> ClassifiedFrame:
     """Return a frame of so many bytes."""
     return ClassifiedFrame(
-        bytes(size), (), [], [], sheddable=0, extra_names=0, sessions=[], plain=True
+        bytes(size), (), [], [], sheddable=0, extra_weight=0, sessions=[], plain=True
     )
 
 

@@ -1,0 +1,56 @@
+"""Lets followers that have watches of keys learn at once that a change is committed.
+
+Otherwise they learn it with the next entry or heartbeat, and each handover of an etcd lock would wait
+for that. It costs a round of messages, so a leader does it only while a follower asks for it.
+"""
+
+from raftlock.locks.versions import KEYS_SINCE
+from raftlock.raft import Raft, Role
+from raftlock.replica import peer_messages
+from raftlock.replica.effects import Effects, PeerFrame
+from raftlock.replica.leader.upgrade import MemberVersions
+from raftlock_wire.ids import NO_NODE
+
+ASK_EVERY_US = 500_000
+ASKED_FOR_US = 3 * ASK_EVERY_US
+
+
+class PromptCommits:
+    """The follower's request, and the leader's response to it."""
+
+    def __init__(self, *, raft: Raft, versions: MemberVersions, effects: Effects) -> None:
+        self._raft = raft
+        self._versions = versions
+        self._effects = effects
+        self._asked_term = 0
+        self._ask_again_us = 0
+        self.until_us = 0
+        """Until when a follower has asked this node. 0: none has lately."""
+        self._told_revision = 0
+
+    def ask(self, now_us: int) -> None:
+        """Tell the leader that this node has watches, unless it was told lately."""
+        raft = self._raft
+        if now_us < self._ask_again_us and raft.term == self._asked_term:
+            return
+        leader = raft.leader_id
+        if raft.role is Role.LEADER or leader == NO_NODE:
+            return
+        self._asked_term, self._ask_again_us = raft.term, now_us + ASK_EVERY_US
+        # An older build would close the link.
+        if self._versions.last_said(leader) >= KEYS_SINCE:
+            self._effects.peer_frames.append(PeerFrame(leader, peer_messages.encode_watches_keys()))
+
+    def asked(self, now_us: int) -> None:
+        """Handle a follower's request. The change that it waits for may be committed already."""
+        if not self.until_us:
+            self._told_revision = 0
+        self.until_us = now_us + ASKED_FOR_US
+
+    def turn(self, revision: int, now_us: int) -> None:
+        """Send the commit index if the key space has changed. A new entry carries it for free."""
+        if now_us >= self.until_us or self._raft.role is not Role.LEADER:
+            self.until_us = 0
+        elif revision != self._told_revision:
+            self._told_revision = revision
+            self._raft.start_round()
