@@ -10,7 +10,12 @@ from typing import Any, NamedTuple
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NodeId
-from raftlock_wire.limits import AUDIT_FULL_CHOICES, AUDIT_FULL_UNSTATED, PROTOCOL_VERSION
+from raftlock_wire.limits import (
+    ADDRESS_SIZE_MAX,
+    AUDIT_FULL_CHOICES,
+    AUDIT_FULL_UNSTATED,
+    PROTOCOL_VERSION,
+)
 from raftlock_wire.membership import Membership, cluster_id_of, decode_membership
 
 HELLO = 64
@@ -58,7 +63,7 @@ class PeerHello(NamedTuple):
 
 
 class HelloAnswer(NamedTuple):
-    """[65, ok, why, incarnation, state_machine_version_max, removed]"""
+    """[65, ok, why, incarnation, state_machine_version_max, removed], then `etcd_address` unless it is empty."""
 
     accepted: bool
     why: str
@@ -66,6 +71,8 @@ class HelloAnswer(NamedTuple):
     state_machine_version_max: int
     removed: bool = False
     """Whether a committed membership change has removed the caller."""
+    etcd_address: str = ""
+    """Where the callee's etcd gateway is. Builds without the key space would reject it, and are not told."""
 
 
 class BootstrapTell(NamedTuple):
@@ -175,7 +182,7 @@ type FirstFrame = (
 )
 _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
     HELLO: (PeerHello, (int, int, str, int, str, bytes, int, int, bytes, str, int)),
-    HELLO_ANSWER: (HelloAnswer, (bool, str, str, int, bool)),
+    HELLO_ANSWER: (HelloAnswer, (bool, str, str, int, bool, str)),
     BOOTSTRAP_TELL: (BootstrapTell, (int, str, str, str, str)),
     BOOTSTRAP_SET: (BootstrapSet, (str, bytes, int, str, int)),
     BOOTSTRAP_DONE: (BootstrapDone, (bool, str)),
@@ -185,7 +192,10 @@ _SHAPES: dict[int, tuple[type[Any], tuple[type, ...]]] = {
     VERSION_TELL: (VersionTell, (int,)),
 }
 _FOUNDING = (PeerHello, BootstrapSet)
-_FOUNDING_DEFAULTS = (AUDIT_FULL_UNSTATED, 1)
+_TRAILING_DEFAULTS: dict[type[Any], tuple[Any, ...]] = {
+    **dict.fromkeys(_FOUNDING, (AUDIT_FULL_UNSTATED, 1)),
+    HelloAnswer: ("",),
+}
 """Trailing fields with these values are omitted, because older builds do not understand them."""
 _CODES = {shape: code for code, (shape, _) in _SHAPES.items()}
 
@@ -200,11 +210,10 @@ def encode(message: FirstFrame) -> bytes:
 def _wire_fields(message: tuple[Any, ...]) -> tuple[Any, ...]:
     """Return the fields of a message that go on the wire."""
     fields = tuple(message)
-    if isinstance(message, _FOUNDING):
-        for default in reversed(_FOUNDING_DEFAULTS):
-            if fields[-1] != default:
-                break
-            fields = fields[:-1]
+    for default in reversed(_TRAILING_DEFAULTS.get(type(message), ())):
+        if fields[-1] != default:
+            break
+        fields = fields[:-1]
     return fields
 
 
@@ -217,17 +226,18 @@ def decode(payload: bytes) -> FirstFrame:
     if type(array) is tuple and array and type(array[0]) is int and array[0] in _SHAPES:
         kind, types = _SHAPES[array[0]]
         fields = array[1:]
-        required = len(types) - (len(_FOUNDING_DEFAULTS) if kind in _FOUNDING else 0)
+        required = len(types) - len(_TRAILING_DEFAULTS.get(kind, ()))
         if tuple(map(type, fields)) == types[: max(required, len(fields))]:
             message: FirstFrame = kind(*fields)
-            if not isinstance(message, _FOUNDING) or _is_canonical(message, fields):
+            if message is not None and _is_valid(message) and _wire_fields(message) == fields:
                 return message
     raise BadFrame("not a valid handshake for the peer port")
 
 
-def _is_canonical(message: PeerHello | BootstrapSet, fields: tuple[Any, ...]) -> bool:
-    valid = message.audit_full in AUDIT_FULL_CHOICES and message.first_version >= 1
-    return valid and _wire_fields(message) == fields
+def _is_valid(message: FirstFrame) -> bool:
+    if isinstance(message, _FOUNDING):
+        return message.audit_full in AUDIT_FULL_CHOICES and message.first_version >= 1
+    return not isinstance(message, HelloAnswer) or len(message.etcd_address) <= ADDRESS_SIZE_MAX
 
 
 def judge_hello(hello: PeerHello, callee: Callee) -> Refusal | None:

@@ -160,6 +160,7 @@ class Node:
             self._config, now_us=self._now_us(), rng=self._rng, memory_size=memory_limit()
         )
         self._replica.reaches = self._peers.can_ask
+        self._replica.outbox.unread_size = self._unread_size
         self.reloader.attach(self._replica)
         self.runner = TimedRunner(self._store.store)
         self._disk = DiskThread(
@@ -396,6 +397,10 @@ class Node:
         if self._stopping:
             return "stopping", "this node is being stopped"
         return "", ""
+
+    def _unread_size(self, conn_id: int) -> int:
+        connection = self._connections.get(conn_id)
+        return connection.unread_size if isinstance(connection, Connection) else 0
 
     def make_room_for_client(self) -> bool:
         """Return whether another client connection fits, closing an idle HTTP connection if necessary."""

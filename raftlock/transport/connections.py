@@ -273,6 +273,11 @@ class Connection(FramedProtocol):
             limits.UNREAD_MS / 1_000, self._check_backlog, drained
         )
 
+    @property
+    def unread_size(self) -> int:
+        """Return the bytes that wait to be written to the socket."""
+        return 0 if self._transport is None else self._transport.get_write_buffer_size()
+
     def _drained(self) -> int:
         """Return a number that grows as long as the other side reads what was sent."""
         if self._transport is None:

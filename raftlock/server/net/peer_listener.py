@@ -6,6 +6,7 @@ A connection that turns out to be from a member is handed to `Peers`.
 import asyncio
 from typing import Protocol
 
+from raftlock.locks import KEYS_SINCE
 from raftlock.replica import handshake
 from raftlock.server.data_dir import DataDir
 from raftlock.server.net.peers import SILENT, UNREAD, Peers, PeersHost
@@ -203,8 +204,10 @@ class PeerListener:
             refusal = handshake.Refusal("membership", why) if why else None
         why = "" if refusal is None else refusal.why
         removed = refusal is not None and refusal.reason == handshake.REMOVED
+        knows_etcd = refusal is None and hello.state_machine_version_max >= KEYS_SINCE
+        etcd_address = self._node.config.etcd_address if knows_etcd else ""
         answer = handshake.HelloAnswer(
-            not why, why, store.incarnation, self._node.version_max, removed
+            not why, why, store.incarnation, self._node.version_max, removed, etcd_address
         )
         connection.send(handshake.encode(answer))
         if refusal is not None:

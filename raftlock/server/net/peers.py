@@ -246,6 +246,7 @@ class Peers:
             self._node.log_throttle.warn("refused_by_peer", peer=peer, why=why)
             return False
         self._out[peer] = connection
+        self.etcd_addresses[peer] = answer.etcd_address
         self._node.peer_connected(peer, answer.state_machine_version_max)
         asyncio.get_running_loop().call_later(
             DIAL_BACK_S, self._check_dialed_back, connection, peer

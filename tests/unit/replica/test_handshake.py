@@ -39,6 +39,7 @@ HELLO = PeerHello(
         None,
         HELLO,
         HelloAnswer(False, "why", "i", 1, removed=True),
+        HelloAnswer(True, "", "i", 9, etcd_address="n1:2379"),
         BootstrapTell(NodeId(1), "i", "", "p:1", "c:1"),
         BootstrapSet(CLUSTER, FIRST.encode(), 60_000),
         HELLO._replace(audit_full="refuse_acquires"),
@@ -60,6 +61,15 @@ def test_the_default_is_not_said() -> None:
 
     assert (len(said), chosen) == (10, (*said, "refuse_acquires"))
     for other in ("drop_oldest", "other", 5):
+        with pytest.raises(BadFrame):
+            handshake.decode(pack((*said, other)))
+
+
+def test_an_answer_without_an_etcd_address_has_the_form_that_older_builds_know() -> None:
+    said = unpack(handshake.encode(HelloAnswer(True, "", "i", 9)))
+
+    assert said == (65, True, "", "i", 9, False)
+    for other in ("", "n" * 300 + ":2379", 5):
         with pytest.raises(BadFrame):
             handshake.decode(pack((*said, other)))
 

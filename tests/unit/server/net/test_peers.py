@@ -99,6 +99,32 @@ async def test_a_member_is_asked_only_while_its_answer_would_come(
     assert (found, peers.connected_to(NodeId(1))) == ([False, True, False], True)
 
 
+@pytest.mark.parametrize(
+    ("version_max", "cluster_id", "told"),
+    [(9, cluster_id_of(MEMBERS), "n2:2379"), (8, cluster_id_of(MEMBERS), ""), (9, "other", "")],
+)
+def test_only_members_whose_build_knows_etcd_are_told_the_etcd_address(
+    monkeypatch: pytest.MonkeyPatch, version_max: int, cluster_id: str, told: str
+) -> None:
+    """An older build rejects a longer answer, which would split the cluster during a rolling upgrade."""
+    raft = SimpleNamespace(membership=MEMBERS, committed_membership=MEMBERS)
+    config = SimpleNamespace(etcd_address="n2:2379")
+    node = SimpleNamespace(replica=SimpleNamespace(raft=raft), version_max=9, config=config)
+    callee = handshake.Callee(NodeId(2), "2" * 32, cluster_id_of(MEMBERS), MEMBERS, MEMBERS)
+    store = SimpleNamespace(**callee._asdict(), callee=lambda *_: callee)
+    listener, peers = port_of(node, store)
+    for method in ("inbound_accepted", "complain"):
+        monkeypatch.setattr(peers, method, lambda *_: None)
+    hello = handshake.PeerHello(
+        1, NodeId(1), "1" * 32, NodeId(2), cluster_id, MEMBERS.encode(), 60_000, version_max, MEMBERS.encode()
+    )  # fmt: skip
+    caller = Caller()
+
+    listener.received(cast(Connection, caller), handshake.encode(hello))
+
+    assert [handshake.decode(answer).etcd_address for answer in caller.sent] == [told]
+
+
 async def test_a_new_member_may_call_while_a_node_stops() -> None:
     """It is called back, by one link more than there were when the node began to end them. That one ends with the loop."""
     peers = Peers(cast(Any, None), cast(Any, None), jitter=lambda: 0.5)
