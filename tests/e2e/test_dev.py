@@ -20,13 +20,13 @@ pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("dev")]
 
 
 def base_port() -> int:
-    """Return a port that is free, as are the ones 10 and 20 above it, which are this process's own, too."""
+    """Return a port that is free, as are the ones 10, 20 and 30 above it, which are this process's own, too."""
     while True:
         (port,) = free_ports(1)
-        if port % PORTS.step >= PORTS.step - 20:
+        if port % PORTS.step >= PORTS.step - 30:
             continue
         with contextlib.suppress(OSError), contextlib.ExitStack() as taken:
-            for number in (port, port + 10, port + 20):
+            for number in (port, port + 10, port + 20, port + 30):
                 taken.enter_context(socket.create_server(("127.0.0.1", number)))
             return port
 

@@ -227,6 +227,22 @@ def test_the_local_client_knows_no_gateway() -> None:
     } == set()
 
 
+def test_a_node_runs_without_the_etcd_extra() -> None:
+    """Only the gateway's own process may load its libraries. The node shares `order` with it, and nothing else."""
+    graph = import_graph(project_sources())
+    outside = ("raftlock.gateways.etcd", "raftlock.server.etcd.__main__", "raftlock.testing")
+
+    used = {
+        imported
+        for module, imports in graph.items()
+        for imported in imports
+        if imported.startswith(outside[:2]) and not module.startswith(outside)
+    }
+
+    assert used == {"raftlock.gateways.etcd.order"}
+    assert graph["raftlock.gateways.etcd.order"] == graph["raftlock.gateways.etcd"] == set()
+
+
 def test_nothing_imports_the_test_kit() -> None:
     """`raftlock.testing` may import everything, and nothing of the product imports it."""
     outside = [f for f in files_of("raftlock") if "testing" not in f.parts]

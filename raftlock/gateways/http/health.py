@@ -39,7 +39,7 @@ class NodeHandlers:
         return answer({"status": "ok"})
 
     async def readyz(self, request: web.Request) -> web.Response:
-        """GET /readyz: this node can serve requests, itself or through the leader.
+        """GET /readyz: this node can serve requests, itself or through the leader, on all of its ports.
 
         A node that has just started must also catch up first. Until then it could not take over, so a rolling restart
         must not proceed. It stays ready if it lags later, or heavy load would take the followers out of the load
@@ -61,6 +61,8 @@ class NodeHandlers:
                 "unavailable",
                 f"this cluster was recovered and grants no locks for another {wait_ms / 1_000:.0f} s",
             )
+        if self._node.gateway_is_down:
+            raise Problem("unavailable", "this node's etcd gateway is not running")
         if not self._has_caught_up:
             since_us = time.monotonic_ns() // 1_000 - CAUGHT_UP_US
             if not replica.serving and replica.applier.fresh_us < since_us:

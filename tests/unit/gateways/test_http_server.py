@@ -236,7 +236,7 @@ async def test_a_node_that_is_being_stopped_is_not_ready(
         raft=SimpleNamespace(leader_id=1),
         table=SimpleNamespace(refuses_ms=0),
     )
-    vars(server.node).update(replica=replica, stopping=stopping)
+    vars(server.node).update(replica=replica, stopping=stopping, gateway_is_down=False)
 
     answered, _, said = await server.ask("GET", "/readyz")
 
@@ -251,7 +251,7 @@ async def test_a_node_that_was_started_is_ready_once_it_has_caught_up(server: Se
     replica = SimpleNamespace(
         ready=True, serving=False, raft=raft, applier=applier, table=SimpleNamespace(refuses_ms=0)
     )
-    vars(server.node).update(replica=replica, stopping=False)
+    vars(server.node).update(replica=replica, stopping=False, gateway_is_down=False)
     now_us, hour_us = time.monotonic_ns() // 1_000, 3_600_000_000
     answers = []
 

@@ -12,7 +12,8 @@ from raftlock_wire.ids import NodeId
 from raftlock_wire.membership import Member
 
 CLIENT, PEER, HTTP = "client_address", "peer_address", "http_address"
-PORTS = {CLIENT: 7401, PEER: 7411, HTTP: 7421}
+ETCD = "etcd_address"
+PORTS = {CLIENT: 7401, PEER: 7411, HTTP: 7421, ETCD: 2379}
 TLS = {"tls_cert": "c", "tls_key": "k", "tls_ca": "a"}
 
 
@@ -33,10 +34,10 @@ def starts(**values: Any) -> bool:
     ("security", "guarded"),
     [
         ({}, set()),
-        ({"access": "f"}, {CLIENT, HTTP}),
+        ({"access": "f"}, {CLIENT, HTTP, ETCD}),
         (TLS, {PEER}),
-        ({**TLS, "access": "f"}, {CLIENT, PEER, HTTP}),
-        ({**TLS, "tls_client_ca": "f"}, {CLIENT, PEER, HTTP}),
+        ({**TLS, "access": "f"}, {CLIENT, PEER, HTTP, ETCD}),
+        ({**TLS, "tls_client_ca": "f"}, {CLIENT, PEER, HTTP, ETCD}),
     ],
 )
 def test_every_port_beyond_loopback_needs_authentication(
@@ -56,6 +57,7 @@ def test_every_port_beyond_loopback_needs_authentication(
     [
         ({CLIENT: "LocalHost:1", PEER: "[::1]:2", HTTP: "127.9.9.9:3"}, []),
         ({"listen_host": "0.0.0.0"}, [CLIENT, PEER]),
+        ({"listen_host": "0.0.0.0", ETCD: "127.0.0.1:4"}, [CLIENT, PEER, ETCD]),
         ({"listen_host": "[::]"}, [CLIENT, PEER]),
         ({"listen_host": "0"}, [CLIENT, PEER]),
         ({"listen_host": "127.0.0.1", CLIENT: "n1:1", PEER: "n1:2", HTTP: "n1:3"}, [HTTP]),

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from raftlock.gateways.ports import Priority
+from raftlock.server.runtime import rlimit
 from raftlock.server.runtime.rlimit import Descriptors, handshakes_max
 from raftlock_wire import limits
 
@@ -60,3 +61,15 @@ def test_descriptors_go_to_the_port_that_uses_them() -> None:
         descriptors.http_connections_max,
         descriptors.http_requests_max(Priority.WAIT),
     ) == (19_488, limits.HTTP_CONNECTIONS_MAX, limits.HTTP_REQUESTS_MAX)
+
+
+@pytest.mark.parametrize("files", [256, 1_024, 4_096, 24_480])
+def test_the_etcd_gateways_clients_leave_descriptors_for_its_connections_to_the_node(
+    monkeypatch: pytest.MonkeyPatch, files: int
+) -> None:
+    """At worst each client needs a connection of its own."""
+    monkeypatch.setattr(rlimit, "file_limit", lambda: files)
+
+    clients = rlimit.gateway_connections_max(to_node=1_024, tls=True)
+
+    assert files // 2 < clients + min(clients, 1_024) + rlimit.handshakes_max(files) < files
