@@ -2,7 +2,7 @@
 #
 #   docker build -t raftlock .
 #   docker run --rm raftlock --version
-#   docker build --build-arg EXTRAS=server,audit -t raftlock .     # can ship the audit log to S3
+#   docker build --build-arg EXTRAS=audit -t raftlock .            # can ship the audit log to S3
 #   docker build --build-arg BUILD=compiled -t raftlock .          # compiled with mypyc
 #
 # The server listens on all interfaces, so it needs authentication (docs/security.md) or RAFTLOCK_INSECURE=true.
@@ -10,13 +10,13 @@
 ARG BASE=python:3.14-slim-bookworm
 
 FROM ${BASE} AS build
-# Extras from pyproject.toml, separated by commas. List each one: here, audit does not imply server.
-ARG EXTRAS=server
+# Extras from pyproject.toml besides server and etcd, separated by commas. List each one: here, sql does not imply audit.
+ARG EXTRAS=""
 WORKDIR /src
 COPY pyproject.toml requirements.lock ./
 # Install the locked dependencies before copying the source, so this layer stays cached until they change.
 RUN python -c "import tomllib; p = tomllib.load(open('pyproject.toml', 'rb'))['project']; \
-extras = [need for extra in '${EXTRAS}'.split(',') for need in p['optional-dependencies'][extra]]; \
+extras = [need for extra in 'server,etcd,${EXTRAS}'.strip(',').split(',') for need in p['optional-dependencies'][extra]]; \
 print(*p['dependencies'], *(need for need in extras if not need.startswith('raftlock[')), sep='\n')" >needed.txt \
  && python -m venv --without-pip /opt/raftlock \
  && pip --python /opt/raftlock/bin/python install --quiet --no-cache-dir --disable-pip-version-check \
@@ -65,7 +65,7 @@ ENV PATH=/opt/raftlock/bin:$PATH \
     RAFTLOCK_HTTP_ADDRESS=0.0.0.0:7421
 USER 10001:10001
 VOLUME /var/lib/raftlock
-EXPOSE 7401 7411 7421
+EXPOSE 7401 7411 7421 7431
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=5s --start-period=30s --retries=3 CMD ["raftlock", "healthcheck"]
 ENTRYPOINT ["tini", "--", "raftlock"]

@@ -1,10 +1,12 @@
 # A three-node cluster on one machine, for development and tests:
 #   docker compose up --detach
 #
-# Containers on this network connect to n1:7401,n2:7402,n3:7403. For clients on the host, advertise loopback instead:
+# Containers on this network connect to n1:7401,n2:7402,n3:7403, and etcd clients to n1:7431,n2:7432,n3:7433. For
+# clients on the host, advertise loopback instead:
 #   RAFTLOCK_ADVERTISE=127.0.0.1 docker compose up --detach
 #   raftlock status --endpoints 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
 #   curl http://127.0.0.1:7421/statusz
+#   etcdctl --endpoints 127.0.0.1:7431,127.0.0.1:7432,127.0.0.1:7433 member list
 #
 # Clients are redirected to the leader's advertised address, which is recorded when the cluster is bootstrapped. The
 # simplest way to change it is to start over: `docker compose down --volumes` deletes the cluster and its data.
@@ -38,7 +40,8 @@ services:
       RAFTLOCK_NODE_ID: "1"
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n1}:7401"
       RAFTLOCK_PEER_ADDRESS: n1:7411
-    ports: ["127.0.0.1:7401:7401", "127.0.0.1:7421:7421"]
+      RAFTLOCK_ETCD_ADDRESS: "${RAFTLOCK_ADVERTISE:-n1}:7431"
+    ports: ["127.0.0.1:7401:7401", "127.0.0.1:7421:7421", "127.0.0.1:7431:7431"]
     volumes: ["data1:/var/lib/raftlock"]
   n2:
     <<: *node
@@ -47,7 +50,8 @@ services:
       RAFTLOCK_NODE_ID: "2"
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n2}:7402"
       RAFTLOCK_PEER_ADDRESS: n2:7411
-    ports: ["127.0.0.1:7402:7402", "127.0.0.1:7422:7421"]
+      RAFTLOCK_ETCD_ADDRESS: "${RAFTLOCK_ADVERTISE:-n2}:7432"
+    ports: ["127.0.0.1:7402:7402", "127.0.0.1:7422:7421", "127.0.0.1:7432:7432"]
     volumes: ["data2:/var/lib/raftlock"]
   n3:
     <<: *node
@@ -56,7 +60,8 @@ services:
       RAFTLOCK_NODE_ID: "3"
       RAFTLOCK_CLIENT_ADDRESS: "${RAFTLOCK_ADVERTISE:-n3}:7403"
       RAFTLOCK_PEER_ADDRESS: n3:7411
-    ports: ["127.0.0.1:7403:7403", "127.0.0.1:7423:7421"]
+      RAFTLOCK_ETCD_ADDRESS: "${RAFTLOCK_ADVERTISE:-n3}:7433"
+    ports: ["127.0.0.1:7403:7403", "127.0.0.1:7423:7421", "127.0.0.1:7433:7433"]
     volumes: ["data3:/var/lib/raftlock"]
 
   # Forms the cluster on the first start. It is idempotent, and exits immediately on later starts.

@@ -28,8 +28,9 @@ class Cluster:
         *,
         published: Sequence[int] = (),
         published_http: Sequence[int] = (),
+        published_etcd: Sequence[int] = (),
     ) -> None:
-        """`published`: ports of this machine, one a node, for clients outside the network; `published_http`: for HTTP."""
+        """`published`: ports of this machine, one a node, for clients outside the network; the others: for HTTP and etcd."""
         self.engine = engine
         self.network = name
         self._image = image
@@ -37,6 +38,7 @@ class Cluster:
         self._published_http = (
             dict(zip(NODES, published_http, strict=True)) if published_http else {}
         )
+        self._published_etcd = list(published_etcd)
 
     def container(self, node_id: int) -> str:
         """Return a node's container, which is its name in the network too."""
@@ -50,6 +52,11 @@ class Cluster:
     def url(self, node_id: int) -> str:
         """Return where this machine reaches a node's HTTP."""
         return f"http://127.0.0.1:{self._published_http[node_id]}"
+
+    @property
+    def etcd_addresses(self) -> list[str]:
+        """Return where this machine reaches the nodes' etcd API."""
+        return [f"127.0.0.1:{port}" for port in self._published_etcd]
 
     def _client_address(self, node_id: int) -> str:
         if self._published:
@@ -89,6 +96,12 @@ class Cluster:
         publish = [f"--publish=127.0.0.1:{port}:{port}"] if self._published else []
         if self._published_http:
             publish.append(f"--publish=127.0.0.1:{self._published_http[node_id]}:{HTTP_PORT}")
+        if self._published_etcd:
+            etcd = self.etcd_addresses[NODES.index(node_id)]
+            publish += [
+                f"--publish={etcd}:{etcd.rpartition(':')[2]}",
+                f"--env=RAFTLOCK_ETCD_ADDRESS={etcd}",
+            ]
         self.engine.call(
             "run", "--detach", *HARDENED, *publish,
             f"--name={self.container(node_id)}",

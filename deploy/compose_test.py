@@ -7,6 +7,7 @@ Exit codes: 0 all right; 1 a step failed; 77 no container engine or no compose w
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -18,11 +19,12 @@ from pathlib import Path
 
 from deploy.cluster import HTTP_PORT, NODES, free_ports, wait_for
 from deploy.engine import EXIT_NO_ENGINE, ROOT, Engine, EngineError, arguments, engine_or_exit, say
-from deploy.http import WrongAnswer, acquire, ask_http, expect
+from deploy.http import WrongAnswer, acquire, ask_http, expect, expect_keys, is_ready, use_etcd
 
 PODMAN_COMPOSE = "podman-compose==1.6.0"
 CLIENT_PORTS = ("7401", "7402", "7403")
 HTTP_PORTS = ("7421", "7422", "7423")
+ETCD_PORTS = ("7431", "7432", "7433")
 UP_TIMEOUT_S = 120
 VARIABLE = "RAFTLOCK_ADVERTISE"
 
@@ -34,10 +36,11 @@ class Project:
         self._command = command
         self._file = folder / "compose.yaml"
         self._name = f"raftlock-compose-{os.getpid()}"
-        self.client_ports, self.http_ports = free_ports(3), free_ports(3)
+        ports = free_ports(9)
+        self.client_ports, self.etcd_ports, self.http_ports = ports[:3], ports[3:6], ports[6:]
         text = (ROOT / "compose.yaml").read_text().replace("image: raftlock\n", f"image: {tag}\n")
-        for said, port in zip(CLIENT_PORTS, self.client_ports, strict=True):
-            text = text.replace(said, str(port))
+        for said, port in zip(CLIENT_PORTS + ETCD_PORTS, ports[:6], strict=True):
+            text = re.sub(rf":{said}\b", f":{port}", text)
         for said, port in zip(HTTP_PORTS, self.http_ports, strict=True):
             text = text.replace(
                 f'"127.0.0.1:{said}:{HTTP_PORT}"', f'"127.0.0.1:{port}:{HTTP_PORT}"'
@@ -67,18 +70,11 @@ class Project:
         """Bring the services up, and wait until each node serves."""
         self.call("up", "--detach", "--no-build", variables={VARIABLE: advertise} if advertise else {})  # fmt: skip
         for node_id in NODES:
-            wait_for(lambda n=node_id: self.is_ready(n), f"node {node_id} is ready")  # type: ignore[misc]
+            wait_for(lambda n=node_id: is_ready(self.url(n)), f"node {node_id} is ready")  # type: ignore[misc]
 
     def url(self, node_id: int) -> str:
         """Return where this machine reaches a node's HTTP."""
         return f"http://127.0.0.1:{self.http_ports[node_id - 1]}"
-
-    def is_ready(self, node_id: int) -> bool:
-        """Say whether the node serves requests."""
-        try:
-            return ask_http(f"{self.url(node_id)}/readyz")[0] == 200
-        except EngineError:
-            return False
 
     def advertised(self, node_id: int) -> list[str]:
         """Return what the nodes tell clients, asked for inside a node's container, once one of them leads."""
@@ -107,8 +103,10 @@ def run(project: Project) -> None:
     seen = project.advertised(1)
     expect(seen == meant, f"with {VARIABLE} the nodes advertise {seen}, not {meant}")
     tokens = {f"compose:{n}": acquire(project.url(n), f"compose:{n}") for n in NODES}
+    etcd = [f"http://127.0.0.1:{port}" for port in project.etcd_ports]
+    keys = use_etcd(etcd)
     say(
-        f"ok    {time.monotonic() - began:5.1f} s  up: bootstrapped, ready, a lock over HTTP at each node"
+        f"ok    {time.monotonic() - began:5.1f} s  up: bootstrapped, ready, a lock over HTTP and an etcd key at each node"
     )
 
     began = time.monotonic()
@@ -117,6 +115,7 @@ def run(project: Project) -> None:
     for name, token in tokens.items():
         code, answer = ask_http(f"{project.url(1)}/api/v1/locks/check", {"resourceId": name, "lockToken": token})  # fmt: skip
         expect(code == 200 and json.loads(answer)["held"], f"{name} is lost: {code} {answer}")
+    expect_keys(etcd[0], keys)
     expect(acquire(project.url(2), "compose:new") > max(tokens.values()), "a token did not grow")
     say(f"ok    {time.monotonic() - began:5.1f} s  down and up again: the volumes kept all")
 

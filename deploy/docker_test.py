@@ -13,7 +13,7 @@ from typing import Any
 
 from deploy.cluster import HARDENED, NODES, Cluster, free_ports, last_json, wait_for
 from deploy.engine import BASE, Engine, EngineError, arguments, engine_or_exit, say
-from deploy.http import WrongAnswer, acquire, ask_http, expect
+from deploy.http import WrongAnswer, acquire, ask_http, expect, expect_keys, is_ready, use_etcd
 
 CLIENT = Path(__file__).with_name("docker_test_client.py")
 LOCKS = 50
@@ -28,7 +28,12 @@ class Test:
         self._engine = engine
         self._image = image
         name = f"raftlock-test-{os.getpid()}"
-        self.cluster = Cluster(engine, image, name, published_http=free_ports(len(NODES)))
+        ports = free_ports(6)
+        self.cluster = Cluster(
+            engine, image, name, published_http=ports[:3], published_etcd=ports[3:]
+        )
+        self._etcd = [f"http://{address}" for address in self.cluster.etcd_addresses]
+        self._keys: dict[str, int] = {}
         self._client = f"{self.cluster.network}-client"
         self._tokens: dict[str, int] = {}
         self._highest = 0
@@ -40,6 +45,7 @@ class Test:
         self._three_nodes()
         self._lock_from_a_fourth()
         self._http_from_this_machine()
+        self._etcd_from_this_machine()
         leader = self._leader()
         self._without_its_leader(leader)
         self._leader_back(leader)
@@ -87,16 +93,19 @@ class Test:
         self._done(f"{LOCKS} locks acquired from a fourth container; a held one is refused")
 
     def _http_from_this_machine(self) -> None:
+        self._wait_until_ready()
         for node_id in NODES:
             url = self.cluster.url(node_id)
-            ready, _ = ask_http(f"{url}/readyz")
-            expect(ready == 200, f"/readyz of node {node_id}: {ready}")
             self._remember({f"http:{node_id}": acquire(url, f"http:{node_id}")})
         _, metrics = ask_http(f"{self.cluster.url(NODES[0])}/metrics")
         expect("raftlock_" in metrics, f"/metrics shows nothing of raftlock: {metrics[:200]}")
         self._done(
             "HTTP published by each node: ready, a lock acquired, a held one refused; metrics"
         )
+
+    def _etcd_from_this_machine(self) -> None:
+        self._keys = use_etcd(self._etcd)
+        self._done("etcd published by each node: the member list names those ports; a key written")
 
     def _without_its_leader(self, leader: int) -> None:
         name = self.cluster.container(leader)
@@ -137,9 +146,11 @@ class Test:
         self.cluster.wait_healthy()
         self._wait_for_all()
         self._verify_tokens()
+        self._wait_until_ready()
+        expect_keys(self._etcd[0], self._keys)
         self._remember(self._ask("acquire", "last", LOCKS))
         self._done(
-            f"all restarted: {LOCKS} locks held under the same tokens; new tokens are larger"
+            f"all restarted: {LOCKS} locks held under the same tokens; new tokens are larger; etcd keys kept"
         )
 
     def _in_order(self) -> None:
@@ -175,6 +186,9 @@ class Test:
     def _leader(self) -> int:
         wait_for(lambda: self._status()["leader"] is not None, "a node leads")
         return int(self._status()["leader"])
+
+    def _wait_until_ready(self) -> None:
+        wait_for(lambda: all(is_ready(self.cluster.url(n)) for n in NODES), "all nodes are ready")
 
     def _wait_for_all(self) -> None:
         """Wait until each node has applied what is committed now. The log grows all the time: leases of an hour need stamps."""

@@ -36,3 +36,12 @@ def test_the_nodes_are_insecure_explicitly_and_published_on_loopback() -> None:
 
     assert [node["environment"]["RAFTLOCK_INSECURE"] for node in nodes] == ["true"] * 3
     assert {port.split(":")[0] for node in nodes for port in node["ports"]} == {"127.0.0.1"}
+
+
+def test_each_etcd_port_is_published_under_its_advertised_number() -> None:
+    """Patroni replaces its endpoints by the advertised addresses, so a translated port would cut it off."""
+    for name in ("n1", "n2", "n3"):
+        host, _, port = SERVICES[name]["environment"]["RAFTLOCK_ETCD_ADDRESS"].rpartition(":")
+
+        assert host == f"${{RAFTLOCK_ADVERTISE:-{name}}}"
+        assert f"127.0.0.1:{port}:{port}" in SERVICES[name]["ports"]
