@@ -8,15 +8,25 @@ without a complete request, so idle or slow clients cannot lock others out.
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import cast
+from typing import Protocol, cast
 
-from raftlock.gateways.http.ports import ConnectionBudget
 from raftlock.transport.connections import address_text, is_silence, tune
 from raftlock_wire.limits import (
     CLIENT_SILENCE_MS,
     HTTP_HEADER_TIMEOUT_S,
     HTTP_IDLE_TIMEOUT_S,
 )
+
+
+class ConnectionLimit(Protocol):
+    """How many connections a port has, and may have."""
+
+    http_connections: int
+    """Open connections, which the guards keep up to date."""
+
+    @property
+    def http_connections_max(self) -> int:
+        """Return the current limit on connections."""
 
 
 class Guards:
@@ -26,7 +36,7 @@ class Guards:
         self,
         make_protocol: Callable[[], asyncio.Protocol],
         refused: Callable[[str, str, str], None],
-        descriptors: ConnectionBudget,
+        descriptors: ConnectionLimit,
     ) -> None:
         """`refused` is called with the address, a metric label and a message for each refused or dropped connection."""
         self._make_protocol = make_protocol
@@ -82,6 +92,11 @@ class Guards:
         """Record that the body is complete too, which protects the connection from eviction."""
         if transport is not None:
             self._idle.pop(transport, None)
+
+    def may_evict(self, transport: asyncio.BaseTransport) -> None:
+        """Let a connection be evicted again, without starting its idle timeout."""
+        if (guard := self._open.get(transport)) is not None:
+            self._idle[transport] = guard
 
     def request_ends(self, transport: asyncio.BaseTransport | None) -> None:
         """Record that a request has been fully read and answered, which makes the connection idle."""

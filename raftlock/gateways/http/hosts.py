@@ -6,8 +6,8 @@ request still carries the page's domain as its Host. So a node answers only to h
 
 import socket
 from fnmatch import fnmatchcase
+from typing import Protocol
 
-from raftlock.gateways.http.ports import HttpSettings
 from raftlock.transport.hosts import canonical, ip_of
 
 PRIVATE_SUFFIXES = (".localhost", ".local", ".internal", ".home.arpa", ".svc")
@@ -16,10 +16,30 @@ MONITORING_PATHS = frozenset({"/healthz", "/readyz", "/metrics"})
 """Probes and scrapers use whatever name their service discovery gives them. These pages show no lock and no address."""
 
 
+class HostSettings(Protocol):
+    """The settings that decide which hosts are allowed."""
+
+    @property
+    def tls_cert(self) -> str:
+        """Return the certificate's path, or "" without TLS."""
+
+    @property
+    def access(self) -> str:
+        """Return the access file's path, or "" if keys are not checked."""
+
+    @property
+    def own_hosts(self) -> list[str]:
+        """Return the hosts in the node's own addresses."""
+
+    @property
+    def http_host_patterns(self) -> list[str]:
+        """Return the additional Host values to accept."""
+
+
 class HostCheck:
     """Decides whether a request could come from a rebound web page."""
 
-    def __init__(self, config: HttpSettings) -> None:
+    def __init__(self, config: HostSettings) -> None:
         self._tls = bool(config.tls_cert)
         self._checks_keys = bool(config.access)
         own = [*config.own_hosts, socket.gethostname()]

@@ -4,12 +4,14 @@ import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
+from raftlock.gateways.http.guard import ConnectionLimit
+from raftlock.gateways.http.hosts import HostSettings
 from raftlock.gateways.ports import LocalNode, Priority
 from raftlock.replica.replica import Replica
 from raftlock.telemetry.exposition import Samples
 
 
-class HttpSettings(Protocol):
+class HttpSettings(HostSettings, Protocol):
     """The node's settings that concern HTTP."""
 
     @property
@@ -20,34 +22,12 @@ class HttpSettings(Protocol):
     def metrics(self) -> str:
         """Return "on" if /metrics is served."""
 
-    @property
-    def tls_cert(self) -> str:
-        """Return the certificate's path, or "" without TLS."""
 
-    @property
-    def access(self) -> str:
-        """Return the access file's path, or "" if keys are not checked."""
-
-    @property
-    def own_hosts(self) -> list[str]:
-        """Return the hosts in the node's own addresses."""
-
-    @property
-    def http_host_patterns(self) -> list[str]:
-        """Return the additional Host values to accept."""
-
-
-class ConnectionBudget(Protocol):
+class ConnectionBudget(ConnectionLimit, Protocol):
     """HTTP's share of the node's file descriptors."""
 
-    http_connections: int
-    """Open connections, which the gateway keeps up to date."""
     http_requests: int
     """Requests that are attached to the node, which the node keeps up to date."""
-
-    @property
-    def http_connections_max(self) -> int:
-        """Return the current limit on connections."""
 
     def http_requests_max(self, priority: Priority) -> int:
         """Return the number of requests in progress at which those of this priority are refused."""
@@ -75,6 +55,10 @@ class HttpHost(LocalNode, Protocol):
     @property
     def stopping(self) -> bool:
         """Return whether the node is shutting down."""
+
+    @property
+    def gateway_is_down(self) -> bool:
+        """Return whether the node should serve etcd's clients, and does not."""
 
     def samples(self) -> Samples:
         """Return the node's metrics, apart from the gateway's own."""

@@ -1,0 +1,61 @@
+"""What the connections of both HTTP versions share."""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from raftlock.gateways.etcd.net.calls import Calls
+from raftlock.gateways.etcd.net.memory import Memory
+from raftlock.gateways.etcd.rpc import Peer
+from raftlock.gateways.http.guard import Guards
+from raftlock.transport.connections import LINGER_S, address_text
+from raftlock.transport.tls import shown_name
+
+
+@dataclass(frozen=True, slots=True)
+class Port:
+    """The state of a port, as its connections see it."""
+
+    guards: Guards
+    memory: Memory
+    calls: Calls
+    refused: Callable[[str, str, str], None]
+    """Takes the address, a short reason and a message."""
+
+
+class Connection(asyncio.Protocol):
+    """A connection whose version of HTTP is known."""
+
+    def __init__(self, port: Port, transport: asyncio.Transport) -> None:
+        self.port = port
+        self.transport = transport
+        address = address_text(transport)
+        self.peer = Peer(address.rpartition(":")[0], address, shown_name(transport) or None)
+        self.closed = False
+
+    def held_size(self) -> int:
+        """Return the bytes that the connection holds, apart from the transport's buffer."""
+        raise NotImplementedError
+
+    def report(self) -> None:
+        """Bring the port's count of memory up to date, which may drop this connection or another."""
+        size = 0 if self.closed else self.held_size() + self.transport.get_write_buffer_size()
+        self.port.memory.report(self, size)
+
+    def drop(self, reason: str, why: str) -> None:
+        """Close the connection at once, and log why."""
+        self.closed = True
+        self.port.refused(self.peer.address, reason, why)
+        self.transport.abort()
+
+    def close(self) -> None:
+        """Close the connection once its output is written, or soon if the client does not read."""
+        if not self.closed:
+            self.closed = True
+            self.transport.close()
+            asyncio.get_running_loop().call_later(LINGER_S, self.transport.abort)
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
+        """See asyncio.BaseProtocol."""
+        self.closed = True
+        self.report()

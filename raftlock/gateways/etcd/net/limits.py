@@ -1,0 +1,64 @@
+"""The transport's bounds, and the errors that report them."""
+
+from raftlock.gateways.etcd.rpc import Code, RpcError
+
+CONNECTIONS_MAX = 4_096
+"""At this number, a new connection evicts the one that has been idle longest."""
+CALLS_MAX = 65_536
+"""Running handlers, including those that clean up after a cancellation."""
+CALLS_PER_CONNECTION_MAX = 8_192
+STREAMS_PER_CONNECTION_MAX = 2 * CALLS_PER_CONNECTION_MAX
+"""What HTTP/2 advertises. A client at this limit queues its calls silently, an Unlock behind the Locks that wait for
+it, so calls are refused with an error well before."""
+
+MEMORY_SIZE_MAX = 128 << 20
+"""Calls, requests and unsent responses of all connections. Above it, the connection that holds most is dropped."""
+CALL_SIZE = 6 << 10
+"""What a call's task and state are counted as."""
+RECEIVED_SIZE_MAX = 16 << 20
+"""One connection's unanswered requests. Above it, only small ones such as keep-alives are taken."""
+SMALL_REQUEST_SIZE_MAX = 4 << 10
+STREAM_WINDOW_SIZE = 256 << 10
+"""How far a client may send ahead of a handler that does not read."""
+STREAM_UNSENT_SIZE_MAX = 64 << 10
+"""Above this, a handler that sends waits for the client to read."""
+
+REQUEST_SIZE_MAX = 3 << 19
+"""One protobuf message: etcd's default of 1.5 MiB."""
+JSON_REQUEST_SIZE_MAX = 2 << 20
+"""The same in base64."""
+JSON_MARKS_MAX = 16_384
+"""Brackets, quotes, commas and escapes in one request: twice those of a full Txn. Parsing time grows with them."""
+JSON_DEPTH_MAX = 64
+HEADERS_SIZE_MAX = 16 << 10
+TOKEN_SIZE_MAX = 1_024
+REQUEST_TIMEOUT_S = 10
+"""From the headers of a unary call to the end of its request."""
+
+READ_SIZE_PER_TURN = 16 << 10
+"""What one HTTP/2 connection may have parsed in one iteration of the event loop."""
+MESSAGES_PER_TURN = 64
+"""The same for the messages that one call reads, or converts to JSON."""
+JSON_SLICE_SIZE = 4 << 10
+"""A larger response is converted to JSON in parts, with other work in between."""
+WRITE_SIZE_MAX = 64 << 10
+"""One write to a transport. TLS passes a whole write on to a buffer that cannot be measured."""
+RESETS_BURST = 4 * CALLS_PER_CONNECTION_MAX
+RESETS_PER_S = 16_384
+"""Go's client resets a stream after every wait for a lock, so libnghttp2's default of 33 drops busy clients."""
+STOP_TIMEOUT_S = 2.0
+
+
+def too_large() -> RpcError:
+    """Return etcd's error for an oversized request."""
+    return RpcError(Code.INVALID_ARGUMENT, "etcdserver: request is too large")
+
+
+def too_many() -> RpcError:
+    """Return etcd's error for overload."""
+    return RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
+
+
+def too_slow() -> RpcError:
+    """Return etcd's error for a request that took too long."""
+    return RpcError(Code.UNAVAILABLE, "etcdserver: request timed out")

@@ -1,0 +1,129 @@
+"""The port: admits connections, and tells HTTP/2 from HTTP/1.1 by their first bytes."""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol, cast
+
+from raftlock.gateways.etcd.net import limits
+from raftlock.gateways.etcd.net.calls import Api, Calls
+from raftlock.gateways.etcd.net.connection import Connection, Port
+from raftlock.gateways.etcd.net.grpc_api import GrpcApi, is_grpc
+from raftlock.gateways.etcd.net.http1 import Http1Connection
+from raftlock.gateways.etcd.net.http2 import PREFACE, Http2Connection, Http2Stream
+from raftlock.gateways.etcd.net.json_api import JsonApi
+from raftlock.gateways.etcd.net.memory import Memory
+from raftlock.gateways.etcd.rpc import Services
+from raftlock.gateways.http.guard import Guards
+from raftlock.gateways.http.hosts import HostCheck
+
+ALPN_PROTOCOLS = ("h2", "http/1.1")
+
+
+class Warn(Protocol):
+    """Logs a rate-limited warning."""
+
+    def __call__(self, event: str, /, **fields: object) -> None: ...
+
+
+@dataclass
+class _ConnectionLimit:
+    http_connections_max: int
+    http_connections: int = 0
+
+
+class Server:
+    """Serves gRPC and JSON on the connections of a listener that the caller opens.
+
+    server = Server(services, hosts=HostCheck(settings), warn=warn)
+    listener = await loop.create_server(server.incoming, host, port)
+    """
+
+    def __init__(
+        self,
+        services: Services,
+        *,
+        hosts: HostCheck,
+        warn: Warn,
+        connections_max: int = limits.CONNECTIONS_MAX,
+    ) -> None:
+        self._warn = warn
+        self._grpc = GrpcApi(services)
+        self._json = JsonApi(services, hosts, self._refused)
+        self._open: set[_Switch] = set()
+        guards = Guards(
+            lambda: _Switch(self._open, self._connection),
+            self._refused,
+            _ConnectionLimit(connections_max),
+        )
+        self.port = Port(guards, Memory(), Calls(), self._refused)
+
+    def incoming(self) -> asyncio.Protocol:
+        """Create the protocol for a new connection."""
+        return self.port.guards.incoming()
+
+    def refused_tls(self, address: str, why: str) -> None:
+        """Report a failed handshake."""
+        self._refused(address, "tls", why)
+
+    async def stop(self) -> None:
+        """End the calls with Unavailable and close the connections, without waiting for any client."""
+        await self.port.calls.stop()
+        # aiohttp ends a response in the turn after its call.
+        await asyncio.sleep(0)
+        for switch in list(self._open):
+            switch.close()
+        await asyncio.sleep(0)
+
+    def _refused(self, address: str, reason: str, why: str) -> None:
+        self._warn("client_refused", address=address, reason=reason, why=why)
+
+    def _connection(self, transport: asyncio.Transport, first: bytes) -> Connection:
+        if first.startswith(PREFACE):
+            return Http2Connection(self.port, transport, self._api_of)
+        return Http1Connection(self.port, transport, self._json)
+
+    def _api_of(self, stream: Http2Stream) -> Api[Http2Stream]:
+        # JSON arrives here too: over TLS, curl and Go's HTTP client choose HTTP/2.
+        return self._grpc if is_grpc(stream.headers) else self._json
+
+
+class _Switch(asyncio.Protocol):
+    """Waits until the first bytes show the version of HTTP, then forwards everything to a Connection."""
+
+    def __init__(
+        self, all_open: set[_Switch], make: Callable[[asyncio.Transport, bytes], Connection]
+    ) -> None:
+        self._all_open = all_open
+        self._make = make
+        self._first = b""
+        self._connection: Connection | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self._all_open.add(self)
+
+    def data_received(self, data: bytes) -> None:
+        if self._connection is None:
+            data, self._first = self._first + data, b""
+            if len(data) < len(PREFACE) and PREFACE.startswith(data):
+                self._first = data
+                return
+            self._connection = self._make(self._transport, data)
+        self._connection.data_received(data)
+
+    def pause_writing(self) -> None:
+        if self._connection is not None:
+            self._connection.pause_writing()
+
+    def resume_writing(self) -> None:
+        if self._connection is not None:
+            self._connection.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._all_open.discard(self)
+        if self._connection is not None:
+            self._connection.connection_lost(exc)
+
+    def close(self) -> None:
+        (self._connection or self._transport).close()
