@@ -17,7 +17,7 @@ from typing import cast
 import uvloop
 
 from bench.harness.cluster import LocalCluster, NotStarted, local_cluster, longest_stall_ms
-from bench.harness.process import CpuMeter, cpu_s, node_pids, peak_rss
+from bench.harness.process import CpuMeter, children, cpu_s, node_pids, peak_rss
 from bench.harness.recovery import RESTART_TIMEOUT_S, restart
 from bench.loads import contention, turnover
 from bench.loads.closed_loop import PIPELINED, WORKLOADS, drive
@@ -67,7 +67,9 @@ class Side:
     async def fill(self) -> None:
         """Acquire the locks that the workload holds, if any."""
         workload, leader = self._options.workload, await find_leader(self._cluster.endpoints)
-        self._pids = await node_pids(self._cluster.endpoints)
+        nodes = await node_pids(self._cluster.endpoints)
+        # A node's etcd gateway is part of its cost.
+        self._pids = [*nodes, *(child for pid in nodes for child in children(pid))]
         if workload == "turnover":
             await turnover.fill(leader, self._held, self._errors)
         elif workload in RENEWED:

@@ -22,8 +22,10 @@ from bench.harness.process import DIE_WITH_PARENT
 from bench.report.results import BenchError
 
 NODES = 3
-PORTS = (*range(NODES), *range(10, 10 + NODES), *range(20, 20 + NODES))
-"""Offsets from the base port: client, peer and HTTP listeners."""
+PORTS = tuple(first + node for first in (0, 10, 20, 30) for node in range(NODES))
+"""Offsets from the base port: client, peer, HTTP and etcd listeners."""
+ETCD_GATEWAYS = "BENCH_ETCD_GATEWAYS"
+"""A cluster with this among its settings has etcd gateways."""
 STOP_TIMEOUT_S = 20.0
 STALL = "raftlock_loop_longest_stall_seconds"
 
@@ -94,6 +96,7 @@ def local_cluster(settings: Mapping[str, str] | None = None) -> Iterator[LocalCl
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftlock-bench-"))
         command = [*DIE_WITH_PARENT, python, "-m", "raftlock.cli.main", "dev"]
         command += ["--data", folder, "--base-port", str(base)]
+        command += ["--etcd"] if ETCD_GATEWAYS in (settings or {}) else []
         variables = {**os.environ, **(settings or {})}
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=variables)
         stack.enter_context(process)

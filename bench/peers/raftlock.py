@@ -31,6 +31,37 @@ WAIT_S = 60.0
 STATUS_TIMEOUT_S = 1.0
 
 
+@contextlib.contextmanager
+def nodes(folder: Path, places: Sequence[Place], *, gateways: bool = False) -> Iterator[Running]:
+    """Run a new cluster. With `gateways`, its addresses are those of etcd's API."""
+    ports = iter(free_ports(4 * NODES))
+    client, peer, http, etcd = (
+        [f"{place.host}:{next(ports)}" for place in places] for _ in range(4)
+    )
+    commands = [
+        [
+            *places[i].prefix, sys.executable, "-m", "raftlock.cli.main", "server",
+            "--node-id", str(i + 1), "--data-dir", str(folder / f"node-{i + 1}"),
+            "--client", client[i], "--peer", peer[i], "--http", http[i],
+            *(("--etcd", etcd[i]) if gateways else ()),
+            "--insecure",  # in its own network namespace a node is not on loopback
+        ]
+        for i in range(NODES)
+    ]  # fmt: skip
+
+    async def begin() -> None:
+        members = {i + 1: address for i, address in enumerate(peer)}
+        try:
+            await asyncio.to_thread(bootstrap, members, wait_s=0.5)
+        except BootstrapError as error:
+            raise Refused(str(error)) from error
+
+    with servers(commands, folder) as started:
+        asyncio.run(until_ready(begin, Raftlock.name))
+        asyncio.run(find_leader(client))
+        yield Running(etcd if gateways else client, started)
+
+
 class RaftlockWaiter:
     _held: Lock
 
@@ -70,29 +101,8 @@ class Raftlock:
     def running(self, folder: Path, places: Sequence[Place] = LOOPBACK) -> Iterator[Running]:
         """Run a new cluster, forgetting what clients observed on the previous one."""
         self.seen = Observations()
-        ports = iter(free_ports(3 * NODES))
-        client, peer, http = ([f"{place.host}:{next(ports)}" for place in places] for _ in range(3))
-        commands = [
-            [
-                *places[i].prefix, sys.executable, "-m", "raftlock.cli.main", "server",
-                "--node-id", str(i + 1), "--data-dir", str(folder / f"node-{i + 1}"),
-                "--client", client[i], "--peer", peer[i], "--http", http[i],
-                "--insecure",  # in its own network namespace a node is not on loopback
-            ]
-            for i in range(NODES)
-        ]  # fmt: skip
-
-        async def begin() -> None:
-            members = {i + 1: address for i, address in enumerate(peer)}
-            try:
-                await asyncio.to_thread(bootstrap, members, wait_s=0.5)
-            except BootstrapError as error:
-                raise Refused(str(error)) from error
-
-        with servers(commands, folder) as started:
-            asyncio.run(until_ready(begin, self.name))
-            asyncio.run(find_leader(client))
-            yield Running(client, started)
+        with nodes(folder, places) as running:
+            yield running
 
     async def measure(self, leader: str, shape: Shape, seconds: float) -> Result:
         return await measure(leader, shape, seconds)
