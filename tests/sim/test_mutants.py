@@ -10,6 +10,7 @@ from raftlock.testing.mutants import (
     claim_bugs,
     client_bugs,
     disk_bugs,
+    key_bugs,
     lease_bugs,
     member_bugs,
     raft_bugs,
@@ -43,6 +44,7 @@ def test_every_bug_fits_and_has_a_name_of_its_own() -> None:
         version_bugs,
         answer_bugs,
         claim_bugs,
+        key_bugs,
     )
     names = [mutant.name for module in modules for mutant in module.BUGS]
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftlock.locks import CLAIMS_SINCE, VERSIONS, Versions
+from raftlock.locks import CLAIMS_SINCE, KEYS_SINCE, VERSIONS, Versions
 from raftlock.testing.checks.probes import watching
 from raftlock.testing.sim.bounds import small_bounds
 from raftlock.testing.sim.next_version import NEXT, WITH_NEXT
@@ -24,12 +24,13 @@ OURS = NEXT - 1
 class Upgrade:
     """Three nodes without faults, of which some have the next release's build."""
 
-    def __init__(self, *new: int, before_claims: bool = False) -> None:
+    def __init__(self, *new: int, before_claims: bool = False, before_keys: bool = False) -> None:
         self.world = World(1)
         setup = replace(
             draw("versions", self.world.stream("setup")),
             nodes=3, spares=0, faults=(), next_build=tuple(i in new for i in (1, 2, 3)),
             snapshot_log_size=1 << 24, compact_keep_size=0, before_claims=before_claims, claims_share=0.7,
+            before_keys=before_keys, gateways=before_keys,
         )  # fmt: skip
         self.cluster = SimCluster(self.world, setup)
         self.nodes = self.cluster.nodes
@@ -95,6 +96,19 @@ def test_claims_are_refused_until_the_last_node_supports_them() -> None:
     assert (before, shared_before) == (([CLAIMS_SINCE - 1] * 3, True), 0)
     assert seen["claims come into force while locks are held"] == 1
     assert seen["several clients rely on one name"] > 0
+
+
+def test_keys_are_refused_until_the_last_node_supports_them():
+    upgrade = Upgrade(1, 2, before_keys=True)
+    seen, model = upgrade.world.situations.counts, upgrade.cluster.monitor.models.model
+    upgrade.run(3)
+    before = (upgrade.versions, seen["keys are refused before the switch"] > 0)
+    revision_before = model.state.keys.revision
+    upgrade.upgrade(3, VERSIONS)
+    upgrade.run(3)
+
+    assert (before, revision_before) == (([KEYS_SINCE - 1] * 3, True), 1)
+    assert model.state.keys.revision > 1
 
 
 def test_a_node_may_go_back_before_the_switch() -> None:

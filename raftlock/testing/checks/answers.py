@@ -10,6 +10,7 @@ from unittest.mock import ANY
 
 from raftlock.testing.checks.expiry import ExpiryChecks
 from raftlock.testing.checks.invariants import Violation
+from raftlock.testing.checks.key_watches import KeyWatchChecks
 from raftlock.testing.checks.model import Command, ModelChecks
 from raftlock.testing.checks.pages import PageChecks
 from raftlock.testing.checks.pending import PendingChecks
@@ -27,6 +28,13 @@ NEED_ATTACHED_SESSION = frozenset(
 )
 NOT_TAKEN = frozenset({Status.NO_QUORUM, Status.OVERLOADED, Status.BAD_REQUEST})
 SHOW_LOCKS = frozenset({Op.GET, Op.LIST, Op.DESCRIBE})
+MAY_BE_STALE = SHOW_LOCKS | {Op.READ_KEYS}
+ALWAYS_OK = frozenset(
+    {Op.WATCH, Op.WATCH_ACK, Op.CANCEL_KEY_WATCH, Op.FLUSH_KEY_WATCH, Op.ACK_KEY_EVENTS}
+)
+SHOW_REVISION = frozenset(
+    {Op.WRITE_KEYS, Op.READ_KEYS, Op.COMPACT_KEYS, Op.GRANT_LEASE, Op.REVOKE_LEASE, Op.READ_LEASE, Op.LIST_LEASES}
+)  # fmt: skip
 UNDECIDED_ITEMS = ((Status.NO_QUORUM,), (Status.UNKNOWN,))
 
 
@@ -43,6 +51,8 @@ class Attempt:
     """
     applied_here: int
     """The receiving node's applied index on arrival. A stale read shows no older state."""
+    revision: int
+    """The highest revision that any client had been told on arrival, other than by a stale read."""
     attached: bool
     """Whether the session that the request names was attached to the connection."""
     logged: Answer | None = None
@@ -65,17 +75,23 @@ class AnswerChecks:
     """Tracks all client connections of a run."""
 
     def __init__(
-        self, world: World, models: ModelChecks, expiries: ExpiryChecks, pending: PendingChecks
+        self,
+        world: World,
+        models: ModelChecks,
+        expiries: ExpiryChecks,
+        pending: PendingChecks,
+        key_watches: KeyWatchChecks,
     ) -> None:
         self._world = world
         self._models = models
         self._expiries = expiries
         self._pending = pending
+        self._key_watches = key_watches
         self.quorum = QuorumContact(world)
         self._pages = PageChecks()
         self._connections: dict[int, Connection] = {}
         self._by_address: dict[str, Connection] = {}
-        self._acknowledged = 0
+        self._acknowledged = self._revision = 0
         self.checked = 0
         """How many answers were compared with the model."""
 
@@ -97,6 +113,7 @@ class AnswerChecks:
                 arrived_us=self._world.now_us,
                 acknowledged=self._acknowledged,
                 applied_here=node.replica.applied_index,
+                revision=self._revision,
                 attached=request[0] in NEED_ATTACHED_SESSION and request[2] in connection.sessions,
             )
 
@@ -137,7 +154,9 @@ class AnswerChecks:
             if connection is None:
                 continue
             for message in unpack(payload, array_count_max=1 << 20)[1:]:
-                if not message[0]:
+                if message[:2] == (0, Event.KEYS_WATCHED):
+                    self._key_watches.watched(connection.address, message, node.replica.table)
+                elif not message[0]:
                     self._event(connection, message)
                 elif connection.greeted:
                     self._answer(node, connection, message)
@@ -174,6 +193,8 @@ class AnswerChecks:
         if told == (Status.UNKNOWN, False):
             return
         self.checked += 1
+        if code in SHOW_REVISION and told[0] == Status.OK:
+            self._check_revision(connection, attempt, told[2])
         if attempt.logged is not None:
             if attempt.logged != told:
                 violated = "honest refusal" if told[0] in NOT_TAKEN else "answers follow the model"
@@ -182,7 +203,13 @@ class AnswerChecks:
             self._refusal(connection, attempt, told)
         elif code == Op.RENEW:
             self._renewal(connection, attempt, told)
-        elif code in (Op.WATCH, Op.WATCH_ACK):
+        elif code == Op.KEEP_LEASE:
+            self._key_renewal(connection, attempt, told)
+        elif code == Op.WATCH_KEYS and told == (Status.OK, True, ANY):
+            assert node.replica is not None
+            where = (node.replica.table, attempt.applied_here)
+            self._key_watches.opened(connection.address, attempt.request, told[2], *where)
+        elif code in ALWAYS_OK:
             if told != (Status.OK, True):
                 self._fail("answers follow the model", connection, attempt, "the request is valid")
         else:
@@ -190,10 +217,20 @@ class AnswerChecks:
         if code in (Op.OPEN_SESSION, Op.ATTACH) and told[0] == Status.OK:
             connection.sessions.add(told[2])
 
+    def _check_revision(self, connection: Connection, attempt: Attempt, revision: int) -> None:
+        if attempt.request[0] == Op.READ_KEYS and attempt.request[-1]:
+            if revision < attempt.revision:
+                self._world.saw("a stale read of keys misses an acknowledged write")
+        elif revision < attempt.revision:
+            self._fail("revisions grow", connection, attempt, f"{attempt.revision} was told before")
+        else:
+            self._revision = max(self._revision, revision)
+
     def _refusal(self, connection: Connection, attempt: Attempt, told: Answer) -> None:
         """Clients send nothing malformed, so BAD_REQUEST is right only for a session that is not attached."""
         if told == (Status.OVERLOADED, False, ANY, "version"):
-            self._world.saw("claims are refused before the switch")
+            what = "keys" if attempt.request[0] in SHOW_REVISION else "claims"
+            self._world.saw(f"{what} are refused before the switch")
         if told[0] != Status.BAD_REQUEST:
             return
         request = attempt.request
@@ -208,7 +245,7 @@ class AnswerChecks:
         assert node.replica is not None
         request = attempt.request
         self._check_attached(connection, attempt)
-        stale = request[0] in SHOW_LOCKS and request[-1]
+        stale = request[0] in MAY_BE_STALE and request[-1]
         if stale:
             states = self._models.states(attempt.applied_here, node.replica.applied_index)
         else:
@@ -224,6 +261,8 @@ class AnswerChecks:
             for info in _infos(request[0], told):
                 max_ms = None if stale else _time_left_max_ms(info[1], info[8])
                 self._check_time_left(connection, attempt, info[14], max_ms)
+        elif request[0] == Op.READ_LEASE and told[0] == Status.OK:
+            self._check_time_left(connection, attempt, told[4], told[3])
         elif request[0] == Op.KEEP_ALIVE and told[0] == Status.OK:
             self._expiries.kept_alive(request[2], attempt.arrived_us)
 
@@ -248,7 +287,7 @@ class AnswerChecks:
             case (Op.SETTINGS, _) if told == (Status.OK, True, ANY):
                 return lambda state: state.settings.items() <= told[2].items()
             case _:
-                return lambda _: False
+                return lambda state: _read_of_keys(state, request, connection.principal) == told
 
     def _describes(self, request: Request, told: Answer, state: State) -> bool:
         *totals, infos, forcings = state.describe(request[2])
@@ -301,6 +340,43 @@ class AnswerChecks:
                 if index > attempt.acknowledged:
                     yield item
 
+    def _key_renewal(self, connection: Connection, attempt: Attempt, told: Answer) -> None:
+        item = told[2][0] if told == (Status.OK, ANY, (ANY,)) else None
+        if item is None or told[1] == (item in UNDECIDED_ITEMS):
+            self._fail("answers follow the model", connection, attempt, "expected one result")
+        if item in UNDECIDED_ITEMS:
+            return
+        tokens = [t for valid, t in self._key_items(attempt, connection.principal) if valid == item]
+        if not tokens:
+            self._fail("linearizable reads", connection, attempt, f"{item} matches no state")
+        self._check_confirmed(connection, attempt)
+        if item[0] == Status.OK:
+            self._check_time_left(connection, attempt, item[4], item[3])
+            self._expiries.renewed(tokens[0], item[2], attempt.arrived_us)
+
+    def _key_items(self, attempt: Attempt, principal: str) -> Iterator[tuple[Answer, int]]:
+        """Yield every valid result of a KEEP_LEASE, with the token of the lease that it is about."""
+        lease_id, tokens = attempt.request[2], {}
+        for state in self._models.states(attempt.acknowledged, self._models.index):
+            lease = state.keys.leases.get(lease_id)
+            if lease is None:
+                yield state.key_renewal(lease_id), 0
+            elif lease.principal != principal:
+                yield (Status.FORBIDDEN, ANY), 0
+            else:
+                tokens[lease.token] = None
+                # A logged lease is extended only by an entry that follows the request.
+                is_short = state.key_lease_timer(lease).kind == "lease"
+                if is_short or lease.rev > attempt.acknowledged:
+                    yield state.key_renewal(lease_id), lease.token
+        if len(tokens) > 1:
+            # One entry may have ended the lease and granted its id again.
+            yield State().key_renewal(lease_id), 0
+        for token in tokens:
+            for index, item in self._models.renewals.get(("", token), ()):
+                if index > attempt.acknowledged:
+                    yield item, token
+
     def _check_confirmed(self, connection: Connection, attempt: Attempt) -> None:
         if self.quorum.latest_us < attempt.arrived_us:
             why = f"no leader has heard from a majority since it arrived at {attempt.arrived_us} us"
@@ -317,6 +393,18 @@ class AnswerChecks:
     def _fail(invariant: str, connection: Connection, attempt: Attempt, why: str) -> NoReturn:
         text = f"{connection.address} sent {attempt.request} and got {attempt.told}: {why}"
         raise Violation(invariant, text)
+
+
+def _read_of_keys(state: State, request: Request, principal: str) -> Answer | None:
+    """Return a state's answer to a read of the key space, or None for any other request."""
+    match request:
+        case (Op.READ_KEYS, _, operation, _):
+            return state.keys.read(operation)
+        case (Op.READ_LEASE, _, lease, with_keys):
+            return state.keys.read_lease(lease, principal, ANY, with_keys=with_keys)
+        case (Op.LIST_LEASES, _):
+            return state.keys.list_leases(principal)
+    return None
 
 
 def _infos(code: int, told: Answer) -> Iterable[Answer]:

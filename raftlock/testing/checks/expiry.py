@@ -149,6 +149,10 @@ class ExpiryChecks:
                     grants = filter(None, [state.held(resource, token) for state in states])
                     if any(grant.principal == principal and not grant.ending for grant in grants):
                         leadership.renewed_us[token] = receipt_us
+            elif request[0] == Op.KEEP_LEASE:
+                for lease in filter(None, [state.keys.leases.get(request[2]) for state in states]):
+                    if lease.principal == principal:
+                        leadership.renewed_us[lease.token] = receipt_us
             elif request[0] in SESSION_OPS and (attached is None or request[2] in attached):
                 leadership.renewed_us[-request[2]] = receipt_us
 

@@ -23,12 +23,14 @@ SAFETY: dict[str, str] = {
     "recovery": "a node whose disk kept its synced data can restart (decision 12)",
     "rot is detected": "a node whose sealed data was corrupted at rest refuses to start",
     "incarnation refused": "no member accepts a node whose data directory was replaced (decision 13)",
-    "one holder": "the claims that clients believe they hold on one name fit together (guarantee 2, P1)",
+    "one holder": "the claims that clients believe they hold on one name fit together (guarantee 2, P1), and so do etcd's locks",
     "claims fit": "at any index the grants and offers of a name weigh at most their smallest limit (guarantee 2, P1)",
     "all or nothing": "a grant or waiter is under all of its names or under none (P3)",
     "queue served": "no waiter that could be served is left waiting, and nobody is refused by a holder that is gone (P4)",
     "real deadlock": "a waiter that is told DEADLOCK could not have been served even if all others had finished (P6)",
     "watches are exact": "a watcher gets the holders at one index, then every change once and in log order (P7)",
+    "key watches are exact": "a watch of keys gets every event once, in order and in whole revisions, or is truthfully told that they are compacted",
+    "revisions grow": "only a stale read shows a revision below one that was acknowledged, and each holder of an etcd lock has a larger one than the last",
     "held when told": "a client is told that it holds a lock only before its deadline (guarantee 10)",
     "tokens grow": "each grant has a larger token than every grant before it (guarantee 2, P5)",
     "first in first out": "waiters of a resource are served in the order of the log (guarantee 5, P2)",
@@ -50,7 +52,7 @@ SAFETY: dict[str, str] = {
     "logged as asked": "a client's command is in the log at most once, unchanged, and under its principal (R7, R8)",
     "linearizable reads": "a read, renewal or keep-alive shows a state between its request and its answer (guarantee 1)",
     "reads are confirmed": "no read, renewal or keep-alive is answered before a leader has heard from a majority after it arrived (L4)",
-    "stale reads": "a stale get or list shows the state of the node that answers it",
+    "stale reads": "a stale read shows the state of the node that answers it",
     "history": "the history that clients observed is linearizable (guarantee 1)",
     "bounded queues": "every queue, window and budget stays within its limit (decision 16)",
     "budgets return": "answered requests are no longer counted as in flight (decision 16)",
@@ -66,7 +68,7 @@ LIVENESS: dict[str, str] = {
     "enough was tried": "a run grants locks and checks answers: one that does neither proves nothing",
     "deadlocks are found": "a healthy leader breaks a cycle of certain edges within bounded time (P6)",
     "watchers catch up": "after the faults stop, every watcher is told all that has happened (P7)",
-    "all drained": "after all clients have finished, no lock, waiter or session is left (guarantee 7)",
+    "all drained": "after all clients have finished, no lock, waiter, session or key lease is left (guarantee 7)",
 }
 """Exit code 128."""
 

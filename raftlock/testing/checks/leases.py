@@ -194,7 +194,7 @@ class LeaseChecks:
         After a slow commit, that may be past its deadline.
         """
         assert node.replica is not None
-        revs = {grant.token: grant.rev for grant in all_grants(node.replica.table)}
+        revs = {grant.token: grant.rev for grant in _leases(node.replica.table)}
         return self._applied_us.get((_tenure(node), revs.get(token, 0)), 0)
 
     def _note_slow_write(self, node: SimNode) -> None:
@@ -302,7 +302,7 @@ class LeaseChecks:
 
 def without_timer(leases: Deadlines, table: LockTable) -> Iterator[str]:
     """Describe each lease and session that has neither a timer nor a command in flight."""
-    for grant in all_grants(table):
+    for grant in _leases(table):
         ends = grant.ttl_ms or grant.state is not GrantState.HELD
         known = grant.token in leases.locks or leases.in_flight(grant.token)
         known = known or is_looked_at_again(leases, table, grant)
@@ -318,6 +318,10 @@ def is_looked_at_again(leases: Deadlines, table: LockTable, grant: Grant) -> boo
     """Return whether an inherited lease has no timer yet, but will get one before it is due."""
     end_us = leases.inherited.deferred_end_us(table, grant)
     return end_us is not None and end_us >= leases.inherited.next_scan_us + inherited.AHEAD_US
+
+
+def _leases(table: LockTable) -> list[Grant]:
+    return [*all_grants(table), *table.grants.key_leases.values()]
 
 
 def _tenure(node: SimNode) -> tuple[int, int, int]:

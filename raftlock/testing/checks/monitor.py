@@ -11,6 +11,8 @@ from raftlock.replica.effects import Effects
 from raftlock.testing.checks.answers import AnswerChecks
 from raftlock.testing.checks.expiry import ExpiryChecks
 from raftlock.testing.checks.history import History
+from raftlock.testing.checks.key_watches import KeyWatchChecks
+from raftlock.testing.checks.keys import KeyChecks
 from raftlock.testing.checks.leases import LeaseChecks
 from raftlock.testing.checks.model import ModelChecks
 from raftlock.testing.checks.pending import PendingChecks
@@ -41,7 +43,11 @@ class Monitor:
         self.models = ModelChecks(whole_every=WHOLE_EVERY)
         self.expiries = ExpiryChecks(world, self.models, self.table.holdings)
         self.pending = PendingChecks(world)
-        self.answers = AnswerChecks(world, self.models, self.expiries, self.pending)
+        self.keys = KeyChecks(world, self.models)
+        self.key_watches = KeyWatchChecks(world, self.models)
+        self.answers = AnswerChecks(
+            world, self.models, self.expiries, self.pending, self.key_watches
+        )
         self.leases = LeaseChecks(world, nodes, self._current_leader)
         self.promises = PromiseChecks(nodes)
         self.watches = WatchChecks(self.models)
@@ -97,6 +103,8 @@ class Monitor:
                 self.leases.forced.add(request[3])
                 self.history.forced.add(request[3])
         self.expiries.applied(table.stamp_us, commands)
+        self.keys.check_leases()
+        self.key_watches.applied(self.models.model.key_changes)
         self.watches.applied(table.applied_index, applied.transitions)
         for _, grant in applied.transitions:
             claims = self.table.asked[grant.token].claims.values()

@@ -256,12 +256,12 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
     saw = world.saw
 
     def renew(leases: Deadlines, grant: Any, _: int) -> None:
-        if grant.token not in leases.locks:
+        if grant.token not in leases.locks and grant.resource:
             saw("a new leader renews a lease that it has not armed yet")
 
     def renew_item(renewals: Renewals, _: Any, item: Any) -> None:
         if renewals.leases.in_flight(item.token):
-            saw("a renewal waits for a command on its lease")
+            saw(f"a renewal waits for a command on its {'' if item.resource else 'key '}lease")
 
     def item_answered(_: Renewals, __: Any, answer: LeaseAnswer, ___: Any) -> None:
         if answer.status == Status.ENDING:
@@ -292,6 +292,10 @@ def _leaders(world: World) -> list[tuple[Any, str, Note]]:
                 saw("an offer outlives its leader")
             elif table.grants.is_logged(grant):
                 logged_before.add(grant.token)
+        for lease in table.grants.key_leases.values():
+            saw(
+                f"a new leader inherits a {'logged' if table.grants.is_logged(lease) else 'short'} key lease"
+            )
 
     logged_before: set[int] = set()
 

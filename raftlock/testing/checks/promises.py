@@ -79,7 +79,7 @@ class PromiseChecks:
         ended = {
             (group, position)
             for effect, group, position, *_ in applied.effects
-            if effect in (Effect.ENDED, Effect.SESSION_ENDED)
+            if effect in (Effect.ENDED, Effect.SESSION_ENDED, Effect.KEY_LEASE_ENDED)
         }
         for group, (_, _, *requests) in enumerate(groups):
             for position, request in enumerate(requests):

@@ -18,7 +18,7 @@ from raftlock.locks.store.encoding import decode
 from raftlock.testing.checks import deadlocks
 from raftlock.testing.checks.claims import Asked, Holdings, Key
 from raftlock.testing.checks.invariants import Violation
-from raftlock.testing.sim import claim_situations, table_situations
+from raftlock.testing.sim import claim_situations, key_situations, table_situations
 from raftlock.testing.sim.world.world import World
 from raftlock_wire.answers import DeadlockEvent, Held
 from raftlock_wire.messages import Transition
@@ -123,7 +123,10 @@ class TableChecks:
         # A retry gets the recorded answer, which may be out of date.
         if isinstance(answer, Held) and isinstance(request, ACQUIRES) and request.n > known:
             self.holdings.check_refusal(self._asked(request), answer.token)
-        for situation in table_situations.in_answer(request, answer):
+        for situation in (
+            *table_situations.in_answer(request, answer),
+            *key_situations.in_answer(answer),
+        ):
             self._world.saw(situation)
         return answer
 
@@ -306,6 +309,8 @@ class TableChecks:
         """Check a table that was loaded from a snapshot."""
         if table.grants.claimed.count:
             self._world.saw("a snapshot with claims is loaded")
+        if table.grants.key_leases and table.keys.by_key and table.keys.ring:
+            self._world.saw("a snapshot with keys, their leases and their events is loaded")
         known = self.digests.get(table.applied_index)
         if known is not None and table.digest() != known:
             raise Violation(

@@ -5,6 +5,7 @@ from raftlock.testing.mutants import (
     claim_bugs,
     client_bugs,
     disk_bugs,
+    key_bugs,
     lease_bugs,
     member_bugs,
     raft_bugs,
@@ -25,6 +26,7 @@ BUGS: dict[str, Mutant] = {
         version_bugs,
         answer_bugs,
         claim_bugs,
+        key_bugs,
     )
     for mutant in module.BUGS
 }

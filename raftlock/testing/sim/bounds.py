@@ -80,12 +80,19 @@ COPIES = {
 }
 """The modules that import a constant by name."""
 BUSY: Bounds = _of("raftlock_wire.limits", ORDINARY_REQUESTS_MAX=(3, 8))
+KEYS: Bounds = {
+    **_of("raftlock_wire.limits",
+          KEY_WORK_MAX=(22, 20_000), KEY_SPACE_SIZE_MAX=(3_200, 64 << 20), KEY_LEASES_MAX=(5, 200_000),
+          KEYS_PER_LEASE_MAX=(2, 5_000), KEY_EVENTS_SIZE_MAX=(400, 2_000, 6_000),
+          KEY_WATCH_BATCH_SIZE=(1, 600, 256 << 10), KEY_WATCH_WINDOW_SIZE=(1, 2_000, 1 << 20)),
+    **_of("raftlock.locks.snapshot.chunks", KEY_CHUNK_SIZE=(1, 1_000, 256 << 10)),
+}  # fmt: skip
 
 
 @contextmanager
 def small_bounds(rng: random.Random, *, small: bool, busy: bool) -> Iterator[dict[str, int]]:
     """Patch in bounds drawn from the tables above, and yield them by "module.NAME"."""
-    bounds = {**(SMALL if small else {}), **(BUSY if busy else {})}
+    bounds = {**(SMALL if small else {}), **(BUSY if busy else {}), **(KEYS if small else {})}
     drawn = {name: rng.choice(choices) for name, choices in bounds.items()}
     # Import all modules before the first patch: one that copies a constant would keep its value.
     for name in drawn:

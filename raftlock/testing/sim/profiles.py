@@ -8,6 +8,8 @@ FAULTS_US = 25_000_000
 """Faults occur in the first 25 simulated seconds. After that, the cluster must recover."""
 NAMES_MAX = 3
 """The most names that a simulated client asks for at once."""
+GATEWAYS_SHARE = 0.5
+"""The fraction of seeds in which etcd's clients work beside the native ones."""
 RATE_SPREAD = 0.005
 """Clocks differ by up to 1 % in rate (guarantee 10)."""
 
@@ -70,6 +72,10 @@ class Setup:
     claims_share: float = 0.0
     """The fraction of acquires that ask for more than one exclusive name."""
     watchers: int = 0
+    gateways: bool = False
+    """Whether etcd's clients use the key space."""
+    before_keys: bool = False
+    """Like `before_claims`, with the last build without the key space."""
 
 
 PROCESSES = {
@@ -174,7 +180,9 @@ def draw(name: str, rng: random.Random) -> Setup:
             faults=tuple(sorted((*setup.faults, *changes), key=lambda fault: fault.at_us)),
             before_claims=rng.random() < 0.4,
         )
-    return replace(setup, claims_share=rng.choice([0.1, 0.4, 0.7]), watchers=rng.choice([1, 2]))
+    setup = replace(setup, claims_share=rng.choice([0.1, 0.4, 0.7]), watchers=rng.choice([1, 2]))
+    gateways = rng.random() < GATEWAYS_SHARE
+    return replace(setup, gateways=gateways, before_keys=gateways and rng.random() < 0.5)
 
 
 def _version_faults(nodes: int, rng: random.Random) -> list[Fault]:

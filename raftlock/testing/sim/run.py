@@ -148,6 +148,8 @@ def _end_clients(cluster: SimCluster) -> None:
     """Kill a third of the clients while they hold their locks, and stop the others cleanly."""
     rng = cluster.world.stream("end")
     term = max(cluster.monitor.raft.leaders)
+    if cluster.key_workload is not None:
+        cluster.key_workload.stop()
     for client in cluster.clients:
         if rng.random() < 0.33:
             for handle in client.die_for_good():
@@ -186,9 +188,14 @@ def _leftovers(cluster: SimCluster) -> str:
     if leader is None or leader.replica is None:
         return "no leader although the faults have stopped"
     table = leader.replica.table
-    counts = (table.lock_count, table.waiter_count, table.session_count)
+    counts = (
+        table.lock_count,
+        table.waiter_count,
+        table.session_count,
+        len(table.grants.key_leases),
+    )
     if any(counts) or table.queues.pending_handoff or table.sessions.ending:
-        return f"{counts} locks, waiters and sessions are left"
+        return f"{counts} locks, waiters, sessions and key leases are left"
     return ""
 
 
@@ -221,7 +228,8 @@ def _watchers_catch_up(cluster: SimCluster) -> None:
     """Check that no watch still lacks a change. A loss that no later change reveals shows only here."""
 
     def late() -> list[str]:
-        return [text for watcher in cluster.watchers for text in watcher.late]
+        watchers = filter(None, (*cluster.watchers, cluster.key_workload))
+        return [text for watcher in watchers for text in watcher.late]
 
     if not cluster.world.run_until(lambda: not late(), limit_us=WATCH_US, step_us=50_000):
         raise Violation("watchers catch up", f"these were never told: {late()}")

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from raftlock.locks import Result
 from raftlock.locks.commands.acquire import GRANT, TABLE_SIZE, WAITER
 from raftlock.locks.state import State
+from raftlock.testing.sim import key_situations
 from raftlock_wire import answers, requests
 from raftlock_wire.messages import GrantState
 from raftlock_wire.requests import Request
@@ -18,6 +19,8 @@ def before_command(table: State, request: Request) -> Iterator[str]:
     match request:
         case requests.Acquire() | requests.AcquireClaims():
             yield from _acquire(table, request)
+        case requests.LeaseRequest(resource=""):
+            yield from key_situations.on_lease(table, request)
         case requests.LeaseRequest():
             yield from _on_lease(table, request)
         case requests.Cancel():

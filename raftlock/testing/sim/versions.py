@@ -7,10 +7,11 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Protocol
 
-from raftlock.locks import CLAIMS_SINCE, VERSIONS, LockTable, Versions
+from raftlock.locks import CLAIMS_SINCE, KEYS_SINCE, VERSIONS, LockTable, Versions
 from raftlock.replica.leader.upgrade import MemberVersions
 from raftlock.testing.checks.invariants import Violation
 from raftlock.testing.sim.next_version import NEXT, WITH_NEXT, PassOver
+from raftlock.testing.sim.profiles import Setup
 from raftlock.testing.sim.world.node import SimNode
 from raftlock.testing.sim.world.world import World
 from raftlock_wire.membership import Membership
@@ -23,6 +24,7 @@ BEFORE_CLAIMS: Versions = {
     number: rules for number, rules in VERSIONS.items() if number < CLAIMS_SINCE
 }
 """The versions that the last build without claims supports."""
+BEFORE_KEYS: Versions = {number: rules for number, rules in VERSIONS.items() if number < KEYS_SINCE}
 
 
 class Cluster(Protocol):
@@ -44,11 +46,13 @@ class Cluster(Protocol):
 class MixedVersions:
     """The builds of the nodes in a mixed-version run."""
 
-    def __init__(self, cluster: Cluster, new: Iterable[bool], *, before_claims: bool) -> None:
-        """`new` says, for each node, whether it starts with the newer build."""
-        self.older, self._newer = (
-            (BEFORE_CLAIMS, VERSIONS) if before_claims else (VERSIONS, WITH_NEXT)
-        )
+    def __init__(self, cluster: Cluster, setup: Setup) -> None:
+        self.older, self._newer = VERSIONS, WITH_NEXT
+        if setup.before_claims or setup.before_keys:
+            self.older, self._newer = (
+                BEFORE_CLAIMS if setup.before_claims else BEFORE_KEYS,
+                VERSIONS,
+            )
         self._version = max(self._newer)
         self._cluster = cluster
         self._world = cluster.world
@@ -58,7 +62,7 @@ class MixedVersions:
         self._proposed = False
         self.when_proposed: Callable[[], None] | None = None
         """A fault to inject once, when the version change is proposed."""
-        for node, is_new in zip(cluster.nodes.values(), new, strict=True):
+        for node, is_new in zip(cluster.nodes.values(), setup.next_build, strict=True):
             node.versions = self._newer if is_new else self.older
 
     def start(self) -> None:

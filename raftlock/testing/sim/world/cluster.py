@@ -4,7 +4,6 @@ from collections.abc import Callable
 from functools import partial
 from itertools import permutations
 from pathlib import Path
-from typing import Any
 
 from raftlock.locks import VERSIONS, UnknownVersion
 from raftlock.replica.effects import Effects
@@ -15,9 +14,10 @@ from raftlock.testing.checks.monitor import Monitor
 from raftlock.testing.sim.profiles import Setup
 from raftlock.testing.sim.versions import MixedVersions
 from raftlock.testing.sim.world.client import SimClient
+from raftlock.testing.sim.world.key_workload import KeyWorkload
 from raftlock.testing.sim.world.network import Network, NetworkFaults
 from raftlock.testing.sim.world.node import SimNode, Sizes
-from raftlock.testing.sim.world.process import SimProcess
+from raftlock.testing.sim.world.process import Caller
 from raftlock.testing.sim.world.watcher import SimWatcher
 from raftlock.testing.sim.world.workload import Workload
 from raftlock.testing.sim.world.world import World
@@ -40,7 +40,7 @@ class SimCluster:
         self.setup = setup
         self.network = Network(world, NetworkFaults())
         self._next_conn_id = 1
-        self._connections: dict[int, tuple[SimProcess[Any], int, int]] = {}
+        self._connections: dict[int, tuple[Caller, int, int]] = {}
         self.nodes: dict[int, SimNode] = {}
         self.on_admin_frame: Callable[[SimNode, int, bytes], None] | None = None
         """Receives the frames that nodes send on connections which belong to no simulated client."""
@@ -72,7 +72,7 @@ class SimCluster:
         self.mixed: MixedVersions | None = None
         """None unless the run has mixed builds."""
         if setup.next_build:
-            self.mixed = MixedVersions(self, setup.next_build, before_claims=setup.before_claims)
+            self.mixed = MixedVersions(self, setup)
         self._bootstrap()
         for node_id in range(1, setup.nodes + 1):
             self.nodes[node_id].start()
@@ -85,6 +85,10 @@ class SimCluster:
             SimWatcher(self, self.monitor.watches, len(self.clients) + number)
             for number in range(1, setup.watchers + 1)
         ]
+        self.key_workload: KeyWorkload | None = None
+        if setup.gateways:
+            first_number = len(self.clients) + len(self.watchers) + 1
+            self.key_workload = KeyWorkload(self, self.monitor, first_number)
         if self.mixed is not None:
             self.mixed.start()
 
@@ -284,7 +288,7 @@ class SimCluster:
         self._next_conn_id += 1
         return self._next_conn_id - 1
 
-    def open_connection(self, client: SimProcess[Any], node_id: int) -> int:
+    def open_connection(self, client: Caller, node_id: int, *, gateway: bool = False) -> int:
         """Connect a client to a node. If the node is down, the client times out."""
         conn_id = self.new_conn_id()
         node = self.nodes[node_id]
@@ -294,12 +298,12 @@ class SimCluster:
 
         def opened() -> None:
             if node.replica is not None:
-                node.replica.client_opened(conn_id, address, client.principal)
+                node.replica.client_opened(conn_id, address, client.principal, gateway=gateway)
 
         self.network.stream(-client.number, node_id, lambda: node.when_running(opened))
         return conn_id
 
-    def to_node(self, client: SimProcess[Any], node_id: int, conn_id: int, payload: bytes) -> None:
+    def to_node(self, client: Caller, node_id: int, conn_id: int, payload: bytes) -> None:
         """Send a client's frame to a node."""
         if self.network.tears():
             self._breaks(conn_id)

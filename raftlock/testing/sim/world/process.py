@@ -19,6 +19,19 @@ STALL_CHANCE = 0.004
 """The probability that the process is descheduled right after a write to its socket."""
 
 
+class Caller(Protocol):
+    """A client or a gateway, as the cluster sees it."""
+
+    number: int
+    principal: str
+
+    def receive(self, conn_id: int, payload: bytes) -> None:
+        """Handle a frame from a connection."""
+
+    def lost(self, conn_id: int) -> None:
+        """Handle the node's closing of a connection."""
+
+
 class Servers(Protocol):
     """The cluster, as a client sees it."""
 
@@ -28,10 +41,10 @@ class Servers(Protocol):
     def members(self) -> Membership:
         """Return the members that a client may connect to."""
 
-    def open_connection(self, client: SimProcess[Any], node_id: int) -> int:
+    def open_connection(self, client: Caller, node_id: int, *, gateway: bool = False) -> int:
         """Connect to a node, and return the connection's id."""
 
-    def to_node(self, client: SimProcess[Any], node_id: int, conn_id: int, payload: bytes) -> None:
+    def to_node(self, client: Caller, node_id: int, conn_id: int, payload: bytes) -> None:
         """Send a frame on a connection."""
 
     def close_connection(self, node_id: int, conn_id: int) -> None:
