@@ -1,0 +1,116 @@
+"""What clients ask about the cluster itself: its status, members and health, and their own token."""
+
+from collections.abc import Mapping
+from http import HTTPStatus
+
+from msgspec.structs import replace
+
+from raftlock.gateways.etcd.errors import Failure
+from raftlock.gateways.etcd.order import Members, Order
+from raftlock.gateways.etcd.proto import etcd_pb2 as pb
+from raftlock.gateways.etcd.rpc import Call, RpcError
+from raftlock.gateways.etcd.services.responses import Headers
+from raftlock.gateways.etcd.upstream.client import NOTHING, Retry, Upstream
+from raftlock.replica.admission.classify import DISK_FULL
+from raftlock_wire import limits
+from raftlock_wire.answers import NamedValues
+from raftlock_wire.requests import NodeStatus
+
+ETCD_VERSION = "3.6.0"
+"""Clients choose their API by it. Go's may refuse a server more than one minor version behind its own,
+and 3.7 would promise RangeStream."""
+
+type _Page = tuple[int, Mapping[str, object]]
+
+
+class ClusterService:
+    """Like etcd, it ignores a token where none is needed, even an invalid one."""
+
+    def __init__(
+        self, upstream: Upstream, headers: Headers, order: Order, members: Members
+    ) -> None:
+        self._upstream = upstream
+        self._headers = headers
+        self._order = order
+        self._members = members
+
+    async def _node_status(self, call: Call) -> Mapping[str, int | str | bool]:
+        return (await self._upstream.ask(call, NodeStatus(0), NamedValues, Retry.IDEMPOTENT)).values
+
+    async def status(self, call: Call, _: pb.StatusRequest) -> pb.StatusResponse:
+        """Describe this node. It needs no leader."""
+        call = replace(call, token=None)
+        if call.requires_leader:
+            await self._upstream.read_serializable(call, NOTHING)
+        status = await self._node_status(call)
+        size = int(status.get("key_space_size", 0))
+        return pb.StatusResponse(
+            header=self._headers.latest(),
+            version=ETCD_VERSION,
+            dbSize=size,
+            dbSizeInUse=size,
+            dbSizeQuota=limits.KEY_SPACE_SIZE_MAX,
+            leader=int(status["leader"]),
+            raftIndex=int(status["commit_index"]),
+            raftTerm=int(status["term"]),
+            raftAppliedIndex=int(status["applied_index"]),
+            isLearner=status["role"] == "learner",
+            errors=[] if status["leader"] else [Failure.NO_LEADER.error().text],
+        )
+
+    async def alarm(self, call: Call, request: pb.AlarmRequest) -> pb.AlarmResponse:
+        """List the alarms. The only one is that this node's disk is full."""
+        if request.action != pb.AlarmRequest.GET:
+            raise Failure.ALARMS_ARE_READ_ONLY.error()
+        status = await self._node_status(replace(call, token=None))
+        response = pb.AlarmResponse(header=self._headers.latest())
+        if status.get("full") == DISK_FULL and request.alarm in (pb.NONE, pb.NOSPACE):
+            response.alarms.add(memberID=self._order.node_id, alarm=pb.NOSPACE)
+        return response
+
+    async def member_list(self, call: Call, request: pb.MemberListRequest) -> pb.MemberListResponse:
+        """List the members that have a gateway. Clients replace their endpoints with these."""
+        read = self._upstream.read if request.linearizable else self._upstream.read_serializable
+        await read(replace(call, token=None), NOTHING)
+        response = pb.MemberListResponse(header=self._headers.at(0))
+        for member in self._members():
+            response.members.add(
+                ID=member.node_id,
+                name=f"raftlock-{member.node_id}",
+                peerURLs=[member.peer_url],
+                clientURLs=[member.client_url],
+                isLearner=member.learner,
+            )
+        return response
+
+    async def authenticate(
+        self, call: Call, request: pb.AuthenticateRequest
+    ) -> pb.AuthenticateResponse:
+        """Check that the password is an access key. It is also the token, so any node accepts that."""
+        if not self._order.has_access_rules:
+            raise Failure.AUTH_NOT_ENABLED.error()
+        if not request.password:
+            raise Failure.AUTH_FAILED.error()
+        try:
+            await self._node_status(replace(call, token=request.password))
+        except RpcError as error:
+            if Failure.INVALID_TOKEN.matches(error):
+                raise Failure.AUTH_FAILED.error() from None
+            raise
+        return pb.AuthenticateResponse(header=self._headers.latest(), token=request.password)
+
+    async def version(self, _call: Call, _query: Mapping[str, str]) -> _Page:
+        """GET /version."""
+        return HTTPStatus.OK, {"etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION}
+
+    async def health(self, call: Call, query: Mapping[str, str]) -> _Page:
+        """GET /health: whether a read succeeds. With `serializable=true` that needs no leader."""
+        is_local = query.get("serializable") == "true"
+        read = self._upstream.read_serializable if is_local else self._upstream.read
+        try:
+            await read(replace(call, token=None, requires_leader=not is_local), NOTHING)
+        except RpcError as error:
+            is_leaderless = Failure.NO_LEADER.matches(error)
+            reason = "RAFT NO LEADER" if is_leaderless else f"RANGE ERROR:{error.text}"
+            return HTTPStatus.SERVICE_UNAVAILABLE, {"health": "false", "reason": reason}
+        return HTTPStatus.OK, {"health": "true", "reason": ""}

@@ -1,0 +1,225 @@
+"""The queue behind locks and elections, which is the one that etcd's Go client keeps by itself.
+
+Each contender has the key `name/<lease in hex>`. The one with the lowest create_revision is the
+owner, and each of the others waits for the deletion of the key just before its own.
+
+A call that is cancelled withdraws its key, which may take until there is a leader again. By then the
+client may have asked another node with the same lease, and own the lock through that very key. So a
+call that finds the key present writes it again, and a withdrawal deletes only the version that its
+own call wrote.
+"""
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from raftlock.gateways.etcd.errors import Failure
+from raftlock.gateways.etcd.rpc import Call, RpcError
+from raftlock.gateways.etcd.services.operations import check
+from raftlock.gateways.etcd.upstream.client import Retry, Upstream
+from raftlock.gateways.etcd.upstream.watch import KeyWatch
+from raftlock_wire.answers import Answer
+from raftlock_wire.keys import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    Delete,
+    KeysResult,
+    KeyValue,
+    LeaseGranted,
+    Put,
+    Range,
+    RangeResult,
+    SortOrder,
+    SortTarget,
+    Txn,
+    TxnResult,
+)
+from raftlock_wire.requests import GrantLease, WriteKeys
+from raftlock_wire.status import Status
+
+DEFAULT_TTL_MS = 60_000
+"""Of the lease for a contender that brings none. Nobody renews it."""
+WITHDRAWALS_MAX = 20_000
+WITHDRAWAL_TIMEOUT_S = 3_600.0
+"""Beyond either bound, an abandoned key stays until its lease ends."""
+JOINS_MAX = 8
+"""Attempts to join while other calls with the same lease keep creating and deleting the key."""
+WON_KEPT_MAX = 1_024
+
+
+class Won(NamedTuple):
+    """A contender that has become the owner."""
+
+    key: bytes
+    lease: int
+    create_revision: int
+    joined_revision: int
+    """The present revision just after its key was written."""
+    revision: int
+    """The one at which it was seen to be the owner."""
+
+
+class _Place(NamedTuple):
+    """A contender's place in the queue at a revision."""
+
+    revision: int
+    created: int
+    """Its key's create_revision, or 0 if the key is gone."""
+    ahead: KeyValue | None = None
+
+
+def created_at(key: bytes, revision: int) -> Compare:
+    """Return the test that a key was created at a revision, or with 0 that it does not exist."""
+    return Compare(key, b"", CompareTarget.CREATE, CompareResult.EQUAL, revision)
+
+
+def _modified_at(key: bytes, revision: int) -> Compare:
+    return Compare(key, b"", CompareTarget.MOD, CompareResult.EQUAL, revision)
+
+
+def owner_of(name: bytes) -> Range:
+    """Return the query for a name's oldest contender."""
+    return Range(name + b"/", name + b"0", 1, 0, SortOrder.ASCEND, SortTarget.CREATE)
+
+
+def _youngest(name: bytes, limit: int, *, up_to: int = 0) -> Range:
+    """Return the query for the last contenders that were created up to a revision."""
+    return Range(
+        name + b"/",
+        name + b"0",
+        limit,
+        sort_order=SortOrder.DESCEND,
+        sort_target=SortTarget.CREATE,
+        keys_only=True,
+        max_create_revision=up_to,
+    )
+
+
+def found_by(answer: KeysResult) -> Sequence[KeyValue]:
+    """Return the keys of a range, or of the one that ends a transaction."""
+    result = answer.result
+    last = result.results[-1] if isinstance(result, TxnResult) else result
+    assert isinstance(last, RangeResult)
+    return last.kvs
+
+
+def succeeded(answer: KeysResult) -> bool:
+    """Return whether the compares of a transaction held."""
+    return isinstance(answer.result, TxnResult) and answer.result.succeeded
+
+
+class Contenders:
+    """Queues and waits on behalf of callers."""
+
+    def __init__(self, upstream: Upstream) -> None:
+        self._upstream = upstream
+        self._withdrawals: set[asyncio.Task[None]] = set()
+        self._won: deque[int] = deque(maxlen=WON_KEPT_MAX)
+        """The mod_revisions with which the latest calls won. Nobody will withdraw those, so a
+        repeated call need not write the key again, and changes as little as it does in etcd."""
+
+    async def win(self, call: Call, name: bytes, lease: int, value: bytes, lost: Failure) -> Won:
+        """Wait to be the owner of a name. Raise RpcError, which is `lost` if the key is deleted."""
+        if not lease:
+            grant = GrantLease(0, 0, DEFAULT_TTL_MS)
+            lease = (await self._upstream.ask(call, grant, LeaseGranted, Retry.IDEMPOTENT)).lease
+        put = Put(b"%b/%x" % (name, lease), value, lease)
+        check(put.key, value=value)
+        writes: list[asyncio.Future[Answer]] = []
+        try:
+            joined = place = await self._join(call, name, put, writes)
+            while place.ahead is not None:
+                with KeyWatch(
+                    self._upstream, call, place.ahead.key, b"", place.revision + 1
+                ) as watch:
+                    await watch.next()
+                place = await self._place(call, name, put.key, joined.created, Retry.ENDLESS)
+            if not place.created:
+                raise lost.error()
+        except RpcError, asyncio.CancelledError:
+            if writes and len(self._withdrawals) < WITHDRAWALS_MAX:
+                task = asyncio.create_task(self._withdraw(call, name, put.key, writes))
+                self._withdrawals.add(task)
+                task.add_done_callback(self._withdrawals.discard)
+            raise
+        if writes:
+            self._won.append(joined.revision)
+        return Won(put.key, lease, joined.created, joined.revision, place.revision)
+
+    async def _join(
+        self, call: Call, name: bytes, put: Put, writes: list[asyncio.Future[Answer]]
+    ) -> _Place:
+        """Write the key. One that exists keeps its place."""
+        create = Txn((created_at(put.key, 0),), (put, _youngest(name, 2)), (Range(put.key),))
+        for _ in range(JOINS_MAX):
+            answer = await self._write(call, create, writes)
+            if succeeded(answer):
+                return _Place(answer.revision, answer.revision, *found_by(answer)[1:])
+            (own,) = found_by(answer)
+            created = own.create_revision
+            if own.value == put.value and own.mod_revision in self._won:
+                return await self._place(call, name, put.key, created, Retry.IDEMPOTENT)
+            ahead = _youngest(name, 1, up_to=created - 1)
+            answer = await self._write(
+                call, Txn((created_at(put.key, created),), (put, ahead)), writes
+            )
+            if succeeded(answer):
+                return _Place(answer.revision, created, *found_by(answer))
+        raise Failure.TOO_MANY_REQUESTS.error()
+
+    async def _write(
+        self, call: Call, txn: Txn, writes: list[asyncio.Future[Answer]]
+    ) -> KeysResult:
+        """Run a transaction, and leave in `writes` the attempts that may have written the key."""
+        request = WriteKeys(0, txn)
+        answer = await self._upstream.ask(call, request, KeysResult, Retry.IDEMPOTENT, writes)
+        if not succeeded(answer):
+            writes.pop()
+        return answer
+
+    async def _place(
+        self, call: Call, name: bytes, key: bytes, created: int, retry: Retry
+    ) -> _Place:
+        """Look at the queue. The read is linearizable, so a key whose lease has ended is not found."""
+        look = Txn((created_at(key, created),), (_youngest(name, 1, up_to=created - 1),))
+        answer = await self._upstream.read(call, look, retry)
+        if not succeeded(answer):
+            return _Place(answer.revision, 0)
+        return _Place(answer.revision, created, *found_by(answer))
+
+    # Withdrawing
+
+    async def _withdraw(
+        self, call: Call, name: bytes, key: bytes, writes: Sequence[asyncio.Future[Answer]]
+    ) -> None:
+        call = replace(call, requires_leader=False, deadline_s=None)
+        answers = [await attempt for attempt in writes]
+        with contextlib.suppress(RpcError, TimeoutError):
+            async with asyncio.timeout(WITHDRAWAL_TIMEOUT_S):
+                if isinstance(last := answers[-1], KeysResult) and succeeded(last):
+                    await self._delete(call, key, _modified_at(key, last.revision))
+                elif any(answer.status == Status.UNKNOWN for answer in answers):
+                    await self._withdraw_in_doubt(call, name, key)
+
+    async def _withdraw_in_doubt(self, call: Call, name: bytes, key: bytes) -> None:
+        """Delete a key that a later call may have written, but only while it is not the owner."""
+        for own in found_by(await self._upstream.read(call, Range(key), Retry.ENDLESS)):
+            place = await self._place(call, name, key, own.create_revision, Retry.ENDLESS)
+            if (ahead := place.ahead) is not None:
+                still_behind = created_at(ahead.key, ahead.create_revision)
+                await self._delete(call, key, _modified_at(key, own.mod_revision), still_behind)
+
+    async def _delete(self, call: Call, key: bytes, *conditions: Compare) -> None:
+        await self._upstream.write(call, Txn(conditions, (Delete(key),)), Retry.ENDLESS)
+
+    async def close(self, timeout_s: float) -> None:
+        """Give the withdrawals some time to finish."""
+        if self._withdrawals:
+            _, unfinished = await asyncio.wait(self._withdrawals, timeout=timeout_s)
+            for task in unfinished:
+                task.cancel()

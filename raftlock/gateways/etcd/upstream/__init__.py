@@ -1,0 +1,1 @@
+"""The gateway as a client of its own node: connections, retries and watches."""
