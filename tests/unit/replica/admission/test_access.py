@@ -17,7 +17,7 @@ from raftlock.server.config.watched_files import LOOK_EVERY_S
 from raftlock_wire import limits
 from raftlock_wire.checks import FIELDS
 from raftlock_wire.messages import Event, ListBy, Op
-from raftlock_wire.requests import TYPES, Request, from_fields
+from raftlock_wire.requests import TYPES, KeyRequest, Request, from_fields
 from raftlock_wire.status import Status
 from tests.unit.replica.kit import ACQUIRE, RELEASE, Nodes, commands_of, keep_alive, renew
 from tests.unit.wire.samples import USUAL
@@ -164,7 +164,9 @@ def test_an_operation_that_the_rules_do_not_list_is_denied(*, named: bool) -> No
     """Also to a client with every right."""
     unknown = Request(1)
     leaders_own = [
-        kind(*[0] * len(kind.__struct_fields__)) for op, kind in TYPES.items() if op not in FIELDS
+        kind(*[0] * len(kind.__struct_fields__))
+        for op, kind in TYPES.items()
+        if op not in FIELDS and not issubclass(kind, KeyRequest)
     ]
 
     for request in (unknown, *leaders_own):
@@ -319,9 +321,9 @@ class Guarded:
         for replica in self.nodes.replicas.values():
             replica.allow(access)
 
-    def client(self, key: str | None, node: int = 0) -> int:
+    def client(self, key: str | None, node: int = 0, *, gateway: bool = False) -> int:
         """Connect, and say hello with a key."""
-        conn = self.nodes.connect(node or self.leader, greet=False)
+        conn = self.nodes.connect(node or self.leader, greet=False, gateway=gateway)
         answer = self.nodes.ask(conn, (HELLO, 1, 1, 1, None, key, "test"))
         assert answer[1] == Status.OK, answer
         return conn
