@@ -105,6 +105,33 @@ groups:
         annotations:
           summary: "The lock table is full: new sessions and acquires are refused."
           description: "Find leaked locks with raftlock list and end them with raftlock force-release --owner, or add memory."
+      - alert: RaftlockKeySpaceNearlyFull
+        expr: max(raftlock_key_space_size_bytes{job="raftlock"} / raftlock_key_space_size_max_bytes{job="raftlock"}) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The etcd key space is at {{ $value | humanizePercentage }} of its quota."
+          description: "At the quota, writes that add data are refused, and so are new etcd locks. Delete keys with etcdctl del."
+      - alert: RaftlockKeyLeasesNearlyFull
+        expr: max(raftlock_key_leases{job="raftlock"} / raftlock_key_leases_max{job="raftlock"}) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "etcd leases are at {{ $value | humanizePercentage }} of their quota."
+          description: "Some clients take a lease for every attempt to lock and never revoke it. Shorten their TTL, or let them retry less often."
+      - alert: RaftlockEtcdGatewayDown
+        expr: raftlock_etcd_gateway_up{job="raftlock"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not serve etcd's clients."
+          description: "gateway_failed in the log says why. The native ports are not affected."
+      - alert: RaftlockEtcdGatewayDies
+        expr: increase(raftlock_etcd_gateway_restarts_total{job="raftlock"}[15m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "The etcd gateway of {{ $labels.instance }} keeps crashing."
+          description: "gateway_ended in the log has the exit code. Each crash disconnects the etcd clients of that node."
       - alert: RaftlockLateExpiry
         expr: raftlock_deadline_overdue_seconds{job="raftlock"} > 1
         for: 30s

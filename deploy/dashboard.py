@@ -11,6 +11,7 @@ FILE = Path(__file__).parent / "grafana-dashboard.json"
 COLUMNS = 24
 HEIGHT = 7
 OF = '{job="$job", instance=~"$instance"}'
+KEY_OPERATIONS = "write_keys|read_keys|compact_keys|grant_lease|revoke_lease|read_lease|list_leases"
 SOURCE = {"type": "prometheus", "uid": "${datasource}"}
 
 
@@ -103,6 +104,23 @@ ROWS: tuple[tuple[str, tuple[Panel, ...]], ...] = (
                 (rate("raftlock_watch_resets_total", "cause"), "reset: {{cause}}"),
                 (rate("raftlock_watches_ended_total", "cause"), "closed: {{cause}}"),
             ), 6),
+        ),
+    ),
+    (
+        "etcd clients",
+        (
+            Panel("Keys and leases", "short", "", ((f"max({now('raftlock_keys')})", "keys"), (f"max({now('raftlock_key_leases')})", "leases"))),
+            Panel("Key space size", "bytes", "At the quota, writes that add data are refused.", ((f"max({now('raftlock_key_space_size_bytes')})", "size"), (f"max({now('raftlock_key_space_size_max_bytes')})", "quota"))),
+            Panel("Key requests", "ops", "What the gateways ask of the cluster, by status.", ((rate("raftlock_operations_total", "operation, status", labels=f'operation=~"{KEY_OPERATIONS}"'), "{{operation}} {{status}}"),)),
+            Panel("Watches of keys", "short", "Each queued etcd lock has one.", ((now("raftlock_key_watches"), "{{instance}}"),)),
+            Panel("Key changes sent and watches ended", "ops", "", (
+                (rate("raftlock_key_watch_changes_total", "instance"), "{{instance}} changes"),
+                (rate("raftlock_key_watches_ended_total", "cause"), "ended: {{cause}}"),
+            )),
+            Panel("Gateways", "short", "1 while it serves, and its restarts per five minutes.", (
+                (now("raftlock_etcd_gateway_up"), "{{instance}} up"),
+                (f"sum by (instance) (increase(raftlock_etcd_gateway_restarts_total{OF}[5m]))", "{{instance}} restarts"),
+            )),
         ),
     ),
     (

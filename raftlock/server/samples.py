@@ -13,11 +13,13 @@ from raftlock.server.audit.shipper_process import ShipperSupervisor
 from raftlock.server.audit.threads import AuditThreads
 from raftlock.server.config.reload import Reloader
 from raftlock.server.data_dir import DataDir
+from raftlock.server.etcd.supervisor import GatewaySupervisor
 from raftlock.server.meter import Meter, TimedRunner
 from raftlock.server.net.certificates import Certificates
 from raftlock.telemetry.counters import EVENTS, Counters
 from raftlock.telemetry.exposition import Samples, Value
 from raftlock.version import package_version
+from raftlock_wire import limits
 from raftlock_wire.ids import NO_NODE, NodeId
 
 _US = 1e-6
@@ -35,6 +37,7 @@ class MeteredNode(Protocol):
     runner: TimedRunner | None
     audit_threads: AuditThreads | None
     shipping: ShipperSupervisor | None
+    gateway: GatewaySupervisor | None
 
     @property
     def replica(self) -> Replica | None:
@@ -69,6 +72,7 @@ def node_samples(node: MeteredNode) -> Samples:
     if node.replica is not None:
         _consensus(found, node, node.replica)
         _table(found, node.replica)
+        _keys(found, node.replica)
         _leases(found, node.replica)
         found["raftlock_watches"] = {_ONE: len(node.replica.watches.watchers)}
         found["raftlock_watch_backlog_bytes"] = {_ONE: node.replica.watches.backlog_size}
@@ -82,6 +86,9 @@ def node_samples(node: MeteredNode) -> Samples:
             found["raftlock_audit_fetched_bytes_total"] = {_ONE: filler.fetched_size}
     if node.shipping is not None:
         _shipping(found, node.shipping)
+    if node.gateway is not None:
+        found["raftlock_etcd_gateway_up"] = {_ONE: int(node.gateway.serving)}
+        found["raftlock_etcd_gateway_restarts_total"] = {_ONE: node.gateway.restarts}
     if node.runner is not None:
         _disk(found, node, node.runner)
     return found
@@ -172,6 +179,16 @@ def _table(found: Found, replica: Replica) -> None:
     found["raftlock_table_size_max_bytes"] = {_ONE: table.settings.size_limit}
 
 
+def _keys(found: Found, replica: Replica) -> None:
+    space = replica.table.keys
+    found["raftlock_keys"] = {_ONE: len(space.by_key)}
+    found["raftlock_key_space_size_bytes"] = {_ONE: space.size}
+    found["raftlock_key_space_size_max_bytes"] = {_ONE: limits.KEY_SPACE_SIZE_MAX}
+    found["raftlock_key_leases"] = {_ONE: len(space.lease_tokens)}
+    found["raftlock_key_leases_max"] = {_ONE: limits.KEY_LEASES_MAX}
+    found["raftlock_key_watches"] = {_ONE: replica.key_watches.count}
+
+
 def _leases(found: Found, replica: Replica) -> None:
     leases = replica.leadership.leases
     timers: dict[str, LockTimers | Timers[Any]] = {
@@ -203,6 +220,10 @@ def _replica_counters(found: Found, counters: Counters) -> None:
     found["raftlock_watch_changes_total"] = {_ONE: counters.watch_changes}
     found["raftlock_watch_resets_total"] = {(c,): n for c, n in counters.watch_resets.items()}
     found["raftlock_watches_ended_total"] = {(c,): n for c, n in counters.watch_ends.items()}
+    found["raftlock_key_watch_changes_total"] = {_ONE: counters.key_watch_changes}
+    found["raftlock_key_watches_ended_total"] = {
+        (c,): n for c, n in counters.key_watch_ends.items()
+    }
     found["raftlock_log_request_duration_seconds"] = {_ONE: (counters.log_requests, _US)}
     found["raftlock_quorum_round_duration_seconds"] = {_ONE: (counters.rounds, _US)}
     found["raftlock_batch_requests"] = {_ONE: (counters.batch_requests, 1)}

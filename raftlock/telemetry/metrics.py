@@ -76,6 +76,17 @@ METRICS = (
     Metric("raftlock_watch_changes_total", _C, "Changes and holders sent to watchers."),
     Metric("raftlock_watch_resets_total", _C, "Times a watch was sent the holders.", ("cause",)),
     Metric("raftlock_watches_ended_total", _C, "Watches that this node closed.", ("cause",)),
+    # The key space, and its gateway if etcd_address is set
+    Metric("raftlock_keys", _G, "Keys of etcd's clients."),
+    Metric("raftlock_key_space_size_bytes", _G, "Accounted size of the keys and values, to which the quota applies. It is part of the table's size."),
+    Metric("raftlock_key_space_size_max_bytes", _G, "Quota of the key space."),
+    Metric("raftlock_key_leases", _G, "Leases of etcd's clients."),
+    Metric("raftlock_key_leases_max", _G, "Quota of those leases."),
+    Metric("raftlock_key_watches", _G, "Watches of keys that wait on this node, those of queued etcd locks included."),
+    Metric("raftlock_key_watch_changes_total", _C, "Changes of keys sent to watchers."),
+    Metric("raftlock_key_watches_ended_total", _C, "Watches of keys that could not continue.", ("cause",)),
+    Metric("raftlock_etcd_gateway_up", _G, "1 while the etcd gateway accepts connections."),
+    Metric("raftlock_etcd_gateway_restarts_total", _C, "Restarts of the etcd gateway process."),
     # Leases
     Metric("raftlock_deadlines_armed", _G, "Leader only: running timers. After an election, distant deadlines are armed later.", ("kind",)),
     Metric("raftlock_timer_entries_dead", _G, "Leader only: cancelled timers that still take memory.", ("kind",)),

@@ -307,7 +307,12 @@ async def test_metrics_and_health_of_leader_and_follower(first_caller: Caller) -
     assert {s[("raftlock_locks",)] for s in scrapes.values()} <= {0, 1}
     assert scrapes[leader][("raftlock_wal_sync_duration_seconds_count",)] > 0
     # Those of the shipper are there where one runs (test_shipping.py), those of certificates and reloads where there are such files.
-    elsewhere = ("raftlock_audit_ship_", "raftlock_tls_", "raftlock_reload_failed")
+    elsewhere = (
+        "raftlock_audit_ship_",
+        "raftlock_etcd_",
+        "raftlock_tls_",
+        "raftlock_reload_failed",
+    )
     ours = [m.name for m in METRICS if not m.name.startswith(elsewhere)]
     assert [name for name in ours if name not in names] == []
     assert {i: (s["id"], s["role"]) for i, s in statuses.items()} == {

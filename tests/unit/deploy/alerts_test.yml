@@ -199,3 +199,57 @@ tests:
             exp_annotations:
               summary: "The lock table is full: new sessions and acquires are refused."
               description: "Find leaked locks with raftlock list and end them with raftlock force-release --owner, or add memory."
+
+  - name: a key space and its leases near their quotas
+    interval: 5m
+    input_series:
+      - series: 'raftlock_key_space_size_bytes{job="raftlock", instance="a"}'
+        values: "70 70 90 90 90"
+      - series: 'raftlock_key_space_size_max_bytes{job="raftlock", instance="a"}'
+        values: "100x4"
+      - series: 'raftlock_key_leases{job="raftlock", instance="a"}'
+        values: "1 1 1 17 17"
+      - series: 'raftlock_key_leases_max{job="raftlock", instance="a"}'
+        values: "20x4"
+    alert_rule_test:
+      - {eval_time: 14m, alertname: RaftlockKeySpaceNearlyFull}
+      - eval_time: 16m
+        alertname: RaftlockKeySpaceNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "The etcd key space is at 90% of its quota."
+              description: "At the quota, writes that add data are refused, and so are new etcd locks. Delete keys with etcdctl del."
+      - {eval_time: 19m, alertname: RaftlockKeyLeasesNearlyFull}
+      - eval_time: 21m
+        alertname: RaftlockKeyLeasesNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "etcd leases are at 85% of their quota."
+              description: "Some clients take a lease for every attempt to lock and never revoke it. Shorten their TTL, or let them retry less often."
+
+  - name: a gateway that restarts once, and later keeps dying
+    interval: 1m
+    input_series:
+      - series: 'raftlock_etcd_gateway_up{job="raftlock", instance="a"}'
+        values: "1 0 1 1 1 0 0 0 0"
+      - series: 'raftlock_etcd_gateway_restarts_total{job="raftlock", instance="a"}'
+        values: "0 1 1 1 1 2 4 6 8"
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RaftlockEtcdGatewayDies}
+      - {eval_time: 6m, alertname: RaftlockEtcdGatewayDown}
+      - eval_time: 8m
+        alertname: RaftlockEtcdGatewayDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftlock, instance: a}
+            exp_annotations:
+              summary: "a does not serve etcd's clients."
+              description: "gateway_failed in the log says why. The native ports are not affected."
+      - eval_time: 8m
+        alertname: RaftlockEtcdGatewayDies
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftlock, instance: a}
+            exp_annotations:
+              summary: "The etcd gateway of a keeps crashing."
+              description: "gateway_ended in the log has the exit code. Each crash disconnects the etcd clients of that node."
