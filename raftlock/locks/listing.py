@@ -8,7 +8,7 @@ from itertools import chain
 
 from msgspec.structs import asdict
 
-from raftlock.locks.model import Grant, Place, Waiter, claim_on
+from raftlock.locks.model import Grant, Waiter, claim_on
 from raftlock.locks.state import State
 from raftlock.locks.store.claimed import PAGE_TOKENS
 from raftlock.locks.store.holders import Holders
@@ -135,13 +135,17 @@ def _cursor(*numbers: int) -> str:
 
 def _of_resource(state: State, resource: str, cursor: str) -> Rows:
     """Go through the holders of a resource, and then its queue."""
-    (token,), last = _numbers(cursor, 1), Place(*_numbers(cursor, 3))
-    if not last.session:
+    (token,), (session, slot, n, wall_us) = _numbers(cursor, 1), _numbers(cursor, 4)
+    if not session:
         for grant in state.grants.holders(resource, token):
             yield _cursor(grant.token), (grant, resource)
-    queue = state.queues.by_resource.get(resource)
-    for queued in () if queue is None else queue.behind(last):
-        yield _cursor(queued.session, queued.slot, queued.wall_us), (state.waiter(queued), resource)
+    if (queue := state.queues.by_resource.get(resource)) is None:
+        return
+    # If the last waiter has left, its slot may be waiting again, further back in the queue.
+    last = state.waiting(session, slot, n)
+    rest = queue.behind(last) if last and claim_on(resource, last) else queue.since(wall_us)
+    for waiter in map(state.waiter, rest):
+        yield _cursor(waiter.session, waiter.slot, waiter.n, waiter.wall_us), (waiter, resource)
 
 
 def _names(state: State, by: int, what: str, start: str) -> Iterator[str | None]:

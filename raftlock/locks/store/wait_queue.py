@@ -70,13 +70,14 @@ class WaitQueue:
         return at, indexOf(self._blocks[at], (waiter.session, waiter.slot))
 
     def behind(self, waiter: Queued) -> Iterator[Queued]:
-        """Iterate over those behind a waiter. If it has left, begin with those of its wall time."""
-        try:
-            at, within = self.position(waiter)
-        except KeyError:
-            at = max(0, bisect_left(self._blocks, waiter.wall_us, key=_since_us) - 1)
-            return dropwhile(lambda other: other.wall_us < waiter.wall_us, self._from_block(at))
+        """Iterate over those behind a waiter. Raise KeyError like `remove`."""
+        at, within = self.position(waiter)
         return islice(self._from_block(at), within + 1, None)
+
+    def since(self, wall_us: int) -> Iterator[Queued]:
+        """Iterate over those that were queued at this time or later."""
+        at = max(0, bisect_left(self._blocks, wall_us, key=_since_us) - 1)
+        return dropwhile(lambda queued: queued.wall_us < wall_us, self._from_block(at))
 
     def _from_block(self, at: int) -> Iterator[Queued]:
         return chain.from_iterable(map(_Block.values, islice(self._blocks, at, None)))

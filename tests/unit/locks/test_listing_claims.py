@@ -66,3 +66,16 @@ def test_an_older_client_sees_the_oldest_holder_in_the_form_that_it_knows(table)
     info = get(table, "p/r")
 
     assert (len(info), info[2]) == (15, 1_002)
+
+
+def test_a_description_skips_nobody_when_its_last_waiter_has_queued_again(log):
+    log.acquire(log.open(), "r")
+    first, second = log.open(), log.open()
+    log.queue(first, "r")
+    log.queue(second, "r")
+    cursor = listing.describe(log.table, Describe(ID, "r", "", 2, False)).cursor
+
+    log.acquire(first, "r", n=2, wait_ms=9_000)
+
+    rest = listing.describe(log.table, Describe(ID, "r", cursor, 9, False)).locks
+    assert [info.session for info in rest] == [second, first]

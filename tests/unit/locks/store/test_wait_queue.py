@@ -51,7 +51,7 @@ def test_a_queue_and_its_copies_are_as_lists(steps: list[str | int], block_max: 
             twin[k + 1 :] for k in range(len(twin))
         ]
         assert all(queue.position(a) < queue.position(b) for a, b in pairwise(twin))
-        assert list(queue.behind(waiter(99, 2))) == [one for one in twin if one.wall_us >= 2]
+        assert list(queue.since(2)) == [one for one in twin if one.wall_us >= 2]
 
 
 def test_who_is_not_there_cannot_be_taken_out() -> None:
