@@ -142,7 +142,7 @@ def keep_unleased(state: State, old: KeySpace) -> None:
 
     Their latest changes may be lost. So each counts as modified now, and no watch continues.
     """
-    state.keys = KeySpace(revision=state.token, floor=state.token + 1)
+    state.keys = KeySpace(revision=state.token, floor=state.token)
     for kv in old.by_key.values():
         if not kv.lease:
             state.keys.replace(kv.key, replace(kv, mod_revision=state.token))
