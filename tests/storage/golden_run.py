@@ -2,9 +2,9 @@
 
 It makes the golden data directories, and opens them again:
 
-    python -m tests.storage.golden_run version-8
+    python -m tests.storage.golden_run version-9
 
-writes tests/storage/golden/version-8, and refuses where one is. A golden directory is made once for each format
+writes tests/storage/golden/version-9, and refuses where one is. A golden directory is made once for each format
 version and never again: its purpose is to have been written by that build.
 """
 
@@ -33,11 +33,22 @@ from raftlock.server.config.load import ServerConfig
 from raftlock.server.data_dir import DataDir, open_store
 from raftlock.storage import OsDisk
 from raftlock.storage.disk_os import LOCK_NAME
-from raftlock_wire.codec import pack, unpack
+from raftlock_wire.codec import unpack
 from raftlock_wire.entry import EntryKind
 from raftlock_wire.ids import NodeId
+from raftlock_wire.keys import (
+    NO_END,
+    Compare,
+    CompareResult,
+    CompareTarget,
+    Delete,
+    Put,
+    Range,
+    Txn,
+)
 from raftlock_wire.membership import Member, cluster_id_of, membership
-from raftlock_wire.messages import Op
+from raftlock_wire.messages import Event, Op
+from raftlock_wire.own import pack_own
 from raftlock_wire.requests import SetSettings
 from raftlock_wire.status import Status
 
@@ -115,6 +126,7 @@ class LoneNode:
         self._audit_jobs: deque[AuditJob] = deque()
         self._frames: list[bytes] = []
         self._request_id = 1
+        self._key_events: list[tuple[Any, ...]] = []
         self.increments = 0
         """Snapshots saved as increments since the last whole one."""
 
@@ -144,22 +156,24 @@ class LoneNode:
             self.turn()
 
     def lead(self) -> None:
-        """Let the node be elected, and a client come in."""
+        """Let the node be elected, and a client come in that may also ask about keys."""
         for _ in range(1_000):
             self.turn()
             if self.replica.serving:
                 break
-        self.replica.client_opened(CONN, "192.0.2.7:50000")
+        self.replica.client_opened(CONN, "192.0.2.7:50000", gateway=True)
         self.ask(Op.HELLO, 1, 1, None, None, "golden")
 
     def ask(self, op: Op, *fields: Any) -> tuple[Any, ...]:
         """Send one request and return its answer."""
         self._request_id += 1
-        self.replica.client_frame(CONN, pack([(int(op), self._request_id, *fields)]))
+        self.replica.client_frame(CONN, pack_own([(int(op), self._request_id, *fields)]))
         for _ in range(100):
             self.turn()
             frames, self._frames = self._frames, []
-            for message in (m for frame in frames for m in unpack(frame)[1:]):
+            messages = [message for frame in frames for message in unpack(frame)[1:]]
+            self._key_events += [m for m in messages if m[:2] == (0, Event.KEYS_WATCHED)]
+            for message in messages:
                 if message[0] == self._request_id:
                     return message  # type: ignore[no-any-return]
         raise AssertionError(f"{op.name} is not answered")
@@ -187,6 +201,20 @@ class LoneNode:
             # Without the time left, as in `locks`.
             found += [f"  {(*info[:14], *info[15:])!r}" for info in infos]
         return found
+
+    def keys(self) -> list[str]:
+        """Return what a gateway is shown: the revision, all keys, their leases, and the ring of events."""
+        *_, (_, revision, kvs, _, _) = self.ask(Op.READ_KEYS, Range(b"\0", NO_END), False)
+        found = [f"revision {revision}", *(f"key {kv!r}" for kv in kvs)]
+        for lease in self.ask(Op.LIST_LEASES)[4]:
+            *_, ttl_ms, _, keys = self.ask(Op.READ_LEASE, lease, True)
+            found.append(f"lease {(lease, ttl_ms, keys)!r}")
+        floor = self.replica.table.keys.ring.floor
+        self.ask(Op.WATCH_KEYS, 1, b"\0", NO_END, floor, True)
+        self.ask(Op.FLUSH_KEY_WATCH, 1)
+        [(_, _, _, events, up_to, *_)] = self._key_events
+        assert up_to == revision
+        return [*found, f"floor {floor}", *(f"event {event!r}" for event in events)]
 
     def close(self) -> None:
         """Stop in good order: nothing that was applied is missing from the audit."""
@@ -254,22 +282,51 @@ def copy_of(data: Path, to: Path) -> Path:
     return Path(shutil.copytree(data, to / "data"))
 
 
-def locks_of(path: Path) -> list[str]:
-    """Start a node on a data directory, and return its locks as a client sees them."""
+VIEWS = {"locks": LoneNode.locks, "claims": LoneNode.claims, "keys": LoneNode.keys}
+"""A golden directory has a text file for each of these that its build had."""
+
+
+def shown(path: Path, view: str) -> list[str]:
+    """Start a node on a data directory, and return what a client sees of it."""
     node = LoneNode(path)
     node.lead()
-    found = node.locks()
+    found = VIEWS[view](node)
     node.close()
     return found
 
 
-def claims_of(path: Path) -> list[str]:
-    """Start a node on a data directory, and return its holders and queues as a client sees them."""
-    node = LoneNode(path)
-    node.lead()
-    found = node.claims()
-    node.close()
-    return found
+def _use_keys(node: LoneNode, prefix: str) -> None:
+    """Leave keys with and without leases, a queue, renewed and ended leases, and a compacted ring."""
+
+    def key(name):
+        return f"{prefix}/{name}".encode()
+
+    def ask(op, *fields, status=Status.OK):
+        answer = node.ask(op, *fields)
+        assert answer[1] == status, answer
+        return answer[3:]
+
+    if node.replica.table.keys.ring.floor < 0:
+        ask(Op.WRITE_KEYS, Put(key("forgotten")))
+        ask(Op.COMPACT_KEYS, ask(Op.WRITE_KEYS, Delete(key("forgotten")))[0])
+    else:
+        ask(Op.COMPACT_KEYS, node.replica.table.keys.ring.floor + 1)
+    chosen = -int.from_bytes(prefix.encode().ljust(7))
+    terms = {"logged": (0, DAY_MS), "short": (chosen, 59_000), "expires": (0, 2_000), "revoked": (0, DAY_MS)}  # fmt: skip
+    leases = {name: ask(Op.GRANT_LEASE, *lease)[1] for name, lease in terms.items()}
+    for name, lease in leases.items():
+        own = key(f"mutex/{name}")
+        is_absent = Compare(own, b"", CompareTarget.CREATE, CompareResult.EQUAL)
+        writes = (Put(own, lease=lease), Put(key(f"member/{name}"), b"\xff\0", lease))
+        ask(Op.WRITE_KEYS, Txn((is_absent,), (*writes, Range(key("mutex/"), key("mutex0")))))
+        ask(Op.KEEP_LEASE, lease)
+    for value in (b"one", b"two"):
+        ask(Op.WRITE_KEYS, Put(key("config"), value, prev_kv=True))
+    is_one = Compare(key("config"), b"", CompareTarget.VALUE, CompareResult.EQUAL, value=b"one")
+    moved = Put(key("member/revoked"), lease=leases["logged"], ignore_value=True)
+    ask(Op.WRITE_KEYS, Txn((is_one,), (), (Txn((), (moved, Put(key("") + b"\xff"))),)))
+    ask(Op.REVOKE_LEASE, leases["revoked"])
+    ask(Op.WRITE_KEYS, Put(key("late"), lease=leases["revoked"]), status=Status.REFUSED)
 
 
 def _claim(node: LoneNode, prefix: str) -> None:
@@ -319,7 +376,8 @@ def _claim(node: LoneNode, prefix: str) -> None:
 
 
 def _work(node: LoneNode, prefix: str) -> int:
-    """Send every kind of command about locks. Return a session that is still open."""
+    """Send every kind of command about locks and keys. Return a session that is still open."""
+    _use_keys(node, prefix)
     _claim(node, prefix)
     nonces = [(prefix.encode() + bytes([i])).ljust(16) for i in range(4)]
     sessions = [node.ask(Op.OPEN_SESSION, nonce, 300_000)[3] for nonce in nonces]
@@ -390,7 +448,7 @@ def write(path: Path) -> LoneNode:
 def main() -> int:
     """Write a golden directory and what it must open to. Return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("tag", help="its name: version-8")
+    parser.add_argument("tag", help="its name: version-9")
     parser.add_argument("--below", type=Path, default=GOLDEN, help="where (default: %(default)s)")
     options = parser.parse_args()
     folder = options.below / options.tag
@@ -407,12 +465,11 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as temporary:
         # A start changes what it opens: the golden directory stays as the run left it.
         expected = read(copy_of(data, Path(temporary, "read")))._asdict()
-        locks = locks_of(copy_of(data, Path(temporary, "list")))
-        claims = claims_of(copy_of(data, Path(temporary, "describe")))
+        for view in VIEWS:
+            lines = shown(copy_of(data, Path(temporary, view)), view)
+            (folder / f"{view}.txt").write_text("\n".join(lines) + "\n")
     found = {"opens_to": expected, "increments": increments, "files": files(data)}
     text = json.dumps(found, indent=1)
-    (folder / "locks.txt").write_text("\n".join(locks) + "\n")
-    (folder / "claims.txt").write_text("\n".join(claims) + "\n")
     (folder / "expected.json").write_text(text + "\n")
     return 0
 
