@@ -42,7 +42,7 @@ class Http2Connection(Connection):
         self._loop = asyncio.get_running_loop()
         self.session = ngh2.Connection(ngh2.Role.SERVER, _CONFIGURATION)
         self.session.initiate_connection(_SETTINGS)
-        self.session.set_local_window_size(limits.RECEIVED_SIZE_MAX)
+        self.session.set_local_window_size(limits.CONNECTION_WINDOW_SIZE)
         self._streams: dict[int, Http2Stream] = {}
         self.streams_size = 0
         """The sum of what the streams hold."""
@@ -100,6 +100,10 @@ class Http2Connection(Connection):
                 crowded = stream.rank > limits.CALLS_PER_CONNECTION_MAX
                 self.port.calls.start(self._api_of(stream), stream, crowded=crowded)
         self._flush()
+        # ngh2 0.3 never returns the window of a frame whose stream is reset halfway through it. After tens of
+        # thousands of those the connection would stall, so have the client open a new one.
+        if not self.closed and self.session.local_window_size < limits.CONNECTION_WINDOW_SIZE // 8:
+            self.close()
 
     def _handle_events(self) -> list[Http2Stream]:
         """Return the new streams."""

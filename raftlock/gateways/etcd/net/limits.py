@@ -20,6 +20,8 @@ RECEIVED_SIZE_MAX = 16 << 20
 SMALL_REQUEST_SIZE_MAX = 4 << 10
 STREAM_WINDOW_SIZE = 256 << 10
 """How far a client may send ahead of a handler that does not read."""
+CONNECTION_WINDOW_SIZE = 1 << 30
+"""No bound in itself: stalled streams must not hold up the others of their connection."""
 STREAM_UNSENT_SIZE_MAX = 64 << 10
 """Above this, a handler that sends waits for the client to read."""
 
