@@ -28,7 +28,7 @@ class LogThrottle:
         self._logged: dict[tuple[str, ...], float] = {}
         """When each line of the last minute was logged, oldest first. The rate limit bounds its size."""
 
-    def warn(self, event: str, **fields: object) -> None:
+    def warn(self, event: str, /, **fields: object) -> None:
         """Log a warning, or only count it if its event is over the limit or the same line was logged recently."""
         now_s = self._clock()
         began_s, count = self._windows.get(event, (now_s, 0))
