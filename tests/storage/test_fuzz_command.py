@@ -81,7 +81,7 @@ def test_changes_in_every_layer_of_a_snapshot_get_past_its_checksums() -> None:
     assert mended == (b"xyz", b"xyz")
 
 
-def test_the_seeds_hold_every_kind_of_chunk_and_the_audit_of_claims():
+def test_the_seeds_hold_every_kind_of_chunk_and_of_effect():
     """Mutation would hardly invent them."""
     snapshots_, rows = TARGETS["snapshot-state"], TARGETS["audit-rows"]
     kinds = {codec.unpack(chunk)[0] for seed in snapshots_.seeds() for chunk in codec.unpack(seed)}
@@ -89,11 +89,11 @@ def test_the_seeds_hold_every_kind_of_chunk_and_the_audit_of_claims():
     results = [decode_results(codec.pack(results), groups, 9) for groups, results in records]
     effects = {effect[0] for one in results for effect in one.effects}
 
-    assert (kinds, effects) == (set(range(chunks.FORCINGS + 1)), set(Effect))
+    assert (kinds, effects) == (set(range(chunks.KEY_EVENTS + 1)), set(Effect))
 
 
 @pytest.mark.parametrize(
-    "name", ["request", "client-frame", "apply", "snapshot-state", "audit-rows"]
+    "name", ["request", "client-frame", "apply", "gateway-frame", "snapshot-state", "audit-rows"]
 )
 def test_the_seeds_are_accepted(name):
     target = TARGETS[name]

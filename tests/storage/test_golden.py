@@ -27,16 +27,16 @@ from tests.storage.golden_run import (
     Directory,
     LoneNode,
     Opened,
-    claims_of,
     copy_of,
     files,
-    locks_of,
     main,
     read,
+    shown,
 )
 
 RELEASES = sorted(path.name for path in GOLDEN.iterdir())
 WITH_CLAIMS = [name for name in RELEASES if (GOLDEN / name / "claims.txt").exists()]
+WITH_KEYS = [name for name in RELEASES if (GOLDEN / name / "keys.txt").exists()]
 
 
 def expected(release: str) -> dict[str, Any]:
@@ -51,6 +51,7 @@ def test_each_release_has_one() -> None:
     assert [expected(f"version-{n}")["opens_to"]["version"] for n in (1, 6, 7)] == [1, 6, 7]
     assert expected("version-6")["increments"] > 0
     assert 8 in [expected(name)["opens_to"]["version"] for name in WITH_CLAIMS]
+    assert 9 in [expected(name)["opens_to"]["version"] for name in WITH_KEYS]
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -70,7 +71,7 @@ def test_it_opens_to_the_state_that_it_held(release: str, tmp_path: Path) -> Non
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_client_sees_the_same_locks(release: str, tmp_path: Path) -> None:
     """Names, tokens, owners, TTLs and metadata, as the build that wrote the directory listed them."""
-    listed = locks_of(copy_of(GOLDEN / release / "data", tmp_path))
+    listed = shown(copy_of(GOLDEN / release / "data", tmp_path), "locks")
 
     assert listed == (GOLDEN / release / "locks.txt").read_text().splitlines()
 
@@ -78,26 +79,51 @@ def test_a_client_sees_the_same_locks(release: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("release", WITH_CLAIMS)
 def test_a_client_sees_the_same_holders_and_queues(release, tmp_path):
     """Weights, limits, changed metadata and forcings, from the snapshot and from the log after it."""
-    shown = claims_of(copy_of(GOLDEN / release / "data", tmp_path))
+    described = shown(copy_of(GOLDEN / release / "data", tmp_path), "claims")
 
-    assert shown == (GOLDEN / release / "claims.txt").read_text().splitlines()
+    assert described == (GOLDEN / release / "claims.txt").read_text().splitlines()
 
 
-@pytest.mark.parametrize("release", WITH_CLAIMS)
-def test_its_audit_shows_claims_before_and_after_the_snapshot(release, tmp_path):
+@pytest.mark.parametrize("release", WITH_KEYS)
+def test_a_gateway_sees_the_same_keys_leases_and_events(release, tmp_path):
+    keys = shown(copy_of(GOLDEN / release / "data", tmp_path), "keys")
+
+    assert keys == (GOLDEN / release / "keys.txt").read_text().splitlines()
+
+
+def audited(release, tmp_path):
+    """Return the operation and resource of each audit row, and whether it follows the snapshot."""
     audit = reader.Directory(copy_of(GOLDEN / release / "data", tmp_path) / "audit")
     snapshot_index = expected(release)["opens_to"]["snapshot_index"]
-    shown = {
+    return {
         (row["operation"], row.get("resource"), row["index"] > snapshot_index)
         for record in reader.Follower(audit).poll()
         for row in rows_of(record)
     }
+
+
+@pytest.mark.parametrize("release", WITH_KEYS)
+def test_its_audit_shows_keys_before_and_after_the_snapshot(release, tmp_path):
+    events = (
+        ("put", "config"), ("put", "mutex/short"), ("delete", "mutex/expires"), ("delete", "mutex/revoked"),
+        ("write_keys", "late"), ("grant_lease", None), ("revoke_lease", None), ("lease_end", None),
+    )  # fmt: skip
+
+    assert audited(release, tmp_path) >= {
+        (operation, name and f"{prefix}/{name}", is_after)
+        for operation, name in events
+        for prefix, is_after in (("order", False), ("job", True))
+    }
+
+
+@pytest.mark.parametrize("release", WITH_CLAIMS)
+def test_its_audit_shows_claims_before_and_after_the_snapshot(release, tmp_path):
     events = (
         ("acquire", "cache"), ("acquire", "gpus"), ("acquire", "from"), ("acquire", "to"),
         ("change_metadata", "leader"), ("force_release", "stuck"), ("deadlock", "x"),
     )  # fmt: skip
 
-    assert shown >= {
+    assert audited(release, tmp_path) >= {
         (operation, f"{prefix}/{name}", is_after)
         for operation, name in events
         for prefix, is_after in (("order", False), ("job", True))
@@ -117,7 +143,7 @@ def test_replaying_the_log_reproduces_the_audit(release: str, tmp_path: Path) ->
     for name in replayed:
         (audit / name).unlink()
 
-    locks_of(audit.parent)
+    shown(audit.parent, "locks")
 
     assert replayed
     assert {name: files(audit).get(name) for name in replayed} == replayed
@@ -155,12 +181,12 @@ def test_a_server_starts_on_it(release: str, tmp_path: Path) -> None:
     server = subprocess.Popen(server_command(data, ports=ports), stderr=subprocess.PIPE, text=True)
     try:
         with Client([f"127.0.0.1:{ports[0]}"], request_timeout=60) as client:
-            shown = client.get("late:0")
+            lock = client.get("late:0")
     finally:
         server.send_signal(signal.SIGTERM)
         _, said = server.communicate(timeout=30)
 
-    assert (shown is not None and shown.owner, server.returncode) == ("owner", 0), said
+    assert (lock is not None and lock.owner, server.returncode) == ("owner", 0), said
 
 
 def test_a_golden_directory_is_not_made_again(

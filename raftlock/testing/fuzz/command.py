@@ -27,11 +27,14 @@ from raftlock.testing.arguments import positive_count
 from raftlock.testing.fuzz.corpus import Corpus
 from raftlock.testing.fuzz.files import FILE_TARGETS
 from raftlock.testing.fuzz.judge import Judged, Target, failure_id, judge, minimised
+from raftlock.testing.fuzz.keys import GATEWAY_TARGET
 from raftlock.testing.fuzz.mutator import Mutator
 from raftlock.testing.fuzz.wire import WIRE_TARGETS
 from raftlock.testing.sources import source_id
 
-TARGETS: dict[str, Target] = {target.name: target for target in (*WIRE_TARGETS, *FILE_TARGETS)}
+TARGETS: dict[str, Target] = {
+    target.name: target for target in (*WIRE_TARGETS, GATEWAY_TARGET, *FILE_TARGETS)
+}
 BATCH = 5_000
 """Inputs per batch. Batches are independent, so they can run in any process and order."""
 POOL_MAX = 600

@@ -66,7 +66,8 @@ from raftlock.storage.snapshots import SnapshotFiles, SnapshotWriter
 from raftlock.storage.wal import Wal
 from raftlock.testing.disks.memory import MemoryDisk
 from raftlock.testing.fuzz.judge import Target
-from raftlock.testing.fuzz.wire import MEMBERS, NESTED_MEMORY, REQUESTS
+from raftlock.testing.fuzz.keys import KEY_LOG
+from raftlock.testing.fuzz.wire import MEMBERS, NESTED_MEMORY, REQUESTS, TOKEN
 from raftlock.testing.storage_tables.recording import record
 from raftlock_wire.codec import pack, unpack
 from raftlock_wire.entry import Entry, EntryKind, SnapshotMeta
@@ -74,10 +75,10 @@ from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import Index, Term
 from raftlock_wire.invariant import InvariantViolation, check
 from raftlock_wire.messages import Op
+from raftlock_wire.own import pack_own
 
 SEGMENT_SIZE = 4 << 10
 SEGMENT = "wal-0000000000000001.log"
-_TOKEN = 1_800_000_000_000_001
 _RECORD_HEAD = struct.Struct(">4sIQQB")
 _SIZES = struct.Struct(">II")
 _CRC = struct.Struct(">I")
@@ -232,13 +233,13 @@ def _mend_layer(data: bytes) -> tuple[bytes, bytes]:
 type _Batches = tuple[tuple[tuple[Any, ...], ...], ...]
 
 _EXCLUSIVE: _Batches = (
-    ((int(Op.GENESIS), 0, _TOKEN - 1, 60_000),),
+    ((int(Op.GENESIS), 0, TOKEN - 1, 60_000),),
     tuple((int(Op.OPEN_SESSION), n, bytes((n,)) * 16, 10_000) for n in (1, 2)),
     (REQUESTS[5], REQUESTS[6], (6, 7, 2, 0, 1, "order:1", "b", 0, 9_000, {"k": "v"})),
-    ((6, 8, 2, 1, 1, "b", "b", 0, 0, None), (14, 9, "b", _TOKEN + 2, "why", False)),
+    ((6, 8, 2, 1, 1, "b", "b", 0, 0, None), (14, 9, "b", TOKEN + 2, "why", False)),
     (REQUESTS[9], REQUESTS[10], (7, 1, 2, 1, 1), (40, 0, {"slots_max": 4_000})),
     ((6, 8, 1, 2, 1, "order:1", "c", 300, 9_000, None), (5, 9, 2), (35, 0, 2)),
-    ((33, 0, 1, 2), (32, 0, "order:1", _TOKEN, 3), (37, 0, "order:1", _TOKEN)),
+    ((33, 0, 1, 2), (32, 0, "order:1", TOKEN, 3), (37, 0, "order:1", TOKEN)),
 )
 """A log with one of everything that version 1 has."""
 _CLAIMS: _Batches = (
@@ -250,29 +251,33 @@ _CLAIMS: _Batches = (
         (24, 3, 2, 1, 1, (("b", 4, 5),), "p", 0, 0, None, ()),
         (6, 4, 2, 2, 1, "c", "p", 0, 0, None),
     ),
-    ((25, 5, "b", _TOKEN, 1, {"k": "v"}), (14, 6, "a", _TOKEN + 1, "why", True)),
+    ((25, 5, "b", TOKEN, 1, {"k": "v"}), (14, 6, "a", TOKEN + 1, "why", True)),
     (
-        (24, 7, 1, 1, 1, (("c", 1, 0), ("d", 1, 1)), "o", 0, 9_000, None, (("a", _TOKEN),)),
-        (24, 8, 2, 3, 1, (("a", 1, 1),), "p", 0, 9_000, None, (("c", _TOKEN + 2),)),
+        (24, 7, 1, 1, 1, (("c", 1, 0), ("d", 1, 1)), "o", 0, 9_000, None, (("a", TOKEN),)),
+        (24, 8, 2, 3, 1, (("a", 1, 1),), "p", 0, 9_000, None, (("c", TOKEN + 2),)),
     ),
-    ((45, 0, ((2, 3, 1, "a", _TOKEN), (1, 1, 1, "c", _TOKEN + 2))),),
-    ((10, 9, "c", _TOKEN + 2), (24, 1, 2, 4, 1, (("d", 1, 0),), "p", 0, 9_000, None, ())),
+    ((45, 0, ((2, 3, 1, "a", TOKEN), (1, 1, 1, "c", TOKEN + 2))),),
+    ((10, 9, "c", TOKEN + 2), (24, 1, 2, 4, 1, (("d", 1, 0),), "p", 0, 9_000, None, ())),
 )
 """The same for claims: each kind of holder, waiter and refusal, a forcing and a deadlock."""
+_LOGS: dict[str, Sequence[Sequence[Any]]] = {
+    "exclusive": _EXCLUSIVE,
+    "claims": _CLAIMS,
+    "keys": KEY_LOG,
+}
 
 
 @cache
 def _table(
-    *, claims: bool = False, version: int = 0
+    log: str = "exclusive", *, version: int = 0
 ) -> tuple[tuple[bytes, ...], tuple[Recorded, ...]]:
     """Return the snapshot chunks of one of those tables, and the audit records that built it.
 
     With a `version`, the chunks are in its format.
     """
-    table, batches = LockTable(), _CLAIMS if claims else _EXCLUSIVE
-    recorded = []
-    for index, requests in enumerate(batches, 1):
-        data = pack((("p", "host:1", *requests),))
+    table, recorded = LockTable(), []
+    for index, requests in enumerate(_LOGS[log], 1):
+        data = pack_own((("p", "host:1", *requests),))
         applied = table.apply(index, index * 10, index * 20, table.decode(data))
         entry = Entry(Index(index), Term(1), EntryKind.BATCH, index * 10, index * 20, data)
         results = encode_results(applied)
@@ -300,13 +305,16 @@ def _load(data: bytes) -> bytes:
 def _load_seeds() -> list[bytes]:
     chunks, entries = _table()
     sized, _ = _table(version=SIZE_SINCE)
-    claims, later = _table(claims=True)
+    claims, later = _table("claims")
+    keys, key_entries = _table("keys")
     changes = pack((CHANGED, ["order:1", "b"], [b"", b""])), pack((NO_SESSION, 1))
     increment = pack((INCREMENT, len(entries))), sized[0], *changes, *sized[-2:]
-    emptied = pack((CLAIMED, _TOKEN // PAGE_TOKENS, []))
+    emptied = pack((CLAIMED, TOKEN // PAGE_TOKENS, []))
     released = pack((INCREMENT, len(later))), claims[0], emptied, *claims[-3:]
     empty = (chunks[0], *chunks[-2:])
-    return list(map(pack, (chunks, empty, sized, sized + increment, claims, claims + released)))
+    rewritten = pack((INCREMENT, len(key_entries))), *keys
+    increments = (sized + increment, claims + released, keys + rewritten)
+    return list(map(pack, (chunks, empty, sized, claims, keys, *increments)))
 
 
 def _mutate_chunk(data: bytes, rng: random.Random) -> bytes:
@@ -317,7 +325,7 @@ def _mutate_chunk(data: bytes, rng: random.Random) -> bytes:
         chunks = list(unpack(data))
         at = rng.randrange(len(chunks))
         if isinstance(chunks[at], bytes):
-            others = _table()[0] + _table(claims=True)[0]
+            others = tuple(chunk for log in _LOGS for chunk in _table(log)[0])
             chunks[at] = Mutator(rng, tree="msgpack").mutate(chunks[at], others)
         return pack(chunks)
     except BadFrame, TypeError, ValueError:
@@ -415,7 +423,7 @@ def _rows(data: bytes) -> int:
 
 
 def _rows_seeds() -> list[bytes]:
-    records = _table()[1] + _table(claims=True)[1]
+    records = [one for log in _LOGS for one in _table(log)[1]]
     return [pack((unpack(r.entry.data), unpack(r.results))) for r in records]
 
 

@@ -38,7 +38,7 @@ from raftlock_wire.membership import Member, Membership, cluster_id_of, decode_m
 from raftlock_wire.own import pack_own
 from raftlock_wire.requests import Describe, Genesis, Get, List, Request, SetVersion, from_fields
 
-_TOKEN = 1_800_000_000_000_001
+TOKEN = 1_800_000_000_000_001
 REQUESTS: tuple[tuple[Any, ...], ...] = (
     (1, 1, 1, 1, None, None, "example"),
     (2, 2, bytes(16), 10_000),
@@ -48,31 +48,31 @@ REQUESTS: tuple[tuple[Any, ...], ...] = (
     (6, 6, 1, 0, 1, "order:1", "me", 10_000, 0, None),
     (6, 6, 1, 4_095, 9, "ä", "me", 0, 86_400_000, {"k": "v"}),
     (7, 7, 1, 0, 1),
-    (8, 8, (("order:1", _TOKEN), ("b", 7))),
-    (9, 9, "order:1", _TOKEN, 5_000, 17),
-    (10, 10, "order:1", _TOKEN),
-    (11, 11, "order:1", _TOKEN),
+    (8, 8, (("order:1", TOKEN), ("b", 7))),
+    (9, 9, "order:1", TOKEN, 5_000, 17),
+    (10, 10, "order:1", TOKEN),
+    (11, 11, "order:1", TOKEN),
     (12, 12, "order:1", False),
     (13, 13, 0, "order:", "", 100, False),
     (13, 13, 2, 1, "", 1, True),
     # A Unicode digit that `int` rejects.
     (13, 13, 2, 1, "t²", 1, True),
-    (14, 14, "order:1", _TOKEN, "operator asked", True),
+    (14, 14, "order:1", TOKEN, "operator asked", True),
     (15, 15),
     (16, 16),
     (17, 17, 4, "4" * 32, "n4:7411", "n4:7401"),
     (18, 18, 4, "4" * 32),
     (19, 19, 4, "4" * 32),
-    (20, 20, 1, 0, "order:1", "order:", "me", _TOKEN, "acquire", 0, 1, 100),
+    (20, 20, 1, 0, "order:1", "order:", "me", TOKEN, "acquire", 0, 1, 100),
     (21, 21),
     (22, 22, "sessions_max", "1000", "operator asked"),
     (23, 23, 60_000, "operator asked"),
     (24, 24, 1, 1, 1, (("cache", 1, 0), ("gpus", 3, 8)), "me", 0, 0, None, ()),
-    (24, 24, 1, 2, 1, (("order:1", 1, 1),), "me", 900, 9_000, {"k": "v"}, (("cache", _TOKEN + 2),)),
-    (25, 25, "cache", _TOKEN + 2, 1, {"k": "v"}),
+    (24, 24, 1, 2, 1, (("order:1", 1, 1),), "me", 900, 9_000, {"k": "v"}, (("cache", TOKEN + 2),)),
+    (25, 25, "cache", TOKEN + 2, 1, {"k": "v"}),
     (26, 26, "cache", "", 100, False),
     (26, 26, "cache", "2:3:²", 1, True),
-    (13, 13, 10, "", f"{_TOKEN}:cache", 2, False),
+    (13, 13, 10, "", f"{TOKEN}:cache", 2, False),
     (13, 13, 11, "other", "", 2, False),
     (13, 13, 12, "other", "2:2:0:0", 2, False),
     (27, 27, 1, True, "order:", None),
@@ -191,10 +191,9 @@ def _applied(data: bytes) -> Any:
     """Apply the requests that pass admission, from their bytes as every node would."""
     found, _ = classify(data, decode_frame(data), {1, 2}, 1_000, QUEUE_FULL)
     table = LockTable()
-    table.apply(1, 0, 0, (("", "", Genesis(0, _TOKEN, 60_000), SetVersion(0, max(VERSIONS))),))
+    table.apply(1, 0, 0, (("", "", Genesis(0, TOKEN, 60_000), SetVersion(0, max(VERSIONS))),))
     table.apply(2, 0, 0, (("", "host", *map(from_fields, _BEFORE)),))
-    group = array_header(2 + len(found.logged)) + pack("") + pack("host") + found.encode_logged()
-    groups = table.decode(array_header(1) + group)
+    groups = table.decode(logged_group(found))
     check(list(groups[0][2:]) == found.logged, "the log holds exactly the admitted commands")
     applied = table.apply(3, 1_000, 1_000, groups)
     for read in found.unlogged:
@@ -204,12 +203,22 @@ def _applied(data: bytes) -> Any:
             listing.describe(table, read)
         elif isinstance(read, List):
             listing.list_page(table, read.by, read.what, read.cursor, read.limit)
-    # The resulting state must survive a snapshot.
+    check_snapshot(table)
+    return pack_own((applied.answers, applied.effects))
+
+
+def logged_group(found: ClassifiedFrame) -> bytes:
+    """Return a batch that holds the logged requests of one frame."""
+    group = array_header(2 + len(found.logged)) + pack("") + pack("host") + found.encode_logged()
+    return array_header(1) + group
+
+
+def check_snapshot(table: LockTable) -> None:
+    """Check that a table survives a snapshot."""
     loader, stream = LockTable.loader(), table.begin_snapshot()
     while (chunk := stream.next_chunk()) is not None:
         loader.feed(chunk)
     check(loader.finish().digest() == table.digest(), "a snapshot holds everything")
-    return pack_own((applied.answers, applied.effects))
 
 
 def _client_seeds() -> list[bytes]:
@@ -253,8 +262,9 @@ def _peer_seeds() -> list[bytes]:
         peer_messages.encode_forward([(1, "", "h:1", pack([REQUESTS[5]])), (2, "p", "h:2", b"")]),
         peer_messages.encode_forward_result([(1, pack([1, (5, 0, True)]))]),
         peer_messages.encode_forward_closed([1, 2, 3]),
-        peer_messages.encode_refusals(_TOKEN, [(11, "queue", "p", "h", 7)]),
+        peer_messages.encode_refusals(TOKEN, [(11, "queue", "p", "h", 7)]),
         peer_messages.encode_memory(1 << 30),
+        peer_messages.encode_watches_keys(),
     ]
 
 
@@ -321,7 +331,7 @@ def _http_seeds() -> list[bytes]:
         "resourceId": "order:1", "ttl": 1.5, "clientId": "me", "blocking": True, "timeout": 5,
         "metadata": {"k": "ä"},
     }  # fmt: skip
-    grant = {"resourceId": "order:1", "lockToken": _TOKEN}
+    grant = {"resourceId": "order:1", "lockToken": TOKEN}
     change = {**grant, "serial": 2, "metadata": {"k": "v"}}
     claims: list[dict[str, Any]] = [
         {"resourceId": "a", "shared": True},
