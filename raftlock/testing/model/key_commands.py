@@ -73,7 +73,7 @@ class KeyCommands(Granting, ABC):
         """Return what a recovery keeps: the keys without a lease, as if they had just been written."""
         kept = [pair for pair in self.state.keys.pairs.values() if not pair.lease]
         pairs = {pair.key: pair._replace(mod=self.token) for pair in kept}
-        return Keys(revision=self.token, pairs=pairs, floor=self.token + 1)
+        return Keys(revision=self.token, pairs=pairs, floor=self.token)
 
     # Leases
 
