@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 from chaos.history import Recorder, deadline_ns
 from raftlock.client import (
@@ -36,7 +36,26 @@ class CountingClient(AsyncClient):
         return await super()._acquire_once(*arguments, **options)
 
 
-def believed_ns(lock: Lock) -> int:
+class Held(Protocol):
+    """A lock of either API, as its holder sees it."""
+
+    @property
+    def resource(self) -> str:
+        """Return its name."""
+
+    @property
+    def token(self) -> int:
+        """Return its fencing token."""
+
+    @property
+    def held(self) -> bool:
+        """Return whether its holder counts on it."""
+
+    def raise_if_lost(self) -> None:
+        """Raise LockLost unless it is held."""
+
+
+def believed_ns(lock: Held) -> int:
     """Return the time now if the lock is still held, or else 0."""
     now_ns = time.monotonic_ns()
     return now_ns if lock.held else 0

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from chaos.beliefs import grants, no_two_believe
+from chaos.etcd import checks as etcd
 from chaos.history import merged
 from chaos.workloads import election, exclusive, nested, readers, semaphore, streams, transfers
 from chaos.workloads.base import Records, Tried
@@ -22,6 +23,9 @@ WORKLOADS = {
     "deadlocks are real": nested.judge,
     "one leader, seen in order": election.judge,
     "watches agree": streams.judge,
+    "etcd locks exclude": etcd.locks,
+    "etcd counters are exact": etcd.counters,
+    "etcd watches miss nothing": etcd.watches,
 }
 """The check of each workload, by the name of its verdict."""
 

@@ -55,7 +55,11 @@ class Conductor:
         self._network: Wiring = make(range(1, options.nodes + 1))
         log_size = large_table.SNAPSHOT_LOG_SIZE if options.large_table else SNAPSHOT_LOG_SIZE
         self._nodes = Nodes(
-            self._network, options.folder, planted=options.planted, snapshot_log_size=log_size
+            self._network,
+            options.folder,
+            planted=options.planted,
+            snapshot_log_size=log_size,
+            gateways=True,
         )
         self._nemesis = Nemesis(self._network, self._nodes, self._leader)
         self._processes: dict[subprocess.Popen[bytes], Path] = {}
@@ -113,14 +117,8 @@ class Conductor:
     def _start_workers(self, seconds: float) -> list[subprocess.Popen[bytes]]:
         options, endpoints = self._options, ",".join(self._nodes.endpoints)
         self._spawn("-m", "chaos.observer", "--endpoints", endpoints, "--file", str(self._statuses))
-        common = (
-            "--endpoints",
-            endpoints,
-            "--folder",
-            str(options.folder),
-            "--seconds",
-            str(seconds),
-        )
+        timed = ("--folder", str(options.folder), "--seconds", str(seconds))
+        common = ("--endpoints", endpoints, *timed)
         workers = [
             self._spawn(
                 *self._program, *common, "--seed", str(options.seed), "--name", f"w{number}",
@@ -128,6 +126,9 @@ class Conductor:
             )
             for number in range(options.workers)
         ]  # fmt: skip
+        gateways = ",".join(self._network.addresses(n).etcd for n in self._nodes.ids)
+        etcd = ("--endpoints", gateways, "--seed", str(options.seed), *timed)
+        workers.append(self._spawn("-m", "chaos.etcd.worker", *etcd))
         if options.large_table:
             workers.append(self._spawn("-m", "chaos.large_table", *common))
         return workers

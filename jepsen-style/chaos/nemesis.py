@@ -74,6 +74,7 @@ class Nemesis:
             "kill -9 one": self._kill_one,
             "kill -9 leader": self._kill_leader,
             "kill -9 all": self._kill_all,
+            "kill -9 gateways": self._kill_gateways,
             "pause one": self._pause_one,
             "pause leader": self._pause_leader,
             "lose packets": self._lose,
@@ -104,6 +105,8 @@ class Nemesis:
             reasons |= dict.fromkeys(("clock jumps", "slow disk"), "needs a C compiler")
         if not self._nodes.has_disks:
             reasons.setdefault("disk full", "this machine cannot mount a file system for each node")
+        if not self._nodes.has_gateways:
+            reasons["kill -9 gateways"] = "these nodes have none"
         return reasons
 
     @property
@@ -228,6 +231,11 @@ class Nemesis:
         time.sleep(0.5)
         self._nodes.heal()
         return "all nodes, restarted after half a second"
+
+    def _kill_gateways(self, rng: random.Random, _: float) -> str:
+        chosen = rng.sample(self._nodes.ids, rng.randint(1, len(self._nodes.ids)))
+        killed = sorted(filter(self._nodes.kill_gateway, chosen))
+        return f"the etcd gateways of nodes {killed}" if killed else "none of them was running"
 
     def _pause_one(self, rng: random.Random, _: float) -> str:
         node_id = self._any(rng)

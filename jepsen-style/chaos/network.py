@@ -15,7 +15,7 @@ from pathlib import Path
 from chaos.shell import ToolFailed, run
 from chaos.wiring import Addresses
 
-CLIENT_PORT, PEER_PORT, HTTP_PORT = 7401, 7411, 7421
+CLIENT_PORT, PEER_PORT, HTTP_PORT, ETCD_PORT = 7401, 7411, 7421, 7431
 SUBNET = "10.77.0"
 LAB = f"{SUBNET}.254"
 """The address of the clients."""
@@ -78,7 +78,10 @@ class Network:
         """See Wiring."""
         host = address(node_id)
         return Addresses(
-            client=f"{host}:{CLIENT_PORT}", peer=f"{host}:{PEER_PORT}", http=f"{host}:{HTTP_PORT}"
+            client=f"{host}:{CLIENT_PORT}",
+            peer=f"{host}:{PEER_PORT}",
+            http=f"{host}:{HTTP_PORT}",
+            etcd=f"{host}:{ETCD_PORT}",
         )
 
     def up(self) -> None:

@@ -39,6 +39,7 @@ class Nodes:
         program: Sequence[str] = ("-m", "raftlock.cli.main"),
         settings: Mapping[str, str] | None = None,
         snapshot_log_size: int = SNAPSHOT_LOG_SIZE,
+        gateways: bool = False,
     ) -> None:
         """`program` runs a node unless a bug is `planted`; `settings` are RAFTLOCK_… and other variables for all."""
         self.network = network
@@ -46,6 +47,8 @@ class Nodes:
         self._program = ("-m", "chaos.planted_node", planted) if planted else tuple(program)
         self._settings = dict(settings or {})
         self._snapshot_log_size = snapshot_log_size
+        self.has_gateways = gateways
+        """Whether the nodes serve etcd's API."""
         self.ids = network.node_ids
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self.paused: set[int] = set()
@@ -130,6 +133,7 @@ class Nodes:
             }
         where = self.network.addresses(node_id)
         listen = ["--listen-host", where.listen_host] if where.listen_host else []
+        listen += ["--etcd", where.etcd] if self.has_gateways else []
         with self.log(node_id).open("ab") as log:
             self._processes[node_id] = subprocess.Popen(
                 [
@@ -169,6 +173,18 @@ class Nodes:
             process.kill()
             process.wait()
             self.paused.discard(node_id)
+
+    def kill_gateway(self, node_id: int) -> bool:
+        """kill -9 a node's etcd gateway, which is its only child. Return whether one was running."""
+        if not self.is_up(node_id):
+            return False
+        # A thread or the child may end at any moment.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            for children in Path(f"/proc/{self.pids[node_id]}/task").glob("*/children"):
+                for pid in children.read_text().split():
+                    os.kill(int(pid), signal.SIGKILL)
+                    return True
+        return False
 
     def terminate(self, node_id: int) -> None:
         """Stop a node in order."""

@@ -56,12 +56,13 @@ class ProxyNetwork:
     def __init__(self, node_ids: Iterable[int]) -> None:
         self.node_ids = list(node_ids)
         hosts = {node_id: f"127.0.0.{LAST_BYTE + node_id}" for node_id in self.node_ids}
-        ports = iter(free_ports(3 * len(self.node_ids), hosts.values()))
+        ports = iter(free_ports(4 * len(self.node_ids), hosts.values()))
         self._addresses = {
             node_id: Addresses(
                 client=f"127.0.0.1:{next(ports)}",
                 peer=f"127.0.0.1:{next(ports)}",
                 http=f"127.0.0.1:{next(ports)}",
+                etcd=f"127.0.0.1:{next(ports)}",
                 listen_host=host,
             )
             for node_id, host in hosts.items()
@@ -84,7 +85,7 @@ class ProxyNetwork:
 
     async def _listen(self) -> None:
         for node_id, addresses in self._addresses.items():
-            for kind in ("client", "peer"):
+            for kind in ("client", "peer", "etcd"):
                 port = int(getattr(addresses, kind).rpartition(":")[2])
                 front = Front(self, node_id, addresses.listen_host, port, is_peer=kind == "peer")
                 self._servers.append(await asyncio.start_server(front.accept, "127.0.0.1", port))

@@ -18,6 +18,7 @@ class Addresses:
     client: str
     peer: str
     http: str
+    etcd: str = ""
     listen_host: str = ""
 
 

@@ -5,13 +5,13 @@ import asyncio
 import contextlib
 import random
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from chaos.beliefs import forced_tokens
-from chaos.calls import Calls, CountingClient, believed_ns
+from chaos.calls import Calls, CountingClient, Held, believed_ns
 from chaos.history import Recorder
 from chaos.register import Register, StaleToken, lost_updates, refused_holders, register_path
 from raftlock.client import Claim, Lock, LockLost
@@ -32,8 +32,8 @@ class Setting(NamedTuple):
     """For what is not an operation on a lock."""
 
 
-class Workload(abc.ABC):
-    """One client and its work, an operation at a time."""
+class Actor(abc.ABC):
+    """One client of either API: its time, its notes, and the registers that its locks guard."""
 
     pause_s = 0.15
     """The longest pause between two rounds."""
@@ -41,31 +41,26 @@ class Workload(abc.ABC):
     def __init__(self, process: str, setting: Setting) -> None:
         self.process, self.endpoints, self.folder = process, setting.endpoints, setting.folder
         self.rng = random.Random(f"{setting.seed}:{process}")
-        self.calls = Calls(process, setting.history)
         self._notes = setting.notes
         self._until = 0.0
         self._rounds = 0
 
     @abc.abstractmethod
-    async def once(self, client: CountingClient) -> None:
-        """Do one round."""
-
     async def run(self, seconds: float) -> None:
-        """Work until the time is up. Now and then the client is dropped, as if it had crashed, and a new one made."""
+        """Work until the time is up."""
+
+    def stop_after(self, seconds: float) -> None:
+        """Set how long it has yet to work."""
         self._until = time.monotonic() + seconds
-        while self.left_s:
-            client = CountingClient(
-                self.endpoints, session_ttl=self.rng.choice([2, 4]), owner=self.process
-            )
-            client.start()
-            for _ in range(self.rng.randint(20, 60)):
-                if not self.left_s:
-                    break
-                self._rounds += 1
-                await self.once(client)
-                await asyncio.sleep(self.rng.random() * self.pause_s)
-            # A dropped client closes nothing: its session and locks run out.
-            await client.close(timeout=2.0 if self.rng.random() < 0.7 else 0.0)
+
+    async def rounds(self) -> AsyncIterator[None]:
+        """Yield before each of the rounds of one connection, and pause after it."""
+        for _ in range(self.rng.randint(20, 60)):
+            if not self.left_s:
+                return
+            self._rounds += 1
+            yield
+            await asyncio.sleep(self.rng.random() * self.pause_s)
 
     @property
     def left_s(self) -> float:
@@ -81,6 +76,62 @@ class Workload(abc.ABC):
         """Record something for the workload's check."""
         self._notes.event(self.process, "note", what, value, None)
 
+    async def work(self) -> None:
+        """Keep a lock for a moment."""
+        await asyncio.sleep(self.rng.random() * 0.05)
+
+    # guarded registers
+
+    def register(self, name: str) -> Register:
+        """Return the register that a name guards."""
+        return Register(register_path(self.folder, name))
+
+    @contextlib.contextmanager
+    def fenced(self, lock: Held) -> Iterator[None]:
+        """End the block if a register refuses the token. Raise LockLost if that was right, and record it if not."""
+        try:
+            yield
+        except StaleToken:
+            # Looked at after the refusal: a process that was frozen past its deadline is rightly fenced off.
+            lock.raise_if_lost()
+            self.register(lock.resource).note_refused_holder(lock.token)
+
+    async def increment(self, lock: Held) -> int:
+        """Add one to a lock's register. Return a time at which the lock was still held, or raise LockLost."""
+        register, held_ns = self.register(lock.resource), believed_ns(lock)
+        with self.fenced(lock):
+            value = register.read(lock.token)
+            await self.work()
+            held_ns = time.monotonic_ns()
+            lock.raise_if_lost()
+            register.write(lock.token, value + 1)
+        return held_ns
+
+
+class Workload(Actor):
+    """One native client and its work, an operation at a time."""
+
+    def __init__(self, process: str, setting: Setting) -> None:
+        super().__init__(process, setting)
+        self.calls = Calls(process, setting.history)
+
+    @abc.abstractmethod
+    async def once(self, client: CountingClient) -> None:
+        """Do one round."""
+
+    async def run(self, seconds: float) -> None:
+        """Work until the time is up. Now and then the client is dropped, as if it had crashed, and a new one made."""
+        self.stop_after(seconds)
+        while self.left_s:
+            client = CountingClient(
+                self.endpoints, session_ttl=self.rng.choice([2, 4]), owner=self.process
+            )
+            client.start()
+            async for _ in self.rounds():
+                await self.once(client)
+            # A dropped client closes nothing: its session and locks run out.
+            await client.close(timeout=2.0 if self.rng.random() < 0.7 else 0.0)
+
     def any_ttl(self) -> float | None:
         """Draw a TTL, or None for a lock in the session."""
         return self.rng.choice([None, 1.0, 2.0, 3.0])
@@ -88,10 +139,6 @@ class Workload(abc.ABC):
     def any_wait(self) -> float:
         """Draw a wait."""
         return self.rng.choice([0.0, 0.0, 0.5, 2.0])
-
-    async def work(self) -> None:
-        """Keep a lock for a moment."""
-        await asyncio.sleep(self.rng.random() * 0.05)
 
     async def hold(self, client: CountingClient, claims: Sequence[Claim]) -> None:
         """Acquire some claims, `use` them and release them. Checks and releases use any of the names."""
@@ -115,33 +162,6 @@ class Workload(abc.ABC):
         """Do what `hold` has acquired a lock for. It may raise LockLost."""
         del lock
         await self.work()
-
-    # guarded registers
-
-    def register(self, name: str) -> Register:
-        """Return the register that a name guards."""
-        return Register(register_path(self.folder, name))
-
-    @contextlib.contextmanager
-    def fenced(self, lock: Lock) -> Iterator[None]:
-        """End the block if a register refuses the token. Raise LockLost if that was right, and record it if not."""
-        try:
-            yield
-        except StaleToken:
-            # Looked at after the refusal: a process that was frozen past its deadline is rightly fenced off.
-            lock.raise_if_lost()
-            self.register(lock.resource).note_refused_holder(lock.token)
-
-    async def increment(self, lock: Lock) -> int:
-        """Add one to a lock's register. Return a time at which the lock was still held, or raise LockLost."""
-        register, held_ns = self.register(lock.resource), believed_ns(lock)
-        with self.fenced(lock):
-            value = register.read(lock.token)
-            await self.work()
-            held_ns = time.monotonic_ns()
-            lock.raise_if_lost()
-            register.write(lock.token, value + 1)
-        return held_ns
 
 
 class Tried(NamedTuple):

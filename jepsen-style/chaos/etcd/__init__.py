@@ -1,0 +1,1 @@
+"""The workloads that reach the cluster through its etcd gateways, with the client library aetcd."""
