@@ -78,7 +78,7 @@ def built(go: Path) -> Iterator[GoClient]:
         raise UsageError(f"Go and etcd's client are not installed (make go): there is no {go}")
     with tempfile.TemporaryDirectory(prefix="raftlock-bench-go-") as folder:
         program = Path(folder) / "client"
-        command = [go, "build", "-o", program, *SOURCE.glob("*.go")]
+        command: list[str | Path] = [go, "build", "-o", program, *SOURCE.glob("*.go")]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         if done.returncode:
             raise BenchError(f"the Go client does not build:\n{done.stderr}")

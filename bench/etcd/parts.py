@@ -99,8 +99,8 @@ def _in_rounds(
                     found[name][system.name].append(uvloop.run(job))
                 if number < len(kills):
                     job = inject_faults(system, running, KILL, times=kills[number], seed=number)
-                    gaps = uvloop.run(job) | {"timeline": []}
-                    found["failover"][system.name].append(gaps)
+                    # Nothing plots the timeline, which would fill most of the result file.
+                    found["failover"][system.name].append(uvloop.run(job) | {"timeline": []})
     rows = {}
     for name in loops:
         medians = {s: median_round(r, itemgetter("per_second")) for s, r in found[name].items()}
