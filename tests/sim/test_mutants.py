@@ -163,6 +163,7 @@ def test_an_edit_that_only_crashes_on_a_missing_name_is_not_caught(
         "half of a grant released",
         "a false deadlock",
         "a change lost when a watch resumes",
+        "a keep-alive that extends no key lease",
     ],
 )
 @pytest.mark.slow
