@@ -163,6 +163,7 @@ class Contenders:
             (own,) = found_by(answer)
             created = own.create_revision
             if own.value == put.value and own.mod_revision in self._won:
+                writes.clear()
                 return await self._place(call, name, put.key, created, Retry.IDEMPOTENT)
             ahead = _youngest(name, 1, up_to=created - 1)
             answer = await self._write(

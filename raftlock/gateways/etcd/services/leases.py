@@ -1,6 +1,7 @@
 """The Lease service."""
 
 import asyncio
+from typing import NamedTuple
 
 from raftlock.gateways.etcd.errors import Failure, call_tasks
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
@@ -16,9 +17,17 @@ TTL_MIN_S = 2
 """As in etcd with its default election timeout."""
 KEEP_ALIVES_MAX = 128
 """Unanswered keep-alives of one stream, beyond which it is not read."""
+ANSWER_DELAY_MAX_S = 0.25
+"""Clients count a TTL from when they get the answer, so one that was held up longer is renewed again."""
 
 type _KeepAlives = Stream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
-type _Outcome = pb.LeaseKeepAliveResponse | RpcError
+
+
+class _Renewal(NamedTuple):
+    lease: int
+    outcome: LeaseKept | RpcError
+    """An error is not raised at once, so that earlier requests are still answered."""
+    answered_s: float
 
 
 class LeaseService:
@@ -27,6 +36,7 @@ class LeaseService:
     def __init__(self, upstream: Upstream, headers: Headers) -> None:
         self._upstream = upstream
         self._headers = headers
+        self._now_s = asyncio.get_running_loop().time
 
     async def grant(self, call: Call, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:
         """Start a lease."""
@@ -48,28 +58,33 @@ class LeaseService:
 
     async def keep_alive(self, call: Call, stream: _KeepAlives) -> None:
         """Renew leases concurrently, and answer in the order of the requests."""
-        outcomes: asyncio.Queue[asyncio.Task[_Outcome] | None] = asyncio.Queue(KEEP_ALIVES_MAX)
+        renewals: asyncio.Queue[asyncio.Task[_Renewal] | None] = asyncio.Queue(KEEP_ALIVES_MAX)
 
-        async def answer() -> None:
-            while (renewal := await outcomes.get()) is not None:
-                if isinstance(outcome := await renewal, RpcError):
-                    raise outcome
-                await stream.send(outcome)
+        async def answer_all() -> None:
+            while (renewal := await renewals.get()) is not None:
+                await stream.send(await self._answer(call, await renewal))
 
         async with call_tasks() as tasks:
-            tasks.create_task(answer())
+            tasks.create_task(answer_all())
             async for request in stream:
-                await outcomes.put(tasks.create_task(self._renew(call, request.ID)))
-            await outcomes.put(None)
+                await renewals.put(tasks.create_task(self._renew(call, request.ID)))
+            await renewals.put(None)
 
-    async def _renew(self, call: Call, lease: int) -> _Outcome:
-        """Return an error instead of raising it, so that earlier requests are still answered."""
+    async def _renew(self, call: Call, lease: int) -> _Renewal:
         try:
             kept = await self._upstream.ask(call, KeepLease(0, lease), LeaseKept, Retry.IDEMPOTENT)
         except RpcError as error:
-            return error
-        header = self._headers.latest()
-        return pb.LeaseKeepAliveResponse(header=header, ID=lease, TTL=kept.ttl_ms // 1_000)
+            return _Renewal(lease, error, self._now_s())
+        return _Renewal(lease, kept, self._now_s())
+
+    async def _answer(self, call: Call, renewal: _Renewal) -> pb.LeaseKeepAliveResponse:
+        is_late = self._now_s() > renewal.answered_s + ANSWER_DELAY_MAX_S
+        if is_late and isinstance(renewal.outcome, LeaseKept):
+            renewal = await self._renew(call, renewal.lease)
+        if isinstance(renewal.outcome, RpcError):
+            raise renewal.outcome
+        ttl_s = renewal.outcome.ttl_ms // 1_000
+        return pb.LeaseKeepAliveResponse(header=self._headers.latest(), ID=renewal.lease, TTL=ttl_s)
 
     async def time_to_live(
         self, call: Call, request: pb.LeaseTimeToLiveRequest

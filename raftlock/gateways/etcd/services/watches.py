@@ -158,8 +158,7 @@ class _Watches:
             self._next_id = watch.id + 1
         watch.position = max(0, min(revision, start - 1)) if request.start_revision else start - 1
         header = self._headers.at(watch.position)
-        # The task first runs after `created` is queued. It must not wait for the client to read that,
-        # or its events would wait outside the bound.
+        # The task first runs after `created` is queued.
         watch.task = self._tasks.create_task(self._follow(watch))
         await self._stream.send(pb.WatchResponse(header=header, watch_id=watch.id, created=True))
         return None
@@ -219,13 +218,12 @@ class _Watches:
         Clients resume every watch from it, so a lower one would repeat events.
         """
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(PROGRESS_TIMEOUT_S) as timeout:
+            async with asyncio.timeout(PROGRESS_TIMEOUT_S):
                 revision, pause_s = await self._present_revision(), 0.0
                 while behind := self._behind(revision := max(revision, self._last_event)):
                     await asyncio.sleep(pause_s)
                     await self._flush(behind)
                     pause_s = PROGRESS_PAUSE_S
-                timeout.reschedule(None)
             header = self._headers.at(revision)
             await self._stream.send(pb.WatchResponse(header=header, watch_id=NO_WATCH))
 

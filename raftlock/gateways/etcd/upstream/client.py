@@ -22,6 +22,8 @@ REQUEST_TIMEOUT_S = 7.0
 PAUSE_MIN_S = 0.002
 PAUSE_MAX_S = 0.1
 """The pause between attempts doubles up to this. During an election the node holds them anyway."""
+ENDLESS_PAUSE_MAX_S = 1.0
+"""The same for watches and waiters, of which there may be thousands."""
 NOTHING = Txn((), ())
 """Reading it tells the revision, and needs no permission."""
 
@@ -146,9 +148,10 @@ class Attempts:
         if isinstance(refusal, Overloaded):
             pause_s = max(pause_s, refusal.retry_after_ms / 1_000)
         next_s = asyncio.get_running_loop().time() + pause_s
-        if self._retry is Retry.ENDLESS:
+        is_endless = self._retry is Retry.ENDLESS
+        if is_endless:
             self.until_s = next_s + REQUEST_TIMEOUT_S
         elif next_s >= self.until_s:
             raise Failure.TIMED_OUT.error() if self._is_in_doubt else error_of(refusal)
-        self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+        self._pause_s = min(2 * self._pause_s, ENDLESS_PAUSE_MAX_S if is_endless else PAUSE_MAX_S)
         await asyncio.sleep(pause_s)

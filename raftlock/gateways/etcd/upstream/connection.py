@@ -115,8 +115,6 @@ class Connection(FramedProtocol):
         self.is_closed = True
         self.discard_input()
         self._opening.cancel()
-        if self._transport is not None:
-            self._transport.abort()
         if refusal is None:
             refusal = Unknown(id=0) if self._is_greeted else NoQuorum(id=0, why="no connection")
         for answered, _, _ in self._pending.values():
@@ -126,6 +124,8 @@ class Connection(FramedProtocol):
         self._pending.clear()
         self.watches.clear()
         self._unsent.clear()
+        if self._transport is not None:
+            self._transport.abort()
 
     # Sending
 
@@ -151,11 +151,12 @@ class Connection(FramedProtocol):
         if transport.get_write_buffer_size():
             # They stay here, where they count towards the bound, until `resume_writing`.
             return
-        if self._view.take_status_due():
-            self.send(NodeStatus(0), self.used_s)
-            # The status goes first, so that its answer is there before the others.
-            self._unsent.insert(0, self._unsent.pop())
         unsent, self._unsent, self._unsent_size = self._unsent, [], 0
+        if unsent and self._view.take_status_due():
+            # It goes first, so that the term is known when the other answers come.
+            status = NodeStatus(self.new_id())
+            self._pending[status.id] = self._loop.create_future(), NodeStatus, self.used_s
+            unsent.insert(0, encode(status))
         start = size = 0
         for end, encoded in enumerate(unsent):
             if size + len(encoded) > REQUEST_SIZE_MAX or end - start == limits.FRAME_MESSAGES_MAX:

@@ -1,7 +1,7 @@
 """What the gateway has learnt about the cluster from its node's frames."""
 
+import asyncio
 import math
-import time
 
 from raftlock_wire.answers import NamedValues
 from raftlock_wire.ids import NO_NODE
@@ -16,6 +16,7 @@ class ClusterView:
     """Shared by all connections. Nothing is polled, so an idle gateway sends nothing."""
 
     def __init__(self) -> None:
+        self._now_s = asyncio.get_running_loop().time
         self.revision = 1
         """The highest that the gateway has been told, and may therefore have reported."""
         self.term = 0
@@ -25,23 +26,23 @@ class ClusterView:
 
         Patroni leaves a node that reports a lower term than another one has.
         """
-        self._leaderless_since_s = time.monotonic()
+        self._leaderless_since_s = self._now_s()
         self._status_asked_s = -math.inf
 
     def leader_is(self, leader: int) -> None:
         """Record the leader that a frame names."""
         if leader != self.leader:
             self.leader, self.term_is_old = leader, leader != NO_NODE
-            self._leaderless_since_s = time.monotonic()
+            self._leaderless_since_s = self._now_s()
 
     @property
     def lacks_leader(self) -> bool:
         """Return whether there has been no leader for longer than an election takes."""
-        return self.leader == NO_NODE and time.monotonic() > self._leaderless_since_s + ELECTION_S
+        return self.leader == NO_NODE and self._now_s() > self._leaderless_since_s + ELECTION_S
 
     def take_status_due(self) -> bool:
         """Return whether the caller is to ask for the node's status now."""
-        now_s = time.monotonic()
+        now_s = self._now_s()
         if is_due := now_s > self._status_asked_s + STATUS_AGE_MAX_S:
             self._status_asked_s = now_s
         return is_due

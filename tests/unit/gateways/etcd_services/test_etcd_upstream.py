@@ -1,0 +1,161 @@
+"""Retries, connections and authentication, as the calls of the services show them."""
+
+import asyncio
+
+from raftlock.gateways.etcd.errors import Failure
+from raftlock.gateways.etcd.proto import etcd_pb2 as pb
+from raftlock.gateways.etcd.rpc import Call, Peer
+from raftlock.gateways.etcd.upstream import pool
+from raftlock.gateways.etcd.upstream.client import REQUEST_TIMEOUT_S
+from raftlock.replica.admission.authorization import Access, Rule, digest_of
+from raftlock_wire import limits
+from tests.unit.gateways.etcd_services.rig import CALL, NEEDS_LEADER, cancel, fails, simulated
+
+
+def now_s():
+    return asyncio.get_running_loop().time()
+
+
+def from_host(number):
+    return Call(Peer(f"10.0.1.{number}", f"10.0.1.{number}:1"))
+
+
+@simulated
+async def test_concurrent_calls_share_a_frame(rig):
+    await rig.leader.put(b"first")
+    (link,) = rig.leader.links
+    link.frames.clear()
+    await asyncio.gather(*[rig.leader.put(b"%d" % n) for n in range(100)])
+    assert len(link.frames) == 1
+
+
+@simulated
+async def test_no_frame_exceeds_the_nodes_limits(rig):
+    large = [rig.leader.put(b"%d" % n, bytes(limits.KEY_VALUE_SIZE_MAX)) for n in range(9)]
+    many = [rig.leader.get(b"none") for _ in range(limits.FRAME_MESSAGES_MAX + 1)]
+    await asyncio.gather(*large, *many)
+    (link,) = rig.leader.links
+    assert max(map(len, link.frames)) <= limits.FRAME_SIZE_MAX
+    assert len(await rig.leader.get(b"0", b":", keys_only=True)) == 9
+
+
+@simulated
+async def test_a_put_in_doubt_times_out_and_is_not_repeated(rig):
+    put = asyncio.create_task(rig.follower.put(b"k"))
+    await rig.kill_leader_before_it_answers()
+    await fails(put, Failure.TIMED_OUT)
+    (kv,) = await rig.follower.get(b"k")
+    assert kv.version == 1
+
+
+@simulated
+async def test_a_grant_in_doubt_is_repeated_unless_the_client_chose_its_id(rig):
+    chosen = asyncio.create_task(rig.follower.leases.grant(CALL, pb.LeaseGrantRequest(ID=7)))
+    any_id = asyncio.create_task(rig.follower.grant())
+    await rig.kill_leader_before_it_answers()
+    await fails(chosen, Failure.TIMED_OUT)
+    await rig.follower.put(b"k", lease=await any_id)
+
+
+@simulated
+async def test_a_call_that_needs_a_leader_rides_out_an_election_and_reports_the_new_term(rig):
+    request = pb.RangeRequest(key=b"k")
+    before = await rig.follower.kv.range(CALL, request)
+    rig.kill_leader()
+    after = await rig.follower.kv.range(NEEDS_LEADER, request)
+    assert before.header.raft_term < after.header.raft_term
+    assert after.header.raft_term == rig.nodes.replicas[rig.nodes.leader()].raft.term
+
+
+@simulated
+async def test_without_a_leader_calls_wait_unless_they_need_one(rig):
+    await rig.cut_off(rig.follower)
+    began_s = now_s()
+    patient = asyncio.create_task(rig.follower.put(b"k"))
+    await fails(rig.follower.put(b"k", call=NEEDS_LEADER), Failure.NO_LEADER)
+    assert now_s() - began_s < 2
+    assert not patient.done()
+    await asyncio.sleep(3)
+    succeeding = asyncio.create_task(rig.follower.put(b"k"))
+    await fails(patient, Failure.NO_LEADER)
+    rig.heal()
+    await succeeding
+    assert [kv.version for kv in await rig.leader.get(b"k")] == [1]
+
+
+@simulated
+async def test_a_node_that_never_answers_times_out(rig):
+    await rig.follower.get(b"k")
+    rig.nodes.frozen.add(rig.follower.node)
+    began_s = now_s()
+    await fails(rig.follower.get(b"k"), Failure.TIMED_OUT)
+    assert REQUEST_TIMEOUT_S <= now_s() - began_s < REQUEST_TIMEOUT_S + 1
+
+
+@simulated
+async def test_a_serializable_read_sees_what_its_gateway_has_reported(rig):
+    rig.nodes.slow_disks.add(rig.follower.node)
+    for number in range(30):
+        revision = await rig.follower.put(b"k", b"%d" % number)
+        (kv,) = await rig.follower.get(b"k", serializable=True)
+        assert kv.mod_revision == revision
+
+
+@simulated
+async def test_a_node_that_is_cut_off_still_serves_serializable_reads_and_its_status(rig):
+    await rig.follower.put(b"k")
+    await asyncio.sleep(0.2)
+    await rig.cut_off(rig.follower)
+    assert await rig.follower.get(b"k", serializable=True)
+    await fails(rig.follower.get(b"k", serializable=True, call=NEEDS_LEADER), Failure.NO_LEADER)
+    cluster = rig.follower.cluster
+    status = await cluster.status(CALL, pb.StatusRequest())
+    assert (status.leader, list(status.errors)) == (0, ["etcdserver: no leader"])
+    assert await cluster.health(CALL, {}) == (503, {"health": "false", "reason": "RAFT NO LEADER"})
+    assert (await cluster.health(CALL, {"serializable": "true"}))[0] == 200
+    members = pb.MemberListRequest(linearizable=True)
+    await fails(cluster.member_list(NEEDS_LEADER, members), Failure.NO_LEADER)
+
+
+@simulated
+async def test_a_full_pool_closes_an_idle_connection_but_never_a_busy_one(rig, monkeypatch):
+    monkeypatch.setattr(pool, "CONNECTIONS_MAX", 2)
+    gateway = rig.leader
+    await gateway.lock(await gateway.grant())
+    waiters = [gateway.lock(0, from_host(n)) for n in (1, 2)]
+    await asyncio.sleep(0.1)
+    assert [link.is_open for link in gateway.links] == [False, True, True]
+    await fails(gateway.get(b"k"), Failure.TOO_MANY_REQUESTS)
+    await cancel(waiters[0])
+    await asyncio.sleep(0.1)
+    assert len(await gateway.contenders()) == 2
+
+
+@simulated
+async def test_an_idle_gateway_ends_up_without_connections(rig, monkeypatch):
+    monkeypatch.setattr(pool, "IDLE_S", 1)
+    await rig.leader.put(b"k")
+    await asyncio.sleep(REQUEST_TIMEOUT_S + 2)
+    assert not any(link.is_open for link in rig.leader.links)
+    assert await rig.leader.get(b"k")
+
+
+@simulated
+async def test_access_keys_are_passwords_and_tokens(rig):
+    def authenticate(gateway, password):
+        return gateway.cluster.authenticate(CALL, pb.AuthenticateRequest(password=password))
+
+    await fails(authenticate(rig.leader, "secret"), Failure.AUTH_NOT_ENABLED)
+    replica = rig.nodes.replicas[rig.leader.node]
+    rules = [Rule(frozenset({"app"}), frozenset({"lock"}), ("app/",))]
+    replica.allow(Access({digest_of("secret"): "app"}, rules))
+    gateway = rig.gateway(rig.leader.node, access="access.toml")
+    for wrong in ("", "guess", "x" * (limits.AUTH_SIZE_MAX + 1)):
+        await fails(authenticate(gateway, wrong), Failure.AUTH_FAILED)
+    call = Call(CALL.peer, (await authenticate(gateway, "secret")).token)
+    await gateway.put(b"app/k", call=call)
+    await fails(gateway.put(b"other", call=call), Failure.PERMISSION_DENIED)
+    await fails(gateway.put(b"app/k"), Failure.NO_USER)
+    await fails(gateway.put(b"app/k", call=Call(CALL.peer, "\udc80")), Failure.INVALID_TOKEN)
+    replica.allow(Access({}, rules))
+    await fails(gateway.get(b"app/k", call=call), Failure.INVALID_TOKEN)
