@@ -126,7 +126,7 @@ class _Request(Exchange):
         super().__init__(connection.peer, headers)
         self._connection = connection
         self._request = request
-        self.response = web.StreamResponse()
+        self.response = web.StreamResponse(status=HTTPStatus.INTERNAL_SERVER_ERROR)
         self._expects = (
             request.version == HttpVersion11
             and headers.get(b"expect", b"").lower() == b"100-continue"
@@ -160,11 +160,10 @@ class _Request(Exchange):
     async def respond(self, status: int, content_type: str, body: bytes) -> None:
         """See Exchange."""
         self._whole = True
-        self.response.set_status(status)
         self.response.content_length = len(body)
         self.hold(len(body))
         for start in range(0, max(len(body), 1), limits.WRITE_SIZE_MAX):
-            await self._write(content_type, body[start : start + limits.WRITE_SIZE_MAX])
+            await self._write(status, content_type, body[start : start + limits.WRITE_SIZE_MAX])
 
     async def send_chunk(self, content_type: str, data: bytes) -> None:
         """See Exchange."""
@@ -174,16 +173,17 @@ class _Request(Exchange):
             return
         # A stream's request need never be complete.
         self._connection.port.guards.request_is_complete(self._connection.transport)
-        await self._write(content_type, data)
+        await self._write(HTTPStatus.OK, content_type, data)
 
     async def end_chunks(self) -> None:
         """See Exchange. aiohttp ends the response when it is returned."""
 
-    async def _write(self, content_type: str, data: bytes) -> None:
+    async def _write(self, status: int, content_type: str, data: bytes) -> None:
         if not self._ended and not self._connection.closed:
             try:
                 if not self.responding:
                     self.responding = True
+                    self.response.set_status(status)
                     self.response.content_type = content_type
                     await self.response.prepare(self._request)
                 await self.response.write(data)

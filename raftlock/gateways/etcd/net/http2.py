@@ -89,6 +89,7 @@ class Http2Connection(Connection):
         if self.closed:
             return
         try:
+            window_size = self.session.local_window_size
             self.session.receive_data(data)
         except ngh2.NGH2Error as error:
             self._break(error)
@@ -102,7 +103,7 @@ class Http2Connection(Connection):
         self._flush()
         # ngh2 0.3 never returns the window of a frame whose stream is reset halfway through it. After tens of
         # thousands of those the connection would stall, so have the client open a new one.
-        if not self.closed and self.session.local_window_size < limits.CONNECTION_WINDOW_SIZE // 8:
+        if window_size < limits.CONNECTION_WINDOW_SIZE // 8:
             self.close()
 
     def _handle_events(self) -> list[Http2Stream]:

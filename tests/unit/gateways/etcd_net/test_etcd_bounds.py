@@ -88,6 +88,7 @@ async def test_refused_and_reset_requests_give_the_window_back(toys, monkeypatch
 async def test_a_connection_whose_window_ngh2_has_lost_is_closed(toys, monkeypatch):
     monkeypatch.setattr(limits, "CONNECTION_WINDOW_SIZE", 70_000)
     client = await toys.http2()
+    assert await client.works()
 
     async def refused_within_a_frame():
         stream = client.begin("/toy/Unknown", bytes(8_000), flush=False)
