@@ -5,11 +5,13 @@ mark tests with `xdist_group("etcd")` to keep them on one worker. Tests that sha
 after the other. They may delete or leave behind any key, but must not harm a node.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
+from tests.etcd.api import Client, Grpc
 from tests.etcd.clusters import EtcdApiCluster, Raftlock, RealEtcd
 
 BOTH = ("etcd", "raftlock")
@@ -56,3 +58,14 @@ def own_raftlock(tmp_path: Path) -> Iterator[Raftlock]:
 def own(request: pytest.FixtureRequest) -> EtcdApiCluster:
     """Each of the two in turn, with three nodes that the test may kill."""
     return request.getfixturevalue(f"own_{request.param}")
+
+
+@pytest.fixture
+def connect() -> Iterator[Callable[..., Client]]:
+    """Makes clients of `tests.etcd.api`, and closes them after the test."""
+    with ExitStack() as stack:
+
+        def client(endpoint: str, token: str = "", transport: type[Client] = Grpc) -> Client:
+            return stack.enter_context(closing(transport(endpoint, token)))
+
+        yield client
