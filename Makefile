@@ -9,10 +9,10 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled compiled-test compiled-proof compiled-bench cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd go docs image docker-cluster docker-test compose-test clean
+.PHONY: help setup compiled compiled-test compiled-proof compiled-bench cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs image docker-cluster docker-test compose-test clean
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 setup: $(STAMP) ## Make .venv with the locked versions (skipped when nothing changed)
 
@@ -78,8 +78,10 @@ compiled-bench: $(STAMP) $(COMPILED_STAMP) ## Measure the compiled build beside 
 cluster: $(if $(AUDIT_S3),$(SHIP_STAMP),$(RUN_STAMP)) ## Run three nodes on loopback until Ctrl-C; data in .raftlock/ (AUDIT_S3=s3://BUCKET/PREFIX ships the audit)
 	@exec $(BIN)/raftlock dev --nodes 3 --data .raftlock --base-port 7401 $(if $(AUDIT_S3),--audit-s3 '$(AUDIT_S3)')
 
+# The tests of etcd's clients have targets of their own, which install those clients.
+CLIENTS := tests/etcd/clients
 # More workers than cores, because many tests wait for real processes.
-PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup
+PYTEST = $(BIN)/pytest --quiet --numprocesses 4 --dist loadgroup --ignore $(CLIENTS)
 
 test: $(STAMP) ## Run the quick tests (under four minutes on two cores)
 	@$(PYTEST) -m 'not slow'
@@ -112,15 +114,44 @@ lint: $(STAMP) ## Check style and types
 bench: $(STAMP) ## Measure the throughput of a temporary local cluster
 	@$(BIN)/python -m bench throughput
 
-etcd: $(STAMP) ## Put Debian's etcd 3.5 into .venv, for `bench compare` (needs apt)
+$(BIN)/etcd: bench/peers/get-etcd | $(RUN_STAMP)
 	@bench/peers/get-etcd $(BIN)
+
+etcd: $(STAMP) $(BIN)/etcd ## Put Debian's etcd 3.5 into .venv, for `bench compare` and the tests (needs apt)
 
 GO := $(VENV)/go/go
 
 $(GO): | $(RUN_STAMP)
-	@tests/etcd/clients/get-go $(@D)
+	@$(CLIENTS)/get-go $(@D)
 
 go: $(GO) ## Put Go and etcd's Go client into .venv/go (needs apt and micromamba; 1.2 GB)
+
+# etcd's Python clients have a venv of their own, so that their dependencies do not constrain raftlock's.
+CLIENTS_VENV := $(VENV)/etcd-clients
+
+$(CLIENTS_VENV)/.set-up: $(CLIENTS)/requirements.lock $(CLIENTS)/programs/package-lock.json | $(RUN_STAMP)
+	@$(call make_venv,$(CLIENTS_VENV),half a minute or so)
+	@$(CLIENTS_VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --no-deps --requirement $<
+	@cd $(CLIENTS)/programs && npm ci --silent --no-audit --no-fund --ignore-scripts
+	@touch $@
+
+setup-etcd-clients: $(CLIENTS_VENV)/.set-up $(if $(shell command -v etcdctl),,$(BIN)/etcd) ## Install etcdctl, and etcd's clients for Python and Node.js
+
+AGAINST ?= raftlock
+CLIENTS_PYTEST = $(BIN)/pytest --quiet $(addprefix --against=,$(AGAINST))
+
+etcd-clients: $(STAMP) setup-etcd-clients ## Test etcdctl, and etcd's clients for Python and Node.js (AGAINST=raftlock|etcd)
+	@$(CLIENTS_PYTEST) --numprocesses 2 --maxschedchunk 1 $(CLIENTS)/test_client_libraries.py $(CLIENTS)/test_etcdctl.py
+
+etcd-go: $(STAMP) $(GO) ## Test Go's concurrency package (AGAINST=raftlock|etcd)
+	@$(CLIENTS_PYTEST) $(CLIENTS)/test_go_concurrency.py
+
+etcd-patroni: $(STAMP) setup-etcd-clients ## Test Patroni's failover and switchover (needs PostgreSQL; AGAINST=raftlock|etcd)
+	@$(CLIENTS_PYTEST) $(CLIENTS)/test_patroni.py
+
+etcd-table: AGAINST = etcd raftlock
+etcd-table: $(STAMP) setup-etcd-clients $(GO) ## Test all these clients on etcd and on raftlock, and print the table
+	@$(CLIENTS_PYTEST) $(CLIENTS)
 
 docs: $(STAMP) ## Build the documentation as a site, into .site/
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --config-file docs/site/mkdocs.yml
