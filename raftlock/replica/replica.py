@@ -296,6 +296,7 @@ class Replica:
             isinstance(message, tuple)
             or not self.raft.is_echo(peer, message)
             or self.leadership.reads.awaits_round
+            or peer in self._prompt_commits.untold
         )
 
     def link_made(self, peer: NodeId, version_max: int) -> None:
@@ -427,7 +428,7 @@ class Replica:
         if leads:
             self._may_be_due |= is_tick
             self._propose(applier.table, stamp_us, wall_us)
-        if self._prompt_commits.until_us:
+        if self._prompt_commits.askers:
             self._prompt_commits.turn(applier.table.keys.revision, now_us)
         if leads and raft.has_ready:
             # If entries are still unapplied, this turn has used up its apply budget.
@@ -492,7 +493,7 @@ class Replica:
                 if message[0] == peer_messages.MEMORY:
                     (self._memory_sizes[peer],) = message[1]
                 elif message[0] == peer_messages.WATCHES_KEYS:
-                    self._prompt_commits.asked(now_us)
+                    self._prompt_commits.asked(peer, now_us)
                 else:
                     self.admission.forwarded(peer, message)
             else:

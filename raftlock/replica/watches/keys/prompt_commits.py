@@ -9,7 +9,7 @@ from raftlock.raft import Raft, Role
 from raftlock.replica import peer_messages
 from raftlock.replica.effects import Effects, PeerFrame
 from raftlock.replica.leader.upgrade import MemberVersions
-from raftlock_wire.ids import NO_NODE
+from raftlock_wire.ids import NO_NODE, NodeId
 
 ASK_EVERY_US = 500_000
 ASKED_FOR_US = 3 * ASK_EVERY_US
@@ -24,9 +24,13 @@ class PromptCommits:
         self._effects = effects
         self._asked_term = 0
         self._ask_again_us = 0
-        self.until_us = 0
-        """Until when a follower has asked this node. 0: none has lately."""
-        self._told_revision = 0
+        self.askers: dict[NodeId, int] = {}
+        """The followers that have asked this node, each with the time at which its request ends."""
+        self.untold: set[NodeId] = set()
+        """Those of them that have not been sent `_index`."""
+        self._revision = 0
+        self._index = 0
+        """The commit index when the key space was first seen at that revision."""
 
     def ask(self, now_us: int) -> None:
         """Tell the leader that this node has watches, unless it was told lately."""
@@ -41,16 +45,24 @@ class PromptCommits:
         if self._versions.last_said(leader) >= KEYS_SINCE:
             self._effects.peer_frames.append(PeerFrame(leader, peer_messages.encode_watches_keys()))
 
-    def asked(self, now_us: int) -> None:
+    def asked(self, peer: NodeId, now_us: int) -> None:
         """Handle a follower's request. The change that it waits for may be committed already."""
-        if not self.until_us:
-            self._told_revision = 0
-        self.until_us = now_us + ASKED_FOR_US
+        if peer not in self.askers:
+            self.untold.add(peer)
+        self.askers[peer] = now_us + ASKED_FOR_US
 
     def turn(self, revision: int, now_us: int) -> None:
         """Send the commit index if the key space has changed. A new entry carries it for free."""
-        if now_us >= self.until_us or self._raft.role is not Role.LEADER:
-            self.until_us = 0
-        elif revision != self._told_revision:
-            self._told_revision = revision
+        progress = self._raft.state.progress if self._raft.role is Role.LEADER else {}
+        for peer, until_us in list(self.askers.items()):
+            if now_us >= until_us or peer not in progress:
+                del self.askers[peer]
+                self.untold.discard(peer)
+        if revision != self._revision:
+            self._revision, self._index = revision, self._raft.commit_index
+            self.untold = set(self.askers)
+        # A heartbeat commits only what the follower has acknowledged, and it may not be among the
+        # majority that committed the change.
+        if caught_up := {peer for peer in self.untold if progress[peer].match_index >= self._index}:
+            self.untold -= caught_up
             self._raft.start_round()

@@ -244,6 +244,21 @@ def test_a_follower_wakes_a_watch_without_waiting_for_a_heartbeat(nodes, writer)
     assert max(delays) <= 1
 
 
+@pytest.mark.parametrize("late_ms", [2, 9])
+def test_a_follower_whose_write_came_after_the_commit_is_told_at_once(nodes, writer, late_ms):
+    node, leader = nodes.follower(), nodes.leader()
+    reader = Gateway(nodes, node)
+    reader.watch(b"a")
+    nodes.slow_disks.add(node)
+    writer.put(b"a")
+    nodes.run(late_ms)
+    nodes.wanted_turn.clear()
+    nodes.disk_goes_on(node)
+
+    assert nodes.until(lambda: nodes.received(reader.conn)) <= 3
+    assert next(wanted for to, _, wanted in nodes.wanted_turn if to == leader)
+
+
 def test_a_watch_outlasts_a_failover_and_is_as_prompt():
     nodes = Nodes()
     old = nodes.lead()
@@ -314,12 +329,15 @@ def test_many_watches_of_one_key_are_served_in_turns_without_a_pause(nodes, writ
     crowd.ask_each(WatchKeys, *[(watch + 1, b"a", b"", 0, False) for watch in range(count)])
     other.watch(b"a")
     nodes.run(10)
+    # A tick checks every timer, so the write must be applied in a turn that is none.
+    nodes.replicas[leader].ticks.hasten()
     writer.put(b"a")
 
     assert 0 < len(nodes.received(crowd.conn)) <= TURN_WORK_MAX // EVENT_WORK
     assert len(nodes.received(other.conn)) == 1
-    nodes.step()
-    assert nodes.wakes[leader] == nodes.now_us
+    for _ in range(4):
+        assert nodes.wakes[leader] == nodes.now_us
+        nodes.step()
     assert len(crowd.events(20)) == count
 
 
