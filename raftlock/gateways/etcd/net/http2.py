@@ -131,7 +131,8 @@ class Http2Connection(Connection):
                 self._greeted = True
                 self.port.guards.request_begins(self.transport)
             elif type(event) is ngh2.ConnectionClosed:
-                if event.error_code:
+                # Go's client says goodbye with a GOAWAY that names one of its own streams, which is no cause for alarm.
+                if event.error_code and not event.debug_data.startswith(b"GOAWAY"):
                     why = f"it broke the rules of HTTP/2 (error code {event.error_code})"
                     self.port.refused(self.peer.address, "bad_http", why)
                 self._loop.call_soon(self.close)
@@ -340,6 +341,8 @@ class Http2Stream(Exchange):
     async def respond(self, status: int, content_type: str, body: bytes) -> None:
         """See Exchange."""
         self.send(_head(status, content_type), body, ())
+        # Some releases of curl discard a response that is followed by a reset. The rest of the request is ignored.
+        self._connection.answered_early.discard(self)
 
     async def send_chunk(self, content_type: str, data: bytes) -> None:
         """See Exchange."""

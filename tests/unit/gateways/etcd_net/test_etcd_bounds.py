@@ -10,7 +10,6 @@ import pytest
 from raftlock.gateways.etcd.net import limits
 from raftlock.gateways.etcd.net.http2 import PREFACE
 from raftlock.gateways.etcd.proto import etcd_pb2 as pb
-from raftlock.gateways.http import guard
 from tests.unit.gateways.etcd_net.toys import Toys, prefixed, until
 
 TOO_MANY = (8, "etcdserver: too many requests")
@@ -201,15 +200,16 @@ async def test_a_slow_request_times_out(toys, monkeypatch):
 async def test_a_connection_that_never_greets_is_closed_and_an_idle_one_is_not(toys, monkeypatch):
     idle = await toys.http2()
     assert await idle.works()
-    monkeypatch.setattr(guard, "HTTP_HEADER_TIMEOUT_S", 0.01)
-    monkeypatch.setattr(guard, "HTTP_IDLE_TIMEOUT_S", 0.01)
-    assert await idle.works()
-
+    slow = []
     for greeting in (b"", PREFACE[:9], PREFACE, b"POST /v3/kv/put HTTP/1.1\r\n"):
-        slow = await toys.http1()
-        slow.writer.write(greeting)
-        assert await is_closed(slow)
+        slow.append(await toys.http1())
+        slow[-1].writer.write(greeting)
+    assert await (await toys.http2()).works()
 
+    loop = asyncio.get_running_loop()
+    monkeypatch.setattr(loop, "time", lambda now=loop.time: now() + 3_600)
+
+    assert [await is_closed(client) for client in slow] == [True] * 4
     assert await idle.works()
 
 

@@ -186,6 +186,16 @@ async def test_stopping_answers_unavailable_after_the_cleanup(toys, channel):
     assert await outcome(call) == ("UNAVAILABLE", "etcdserver: server stopped")
 
 
+async def test_the_goodbye_of_gos_client_is_not_a_warning(toys):
+    client = await toys.http2()
+    assert await client.works()
+
+    client.writer.write(bytes.fromhex("000008 07 00 00000000 00000001 00000000"))
+
+    await until(lambda: not len(toys.server.port.guards))
+    assert toys.warnings == []
+
+
 async def test_pings_and_resets_are_not_punished(toys):
     client = await toys.http2()
     assert await client.works()

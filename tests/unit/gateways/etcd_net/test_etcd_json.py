@@ -206,6 +206,15 @@ async def test_json_is_served_over_http2_too(toys):
     assert client.bodies[streams[1]] == b'{"result":{"ID":"1"}}\n'
 
 
+async def test_an_early_json_error_over_http2_is_not_followed_by_a_reset(toys):
+    client = await toys.http2()
+
+    stream = client.begin("/v3/nothing", b"{", end=False, headers={"content-type": "text/plain"})
+
+    assert [await client.works(), await client.works()] == [True, True]
+    assert (client.headers[stream][b":status"], stream in client.closed) == (b"501", False)
+
+
 async def test_a_large_response_is_converted_in_parts_with_the_same_result():
     inner = pb.ResponseOp(response_range=keys(500, 20))
     message = pb.TxnResponse(header={"revision": 3}, succeeded=True, responses=[inner, {}])
