@@ -129,6 +129,8 @@ go: $(GO) ## Put Go and etcd's Go client into .venv/go (needs apt and micromamba
 # etcd's Python clients have a venv of their own, so that their dependencies do not constrain raftlock's.
 CLIENTS_VENV := $(VENV)/etcd-clients
 
+# Patroni runs as another user under root, and a link to Python may lead through root's home.
+$(CLIENTS_VENV)/.set-up: private PYTHON = $(realpath $(BIN)/python)
 $(CLIENTS_VENV)/.set-up: $(CLIENTS)/requirements.lock $(CLIENTS)/programs/package-lock.json | $(RUN_STAMP)
 	@$(call make_venv,$(CLIENTS_VENV),half a minute or so)
 	@$(CLIENTS_VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --no-deps --requirement $<
@@ -159,7 +161,7 @@ docs: $(STAMP) ## Build the documentation as a site, into .site/
 
 DEPLOY = $(PYTHON) -m deploy.$(1)
 
-image: ## Build the container image (CONTAINER_ENGINE=docker|podman|..., IMAGE_EXTRAS=server,audit, IMAGE_BUILD=compiled)
+image: ## Build the container image (CONTAINER_ENGINE=docker|podman|..., IMAGE_EXTRAS=audit, IMAGE_BUILD=compiled)
 	@exec $(call DEPLOY,image)
 
 docker-cluster: ## Run three nodes in containers until Ctrl-C

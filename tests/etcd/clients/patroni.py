@@ -7,20 +7,31 @@ import shutil
 import signal
 import subprocess
 import tempfile
+import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 from tests.docs.test_fencing_sql import postgresql_programs
 from tests.e2e.conftest import free_ports
-from tests.etcd.clients.installed import ENVIRONMENT, output_of, python_program, running
-from tests.etcd.clusters import eventually
+from tests.etcd.clients.installed import ENVIRONMENT, TIMEOUT_S, output_of, python_program, running
 
 SCOPE = "test"
 TTL_S = 20
 """The shortest that Patroni allows for its leader key."""
+
+
+def patiently[T](probe: Callable[[], T], what: str) -> T:
+    """Like `eventually`, but slower and for longer: each probe costs a database connection, and initdb takes its time."""
+    until = time.monotonic() + TIMEOUT_S
+    while time.monotonic() < until:
+        with contextlib.suppress(OSError):
+            if found := probe():
+                return found
+        time.sleep(0.25)
+    raise TimeoutError(f"waited in vain for {what}")
 
 
 class Member:
@@ -67,7 +78,7 @@ class Member:
         folder = self.config.parent
         log = self._stack.enter_context(self.log.open("a"))
         self._stack.callback(self._stop_postgresql)
-        self._stack.enter_context(
+        self._process = self._stack.enter_context(
             running(
                 python_program("patroni"),
                 self.config,
@@ -87,7 +98,7 @@ class Member:
         pid_file = self._data / "postmaster.pid"
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             os.kill(int(pid_file.read_text().split()[0]), signal.SIGQUIT)
-            eventually(lambda: not pid_file.exists(), "PostgreSQL to end")
+            patiently(lambda: not pid_file.exists(), "PostgreSQL to end")
 
     def status(self, check: str) -> dict[str, Any]:
         """Return the answer of a health check, such as `primary`. Raise OSError if it fails."""
@@ -100,7 +111,11 @@ class Member:
             raise
 
     def wait_until(self, check: str) -> dict[str, Any]:
-        return eventually(lambda: self.status(check), f"{self.name} to be {check}")
+        def passes() -> dict[str, Any]:
+            assert self._process.poll() is None, f"{self.name} has exited"
+            return self.status(check)
+
+        return patiently(passes, f"{self.name} to be {check}")
 
     def sql(self, statement: str) -> str:
         where = f"host=127.0.0.1 port={self._sql_port} user=postgres"

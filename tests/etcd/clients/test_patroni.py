@@ -5,8 +5,7 @@ import time
 import pytest
 
 from tests.etcd.clients.installed import output_of, python_program, python_version_of
-from tests.etcd.clients.patroni import SCOPE, TTL_S, primary_and_replica
-from tests.etcd.clusters import eventually
+from tests.etcd.clients.patroni import SCOPE, TTL_S, patiently, primary_and_replica
 
 pytestmark = pytest.mark.e2e
 
@@ -29,7 +28,7 @@ def wait_for_notes(member, count):
         exists = member.sql("select to_regclass('notes')")
         return exists and member.sql("select count(*) from notes") == str(count)
 
-    eventually(has_them, f"{count} rows on {member.name}")
+    patiently(has_them, f"{count} rows on {member.name}")
 
 
 def test_the_primary_stays_while_leaders_are_killed(own_cluster, members, record_property):
@@ -63,7 +62,7 @@ def test_the_replica_takes_over_from_a_killed_primary(members, record_property):
     began = time.monotonic()
     primary.kill()
     replica.wait_until("primary")
-    eventually(lambda: replica.sql("select pg_is_in_recovery()") == "f", "the promotion")
+    patiently(lambda: replica.sql("select pg_is_in_recovery()") == "f", "the promotion")
     replica.sql("insert into notes values ('after the failover')")
     took_s = time.monotonic() - began
     wait_for_notes(replica, 2)
@@ -73,11 +72,11 @@ def test_the_replica_takes_over_from_a_killed_primary(members, record_property):
 def test_a_switchover_swaps_the_roles(members, record_property):
     primary, replica = members
     patronictl = python_program("patronictl"), "--config-file", primary.config
-    eventually(lambda: "streaming" in output_of(*patronictl, "list"), "the replica to be listed")
+    patiently(lambda: "streaming" in output_of(*patronictl, "list"), "the replica to be listed")
     began = time.monotonic()
     printed = output_of(*patronictl, "switchover", SCOPE, "--candidate", replica.name, "--force")
     assert "Successfully switched over" in printed
-    eventually(lambda: replica.sql("select pg_is_in_recovery()") == "f", "the promotion")
+    patiently(lambda: replica.sql("select pg_is_in_recovery()") == "f", "the promotion")
     replica.sql("insert into notes values ('after the switchover')")
     took_s = time.monotonic() - began
     primary.wait_until("replica")
