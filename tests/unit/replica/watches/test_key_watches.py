@@ -323,14 +323,14 @@ def test_a_connection_that_does_not_read_gets_one_window_and_delays_nobody(nodes
     assert [event.wants_ack for event in slow.events()] == [False] * 3
 
 
-def test_many_watches_of_one_key_are_served_in_turns_without_a_pause(nodes, writer):
+@pytest.mark.parametrize("pause_ms", [10, 11, 12])
+def test_many_watches_of_one_key_are_served_in_turns_without_a_pause(nodes, writer, pause_ms):
+    """The pauses differ so that the write is applied in a turn that is no tick at least once."""
     count, leader = 1_000, nodes.leader()
     crowd, other = Gateway(nodes), Gateway(nodes)
     crowd.ask_each(WatchKeys, *[(watch + 1, b"a", b"", 0, False) for watch in range(count)])
     other.watch(b"a")
-    nodes.run(10)
-    # A tick checks every timer, so the write must be applied in a turn that is none.
-    nodes.replicas[leader].ticks.hasten()
+    nodes.run(pause_ms)
     writer.put(b"a")
 
     assert 0 < len(nodes.received(crowd.conn)) <= TURN_WORK_MAX // EVENT_WORK
