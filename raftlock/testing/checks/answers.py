@@ -356,7 +356,8 @@ class AnswerChecks:
 
     def _key_items(self, attempt: Attempt, principal: str) -> Iterator[tuple[Answer, int]]:
         """Yield every valid result of a KEEP_LEASE, with the token of the lease that it is about."""
-        lease_id, tokens = attempt.request[2], {}
+        lease_id = attempt.request[2]
+        tokens: dict[int, None] = {}
         for state in self._models.states(attempt.acknowledged, self._models.index):
             lease = state.keys.leases.get(lease_id)
             if lease is None:

@@ -26,7 +26,7 @@ class _Watch(NamedTuple):
     prev_kv: bool
     table: LockTable
     """Its node's when it was opened. Installing a snapshot replaces it."""
-    index: int
+    log_index: int
     floor: int
 
 
@@ -79,7 +79,7 @@ class KeyWatchChecks:
             self._world.saw(situation)
 
     def _problems(self, watch: _Watch, event: KeysWatched, table: LockTable) -> Iterator[str]:
-        states = self._states(watch.index, table)
+        states = self._states(watch.log_index, table)
         if event.end is KeyWatchEnd.COMPACTED:
             if event.floor <= watch.start or event.floor not in [keys.floor for keys in states]:
                 yield "its start is not below the floor"

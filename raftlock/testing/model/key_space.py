@@ -201,12 +201,13 @@ class Draft:
             if not pairs:
                 return False
             wanted = compare.value
-        return {
+        holds: dict[CompareResult, bool] = {
             CompareResult.EQUAL: set(found) == {wanted},
             CompareResult.NOT_EQUAL: wanted not in found,
             CompareResult.GREATER: min(found) > wanted,
             CompareResult.LESS: max(found) < wanted,
-        }[compare.result]
+        }
+        return holds[compare.result]
 
     def _do(self, step: Any) -> Answer:
         if isinstance(step, wire.Range):

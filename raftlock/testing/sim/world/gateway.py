@@ -131,7 +131,12 @@ class SimGateway:
         conn_id = self._conn_id
         self._asked[request_id] = then
         self._cluster.to_node(self, self._node, conn_id, pack_own([request]))
-        self.world.after(TIMEOUT_US, lambda: request_id in self._asked and self.lost(conn_id))
+
+        def time_out() -> None:
+            if request_id in self._asked:
+                self.lost(conn_id)
+
+        self.world.after(TIMEOUT_US, time_out)
 
     def lost(self, conn_id: int) -> None:
         """Give up a connection, and open another soon."""
