@@ -4,6 +4,7 @@ import asyncio
 import logging
 from typing import Protocol
 
+from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.net import limits
 from raftlock.gateways.etcd.net.exchange import Exchange
 from raftlock.gateways.etcd.rpc import Code, RpcError
@@ -56,7 +57,7 @@ class Calls:
                 if self._stopping:
                     raise RpcError(*STOPPED)
                 if crowded or len(self._running) > limits.CALLS_MAX:
-                    raise limits.too_many()
+                    raise Failure.TOO_MANY_REQUESTS.error()
                 await api.serve(exchange)
                 return
             except asyncio.CancelledError:

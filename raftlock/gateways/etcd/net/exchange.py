@@ -5,6 +5,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 
+from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.net import limits
 from raftlock.gateways.etcd.rpc import Call, Code, Peer, RpcError
 
@@ -76,9 +77,9 @@ class Exchange(ABC):
                 while data := await self.read():
                     body += data
                     if len(body) > size_max:
-                        raise limits.too_large()
+                        raise Failure.TOO_LARGE.error()
         except TimeoutError:
-            raise limits.too_slow() from None
+            raise Failure.TIMED_OUT.error() from None
         return bytes(body)
 
     @abstractmethod

@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 from google.protobuf.message import DecodeError, Message
 
+from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.net import limits
 from raftlock.gateways.etcd.net.exchange import unimplemented
 from raftlock.gateways.etcd.net.http2 import Http2Stream
@@ -103,7 +104,7 @@ def _end_of_message(data: bytes | bytearray) -> int | None:
             Code.UNIMPLEMENTED, "grpc: compressed messages are not supported; turn compression off"
         )
     if size > limits.REQUEST_SIZE_MAX:
-        raise limits.too_large()
+        raise Failure.TOO_LARGE.error()
     end: int = _PREFIX.size + size
     return end if end <= len(data) else None
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import ngh2
 
+from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.net import limits
 from raftlock.gateways.etcd.net.calls import Api
 from raftlock.gateways.etcd.net.connection import Connection, Port
@@ -261,7 +262,7 @@ class Http2Stream(Exchange):
             self._held_size > limits.SMALL_REQUEST_SIZE_MAX
             and self._connection.streams_size > limits.RECEIVED_SIZE_MAX
         ):
-            raise limits.too_many()
+            raise Failure.TOO_MANY_REQUESTS.error()
         data = bytes(self._inbox)
         self._empty_inbox()
         return data

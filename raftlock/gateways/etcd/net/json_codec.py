@@ -8,6 +8,7 @@ import msgspec
 from google.protobuf import json_format
 from google.protobuf.message import Message
 
+from raftlock.gateways.etcd.errors import Failure
 from raftlock.gateways.etcd.net import limits
 from raftlock.gateways.etcd.rpc import Code, RpcError
 
@@ -33,7 +34,7 @@ class Splitter:
         """Remove and return the next object with the space before it, or None if it is incomplete. Raise RpcError."""
         end = self._scan()
         if (end or len(self._buffer)) > limits.JSON_REQUEST_SIZE_MAX:
-            raise limits.too_large()
+            raise Failure.TOO_LARGE.error()
         if end is None:
             return None
         text = bytes(self._buffer[:end])
@@ -52,7 +53,7 @@ class Splitter:
             mark, self._position = found[0], found.end()
             self._marks += 1
             if self._marks > limits.JSON_MARKS_MAX or self._depth > limits.JSON_DEPTH_MAX:
-                raise limits.too_large()
+                raise Failure.TOO_LARGE.error()
             if not self._depth and mark != b"{":
                 raise _malformed("a request must be a JSON object")
             if mark == b'"':

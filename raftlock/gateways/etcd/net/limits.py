@@ -1,6 +1,4 @@
-"""The transport's bounds, and the errors that report them."""
-
-from raftlock.gateways.etcd.rpc import Code, RpcError
+"""The transport's bounds."""
 
 CONNECTIONS_MAX = 4_096
 """At this number, a new connection evicts the one that has been idle longest."""
@@ -49,18 +47,3 @@ RESETS_BURST = 4 * CALLS_PER_CONNECTION_MAX
 RESETS_PER_S = 16_384
 """Go's client resets a stream after every wait for a lock, so libnghttp2's default of 33 drops busy clients."""
 STOP_TIMEOUT_S = 2.0
-
-
-def too_large() -> RpcError:
-    """Return etcd's error for an oversized request."""
-    return RpcError(Code.INVALID_ARGUMENT, "etcdserver: request is too large")
-
-
-def too_many() -> RpcError:
-    """Return etcd's error for overload."""
-    return RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
-
-
-def too_slow() -> RpcError:
-    """Return etcd's error for a request that took too long."""
-    return RpcError(Code.UNAVAILABLE, "etcdserver: request timed out")

@@ -9,7 +9,13 @@ from raftlock.gateways.etcd.upstream import pool
 from raftlock.gateways.etcd.upstream.client import REQUEST_TIMEOUT_S
 from raftlock.replica.admission.authorization import Access, Rule, digest_of
 from raftlock_wire import limits
-from tests.unit.gateways.etcd_services.rig import CALL, NEEDS_LEADER, cancel, fails, simulated
+from tests.unit.gateways.etcd_services.rig import (
+    CALL,
+    NEEDS_LEADER,
+    cancel,
+    fails,
+    simulated,
+)
 
 
 def now_s():
@@ -159,3 +165,31 @@ async def test_access_keys_are_passwords_and_tokens(rig):
     await fails(gateway.put(b"app/k", call=Call(CALL.peer, "\udc80")), Failure.INVALID_TOKEN)
     replica.allow(Access({}, rules))
     await fails(gateway.get(b"app/k", call=call), Failure.INVALID_TOKEN)
+
+
+@simulated
+async def test_writes_beyond_the_work_of_one_entry_are_retried_and_take_effect_once(rig):
+    await rig.leader.put(b"large", bytes(limits.KEY_VALUE_SIZE_MAX))
+    count = 2 + limits.KEY_WORK_MAX * limits.KEY_BYTES_PER_WORK // limits.KEY_VALUE_SIZE_MAX
+    txn = pb.TxnRequest(
+        success=[{"request_put": {"key": b"k"}}, {"request_range": {"key": b"large"}}]
+    )
+    await asyncio.gather(*[rig.leader.kv.txn(CALL, txn) for _ in range(count)])
+    assert len(rig.leader.links[0].frames) > 3
+    assert [kv.version for kv in await rig.leader.get(b"k")] == [count]
+
+
+@simulated
+async def test_a_full_disk_is_an_alarm_and_stops_puts_but_not_deletes(rig):
+    cluster = rig.leader.cluster
+    assert not (await cluster.alarm(CALL, pb.AlarmRequest())).alarms
+    rig.nodes.no_room.update(rig.nodes.replicas)
+    await rig.leader.put(b"k")
+    # Each leader with a full disk first tries to hand over.
+    await asyncio.sleep(1)
+    await fails(rig.leader.put(b"k"), Failure.NO_SPACE)
+    await rig.leader.delete(b"k")
+    (alarm,) = (await cluster.alarm(CALL, pb.AlarmRequest())).alarms
+    assert (alarm.memberID, alarm.alarm) == (rig.leader.node, pb.NOSPACE)
+    disarm = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE)
+    await fails(cluster.alarm(CALL, disarm), Failure.ALARMS_ARE_READ_ONLY)
