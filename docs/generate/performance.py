@@ -36,14 +36,27 @@ SCALE_ROWS = (
     ("sessions", 100_000, "sessions"),
     ("connections", 10_000, "connections"),
 )
+ETCD_LOADS = {
+    "mutex": "{clients} clients by Mutex: locks per second",
+    "service": "The same by the Lock service",
+    "mutex-contended": "{clients} clients, one lock, by Mutex: locks per second",
+    "service-contended": "One lock by the Lock service",
+    "failover": "A client's gap after `kill -9` of the leader, ms",
+    "expiry": "{leases:,} leases that end together: seconds until all are gone",
+}
 WARM_UP_MINUTES = 3
 """A soak's verdict leaves these out too: the in-memory log is still growing to its size."""
 
 type Result = dict[str, Any]
 
 
+def _document(name: str) -> Result:
+    document: Result = json.loads((RESULTS / f"{name}.json").read_text(encoding="utf-8"))
+    return document
+
+
 def _results(name: str) -> Result:
-    results: Result = json.loads((RESULTS / f"{name}.json").read_text(encoding="utf-8"))["results"]
+    results: Result = _document(name)["results"]
     return results
 
 
@@ -181,6 +194,41 @@ def _primitives() -> str:
     )
 
 
+def _etcd_api() -> str:
+    document = _document("etcd")
+    options, loads = document["options"], document["results"]["loads"]
+    rows = []
+    for name, label in ETCD_LOADS.items():
+        run = loads[name]
+        cpu_us = f"{_figure(run['raftlock_us'])} / {_figure(run['other_us'])}"
+        rows.append(
+            [
+                label.format(**options),
+                _figure(run["raftlock"]),
+                _figure(run["other"]),
+                _figure(run["ratio"]),
+                _figure(run["target"]),
+                cpu_us if run["raftlock_us"] else "n/a",
+            ]
+        )
+    header = ["Load", "raftlock", "etcd", "Ratio", "Target", "CPU µs, raftlock / etcd"]
+    mutex = {s: _median_of(each) for s, each in loads["mutex"]["rounds"].items()}
+    ours, idle = mutex["raftlock"], loads["idle"]
+    low, high = idle["interval"]
+    return (
+        f"{table(header, rows)}\n\n"
+        f"Of raftlock's CPU time by Mutex, the gateways take {ours['gateways_us'] / ours['servers_us']:.0%}. "
+        f"The client itself takes {_figure(ours['client_us'])} µs on raftlock and {_figure(mutex['etcd']['client_us'])} µs on etcd. "
+        f"Beside idle gateways, pipelined native locks run at {idle['ratio']:.2f} times their rate without "
+        f"gateways (95% interval: {_figure(low)} to {_figure(high)}). "
+        f"The machine's load average was {document['machine']['load_average']:.1f} at the end of this run."
+    )
+
+
+def _median_of(rounds: list[Result]) -> dict[str, float]:
+    return {key: median(one[key] for one in rounds) for key in rounds[0] if key.endswith("_us")}
+
+
 def sections() -> dict[str, str]:
     """Return the tables by section name."""
     return {
@@ -188,6 +236,7 @@ def sections() -> dict[str, str]:
         "waiting": _waiting(),
         "timed-workloads": _timed_workloads(),
         "primitives": _primitives(),
+        "etcd-api": _etcd_api(),
         "failover": _failover(),
         "scale": _scale(),
         "turnover": _turnover(),
