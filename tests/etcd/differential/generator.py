@@ -85,6 +85,10 @@ class Generator:
             request["value"] = self.value()
         if self.maybe(0.15 if "ignore_lease" in request else 0.35):
             request["lease"] = self.lease()
+            # If both the key and the lease are missing, etcd names the lease in a put but the key in
+            # a transaction. raftlock always names the key.
+            if "ignore_value" in request and request["lease"] not in self.live_leases:
+                del request["lease"]
         return request
 
     def delete(self) -> Message:
@@ -108,11 +112,15 @@ class Generator:
         return {**self.keys(), "target": target, "result": result, **operand}
 
     def txn(self) -> Message:
-        # etcd 3.5 panics if a put with `ignore_` follows a deletion of its key that the check for
-        # duplicates has missed, such as that of an open range.
-        while "ignore_" in str(txn := self._txn(0)) and "request_delete_range" in str(txn):
-            pass
-        return txn
+        while True:
+            shown = str(txn := self._txn(0))
+            # etcd 3.5 panics if a put with `ignore_` follows a deletion of its key that the check for
+            # duplicates has missed, such as that of an open range.
+            may_panic = "ignore_" in shown and "request_delete_range" in shown
+            # Of two errors, etcd reports a put's before a range's, and raftlock the earlier one.
+            may_fail_twice = "'revision'" in shown and "request_put" in shown
+            if not (may_panic or may_fail_twice):
+                return txn
 
     def _txn(self, depth: int) -> Message:
         def some(make):
