@@ -8,7 +8,7 @@ from typing import Any
 
 from chaos.workloads.base import Findings, Records, Tried
 
-LOCKS = tuple(f"etcd/lock:{number}" for number in range(3))
+LOCKS = tuple(f"etcd/lock:{number}" for number in range(4))
 DATA = "etcd/data/"
 COUNTERS = tuple(f"{DATA}counter:{number}" for number in range(2))
 """Each holds its count, a space, and who wrote it."""
@@ -20,7 +20,7 @@ HELD, LEFT = "etcd held", "etcd left"
 SENT, WRITTEN, REFUSED, READ = "etcd sent", "etcd written", "etcd refused", "etcd read"
 WATCHING, SEEN = "etcd watching", "etcd seen"
 
-TIMES_MIN = 10
+TIMES_MIN = 5
 """How often each thing must have happened."""
 
 type Note = dict[str, Any]

@@ -14,7 +14,7 @@ from chaos.etcd.workloads import RETRY_S, Holder, Watcher, Writer
 from chaos.history import Recorder
 from chaos.workloads.base import Setting
 
-HOLDERS, WRITERS, WATCHERS = 5, 3, 2
+HOLDERS, WRITERS, WATCHERS = 6, 3, 2
 AFTERWARDS_S = 30.0
 
 

@@ -43,10 +43,18 @@ class Holder(EtcdWorkload):
     A lease is never used again after a failure: a late delete would remove its next lock's key.
     """
 
+    pause_s = 0.05
+    _last_lease = 0
+
     async def visit(self, client: aetcd.Client) -> None:
         """See EtcdWorkload."""
         asked_s = time.monotonic()
         granted = await client.lease(self.rng.choice(TTLS_S))
+        # This gateway works, unlike perhaps the last. Some leases are left to run out.
+        last, self._last_lease = self._last_lease, granted.id
+        if last and self.rng.random() < 0.8:
+            with contextlib.suppress(*FAILURES):
+                await client.revoke_lease(last)
         lease = Lease(client, granted.id, asked_s + granted.ttl)
         keeping = asyncio.create_task(lease.keep_alive())
         try:
@@ -57,8 +65,6 @@ class Holder(EtcdWorkload):
         finally:
             keeping.cancel()
             await asyncio.wait([keeping])
-            if self.rng.random() < 0.8:
-                await client.revoke_lease(lease.id)
 
     async def _once(self, lease: Lease, keeping: asyncio.Task[None]) -> None:
         recipe = Mutex if self.rng.random() < 0.5 else LockService
