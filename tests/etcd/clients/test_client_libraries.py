@@ -35,13 +35,8 @@ class Suite(NamedTuple):
     left_out: tuple[str, ...] = ()
 
 
+# xdist gives its first worker the first two, so the two long suites are first and third.
 SUITES = (
-    Suite(
-        "etcd3gw",
-        "etcd3gw.tests.test_etcd3gw",
-        passed=22,
-        left_out=("test_watch_unicode",),  # Talks to a mock.
-    ),
     Suite(
         "tooz",
         "tooz.tests.test_coordination",
@@ -52,6 +47,12 @@ SUITES = (
         ),
     ),
     Suite("aetcd", str(PROGRAMS / "aetcd_checks.py"), passed=5),
+    Suite(
+        "etcd3gw",
+        "etcd3gw.tests.test_etcd3gw",
+        passed=22,
+        left_out=("test_watch_unicode",),  # Talks to a mock.
+    ),
     Suite("etcd-client-py", str(PROGRAMS / "etcd_client_checks.py"), passed=5),
     Suite(NPM_ETCD3, str(PROGRAMS / "etcd3.test.js"), passed=6),
 )
