@@ -20,11 +20,15 @@ async def _metered(load: Load, running: Running, seconds: float | None) -> tuple
     pids = [process.pid for process in running.servers.processes]
     nodes, gateways = CpuMeter(pids), CpuMeter([one for pid in pids for one in children(pid)])
     before_s = await load.read()
-    with nodes, gateways:
-        if seconds is not None:
-            await asyncio.sleep(seconds)
-            load.stop()
-        client_s = await load.read() - before_s
+    try:
+        with nodes, gateways:
+            if seconds is not None:
+                await asyncio.sleep(seconds)
+                load.stop()
+            client_s = await load.read() - before_s
+    except OSError as error:
+        # A process that has ended has no CPU clock.
+        raise BenchError("a node or a gateway exited during the load") from error
     cpu_s = {"nodes": nodes.used_s, "gateways": gateways.used_s, "client": client_s}
     return await load.read(), cpu_s
 
