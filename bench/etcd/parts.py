@@ -1,6 +1,8 @@
 """Runs each load on both systems, and reduces it to a row of the table."""
 
 import argparse
+import contextlib
+import itertools
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from operator import itemgetter
@@ -85,22 +87,23 @@ def _in_rounds(
     kills = shares(options.kills, options.rounds) if "failover" in names else []
     found: defaultdict[str, defaultdict[str, list[Result]]] = defaultdict(lambda: defaultdict(list))
     for number, order in enumerate(interleaved(systems, options.rounds if loops else len(kills))):
-        for system in order:
-            with fresh_servers(system) as running:
-                for name in loops:
-                    recipe, contended = LOOPS[name]
-                    job = loads.lock_and_unlock(
-                        system, running, recipe,
-                        options.seconds * (CONTENDED_SHARE if contended else 1),
-                        clients=options.clients,
-                        connections=options.connections or options.clients,
-                        names=1 if contended else options.clients,
-                    )  # fmt: skip
-                    found[name][system.name].append(uvloop.run(job))
-                if number < len(kills):
-                    job = inject_faults(system, running, KILL, times=kills[number], seed=number)
-                    # Nothing plots the timeline, which would fill most of the result file.
-                    found["failover"][system.name].append(uvloop.run(job) | {"timeline": []})
+        with contextlib.ExitStack() as stack:
+            # Both run at once: the machine's speed changes within the time that a cluster needs to start.
+            pair = [(system, stack.enter_context(fresh_servers(system))) for system in order]
+            for name, (system, running) in itertools.product(loops, pair):
+                recipe, contended = LOOPS[name]
+                job = loads.lock_and_unlock(
+                    system, running, recipe,
+                    options.seconds * (CONTENDED_SHARE if contended else 1),
+                    clients=options.clients,
+                    connections=options.connections or options.clients,
+                    names=1 if contended else options.clients,
+                )  # fmt: skip
+                found[name][system.name].append(uvloop.run(job))
+            for system, running in pair if number < len(kills) else ():
+                job = inject_faults(system, running, KILL, times=kills[number], seed=number)
+                # Nothing plots the timeline, which would fill most of the result file.
+                found["failover"][system.name].append(uvloop.run(job) | {"timeline": []})
     rows = {}
     for name in loops:
         medians = {s: median_round(r, itemgetter("per_second")) for s, r in found[name].items()}
