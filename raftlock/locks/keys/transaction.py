@@ -91,7 +91,7 @@ class Transaction:
 
     def run(self, operation: KeyOperation) -> KeyResult:
         """Return the result of an operation. Raise Refusal."""
-        return self._step(self._decide(operation) if type(operation) is Txn else operation)
+        return self._step(self._decide(operation) if isinstance(operation, Txn) else operation)
 
     def undo(self) -> None:
         """Take back all writes."""
@@ -123,7 +123,9 @@ class Transaction:
         """Choose the path. Nested compares, too, see the state before the first write."""
         succeeded = all(map(self._holds, txn.compares))
         chosen = txn.success if succeeded else txn.failure
-        return _Path(succeeded, [self._decide(one) if type(one) is Txn else one for one in chosen])
+        return _Path(
+            succeeded, [self._decide(one) if isinstance(one, Txn) else one for one in chosen]
+        )
 
     def _holds(self, compare: Compare) -> bool:
         self._spend(1 + self._space.count(compare.key, compare.range_end))

@@ -22,7 +22,9 @@ BUGS: tuple[Mutant, ...] = (
         breaks="a transaction takes another path than it does in etcd",
         edits=(
             Edit(
-                f"{_TRANSACTION}._decide", "self._decide(one) if type(one) is Txn else one", "one"
+                f"{_TRANSACTION}._decide",
+                "self._decide(one) if isinstance(one, Txn) else one",
+                "one",
             ),
             Edit(f"{_TRANSACTION}._step", "self._step(inner)", "self.run(inner)"),
         ),
