@@ -41,12 +41,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--loads", default=",".join(parts.ALL), help="see above")
     add("--clients", type=count, default=64, help="each with a session")
     add("--connections", type=count, help="to each node, shared by the clients (default: one each)")
-    add("--rounds", type=count, default=3, help="interleaved rounds")
-    add("--kills", type=count, default=3, help="of each leader, over all rounds")
+    add("--rounds", type=count, default=3, help="of each closed loop, and of idle")
+    add("--kills", type=count, default=3, help="of each leader")
     add("--leases", type=count, default=30_000, help="that end together")
     add("--fill", type=positive, default=20.0, help="seconds in which to grant the leases")
     add("--go", default=str(go_client.GO), help="a go command that finds etcd's client")
-    add_seconds(parser, 3.0)
+    add_seconds(parser, 2.0)
 
 
 def run(options: argparse.Namespace) -> int:

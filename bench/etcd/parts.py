@@ -2,9 +2,8 @@
 
 import argparse
 import contextlib
-import itertools
 from collections import Counter, defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from operator import itemgetter
 from typing import Any
 
@@ -17,10 +16,10 @@ from bench.etcd.go_client import Result
 from bench.etcd.systems import Reference
 from bench.harness.cluster import ETCD_GATEWAYS
 from bench.harness.faults import KILL
+from bench.harness.servers import Running
 from bench.peers.warm_up import fresh_servers
-from bench.stats.gaps import pooled
 from bench.stats.ratios import OURS
-from bench.stats.rounds import interleaved, median_round, shares
+from bench.stats.rounds import interleaved, median_round
 
 LOOPS = {
     "mutex": ("mutex", False),
@@ -31,12 +30,13 @@ LOOPS = {
 """The recipe of each closed loop, and whether all clients want the same lock."""
 ALL = (*LOOPS, "failover", "expiry", "idle")
 TARGETS = {"mutex": 1.5, "service": 1.5, "failover": 5.0, "expiry": 10.0, "idle": 1.0}
-CONTENDED_SHARE = 1 / 3
+CONTENDED_SHARE = 1 / 2
 """Of `--seconds`. These loops have no target, and mainly test mutual exclusion."""
-IDLE_SLICES = 6
-IDLE_SLICE_SHARE = 1 / 6
+IDLE_SLICES = 4
+IDLE_SLICE_SHARE = 1 / 4
 
 type Row = dict[str, Any]
+type Pair = Sequence[tuple[Reference, Running]]
 type BySystem[T] = Mapping[str, T]
 
 
@@ -44,9 +44,14 @@ def measure(
     names: Collection[str], systems: Sequence[Reference], options: argparse.Namespace
 ) -> dict[str, Row]:
     """Return a row for each of the named loads."""
-    rows = _in_rounds(names, systems, options)
-    if "expiry" in names:
-        rows["expiry"] = _expiry(systems, options)
+    rows: dict[str, Row] = {}
+    with _both(systems) as pair:
+        rows |= {name: _loop(name, pair, options) for name in LOOPS if name in names}
+        if "expiry" in names:
+            rows["expiry"] = _expiry(pair, options)
+        # Last, because it leaves keys and leases behind.
+        if "failover" in names:
+            rows["failover"] = _failover(pair, options)
     if "idle" in names:
         rows["idle"] = _idle(options)
     return {name: row | {"target": TARGETS.get(name)} for name, row in rows.items()}
@@ -79,51 +84,52 @@ def row_of(
     }
 
 
-def _in_rounds(
-    names: Collection[str], systems: Sequence[Reference], options: argparse.Namespace
-) -> dict[str, Row]:
-    """Run the closed loops and then the kills, on a new cluster of each system in each round."""
-    loops = [name for name in LOOPS if name in names]
-    kills = shares(options.kills, options.rounds) if "failover" in names else []
-    found: defaultdict[str, defaultdict[str, list[Result]]] = defaultdict(lambda: defaultdict(list))
-    for number, order in enumerate(interleaved(systems, options.rounds if loops else len(kills))):
-        with contextlib.ExitStack() as stack:
-            # Both run at once: the machine's speed changes within the time that a cluster needs to start.
-            pair = [(system, stack.enter_context(fresh_servers(system))) for system in order]
-            for name, (system, running) in itertools.product(loops, pair):
-                recipe, contended = LOOPS[name]
-                job = loads.lock_and_unlock(
-                    system, running, recipe,
-                    options.seconds * (CONTENDED_SHARE if contended else 1),
-                    clients=options.clients,
-                    connections=options.connections or options.clients,
-                    names=1 if contended else options.clients,
-                )  # fmt: skip
-                found[name][system.name].append(uvloop.run(job))
-            for system, running in pair if number < len(kills) else ():
-                job = inject_faults(system, running, KILL, times=kills[number], seed=number)
-                # Nothing plots the timeline, which would fill most of the result file.
-                found["failover"][system.name].append(uvloop.run(job) | {"timeline": []})
-    rows = {}
-    for name in loops:
-        medians = {s: median_round(r, itemgetter("per_second")) for s, r in found[name].items()}
-        rows[name] = row_of("per second", "per_second", medians, found[name])
-    if kills:
-        rounds = found["failover"]
-        all_gaps = {system: pooled(each) for system, each in rounds.items()}
-        rows["failover"] = row_of("ms", "gap_median_ms", all_gaps, rounds, lower_is_better=True)
-    return rows
+@contextlib.contextmanager
+def _both(systems: Sequence[Reference]) -> Iterator[Pair]:
+    """Run the systems at once: the machine's speed changes in the time that a cluster needs to start."""
+    with contextlib.ExitStack() as stack:
+        pair = [(system, stack.enter_context(fresh_servers(system))) for system in systems]
+        yield pair
+        # Asked to stop, etcd's leader would spend seconds looking for a successor.
+        for _, running in pair:
+            for process in running.servers.processes:
+                process.kill()
 
 
-def _expiry(systems: Sequence[Reference], options: argparse.Namespace) -> Row:
+def _loop(name: str, pair: Pair, options: argparse.Namespace) -> Row:
+    recipe, contended = LOOPS[name]
+    rounds: defaultdict[str, list[Result]] = defaultdict(list)
+    for order in interleaved(pair, options.rounds):
+        for system, running in order:
+            job = loads.lock_and_unlock(
+                system, running, recipe, options.seconds * (CONTENDED_SHARE if contended else 1),
+                clients=options.clients,
+                connections=options.connections or options.clients,
+                names=1 if contended else options.clients,
+            )  # fmt: skip
+            rounds[system.name].append(uvloop.run(job))
+    medians = {s: median_round(each, itemgetter("per_second")) for s, each in rounds.items()}
+    return row_of("per second", "per_second", medians, rounds)
+
+
+def _expiry(pair: Pair, options: argparse.Namespace) -> Row:
     """Run once on each system: etcd needs half a minute for it."""
-    results = {}
-    for system in systems:
-        with fresh_servers(system) as running:
-            job = loads.expire(system, running, options.leases, options.fill)
-            results[system.name] = uvloop.run(job)
+    results = {
+        system.name: uvloop.run(loads.expire(system, running, options.leases, options.fill))
+        for system, running in pair
+    }
     rounds = {name: [one] for name, one in results.items()}
     return row_of("s", "after_first_due_s", results, rounds, lower_is_better=True)
+
+
+def _failover(pair: Pair, options: argparse.Namespace) -> Row:
+    results = {}
+    for system, running in pair:
+        results[system.name] = uvloop.run(inject_faults(system, running, KILL, times=options.kills))
+        # Nothing plots it, and it would fill most of the result file.
+        del results[system.name]["timeline"]
+    rounds = {name: [one] for name, one in results.items()}
+    return row_of("ms", "gap_median_ms", results, rounds, lower_is_better=True)
 
 
 def _idle(options: argparse.Namespace) -> Row:
