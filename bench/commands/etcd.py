@@ -44,7 +44,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--rounds", type=count, default=3, help="of each closed loop, and of idle")
     add("--kills", type=count, default=3, help="of each leader")
     add("--leases", type=count, default=30_000, help="that end together")
-    add("--fill", type=positive, default=20.0, help="seconds in which to grant the leases")
+    add("--fill", type=positive, help="seconds in which to grant them (default: from a trial)")
     add("--go", default=str(go_client.GO), help="a go command that finds etcd's client")
     add_seconds(parser, 2.0)
 

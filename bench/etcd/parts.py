@@ -115,7 +115,7 @@ def _loop(name: str, pair: Pair, options: argparse.Namespace) -> Row:
 def _expiry(pair: Pair, options: argparse.Namespace) -> Row:
     """Run once on each system: etcd needs half a minute for it."""
     results = {
-        system.name: uvloop.run(loads.expire(system, running, options.leases, options.fill))
+        system.name: uvloop.run(loads.expire(system, running, options.leases, options.fill or 0))
         for system, running in pair
     }
     rounds = {name: [one] for name, one in results.items()}

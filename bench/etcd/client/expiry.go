@@ -18,13 +18,42 @@ const (
 	// Both systems raise a shorter TTL to this.
 	ttlMin     = 2
 	goneWithin = 2 * time.Minute
+	// Without -fill, one lease in so many is granted as a trial, and the margin covers a slower minute.
+	trialShare  = 15
+	trialMargin = 1.5
 )
 
+func grantWithKey(client *clientv3.Client, key string, ttl int64) {
+	must(0, within(callTimeout, func(ctx context.Context) error {
+		lease := must(client.Grant(ctx, ttl))
+		_, err := client.Put(ctx, key, "", clientv3.WithLease(lease.ID))
+		return err
+	}))
+}
+
+// fillSeconds returns how long to allow for granting all leases.
+func fillSeconds(client *clientv3.Client) float64 {
+	if *fill > 0 {
+		return fill.Seconds()
+	}
+	// Long enough to get their keys, and short enough to be gone before the measurement.
+	const trialTTL = 3 * ttlMin
+	began := now()
+	together(fillers, func(first int) {
+		for i := first; i < *leases/trialShare; i += fillers {
+			grantWithKey(client, fmt.Sprint("trial/", prefix, i), trialTTL)
+		}
+	})
+	return max((now()-began)*trialShare*trialMargin, trialTTL) + 2*ttlMin
+}
+
 // expiry measures from when the first lease is due until all keys are gone.
-// TTLs are whole seconds, so the leases fall due within the last second before -fill has passed.
+// TTLs are whole seconds, so the leases fall due within the last second of the time that is allowed for granting them.
 func expiry() any {
-	found, client, end := newFindings(), connect(), now()+fill.Seconds()
-	ctx, cancel := context.WithTimeout(context.Background(), *fill+goneWithin)
+	found, client := newFindings(), connect()
+	seconds := fillSeconds(client)
+	end := now() + seconds
+	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(seconds)*time.Second+goneWithin)
 	defer cancel()
 	due := make([]float64, *leases)
 	together(fillers, func(first int) {
@@ -32,17 +61,16 @@ func expiry() any {
 			sent := now()
 			ttl := int64(end - sent)
 			if ttl < ttlMin {
-				log.Fatalf("only about %d leases were granted in time: increase --fill", i)
+				log.Fatalf("only about %d leases were granted in %.0f s: allow more with --fill", i, seconds)
 			}
 			due[i] = sent + float64(ttl)
-			lease := must(client.Grant(ctx, ttl))
-			must(client.Put(ctx, fmt.Sprint(prefix, i), "", clientv3.WithLease(lease.ID)))
+			grantWithKey(client, fmt.Sprint(prefix, i), ttl)
 		}
 	})
 	deletions := client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithFilterPut())
 	first, last := slices.Min(due), slices.Max(due)
 	if now() > first {
-		log.Fatal("the first lease was due before the last had its key: increase --fill")
+		log.Fatal("the first lease was due before the last had its key: allow more with --fill")
 	}
 	time.Sleep(time.Duration((first - now()) * float64(time.Second)))
 	mark()

@@ -32,7 +32,7 @@ var (
 	connections = flag.Int("connections", 64, "connections to each node, which the clients share")
 	names       = flag.Int("names", 64, "locks, which the clients share")
 	leases      = flag.Int("leases", 30000, "leases that end together")
-	fill        = flag.Duration("fill", 20*time.Second, "time from the start until the leases end")
+	fill        = flag.Duration("fill", 0, "time in which to grant the leases (0: from a trial)")
 
 	// Runs on one cluster must not meet each other's keys.
 	prefix = fmt.Sprintf("bench/%x/", time.Now().UnixNano())
