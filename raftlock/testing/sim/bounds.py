@@ -87,7 +87,7 @@ KEYS: Bounds = {
           KEY_WATCH_BATCH_SIZE=(1, 600, 256 << 10), KEY_WATCH_WINDOW_SIZE=(1, 2_000, 1 << 20)),
     **_of("raftlock.locks.snapshot.chunks", KEY_CHUNK_SIZE=(1, 1_000, 256 << 10)),
     **_of("raftlock.replica.watches.keys.watcher", SLICE_EVENTS=(1, 3, 1_024)),
-    **_of("raftlock.replica.watches.keys.idle", BLOCK_WATCHES=(1, 32), _COMPARED_MAX=(0, 16)),
+    **_of("raftlock.replica.watches.keys.idle", BLOCK_WATCHES=(1, 32)),
 }  # fmt: skip
 
 

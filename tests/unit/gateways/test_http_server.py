@@ -33,6 +33,7 @@ class BrokenNode:
     connection_count = 0
     runner = None
     shipping = None
+    gateway = None
     cluster_id = "c"
     # The real node's side of the HTTP port, on this stand-in's attributes.
     samples, warn = Node.samples, Node.warn

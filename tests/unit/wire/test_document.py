@@ -72,11 +72,14 @@ def _names(codes: dict[int, Any]) -> dict[int, str]:
 
 
 def test_codes_are_those_of_the_code() -> None:
-    """Statuses, requests and events have the numbers and names that the document gives them."""
+    """Statuses, requests and events have the numbers and names that the document gives them.
+
+    Codes from 32 on are internal to the cluster.
+    """
     commands_of_the_log = {op for op in Op if op not in FIELDS}
 
     assert _names(DOCUMENT.statuses) == {s.value: s.name for s in Status}
-    assert _names(DOCUMENT.events) == {e.value: e.name for e in Event}
+    assert _names(DOCUMENT.events) == {e.value: e.name for e in Event if e < 32}
     assert {r.code: r.name for r in DOCUMENT.requests.values()} == {
         op.value: op.name for op in Op if op not in commands_of_the_log
     }

@@ -15,8 +15,6 @@ from raftlock_wire.keys import KeyEvent
 
 BLOCK_WATCHES = 32
 """A block is split when it has twice as many."""
-_COMPARED_MAX = 16
-"""If more keys of its range have changed, a watch searches from the first change of the turn."""
 
 
 class _Entry(NamedTuple):
@@ -38,6 +36,20 @@ class _Block:
 
 def _first(block: _Block) -> _Entry:
     return block.entries[0]
+
+
+class _RangeMinima:
+    """A sparse table: row `r` has the minimum of every run of `2 ** r` values."""
+
+    def __init__(self, values: list[int]) -> None:
+        self._rows = [values]
+
+    def of(self, low: int, high: int) -> int:
+        """Return the minimum of `values[low:high]`. A row is built when it is first needed."""
+        rows, row = self._rows, (high - low).bit_length() - 1
+        while len(rows) <= row:
+            rows.append(list(map(min, rows[-1], rows[-1][1 << len(rows) - 1 :], strict=False)))
+        return min(rows[row][low], rows[row][high - (1 << row)])
 
 
 class IdleWatchers:
@@ -82,12 +94,12 @@ class IdleWatchers:
         return watchers
 
     def take_changed(self, events: Sequence[KeyEvent]) -> list[tuple[KeyWatcher, int]]:
-        """Remove the watchers of these events. Return each with a revision to search from."""
+        """Remove the watchers of these events. Return each with the revision of its first one."""
         if not self._entries:
             return []
         first_changes = {event.kv.key: event.kv.mod_revision for event in reversed(events)}
         keys = sorted(first_changes)
-        revisions = [first_changes[key] for key in keys]
+        revisions = _RangeMinima([first_changes[key] for key in keys])
         woken: list[tuple[KeyWatcher, int]] = []
         blocks: list[_Block] = []
         for block in self._blocks:
@@ -102,9 +114,7 @@ class IdleWatchers:
                     kept.append(entry)
                     continue
                 high = bisect_left(keys, entry.end, low)
-                is_few = high - low <= _COMPARED_MAX
-                revision = min(revisions[low:high]) if is_few else events[0].kv.mod_revision
-                woken.append((entry.watcher, revision))
+                woken.append((entry.watcher, revisions.of(low, high)))
                 del self._entries[entry.watcher]
             if kept:
                 blocks.append(_Block(kept))

@@ -352,7 +352,10 @@ def test_nothing_recorded_names_the_time_as_it_was_understood(data: Path) -> Non
             "raftlock: no records of 'a' since 2027-01-01T00:00:00.000Z; it may have been acquired earlier and "
             "held throughout: try without --since\n",
         ),
-        (3, "raftlock: no records of 'a' until 2026-01-01T12:00:00.000Z\n"),
+        (
+            3,
+            "raftlock: no records of 'a' until 2026-01-01T12:00:00.000Z; for a lock of an etcd client, add --etcd\n",
+        ),
     ]
     assert report.stdout == "no records since 2027-01-01T00:00:00.000Z\n"
 

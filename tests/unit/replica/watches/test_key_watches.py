@@ -350,7 +350,6 @@ def test_changes_wake_exactly_the_watches_of_their_keys(rounds):
     index, waiting = idle.IdleWatchers(), []
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(idle, "BLOCK_WATCHES", 2)
-        patch.setattr(idle, "_COMPARED_MAX", 2)
         for opened, changed in rounds:
             for key, range_end in opened:
                 waiting.append(watcher.KeyWatcher(1, WatchKeys(1, 1, key, range_end, 0, False), 1))
@@ -369,7 +368,6 @@ def test_changes_wake_exactly_the_watches_of_their_keys(rounds):
 
             woken = dict(index.take_changed(events))
 
-            assert woken.keys() == first_changes.keys()
-            assert all(woken[one] in (0, at) for one, at in first_changes.items())
+            assert woken == first_changes
             waiting = [one for one in waiting if one not in woken]
     assert index.take_all() == waiting
