@@ -55,6 +55,7 @@ BUGS: tuple[Mutant, ...] = (
                 "state.queues.pending_handoff.pop(request.resource, None)\n    return Answer(id=0)",
             ),
         ),
+        directed="unit/locks/commands/test_table_sweeps.py::test_a_handover_stays_pending_until_a_sweep_reaches_the_live_waiter",
     ),
     Mutant(
         name="a check that calls an offer held",

@@ -92,6 +92,7 @@ BUGS: tuple[Mutant, ...] = (
                 f"{_DEADLOCKS}:confirm", "not all(_holds(state, *step) for step in steps)", "False"
             ),
         ),
+        directed="unit/locks/test_deadlocks.py::test_a_cycle_that_is_broken_before_its_command_ends_nothing",
     ),
     Mutant(
         name="a deadlock through a queue overlooked",

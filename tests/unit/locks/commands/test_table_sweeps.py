@@ -152,6 +152,21 @@ def test_a_release_passes_over_499_dead_waiters_and_a_sweep_goes_on(log: Log) ->
     )
 
 
+def test_a_handover_stays_pending_until_a_sweep_reaches_the_live_waiter(log: Log) -> None:
+    """One sweep is not enough to pass all dead waiters."""
+    log.acquire(log.open(), "r")
+    dead = with_waiters(log, 2 * STEPS + 1)
+    log.queue(log.open(), "r")
+    log.close(dead)
+    log.release("r", 1_001)
+
+    log.do(Op.SWEEP_RESOURCE, "r")
+
+    assert (log.token("r"), SweepResource(0, "r") in open_sweeps(log.table)) == (0, True)
+    log.do(Op.SWEEP_RESOURCE, "r")
+    assert log.token("r") == 1_002
+
+
 def test_a_resource_that_is_handing_on_is_held_to_who_does_not_wait(log: Log) -> None:
     """Nobody overtakes the queue: without a wait the answer is HELD, by nobody that could be named."""
     log.acquire(log.open(), "r")
