@@ -74,7 +74,10 @@ class Queues:
     def drop(self, resource: str) -> None:
         """Forget the queue of a resource, without accounting for its waiters."""
         del self.by_resource[resource]
-        del self.names_by_bucket[number_of(resource)][resource]
+        bucket = number_of(resource)
+        del self.names_by_bucket[bucket][resource]
+        if not self.names_by_bucket[bucket]:
+            del self.names_by_bucket[bucket]
         self.pending_handoff.pop(resource, None)
 
     def _notify(self, resource: str) -> None:

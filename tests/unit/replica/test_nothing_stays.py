@@ -10,6 +10,7 @@ import pytest
 from raftlock.raft.log import Log
 from raftlock.replica.leases import renewals, timers
 from raftlock.replica.watches.history import History
+from raftlock_wire import limits
 from raftlock_wire.limits import SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN
 from raftlock_wire.messages import ListBy, Op
 from raftlock_wire.status import Status
@@ -156,6 +157,7 @@ def test_what_is_over_leaves_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """One item for each use, on one node, is found."""
+    monkeypatch.setattr(limits, "FORCINGS_KEPT_MAX", TIMES)
     for bound in bounds:
         monkeypatch.setattr(*bound)
     nodes = Nodes()
