@@ -113,7 +113,7 @@ def _loop(name: str, pair: Pair, options: argparse.Namespace) -> Row:
 
 
 def _expiry(pair: Pair, options: argparse.Namespace) -> Row:
-    """Run once on each system: etcd needs half a minute for it."""
+    """Run once on each system: etcd needs minutes for it."""
     results = {
         system.name: uvloop.run(loads.expire(system, running, options.leases, options.fill or 0))
         for system, running in pair

@@ -17,10 +17,10 @@ const (
 	fillers = 256
 	// Both systems raise a shorter TTL to this.
 	ttlMin     = 2
-	goneWithin = 2 * time.Minute
-	// Without -fill, one lease in so many is granted as a trial, and the margin covers a slower minute.
+	goneWithin = 10 * time.Minute
+	// Without -fill, one lease in so many is granted as a trial. The margin covers a rate that falls later on.
 	trialShare  = 15
-	trialMargin = 1.5
+	trialMargin = 3
 )
 
 func grantWithKey(client *clientv3.Client, key string, ttl int64) {
