@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-from raftlock.locks.commands import acquire, cluster, leases, sessions, sweeps
+from raftlock.locks.commands import acquire, cluster, keys, leases, sessions, sweeps
 from raftlock.locks.context import Context, Result
 from raftlock.locks.state import State
-from raftlock.locks.versions import CLAIMS_SINCE, RECOVERY_WAIT_SINCE, SETTINGS_SINCE
+from raftlock.locks.versions import CLAIMS_SINCE, KEYS_SINCE, RECOVERY_WAIT_SINCE, SETTINGS_SINCE
 from raftlock_wire import requests as r
 
 type Handler = Callable[[State, Any, Context], Result]
@@ -45,6 +45,10 @@ class Permission(Enum):
     READ = auto()
     LIST = auto()
     AUDIT = auto()
+    LEASE = auto()
+    """Nothing for a named client, which can use only its own leases of keys (R8)."""
+    KEYS = auto()
+    """To lock every key that it may change, and to read every key that it examines."""
     FORCE = auto()
     MEMBERS = auto()
     SETTINGS = auto()
@@ -70,6 +74,8 @@ class Operation:
     """The first version of the state machine that has the command."""
     acquires: bool = False
     """Whether it asks for a lock. That keeps its session alive (L4), and a full audit refuses it."""
+    grows: bool = False
+    """Whether it can add to the key space, so that a full audit refuses it too."""
     attaches: bool = False
     """Whether its success attaches a session to the connection (R6)."""
     holds_renewals: bool = False
@@ -129,6 +135,21 @@ OPERATIONS: Mapping[type[r.Request], Operation] = {
                                since=SETTINGS_SINCE),
     r.ShortenRecoveryWait: Operation(ADMIN, P.RECOVERY, cluster.shorten_recovery_wait, "reason",
                                since=RECOVERY_WAIT_SINCE),
+
+    r.WriteKeys:     Operation(LOG, P.KEYS, keys.write_keys,
+                               sheddable=True, grows=True, since=KEYS_SINCE),
+    r.CompactKeys:   Operation(LOG, P.KEYS, keys.compact_keys, since=KEYS_SINCE),
+    r.GrantLease:    Operation(LOG, P.ANY_LOCK, keys.grant_lease,
+                               sheddable=True, grows=True, since=KEYS_SINCE),
+    r.RevokeLease:   Operation(LOG, P.LEASE, keys.revoke_lease, since=KEYS_SINCE),
+    r.KeepLease:     Operation(RENEW, P.LEASE),
+    r.ReadKeys:      Operation(READ, P.KEYS, sheddable=True),
+    r.ReadLease:     Operation(READ, P.LEASE, sheddable=True),
+    r.ListLeases:    Operation(READ, P.LEASE, sheddable=True),
+    r.WatchKeys:     Operation(LOCAL, P.KEYS),
+    r.CancelKeyWatch: Operation(LOCAL, P.NONE),
+    r.FlushKeyWatch: Operation(LOCAL, P.NONE),
+    r.AckKeyEvents:  Operation(LOCAL, P.NONE),
 
     r.ExpireLock:    Operation(INTERNAL, None, leases.expire_lock, "resource token"),
     r.LoggedRenew:   Operation(INTERNAL, None, leases.logged_renew, "resource token"),

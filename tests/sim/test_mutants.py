@@ -10,6 +10,7 @@ from raftlock.testing.mutants import (
     claim_bugs,
     client_bugs,
     disk_bugs,
+    key_bugs,
     lease_bugs,
     member_bugs,
     raft_bugs,
@@ -43,6 +44,7 @@ def test_every_bug_fits_and_has_a_name_of_its_own() -> None:
         version_bugs,
         answer_bugs,
         claim_bugs,
+        key_bugs,
     )
     names = [mutant.name for module in modules for mutant in module.BUGS]
 
@@ -161,6 +163,7 @@ def test_an_edit_that_only_crashes_on_a_missing_name_is_not_caught(
         "half of a grant released",
         "a false deadlock",
         "a change lost when a watch resumes",
+        "a keep-alive that extends no key lease",
     ],
 )
 @pytest.mark.slow

@@ -70,6 +70,20 @@ class Op(IntEnum):
     MEMBER_CHANGE = 44
     END_DEADLOCK = 45
 
+    # Requests about the key space, which only a node's etcd gateway sends.
+    WRITE_KEYS = 48
+    READ_KEYS = 49
+    COMPACT_KEYS = 50
+    GRANT_LEASE = 51
+    REVOKE_LEASE = 52
+    KEEP_LEASE = 53
+    READ_LEASE = 54
+    LIST_LEASES = 55
+    WATCH_KEYS = 56
+    CANCEL_KEY_WATCH = 57
+    FLUSH_KEY_WATCH = 58
+    ACK_KEY_EVENTS = 59
+
 
 class Event(IntEnum):
     """The code of a pushed event. One that names a session carries its event count (L9)."""
@@ -90,6 +104,9 @@ class Event(IntEnum):
     WATCHED = 9
     """The next changes of a watch (P7)."""
     WATCH_ENDED = 10
+
+    KEYS_WATCHED = 48
+    """The one event of a watch of keys. Only a node's etcd gateway gets it."""
 
 
 class ListBy(IntEnum):

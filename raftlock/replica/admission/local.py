@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 
+from raftlock.locks.keys.reads import KeyReads
 from raftlock.replica.admission.classify import bad_request
 from raftlock.replica.admission.connection import ClientConnection
 from raftlock.replica.admission.outbox import Outbox
@@ -10,6 +11,7 @@ from raftlock.replica.audit.queries import AuditQueries
 from raftlock.replica.audit.refusal_counts import RefusalCounts
 from raftlock.replica.leader.leadership import Leadership
 from raftlock.replica.leader.queries import read_answer
+from raftlock.replica.watches.keys.watches import KeyWatches, KeyWatchRequest
 from raftlock.replica.watches.watches import Watches
 from raftlock.telemetry.counters import Counters
 from raftlock_wire.answers import Answer, NamedValues
@@ -20,6 +22,7 @@ from raftlock_wire.requests import (
     Hello,
     List,
     NodeStatus,
+    ReadKeys,
     Request,
     Watch,
     WatchAck,
@@ -38,6 +41,7 @@ class LocalRequests:
         leadership: Leadership,
         audit_queries: AuditQueries,
         watches: Watches,
+        key_watches: KeyWatches,
         status: Callable[[], StatusReport],
         outbox: Outbox,
         refusals: RefusalCounts,
@@ -47,6 +51,7 @@ class LocalRequests:
         self._leadership = leadership
         self._audit_queries = audit_queries
         self._watches = watches
+        self._key_watches = key_watches
         self._status = status
         self._outbox = outbox
         self._refusals = refusals
@@ -54,10 +59,12 @@ class LocalRequests:
         self._report: StatusReport | None = None
         """The status is computed at most once per turn."""
         self._now_us = 0
+        self._key_reads = KeyReads()
 
     def begin_turn(self, now_us: int) -> None:
         """Start a turn at this monotonic time."""
         self._report, self._now_us = None, now_us
+        self._key_reads.begin_turn()
 
     def handle(self, origin: ClientConnection, requests: Sequence[Request]) -> set[int]:
         """Answer or queue the requests that need no leader, and return their ids."""
@@ -73,6 +80,8 @@ class LocalRequests:
                 answer = NamedValues(id=request.id, values=self._report)
             elif isinstance(request, (Get, Describe, List)) and request.stale:
                 answer = self._read_stale(request)
+            elif type(request) is ReadKeys and request.stale:
+                answer = self._key_reads.keys(self._applier.table, request)
             elif type(request) is AuditRead:
                 answer = self._audit_queries.ask(origin, request)
                 self._refusals.refused(origin, [answer] if answer else [])
@@ -81,6 +90,9 @@ class LocalRequests:
                 self._refusals.refused(origin, [answer])
             elif type(request) is WatchAck:
                 answer = self._watches.acknowledged(origin, request)
+            elif isinstance(request, KeyWatchRequest):
+                answer = self._key_watches.handle(origin, request, self._now_us)
+                self._refusals.refused(origin, [answer])
             else:
                 continue
             handled.add(request.id)
