@@ -86,6 +86,7 @@ class Acquiring(Queries):
             renews=asked.renew,
             holding=self._nesting.holding(caller) if wait_ms else (),
             min_hold_ms=asked.min_hold_ms,
+            enters_on_offer=asked.in_block and not asked.renews_first,
         )
         self._core.acquire(wanted, now_us)
         self._link.flush_soon()

@@ -37,6 +37,7 @@ from raftlock.client.owners import default_owner
 from raftlock.client.pending_calls import PendingCall, PendingCalls
 from raftlock.client.terms import Names, Options, Terms, terms
 from raftlock_wire import limits
+from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 if TYPE_CHECKING:
@@ -215,7 +216,9 @@ class AsyncClient(Acquiring):
         wanted = terms(resource, True, True, **options)
 
         async def acquired(kind: type[Lock]) -> Lock:
-            result = await self.take(wanted, current_caller(), kind)
+            # Observers see a leader only once its offer is taken up, so a term waits for that.
+            asked = wanted if kind is Lock else wanted._replace(renews_first=True)
+            result = await self.take(asked, current_caller(), kind)
             if isinstance(result, AcquireResult):
                 raise not_acquired(result)
             return result
@@ -313,11 +316,29 @@ class AsyncClient(Acquiring):
             self._core.release(handle, client_now_us())
             self._link.flush()
 
+    async def _take_up(self, handle: Handle) -> None:
+        """Wait until an entered offer is taken up or over: the cluster does not count it as held."""
+        if handle.offer and handle.state is HandleState.HELD:
+            await self._call(lambda done: self._core.take_up(handle, client_now_us(), done))
+
+    async def check(self, resource: str, token: int) -> bool:
+        """Return whether `token` is a current grant of `resource`.
+
+        The read is linearizable, but the result can be out of date when it arrives, so it does not
+        replace fencing.
+        """
+        resource, token = arguments.grant(resource, token)
+        if (handle := self._core.held_under(resource, token)) is not None:
+            await self._take_up(handle)
+        answer = await self._request(lambda i: (int(Op.CHECK), i, resource, token))
+        return bool(answer[1] == Status.OK)
+
     async def change_ttl(self, lock: Lock, ttl: Seconds) -> None:
         """Change a lock's TTL, in seconds, as `lock.change_ttl(ttl)` does."""
         ttl_ms = arguments.milliseconds("ttl", ttl, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
         if lock.handle.in_session:
             raise ValueError("ttl: cannot be changed, because this lock was acquired without one")
+        await self._take_up(lock.handle)
         until_us = client_now_us() + self._timeout_ms * 1_000
         while True:
             answer = await self._call(
@@ -337,6 +358,7 @@ class AsyncClient(Acquiring):
     async def change_metadata(self, lock: Lock, metadata: Mapping[str, str] | None) -> None:
         """Replace a lock's metadata, as `lock.change_metadata(metadata)` does."""
         pairs = arguments.metadata(metadata)
+        await self._take_up(lock.handle)
         lock.raise_if_lost()
         until_us = client_now_us() + self._timeout_ms * 1_000
         answer = await self._call(

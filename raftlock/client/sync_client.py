@@ -212,7 +212,9 @@ class Client(SyncQueries):
         wanted = terms(resource, True, True, **options)
 
         def acquired(kind: type[SyncLock]) -> SyncLock:
-            result = self._take(wanted, kind)
+            # Observers see a leader only once its offer is taken up, so a term waits for that.
+            asked = wanted if kind is SyncLock else wanted._replace(renews_first=True)
+            result = self._take(asked, kind)
             if isinstance(result, AcquireResult):
                 raise not_acquired(result)
             return result

@@ -177,6 +177,11 @@ class ClientSession:
         self.asking.now_us = now_us
         self._leases.release(handle, now_us, done)
 
+    def take_up(self, handle: Handle, now_us: int, done: Result) -> None:
+        """Take up an entered offer now. `done` gets None once it is taken up, or no longer can be."""
+        self.asking.now_us = now_us
+        self._leases.take_up(handle, done)
+
     def release_token(
         self, resource: str, token: int, now_us: int, until_us: int, done: Result
     ) -> None:

@@ -53,7 +53,7 @@ class Handle:
     session: int
     rev: int
     own_deadline_us: int
-    """The deadline of its own lease, or the session's deadline at the time it was frozen (L9)."""
+    """The deadline of its own lease or its offer, or the one that it had when it was frozen (L9)."""
     renews: bool = True
     """False for a lease that is left to expire."""
     state: HandleState = HandleState.HELD
@@ -68,6 +68,8 @@ class Handle:
     """The shortest TTL among changes that timed out and may still take effect, or 0."""
     frozen: bool = False
     """The grant is ENDING, so its deadline can no longer be extended."""
+    offer: bool = False
+    """It was entered on an offer, and no renewal is known to have taken that up (P8)."""
     next_renew_us: int = 0
     renewing: bool = False
     """Whether a renewal is in flight."""
@@ -87,6 +89,11 @@ class Handle:
         """Record who forced the grant out, if the message has that optional element."""
         if len(message) > position and isinstance(message[position], tuple | list):
             self.forcing = forcing_of(message[position])
+
+    @property
+    def needs_renewals(self) -> bool:
+        """Whether it has a lease to extend or an offer to take up, and still can."""
+        return self.renews and not self.frozen and (self.offer or not self.in_session)
 
     @property
     def stretched(self) -> bool:

@@ -24,6 +24,8 @@ from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
 
 RENEW_RETRY_US = 50_000
+TAKE_UP_US = 10_000
+"""The delay before an entered offer is taken up (P8). A shorter block saves that commit."""
 FORCING_IN_ANSWER = 4
 """The position of the forcing in a NOT_HELD answer."""
 _FORCING_IN_RENEWAL = {Status.ENDING: 5, Status.NOT_HELD: 2}
@@ -49,6 +51,7 @@ class Leases:
         """The next renewal of each lease that has none in flight."""
         self._retry_us = RENEW_RETRY_US
         """The backoff for the next renewal whose outcome is unknown."""
+        self._after_take_up: dict[Handle, list[Result]] = {}
 
     @property
     def held(self) -> list[Handle]:
@@ -67,7 +70,8 @@ class Leases:
         """Return the time until which the lock is certain to be held."""
         if not handle.in_session or handle.frozen:
             return handle.own_deadline_us
-        return self._session_alive_us(handle.session)
+        alive_us = self._session_alive_us(handle.session)
+        return min(alive_us, handle.own_deadline_us) if handle.offer else alive_us
 
     def add(self, handle: Handle) -> None:
         """Track a handle, and renew it if it has its own lease."""
@@ -84,6 +88,7 @@ class Leases:
         self._follow_session(handle, follows=False)
         self._deadlines.drop(handle)
         self._renewals.drop(handle)
+        self._take_up_ended(handle)
 
     def _reschedule(self, handle: Handle) -> None:
         """Update a handle's timers. Every change to a handle must end with this."""
@@ -91,11 +96,10 @@ class Leases:
             return
         follows = handle.in_session and not handle.frozen
         self._follow_session(handle, follows=follows)
-        self._deadlines.schedule(handle, None if follows else self.deadline_us(handle))
-        renews = handle.renews and not handle.in_session and not handle.frozen
-        self._renewals.schedule(
-            handle, handle.next_renew_us if renews and not handle.renewing else None
-        )
+        timed = handle.offer or not follows
+        self._deadlines.schedule(handle, self.deadline_us(handle) if timed else None)
+        renews = handle.needs_renewals and not handle.renewing
+        self._renewals.schedule(handle, handle.next_renew_us if renews else None)
 
     def _follow_session(self, handle: Handle, *, follows: bool) -> None:
         """Set whether a handle follows its session's deadline."""
@@ -112,6 +116,20 @@ class Leases:
             handle.own_deadline_us = self.deadline_us(handle)
             handle.frozen = True
             self._reschedule(handle)
+            self._take_up_ended(handle)
+
+    def take_up(self, handle: Handle, done: Result) -> None:
+        """Take up an entered offer now. `done` gets None once it is taken up, or no longer can be."""
+        if not (handle.offer and handle.needs_renewals and handle in self._held):
+            done(None)
+            return
+        self._after_take_up.setdefault(handle, []).append(done)
+        handle.next_renew_us = self._asking.now_us
+        self._reschedule(handle)
+
+    def _take_up_ended(self, handle: Handle) -> None:
+        for done in self._after_take_up.pop(handle, ()):
+            done(None)
 
     def lose(self, handle: Handle, why: str, *, release_owed: bool = True) -> None:
         """Mark a handle as lost and notify its holder.
@@ -217,10 +235,11 @@ class Leases:
             pause_us = self._pause_us(failed=not all(known))
             for handle, is_known in zip(handles, known, strict=True):
                 handle.renewing = False
+                pause_max_us = TAKE_UP_US if handle.offer else handle.ttl_us // 10
                 handle.next_renew_us = (
                     sent_us + handle.ttl_us // 3
                     if is_known
-                    else self._asking.now_us + min(pause_us, handle.ttl_us // 10)
+                    else self._asking.now_us + min(pause_us, pause_max_us)
                 )
                 self._reschedule(handle)
 
@@ -249,9 +268,13 @@ class Leases:
             handle.learn(item[2], item[3] * 1_000)
             deadline = sent_us + handle.ttl_us - margin_us(handle.ttl_us)
             handle.own_deadline_us = max(handle.own_deadline_us, deadline)
+            # This needs no test of the count (L9): the handle is older than the renewal, so a later
+            # cut from the session reaches it, by its event or by a list.
+            handle.offer = False
+            self._take_up_ended(handle)
         elif status == Status.ENDING:
-            handle.frozen = True
             handle.learn_forcing(item, _FORCING_IN_RENEWAL[status])
+            self.freeze(handle)
         elif status == Status.NOT_HELD:
             self.not_held(handle, item, _FORCING_IN_RENEWAL[status])
         else:

@@ -63,7 +63,7 @@ def next_us_of_all(core: ClientSession) -> int | None:
     asking, held = core.asking, core.handles
     times = [core.deadline_us(handle) for handle in held] + core._sessions.due_us()
     for handle in held:
-        renews = handle.renews and not handle.in_session and not handle.frozen
+        renews = handle.renews and (handle.offer or not handle.in_session) and not handle.frozen
         if asking.connected and renews and not handle.renewing:
             times.append(handle.next_renew_us)
     for ask in asking._asks:
