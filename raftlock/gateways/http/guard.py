@@ -10,6 +10,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Protocol, cast
 
+from raftlock.gateways.local.deadline import Deadline
 from raftlock.transport.connections import address_text, is_silence, tune
 from raftlock_wire.limits import (
     CLIENT_SILENCE_MS,
@@ -114,7 +115,7 @@ class Guard(asyncio.Protocol):
         self._inner = asyncio.Protocol()
         """aiohttp's protocol, created only after admission: it is in a reference cycle until `connection_lost`."""
         self._transport: asyncio.Transport | None = None
-        self._timer: asyncio.TimerHandle | None = None
+        self._deadline: Deadline
         self._busy = 0
         self._begun = False
         self.address = "unknown"
@@ -122,6 +123,7 @@ class Guard(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Admit the connection and start the header timeout, or abort it."""
         self.address = address_text(transport)
+        self._deadline = Deadline()
         if not self._guards.opened(transport, self):
             cast("asyncio.Transport", transport).abort()
             return
@@ -143,7 +145,7 @@ class Guard(asyncio.Protocol):
         """Stop the header timeout."""
         self._busy += 1
         self._begun = False
-        self._disarm()
+        self._deadline.clear()
 
     def request_ends(self) -> None:
         """Start the idle timeout, unless another request is in progress."""
@@ -165,8 +167,8 @@ class Guard(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.BaseProtocol."""
-        self._disarm()
         if self._transport is not None:
+            self._deadline.close()
             self._guards.closed(self._transport)
             self._transport = None
             if is_silence(exc):
@@ -176,11 +178,12 @@ class Guard(asyncio.Protocol):
             self._inner.connection_lost(exc)
 
     def _arm(self, after_s: float, then: Callable[[], None]) -> None:
-        self._disarm()
-        if self._transport is not None and not self._transport.is_closing():
-            self._timer = asyncio.get_running_loop().call_later(after_s, then)
+        if self._transport is not None:
+            self._deadline.set(after_s, then)
 
     def _too_slow(self) -> None:
+        if self._transport is None or self._transport.is_closing():
+            return
         self._guards.refused(self, "slow", f"no HTTP headers within {HTTP_HEADER_TIMEOUT_S} s")
         self.abort()
 
@@ -188,8 +191,3 @@ class Guard(asyncio.Protocol):
         """Close the connection at once."""
         if self._transport is not None:
             self._transport.abort()
-
-    def _disarm(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None

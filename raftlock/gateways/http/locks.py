@@ -2,16 +2,15 @@
 
 import asyncio
 import time
-from typing import Any
+from typing import Any, cast
 
 from aiohttp import web
 
 from raftlock.gateways.http import bodies, queries, views
 from raftlock.gateways.http.problems import Problem, bad_field, line
+from raftlock.gateways.http.protocol import Protocol
 from raftlock.gateways.local.client import LocalClient
 from raftlock.gateways.local.model import Caller, Lease
-from raftlock.transport.connections import address_text
-from raftlock.transport.tls import shown_name
 from raftlock_wire.limits import HTTP_HEADER_TIMEOUT_S
 from raftlock_wire.messages import ListBy
 
@@ -169,12 +168,8 @@ async def read(request: web.Request) -> dict[str, Any]:
 
 def caller_of(request: web.Request) -> Caller:
     """Identify the caller. The bearer token is its API key."""
-    transport = request.transport
-    caller = Caller(
-        address="unknown" if transport is None else address_text(transport),
-        principal="" if transport is None else shown_name(transport),
-        credentials=bodies.bearer(request.headers.get("Authorization")),
-    )
+    credentials = bodies.bearer(request.headers.get("Authorization"))
+    caller = cast("Protocol", request.protocol).caller(credentials)
     request[CALLER] = caller
     return caller
 

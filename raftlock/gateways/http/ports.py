@@ -27,7 +27,7 @@ class ConnectionBudget(ConnectionLimit, Protocol):
     """HTTP's share of the node's file descriptors."""
 
     http_requests: int
-    """Requests that are attached to the node, which the node keeps up to date."""
+    """Requests in progress. The node counts its in-process connections, and the gateway subtracts the idle ones."""
 
     def http_requests_max(self, priority: Priority) -> int:
         """Return the number of requests in progress at which those of this priority are refused."""

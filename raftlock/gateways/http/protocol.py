@@ -13,7 +13,10 @@ from http import HTTPStatus
 from aiohttp import web
 
 from raftlock.gateways.http.problems import CONTENT_TYPE, Problem
+from raftlock.gateways.local.model import Caller
 from raftlock.telemetry import logs
+from raftlock.transport.connections import address_text
+from raftlock.transport.tls import shown_name
 
 log = logging.getLogger("raftlock.http")
 
@@ -21,12 +24,20 @@ REQUEST_ID = web.RequestKey("request_id", str)
 
 
 class Protocol(web.RequestHandler):
-    """aiohttp's protocol for one connection. It calls `bad_http` for each malformed request."""
+    """aiohttp's protocol for one connection.
 
-    __slots__ = ("_bad_http",)
+    It calls `bad_http` for each malformed request, and `caller_left` for each caller that will send no more.
+    """
+
+    __slots__ = ("_bad_http", "_caller", "_caller_left")
 
     def __init__(
-        self, manager: web.Server, *, bad_http: Callable[[], None], idle_timeout_s: float
+        self,
+        manager: web.Server,
+        *,
+        bad_http: Callable[[], None],
+        caller_left: Callable[[Caller], None],
+        idle_timeout_s: float,
     ) -> None:
         super().__init__(
             manager,
@@ -37,6 +48,33 @@ class Protocol(web.RequestHandler):
             access_log=None,  # type: ignore[arg-type]  # aiohttp documents None as off
         )
         self._bad_http = bad_http
+        self._caller_left = caller_left
+        self._caller: Caller | None = None
+
+    def caller(self, credentials: str | None) -> Caller:
+        """Return who sends a request with this API key. A proxy may send those of many on one connection."""
+        if self._caller is not None and _same_key(self._caller.credentials, credentials):
+            return self._caller
+        self._forget_caller()
+        if self.transport is None:
+            return Caller(address="unknown", credentials=credentials)
+        self._caller = Caller(
+            address=address_text(self.transport),
+            principal=shown_name(self.transport),
+            credentials=credentials,
+            stays=True,
+        )
+        return self._caller
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        """Cancel the request in progress, and let go of what is kept for the caller."""
+        super().connection_lost(exc)
+        self._forget_caller()
+
+    def _forget_caller(self) -> None:
+        if self._caller is not None:
+            self._caller_left(self._caller)
+            self._caller = None
 
     def handle_error(
         self,
@@ -100,6 +138,13 @@ class Protocol(web.RequestHandler):
         )
         why = f"this is a bug in raftlock; see the http_failed event with request ID {request_id} in the node's log"
         return Problem("internal", why)
+
+
+def _same_key(one: str | None, other: str | None) -> bool:
+    if one is None or other is None:
+        return one is other
+    # Behind a proxy, the time that this takes must not tell one caller about another's key.
+    return secrets.compare_digest(one, other)
 
 
 def _drop_traceback(raised: object) -> None:

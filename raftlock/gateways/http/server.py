@@ -7,6 +7,7 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import cast
 
 from aiohttp import web
 
@@ -43,6 +44,7 @@ CALLER_LEFT = "499"
 BUG = "500"
 """The status recorded when a handler raises an unexpected exception, which `Protocol` answers."""
 REQUEST_ID_SIZE_MAX = 128
+CONNECTIONS_OPEN = "raftlock_client_connections_open"
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 type Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -67,6 +69,7 @@ class HttpServer:
             clock=clock_s,
             jitter=random.SystemRandom().random,
             nonces=lambda: secrets.token_bytes(NONCE_SIZE),
+            count_idle=self._count_idle,
         )
         exposition = Exposition(self._samples) if node.config.metrics == "on" else None
         app = web.Application(client_max_size=HTTP_BODY_SIZE_MAX, middlewares=[self._middleware])
@@ -96,7 +99,12 @@ class HttpServer:
         assert server is not None
         bad_http = partial(self._node.count_http_refusal, "bad_http")
         self._guards = Guards(
-            lambda: Protocol(server, bad_http=bad_http, idle_timeout_s=HTTP_IDLE_TIMEOUT_S),
+            lambda: Protocol(
+                server,
+                bad_http=bad_http,
+                caller_left=self._client.caller_left,
+                idle_timeout_s=HTTP_IDLE_TIMEOUT_S,
+            ),
             self._refused,
             self._node.descriptors,
         )
@@ -170,6 +178,9 @@ class HttpServer:
             return as_response(_aiohttp_problem(error, request), request[REQUEST_ID])
 
     def _admit(self, caller: Caller, priority: Priority) -> None:
+        if self._node.stopping:
+            # The node refuses only new connections, and a waiter that came now would not be withdrawn.
+            raise NotServed(unknown=False, why="this node is being stopped")
         descriptors = self._node.descriptors
         requests_max = descriptors.http_requests_max(priority)
         if descriptors.http_requests < requests_max:
@@ -180,6 +191,10 @@ class HttpServer:
         why = f"{requests_max} requests are in progress on this node, which is its limit for {what}"
         self._node.warn("http_refused", address=caller.address, reason="overloaded", why=why)
         raise Overloaded(unknown=False, why=why, retry_after_ms=1_000)
+
+    def _count_idle(self, change: int) -> None:
+        # The node counts each in-process connection as a request in progress.
+        self._node.descriptors.http_requests -= change
 
     def _oldest_record(self) -> Oldest | None:
         replica = self._node.replica
@@ -205,8 +220,11 @@ class HttpServer:
         histogram.observe(took_us)
 
     def _samples(self) -> Samples:
+        samples = self._node.samples()
+        attached = cast("int", samples[CONNECTIONS_OPEN][()])
         return {
-            **self._node.samples(),
+            **samples,
+            CONNECTIONS_OPEN: {(): attached - self._client.idle_connections},
             "raftlock_http_requests_total": {**self._answered},
             "raftlock_http_request_duration_seconds": {
                 (route,): (histogram, 1e-6) for route, histogram in self._durations.items()

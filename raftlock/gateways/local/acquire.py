@@ -1,19 +1,21 @@
-"""One acquire, from opening its session to a lease or a refusal.
+"""One acquire, from its session to a lease or a refusal.
 
-Each acquire has a session of its own, which outlives the request, and uses the request key (session, 0, 1).
+An acquire has its connection and that connection's session to itself, and uses the request key (session, 0, n). Without
+an idempotency key it takes over the session of the caller's previous acquire, with the next n, and is then one command.
+With one, the key determines the session, and n is 1. Every lock has a TTL of its own, so none ends with its session.
 
 Without an idempotency key nobody can ask for the outcome again, so an abandoned acquire is cancelled until the cluster
 confirms it. With one, the caller may be retrying successfully through another node, so it is never cancelled here: the
 leader times the wait out, and an offer that nobody accepts passes to the next waiter (L10).
 
-Since its session holds nothing else, an acquire names no grants that its caller keeps, and never ends in DEADLOCK (P6).
+The gateway cannot know which grants a caller keeps, so an acquire names none, and never ends in DEADLOCK (P6).
 """
 
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection, Reply
+from raftlock.gateways.local.connection import ANSWER_TIMEOUT_S, LocalConnection, Reply, Session
 from raftlock.gateways.local.errors import (
     Cancelled,
     ForceReleased,
@@ -31,7 +33,9 @@ from raftlock_wire.messages import Event, GrantState, Op
 from raftlock_wire.status import Status
 
 SESSION_TTL_MS = 60_000
-SLOT, SEQUENCE = 0, 1
+SESSION_REUSE_S = 30.0
+"""A session that has been idle for longer is left to expire, rather than kept alive or found expired."""
+SLOT = 0
 HOLDER_LOOKUP_S = 1.0
 """How long a timed-out acquire waits to learn who holds the lock."""
 KEEP_ALIVE_S = 15.0
@@ -47,80 +51,92 @@ class Acquisition:
         connection: LocalConnection,
         request: AcquireRequest,
         *,
-        nonce: bytes,
+        nonce: Callable[[], bytes],
         keyed: bool,
         clock: Callable[[], float],
     ) -> None:
         self._connection = connection
         self._request = request
         self._nonce = nonce
-        self._keyed = keyed
+        self.keyed = keyed
         self._clock = clock
         self._session = 0
+        self._n = 0
+        self._has_waited = False
         self._in_log = False
         """Whether the cluster has answered an attempt, so that the acquire must be assumed to be in the log."""
-        self._unresolved = False
+        self.unresolved = False
         """Whether the cluster may have a waiter or a grant that the caller does not know of."""
         self._attempts = 0
         self._wait_until_s = clock() + request.wait_ms / 1_000
         self._event_count = 0
         self._node_stops = False
 
-    @property
-    def must_withdraw(self) -> bool:
-        """Return whether a waiter or a grant may remain that nobody will ever ask about."""
-        return self._unresolved and not self._keyed
-
     async def run(self) -> Lease:
         """Acquire the lock, or raise `Refused` or `NotServed`."""
-        try:
-            reply = await self._call(Op.OPEN_SESSION, self._nonce, SESSION_TTL_MS)
-        except NotServed as error:
-            # No lock was requested. At worst there is a session, which expires by itself.
-            error.unknown = False
-            raise
-        reply.expect(Status.OK)
-        self._session = reply.read(answers.SessionOpened).session
+        session = self._connection.session
+        if session is None or self._clock() - session.used_s > SESSION_REUSE_S:
+            session = await self._open_session()
+        self._take_key(session)
         try:
             lease = await self._acquire()
         except WaitTimedOut as error:
             await self._blame(error)
             raise
         except NotServed as error:
-            if error.unknown or not self._in_log or not self._unresolved:
+            if error.unknown or not self._in_log or not self.unresolved:
                 raise
             # Only a renewal or a repeat was not taken. The acquire itself was, and may hold the lock.
             raise NotServed(
                 unknown=True, why=error.why, retry_after_ms=error.retry_after_ms
             ) from error
-        self._unresolved = False
+        self.unresolved = False
         return lease
 
     def node_stops(self) -> None:
         """Withdraw from the queue now, unless an idempotency key lets the caller resume elsewhere."""
-        self._node_stops = not self._keyed
+        self._node_stops = not self.keyed
         self._connection.wake()
 
     def undelivered(self) -> None:
         """Record that the caller left before it could be told of the grant."""
-        self._unresolved = True
+        self.unresolved = True
 
     # Requesting
 
     async def _call(self, op: Op, *fields: object) -> Reply:
         return await self._connection.call(op, *fields, until_s=self._clock() + ANSWER_TIMEOUT_S)
 
+    async def _open_session(self) -> Session:
+        try:
+            reply = await self._call(Op.OPEN_SESSION, self._nonce(), SESSION_TTL_MS)
+        except NotServed as error:
+            # No lock was requested. At worst there is a session, which expires by itself.
+            error.unknown = False
+            raise
+        reply.expect(Status.OK)
+        session = Session(reply.read(answers.SessionOpened).session, reply.first_sent_s)
+        self._connection.session = session
+        return session
+
+    def _take_key(self, session: Session) -> None:
+        session.n += 1
+        self._session, self._n = session.id, session.n
+        self._in_log, self._attempts = False, 0
+
     async def _send_acquire(self) -> Reply:
         """Send the acquire. Its request key makes a repeat harmless."""
-        self._unresolved = True
+        self.unresolved = True
         try:
-            reply = await self._call(*acquire_fields(self._session, self._request))
+            reply = await self._call(*acquire_fields(self._session, self._n, self._request))
         except NotServed as error:
             # If no attempt can have been appended, there is nothing to withdraw (R4).
-            self._unresolved = self._in_log or error.unknown
+            self.unresolved = self._in_log or error.unknown
             raise
         self._in_log = True
         self._attempts += reply.attempts
+        if (session := self._connection.session) is not None:
+            session.used_s = reply.sent_s
         return reply
 
     async def _acquire(self) -> Lease:
@@ -132,27 +148,34 @@ class Acquisition:
                 case Status.OFFERED:
                     return await self._renew(token=reply.read(answers.Granted).token)
                 case Status.QUEUED:
+                    self._has_waited = True
                     self._event_count = reply.read(answers.Queued).count
                     if token := await self._wait():
                         return await self._renew(token)
+                case _ if _session_is_gone(reply):
+                    await self._replace_session()
                 case _:
                     await self._refuse(reply)
 
+    async def _replace_session(self) -> None:
+        """Start again in a new session if a kept one had expired. Otherwise raise the error for an expiry."""
+        if self.keyed:
+            # The caller may have been told of a grant under this key, so it is not ours to release.
+            raise KeySessionExpired(
+                unknown=True, why="the session for this idempotency key has expired"
+            )
+        await self._release_orphan(until_s=self._clock() + ANSWER_TIMEOUT_S)
+        if self._n == 1 or self._has_waited:
+            raise Cancelled("the request's session expired before the lock was granted; try again")
+        self._take_key(await self._open_session())
+
     async def _refuse(self, reply: Reply) -> None:
         """Raise the error for a refusal, after making sure that the acquire leaves nothing behind."""
-        if _session_is_gone(reply):
-            if self._keyed:
-                # The caller may have been told of a grant under this key, so it is not ours to release.
-                raise KeySessionExpired(
-                    unknown=True, why="the session for this idempotency key has expired"
-                )
-            await self._release_orphan(until_s=self._clock() + ANSWER_TIMEOUT_S)
-            raise Cancelled("the request's session expired before the lock was granted; try again")
         only_this_attempt = not reply.final and self._attempts > 1
         if reply.status is Status.ENDING or only_this_attempt:
             # An earlier attempt may still take effect, or has done so and must be undone (R4).
             await self._cancel()
-        self._unresolved = False
+        self.unresolved = False
         raise refusal_of(reply.array)
 
     # Grants
@@ -161,7 +184,7 @@ class Acquisition:
         token, request = reply.read(answers.Granted).token, self._request
         deadline_s = lease_deadline_s(reply.first_sent_s, request.ttl_ms)
         # With an idempotency key this may repeat an old outcome, and a repeat does not restart the lease.
-        if self._keyed or self._clock() >= deadline_s:
+        if self.keyed or self._clock() >= deadline_s:
             return await self._renew(token)
         return Lease(request.resource, token, deadline_s, request.ttl_ms)
 
@@ -178,7 +201,7 @@ class Acquisition:
         except Refused as refusal:
             if isinstance(refusal, ForceReleased):
                 await self._cancel()
-            self._unresolved = False
+            self.unresolved = False
             raise
         return Lease(resource, token, lease_deadline_s(reply.sent_s, ttl_ms), ttl_ms)
 
@@ -187,14 +210,14 @@ class Acquisition:
     async def _wait(self) -> int:
         """Wait in the queue. Return the token of an offer, or 0 if the acquire must be repeated to learn its state."""
         poll_s = KEEP_ALIVE_S
-        if self._keyed:
+        if self.keyed:
             poll_s = min(KEYED_POLL_S, self._request.ttl_ms / 4_000)
         while True:
             if self._node_stops:
                 await self._cancel()
                 raise NotServed(unknown=False, why="this node is being stopped")
             left_s = self._wait_until_s - self._clock()
-            if left_s <= 0 and not self._keyed:
+            if left_s <= 0 and not self.keyed:
                 await self._cancel()
                 raise self._timed_out()
             if left_s <= -ANSWER_TIMEOUT_S:
@@ -211,19 +234,20 @@ class Acquisition:
             code = answers.Pushed.from_array(event).code
             if code == Event.OFFERED:
                 offer = answers.OfferedEvent.from_array(event)
-                return offer.token if offer.session == self._session else 0
-            if (
-                code == Event.TIMEOUT
-                and answers.SessionEvent.from_array(event).session == self._session
-            ):
-                self._unresolved = False
+                return offer.token if self._is_ours(offer) else 0
+            if code == Event.TIMEOUT and self._is_ours(answers.TimeoutEvent.from_array(event)):
+                self.unresolved = False
                 raise self._timed_out()
             return 0
+
+    def _is_ours(self, event: answers.OfferedEvent | answers.TimeoutEvent) -> bool:
+        # An event can be late or repeated, and so be about the session's previous acquire.
+        return (event.session, event.slot, event.n) == (self._session, SLOT, self._n)
 
     async def _nothing_missed(self) -> bool:
         """Keep the session alive. Return False if its event count shows that an event was missed (R6)."""
         if self._wait_until_s <= self._clock():
-            return not self._keyed
+            return not self.keyed
         try:
             reply = await self._call(Op.KEEP_ALIVE, self._session)
         except NotServed as error:
@@ -255,20 +279,21 @@ class Acquisition:
 
     async def _cancel(self) -> None:
         """Withdraw the acquire before reporting failure, unless a request with the same key may be succeeding."""
-        if not self._keyed:
+        if not self.keyed:
             await self.withdraw(until_s=self._clock() + ANSWER_TIMEOUT_S)
 
     async def withdraw(self, *, until_s: float | None) -> None:
         """Cancel the acquire until that is confirmed. From now on, no answer to the acquire counts (R3)."""
         reply = await self._connection.call(
-            Op.CANCEL, self._session, SLOT, SEQUENCE, until_s=until_s
+            Op.CANCEL, self._session, SLOT, self._n, until_s=until_s
         )
         if _session_is_gone(reply):
             await self._release_orphan(until_s=until_s)
-        self._unresolved = False
+        self.unresolved = False
 
     async def _release_orphan(self, *, until_s: float | None) -> None:
         """Release this acquire's grant if it has outlived the session, as a lock with a TTL does (R9)."""
+        self._connection.session = None
         try:
             lock = await self._find_orphan(until_s=until_s)
         except Refused as refusal:
@@ -276,12 +301,12 @@ class Acquisition:
             raise NotServed(unknown=True, why=str(refusal)) from None
         if lock is not None:
             await self._connection.call(Op.RELEASE, lock.resource, lock.token, until_s=until_s)
-        self._unresolved = False
+        self.unresolved = False
 
     async def _find_orphan(self, *, until_s: float | None) -> LockInfo | None:
         def is_ours(lock: LockInfo) -> bool:
             key = (lock.session, lock.slot, lock.sequence)
-            return key == (self._session, SLOT, SEQUENCE) and lock.state is not GrantState.WAITING
+            return key == (self._session, SLOT, self._n) and lock.state is not GrantState.WAITING
 
         for claim in self._request.claims:
             if claim.exclusive:
@@ -294,13 +319,13 @@ class Acquisition:
         return found[0] if found else None
 
 
-def acquire_fields(session: int, request: AcquireRequest) -> tuple[Any, ...]:
+def acquire_fields(session: int, n: int, request: AcquireRequest) -> tuple[Any, ...]:
     """Return the code and the fields of an acquire. One exclusive name takes the code that every release knows."""
     claims, *terms = request
     if len(request.claims) == 1 and request.claims[0].exclusive:
-        return (Op.ACQUIRE, session, SLOT, SEQUENCE, request.resource, *terms)
+        return (Op.ACQUIRE, session, SLOT, n, request.resource, *terms)
     holding = ()
-    return (Op.ACQUIRE_CLAIMS, session, SLOT, SEQUENCE, claims, *terms, holding)
+    return (Op.ACQUIRE_CLAIMS, session, SLOT, n, claims, *terms, holding)
 
 
 def _session_is_gone(reply: Reply) -> bool:

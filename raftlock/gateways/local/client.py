@@ -1,7 +1,7 @@
 """Lock operations on behalf of a gateway's callers.
 
-Each operation is an ordinary client of the node, on an in-process connection of its own. So it is authorized, audited and
-forwarded to the leader like any other request. It returns a type from `model`, or raises `Refused` or `NotServed`.
+Each operation is an ordinary client of the node, on an in-process connection of its caller's. So it is authorized, audited
+and forwarded to the leader like any other request. It returns a type from `model`, or raises `Refused` or `NotServed`.
 """
 
 import asyncio
@@ -42,6 +42,7 @@ from raftlock.gateways.local.model import (
     WatchRequest,
     lease_deadline_s,
 )
+from raftlock.gateways.local.pool import ConnectionPool
 from raftlock.gateways.local.watch import LocalWatch
 from raftlock.gateways.ports import LocalNode, Priority
 from raftlock_wire import answers
@@ -64,7 +65,7 @@ class Acquired:
         self._finish = finish
 
     def settle(self, *, delivered: bool) -> None:
-        """Close the connection. If the caller has gone, withdraw the grant, unless it has an idempotency key."""
+        """End the acquire. If the caller has gone, withdraw the grant, unless it has an idempotency key."""
         if not delivered:
             self._acquisition.undelivered()
         self._finish()
@@ -84,19 +85,22 @@ class LocalClient:
         clock: Callable[[], float],
         jitter: Callable[[], float],
         nonces: Callable[[], bytes],
+        count_idle: Callable[[int], None] = lambda _change: None,
     ) -> None:
         """`name` identifies the gateway in its hellos, and `admit` raises `Overloaded` to shed a request.
 
         `key_namespace`, of at most 16 bytes, separates its idempotency keys from other gateways'. It must never change,
         or a retry during a rolling upgrade would become a second acquire.
+
+        `count_idle` is told each change in the number of connections that are attached to the node between requests.
         """
-        self._node = node
-        self._name = name
+        self._pool = ConnectionPool(
+            node, name=name, clock=clock, jitter=jitter, count_idle=count_idle
+        )
         self._key_namespace = key_namespace
         self._admit = admit
         self._cluster_id = cluster_id
         self.clock = clock
-        self._jitter = jitter
         self._nonces = nonces
         self._withdrawals: set[asyncio.Task[None]] = set()
         self._unkeyed: dict[Acquisition, asyncio.Future[None]] = {}
@@ -106,6 +110,15 @@ class LocalClient:
     def withdrawals(self) -> int:
         """Return the number of abandoned acquires whose withdrawal is not confirmed yet."""
         return len(self._withdrawals)
+
+    @property
+    def idle_connections(self) -> int:
+        """Return the number of connections that are kept for a caller's next request."""
+        return len(self._pool)
+
+    def caller_left(self, caller: Caller) -> None:
+        """Close what is kept for a caller. This ends no lock, and its session expires."""
+        self._pool.caller_left(caller)
 
     async def withdraw(self, *, within_s: float) -> None:
         """Remove waiters without an idempotency key from their queues, while the node can still do so.
@@ -134,8 +147,12 @@ class LocalClient:
 
         Without one, an acquire that is cancelled or has an unknown outcome is withdrawn in the background.
         """
-        connection = self._connect(caller, Priority.WAIT if request.wait_ms else Priority.ORDINARY)
-        nonce = self._nonces() if key is None else self._nonce_of(key, caller)
+        self._admit(caller, Priority.WAIT if request.wait_ms else Priority.ORDINARY)
+        if key is None:
+            connection, nonce = self._pool.take(caller), self._nonces
+        else:
+            # A key's session is shared with its retries on other nodes. A later acquire in it would erase the outcome.
+            connection, nonce = self._pool.open(caller), partial(self._nonce_of, key, caller)
         acquisition = Acquisition(
             connection, request, nonce=nonce, keyed=key is not None, clock=self.clock
         )
@@ -145,12 +162,12 @@ class LocalClient:
         try:
             lease = await acquisition.run()
         except BaseException:
-            self._finish(connection, acquisition)
+            self._finish(caller, connection, acquisition)
             raise
         finally:
             self._unkeyed.pop(acquisition, None)
             ended.set_result(None)
-        return Acquired(lease, acquisition, partial(self._finish, connection, acquisition))
+        return Acquired(lease, acquisition, partial(self._finish, caller, connection, acquisition))
 
     async def renew(self, grant: Grant, caller: Caller) -> Lease:
         """Renew a lease."""
@@ -250,7 +267,8 @@ class LocalClient:
 
     async def watch(self, request: WatchRequest, caller: Caller) -> LocalWatch:
         """Open a watch, which the gateway must close."""
-        watch = LocalWatch(self._connect(caller, Priority.WAIT), self._cluster_id())
+        self._admit(caller, Priority.WAIT)
+        watch = LocalWatch(self._pool.open(caller), self._cluster_id())
         try:
             await watch.open(request)
         except BaseException:
@@ -298,23 +316,17 @@ class LocalClient:
 
     # Connections
 
-    def _connect(self, caller: Caller, priority: Priority) -> LocalConnection:
-        self._admit(caller, priority)
-        connection = LocalConnection(self._node, caller, clock=self.clock, jitter=self._jitter)
-        connection.open(self._name)
-        caller.conn = connection.tag
-        return connection
-
     @contextmanager
     def _connected(
         self, caller: Caller, priority: Priority
     ) -> Iterator[tuple[LocalConnection, float]]:
         """Yield a connection for one operation, and the time by which that must be answered."""
-        connection = self._connect(caller, priority)
+        self._admit(caller, priority)
+        connection = self._pool.take(caller)
         try:
             yield connection, self.clock() + ANSWER_TIMEOUT_S
         finally:
-            connection.finish()
+            self._pool.give_back(caller, connection)
 
     async def _call(self, caller: Caller, priority: Priority, op: Op, *fields: object) -> Reply:
         with self._connected(caller, priority) as (connection, until_s):
@@ -334,12 +346,18 @@ class LocalClient:
             digest.update(len(encoded).to_bytes(4, "big") + encoded)
         return digest.digest()
 
-    def _finish(self, connection: LocalConnection, acquisition: Acquisition) -> None:
-        """Close an acquire's connection, after withdrawing the acquire in the background if necessary."""
-        if not acquisition.must_withdraw or connection.closed_because:
+    def _finish(
+        self, caller: Caller, connection: LocalConnection, acquisition: Acquisition
+    ) -> None:
+        """Keep or close an acquire's connection, after withdrawing the acquire in the background if necessary."""
+        if acquisition.keyed or connection.closed_because:
             connection.finish()
             return
+        if not acquisition.unresolved:
+            self._pool.give_back(caller, connection)
+            return
 
+        # The session is not kept: once a later acquire had taken the slot, the CANCEL would have no effect (R3).
         async def withdraw() -> None:
             try:
                 await acquisition.withdraw(until_s=None)

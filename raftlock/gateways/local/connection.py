@@ -6,8 +6,10 @@ It retries a request until the answer is final, and tracks whether an unanswered
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from raftlock.gateways.local.deadline import Deadline
 from raftlock.gateways.local.errors import (
     InvalidCredentials,
     LeaderTooOld,
@@ -79,8 +81,19 @@ class Reply(NamedTuple):
         return LeaseState.from_array(item).ttl_ms
 
 
+@dataclass(slots=True)
+class Session:
+    """A session that is attached to a connection."""
+
+    id: int
+    used_s: float
+    """When the last answered request that restarts its TTL was sent."""
+    n: int = 0
+    """The number of its latest acquire (R1)."""
+
+
 class LocalConnection:
-    """A `ClientPort` for one operation. Call `open` first and `finish` last."""
+    """A `ClientPort` that carries one request at a time. Call `open` first and `finish` last."""
 
     def __init__(
         self,
@@ -99,13 +112,23 @@ class LocalConnection:
         self.clock = clock
         self._jitter = jitter
         self._next_id = _HELLO_ID
-        self._pending: dict[int, asyncio.Future[Array | None]] = {}
+        self._awaited_id = 0
+        self._answer: asyncio.Future[Array | None] | None = None
+        self._deadline = Deadline()
+        self._unanswered = 0
+        self.session: Session | None = None
+        """The session of its acquires."""
         self._events: deque[Array] = deque(maxlen=EVENTS_MAX)
         self.dropped_events = False
         self._event_arrived = asyncio.Event()
         self.closed_because = ""
         """Why the connection was closed, or "" while it is open."""
         self._credentials_refused = False
+
+    @property
+    def reusable(self) -> bool:
+        """Return whether it is open, and the node has answered all its attempts."""
+        return not (self.closed_because or self._unanswered)
 
     def open(self, client_name: str) -> None:
         """Attach to the node and send the hello. Raise NotServed if the node refuses clients."""
@@ -120,6 +143,7 @@ class LocalConnection:
     def finish(self) -> None:
         """Detach from the node. As with any disconnect, this releases no lock."""
         self.close()
+        self._deadline.close()
         self._node.client_disconnected(self)
 
     # Called by the node
@@ -128,24 +152,21 @@ class LocalConnection:
         """Dispatch a frame of answers and events."""
         _leader, *messages = unpack(payload, array_count_max=FRAME_MESSAGES_MAX + 1)
         for message in messages:
-            request_id, *_ = message
+            request_id = message[0]
             if request_id == 0:
                 self._event(message)
-                continue
-            if request_id == _HELLO_ID:
+            elif request_id == _HELLO_ID:
                 status = Answer.from_array(message).status
                 self._credentials_refused |= status == Status.UNAUTHENTICATED
-            future = self._pending.pop(request_id, None)
-            if future is not None and not future.done():
-                future.set_result(message)
+            else:
+                self._unanswered -= 1
+                if request_id == self._awaited_id:
+                    self._end_attempt(message)
 
     def close(self) -> None:
         """Wake everything that waits: no further answer or event will arrive."""
         self.closed_because = self.closed_because or "the node dropped the request"
-        pending, self._pending = self._pending, {}
-        for future in pending.values():
-            if not future.done():
-                future.set_result(None)
+        self._end_attempt()
         self._event_arrived.set()
 
     def want_input(self, wanted: bool) -> None:
@@ -205,17 +226,19 @@ class LocalConnection:
 
     async def _attempt(self, op: Op, fields: tuple[object, ...], timeout_s: float) -> Array | None:
         """Send a request once. Return None if it is not answered in time."""
-        request_id = self._take_id()
-        future: asyncio.Future[Array | None] = asyncio.get_running_loop().create_future()
-        self._pending[request_id] = future
-        self._node.client_frame(self, pack([(int(op), request_id, *fields)]))
+        self._awaited_id = self._take_id()
+        self._answer = asyncio.get_running_loop().create_future()
+        self._unanswered += 1
+        self._node.client_frame(self, pack([(int(op), self._awaited_id, *fields)]))
+        self._deadline.set(timeout_s, self._end_attempt)
         try:
-            async with asyncio.timeout(timeout_s):
-                return await future
-        except TimeoutError:
-            return None
+            return await self._answer
         finally:
-            self._pending.pop(request_id, None)
+            self._deadline.clear()
+
+    def _end_attempt(self, answer: Array | None = None) -> None:
+        if self._answer is not None and not self._answer.done():
+            self._answer.set_result(answer)
 
     def _take_id(self) -> int:
         request_id = self._next_id
@@ -234,6 +257,10 @@ class LocalConnection:
             except TimeoutError:
                 return None
         return self._events.popleft() if self._events else None
+
+    def forget_events(self) -> None:
+        """Drop the events that have not been read."""
+        self._events.clear()
 
     def wake(self) -> None:
         """Make a waiting `event` call return."""

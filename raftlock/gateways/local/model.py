@@ -10,15 +10,17 @@ from raftlock_wire.status import Status
 from raftlock_wire.watching import Cursor
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True, eq=False)
 class Caller:
-    """The remote party on whose behalf a gateway acts."""
+    """The remote party on whose behalf a gateway acts: one connection to the gateway, with one API key."""
 
     address: str
     credentials: str | None
     """Its API key."""
     principal: str = ""
     """The name in its certificate, or "" if none was required."""
+    stays: bool = False
+    """Whether to keep a connection and a session for its next request. If so, the gateway must call `caller_left`."""
     conn: int = 0
     """Set by the client to the ID of its latest connection, which both follower and leader log at debug level."""
 

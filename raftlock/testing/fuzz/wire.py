@@ -321,7 +321,7 @@ def _http(data: bytes) -> Any:
         return bodies.grant(body)
     order = bodies.acquire_order(body)
     # A valid body must translate to a valid protocol acquire.
-    op, *fields = acquire_fields(1, order)
+    op, *fields = acquire_fields(1, 1, order)
     check_request(unpack(pack((int(op), 1, *fields))))
     return order
 

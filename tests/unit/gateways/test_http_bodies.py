@@ -148,7 +148,7 @@ def test_whatever_is_let_in_the_core_takes(extra: dict[str, Any]) -> None:
         order = bodies.acquire_order({**ACQUIRE, **extra})
     except Problem:
         return
-    op, *fields = acquire_fields(1, order)
+    op, *fields = acquire_fields(1, 1, order)
     check_request(unpack(pack((int(op), 1, *fields))))
 
 

@@ -35,6 +35,7 @@ class BrokenNode:
     shipping = None
     gateway = None
     cluster_id = "c"
+    stopping = False
     # The real node's side of the HTTP port, on this stand-in's attributes.
     samples, warn = Node.samples, Node.warn
     count_http_refusal, listen_http = Node.count_http_refusal, Node.listen_http

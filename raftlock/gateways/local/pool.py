@@ -1,0 +1,71 @@
+"""Opens in-process connections, and keeps each caller's for its next request.
+
+The node takes a connection's principal, rights and audit address from its hello. A connection therefore serves only the
+`Caller` that it was opened for, and one operation at a time. At most one is kept for a caller, until that caller leaves.
+"""
+
+from collections.abc import Callable
+
+from raftlock.gateways.local.connection import LocalConnection
+from raftlock.gateways.local.model import Caller
+from raftlock.gateways.ports import LocalNode
+
+
+class ConnectionPool:
+    """The idle connections of a gateway's callers."""
+
+    def __init__(
+        self,
+        node: LocalNode,
+        *,
+        name: str,
+        clock: Callable[[], float],
+        jitter: Callable[[], float],
+        count_idle: Callable[[int], None],
+    ) -> None:
+        """`name` is sent in each hello. `count_idle` is told each change in the number of idle connections."""
+        self._node = node
+        self._name = name
+        self._clock = clock
+        self._jitter = jitter
+        self._count_idle = count_idle
+        self._idle: dict[Caller, LocalConnection] = {}
+
+    def __len__(self) -> int:
+        return len(self._idle)
+
+    def open(self, caller: Caller) -> LocalConnection:
+        """Return a new connection, or raise `NotServed`."""
+        connection = LocalConnection(self._node, caller, clock=self._clock, jitter=self._jitter)
+        connection.open(self._name)
+        caller.conn = connection.tag
+        return connection
+
+    def take(self, caller: Caller) -> LocalConnection:
+        """Return the caller's idle connection, or a new one."""
+        connection = self._idle.pop(caller, None)
+        if connection is not None:
+            self._count_idle(-1)
+            # The node closes a connection whose API key is revoked.
+            if connection.reusable:
+                caller.conn = connection.tag
+                return connection
+            connection.finish()
+        return self.open(caller)
+
+    def give_back(self, caller: Caller, connection: LocalConnection) -> None:
+        """Keep a connection for the caller's next request, or close it."""
+        if caller.stays and connection.reusable and caller not in self._idle:
+            connection.forget_events()
+            self._idle[caller] = connection
+            self._count_idle(1)
+        else:
+            connection.finish()
+
+    def caller_left(self, caller: Caller) -> None:
+        """Close the caller's idle connection, and keep none for it from now on."""
+        caller.stays = False
+        connection = self._idle.pop(caller, None)
+        if connection is not None:
+            self._count_idle(-1)
+            connection.finish()
