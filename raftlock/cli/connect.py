@@ -3,15 +3,15 @@
 import asyncio
 import contextlib
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from typing import Any
 
 import click
 
-from raftlock.cli.connection_flags import Inherited, credential_options, given, help_of
+from raftlock.cli.connection_flags import given
 from raftlock.cli.errors import KEY_HINT, hint
 from raftlock.cli.output import EXIT_INTERRUPTED, EXIT_UNAVAILABLE, EXIT_USAGE, die_of, fail
-from raftlock.cli.params import Duration, origin
+from raftlock.cli.params import origin
 from raftlock.cli.progress import Progress
 from raftlock.cli.signals import Stopped
 from raftlock.cli.tls import tls
@@ -25,30 +25,6 @@ from raftlock.client import (
     Unavailable,
     environment,
 )
-from raftlock.client.arguments import DEFAULT_ENDPOINTS
-
-
-def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --endpoints and --timeout, which the command receives, and the flags for TLS and the access key."""
-    command = credential_options(command)
-    command = click.option(
-        "--timeout",
-        cls=Inherited,
-        type=Duration("100ms", "10m"),
-        envvar="RAFTLOCK_TIMEOUT",
-        default="10s",
-        show_default=True,
-        help=help_of("timeout"),
-    )(command)
-    return click.option(
-        "--endpoints",
-        cls=Inherited,
-        envvar=environment.ENDPOINTS_VARIABLE,
-        default=",".join(DEFAULT_ENDPOINTS),
-        show_default=True,
-        metavar="HOST:PORT,…",
-        help=help_of("endpoints"),
-    )(command)
 
 
 def parse_endpoints(text: str, where: str = "") -> list[str]:

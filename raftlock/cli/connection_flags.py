@@ -10,12 +10,13 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from raftlock.cli.params import UserPath
-from raftlock.transport.environment import flag_of, variable_of
+from raftlock.cli.params import Duration, UserPath
+from raftlock.transport.environment import DEFAULT_ENDPOINTS, flag_of, variable_of
 
 __all__ = [
     "Inherited",
     "credential_options",
+    "endpoints_option",
     "given",
     "group_options",
     "help_of",
@@ -89,6 +90,29 @@ def tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def credential_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the TLS flags and --access-key-file, which `raftlock.cli.connect.access_key` reads."""
     return _file_options(command, _TLS_FILES | _KEY_FILE)
+
+
+def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --endpoints and --timeout, which the command receives, and the flags for TLS and the access key."""
+    command = credential_options(command)
+    command = click.option(
+        "--timeout",
+        cls=Inherited,
+        type=Duration("100ms", "10m"),
+        envvar="RAFTLOCK_TIMEOUT",
+        default="10s",
+        show_default=True,
+        help=help_of("timeout"),
+    )(command)
+    return click.option(
+        "--endpoints",
+        cls=Inherited,
+        envvar=variable_of("endpoints"),
+        default=",".join(DEFAULT_ENDPOINTS),
+        show_default=True,
+        metavar="HOST:PORT,…",
+        help=help_of("endpoints"),
+    )(command)
 
 
 def group_options(group: Callable[..., Any]) -> Callable[..., Any]:

@@ -20,7 +20,6 @@ from raftlock_wire.codec import pack
 from raftlock_wire.errors import BadField
 from raftlock_wire.messages import Op
 
-DEFAULT_ENDPOINTS = ("127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403")
 _BOM = "\N{BYTE ORDER MARK}"
 
 type Tls = ssl.SSLContext | Callable[[], ssl.SSLContext] | None

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack, cast
 
 from raftlock.client import arguments
 from raftlock.client.acquiring import Acquiring
-from raftlock.client.arguments import DEFAULT_ENDPOINTS, Seconds, Tls
+from raftlock.client.arguments import Seconds, Tls
 from raftlock.client.blocks import Holding
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.core import ClientSession
@@ -36,6 +36,7 @@ from raftlock.client.net.reconnect import Link
 from raftlock.client.owners import default_owner
 from raftlock.client.pending_calls import PendingCall, PendingCalls
 from raftlock.client.terms import Names, Options, Terms, terms
+from raftlock.transport.environment import DEFAULT_ENDPOINTS
 from raftlock_wire import limits
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status

@@ -6,8 +6,14 @@ from pathlib import Path
 from typing import Any, TypedDict
 
 from raftlock.client import arguments
-from raftlock.client.arguments import DEFAULT_ENDPOINTS, Seconds, Tls
-from raftlock.transport.environment import file_of, source_of, tls_maker, variable_of
+from raftlock.client.arguments import Seconds, Tls
+from raftlock.transport.environment import (
+    DEFAULT_ENDPOINTS,
+    file_of,
+    source_of,
+    tls_maker,
+    variable_of,
+)
 from raftlock.transport.tls import BadPem
 from raftlock_wire.limits import AUTH_SIZE_MAX
 

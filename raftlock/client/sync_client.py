@@ -12,7 +12,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from raftlock.client import arguments
-from raftlock.client.arguments import DEFAULT_ENDPOINTS, Seconds, Tls
+from raftlock.client.arguments import Seconds, Tls
 from raftlock.client.async_client import CLOSE_TIMEOUT_S, REQUEST_TIMEOUT_S, AsyncClient
 from raftlock.client.core.results import AcquireResult, check_taken, not_acquired
 from raftlock.client.deferred import environment
@@ -24,6 +24,7 @@ from raftlock.client.sync_lock import SyncLock
 from raftlock.client.sync_queries import SyncQueries
 from raftlock.client.terms import Names, Options, Terms, terms
 from raftlock.client.threads.engine import Engine
+from raftlock.transport.environment import DEFAULT_ENDPOINTS
 from raftlock.transport.threads import unpatched
 from raftlock_wire import limits
 

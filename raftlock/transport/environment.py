@@ -1,4 +1,4 @@
-"""The RAFTLOCK_* variables that name files, and the TLS context that they describe.
+"""The default endpoints, the RAFTLOCK_* variables, and the TLS context that they describe.
 
 The command line and `Client.from_env` both read them here. It imports little, so that
 `raftlock --help` starts quickly.
@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     import ssl
 
+DEFAULT_ENDPOINTS = ("127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403")
 TLS_FILES = ("tls_ca", "tls_cert", "tls_key")
 
 

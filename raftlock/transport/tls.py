@@ -2,7 +2,6 @@
 
 import asyncio
 import codecs
-import hashlib
 import os
 import re
 import socket
@@ -151,6 +150,8 @@ def shown_name(transport: asyncio.BaseTransport) -> str:
     for name in names:
         if isinstance(name, str) and 1 <= len(name.encode()) <= PRINCIPAL_SIZE_MAX:
             return name
+    import hashlib  # slow to load, and clients never get here
+
     whole = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
     return f"sha256:{hashlib.sha256(whole).hexdigest()}"
 

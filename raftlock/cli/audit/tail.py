@@ -20,7 +20,8 @@ from raftlock.cli.audit.output.escaping import json_text
 from raftlock.cli.audit.sources.data_dir import find
 from raftlock.cli.audit.sources.nodes import AnyNode, check_question, open_nodes, operation_option
 from raftlock.cli.audit.sources.options import beginning_text, offline
-from raftlock.cli.connect import asking, endpoints_option
+from raftlock.cli.connect import asking
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import EXIT_UNAVAILABLE, fail, warn
 from raftlock.cli.params import Integer, Text, UserPath
 from raftlock.cli.progress import Progress

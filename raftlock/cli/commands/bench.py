@@ -6,7 +6,8 @@ from typing import Any
 
 import click
 
-from raftlock.cli.connect import access_key, connect, endpoints_option, parse_endpoints, run
+from raftlock.cli.connect import access_key, connect, parse_endpoints, run
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import emit, fail
 from raftlock.cli.params import Duration, Integer, json_option
 from raftlock.cli.progress import Progress

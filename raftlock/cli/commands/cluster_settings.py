@@ -5,8 +5,8 @@ from decimal import Decimal
 
 import click
 
-from raftlock.cli.connect import asking, connect, endpoints_option, run
-from raftlock.cli.connection_flags import group_options
+from raftlock.cli.connect import asking, connect, run
+from raftlock.cli.connection_flags import endpoints_option, group_options
 from raftlock.cli.lazy import Group
 from raftlock.cli.output import emit
 from raftlock.cli.params import json_option

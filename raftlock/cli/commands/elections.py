@@ -6,7 +6,8 @@ import click
 
 from raftlock.cli.commands.acquiring import new_name, refuse, wait_for
 from raftlock.cli.commands.run_locked import Ended, LockCommand, exit_as, supervise
-from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.connect import asking, connect, run
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.following import follow
 from raftlock.cli.output import EXIT_NOT_HELD, emit, fail, printable
 from raftlock.cli.params import TTL, WAIT, json_option

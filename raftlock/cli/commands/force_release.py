@@ -11,7 +11,8 @@ import click
 from raftlock.cli.commands.list_locks import Filter
 from raftlock.cli.commands.lock_views import to_json
 from raftlock.cli.commands.locks import report_held
-from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.connect import asking, connect, run
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import EXIT_NOT_HELD, EXIT_USAGE, counted, emit, fail, printable, warn
 from raftlock.cli.params import Text, Token, json_option
 from raftlock.cli.progress import Progress

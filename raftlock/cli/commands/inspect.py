@@ -4,7 +4,8 @@ import click
 
 from raftlock.cli.commands.lock_views import details_json, details_text, to_json
 from raftlock.cli.commands.locks import token_option
-from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.connect import asking, connect, run
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import EXIT_NOT_HELD, emit, fail, printable
 from raftlock.cli.params import json_option
 from raftlock.client import Description

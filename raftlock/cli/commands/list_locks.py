@@ -12,7 +12,8 @@ import click
 
 from raftlock.cli.commands.inspect import stale_option
 from raftlock.cli.commands.lock_views import table, to_json, utc
-from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.connect import asking, connect, run
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.following import check_stdout
 from raftlock.cli.output import warn
 from raftlock.cli.params import Integer, json_option

@@ -15,7 +15,8 @@ from raftlock.cli.commands.acquiring import (
     refuse,
     wait_for,
 )
-from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.connect import asking, connect, run
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import (
     EXIT_ERROR,
     EXIT_NOT_HELD,

@@ -6,8 +6,8 @@ from typing import Any
 
 import click
 
-from raftlock.cli.connect import asking, connect, endpoints_option, run
-from raftlock.cli.connection_flags import group_options
+from raftlock.cli.connect import asking, connect, run
+from raftlock.cli.connection_flags import endpoints_option, group_options
 from raftlock.cli.lazy import Group
 from raftlock.cli.output import emit, fail, printable
 from raftlock.cli.params import Duration, Integer, json_option

@@ -18,7 +18,8 @@ from raftlock.cli.commands.acquiring import (
     refuse,
     wait_for,
 )
-from raftlock.cli.connect import connect, endpoints_option, run
+from raftlock.cli.connect import connect, run
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import EXIT_NOT_ACQUIRED, die_of, fail, warn
 from raftlock.cli.params import Duration, Integer, json_option
 from raftlock.cli.signals import on_signal, unless_stopped

@@ -4,7 +4,8 @@ import math
 
 import click
 
-from raftlock.cli.connect import asking, connect, endpoints_option, run
+from raftlock.cli.connect import asking, connect, run
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import emit
 from raftlock.cli.params import Duration, json_option
 

@@ -6,7 +6,8 @@ from typing import Any
 
 import click
 
-from raftlock.cli.connect import asking, endpoints_option, parse_endpoints, run
+from raftlock.cli.connect import asking, parse_endpoints, run
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.errors import BOOTSTRAP_HINT, NO_CLUSTER, UNREACHED_HINT, explain_failure
 from raftlock.cli.output import EXIT_UNAVAILABLE, emit, fail
 from raftlock.cli.params import json_option

@@ -5,7 +5,8 @@ from dataclasses import asdict
 import click
 
 from raftlock.cli.commands.lock_views import utc
-from raftlock.cli.connect import connect, endpoints_option, run
+from raftlock.cli.connect import connect, run
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.following import follow
 from raftlock.cli.output import emit, printable
 from raftlock.cli.params import json_option

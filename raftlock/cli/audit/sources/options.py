@@ -27,7 +27,7 @@ from raftlock.cli.audit.sources.nodes import (
     report_node_errors,
 )
 from raftlock.cli.audit.sources.store import cluster_of, open_archive
-from raftlock.cli.connect import endpoints_option
+from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.output import EXIT_UNAVAILABLE, EXIT_USAGE, fail, warn
 from raftlock.cli.params import UserPath
 from raftlock.cli.progress import Progress
