@@ -10,7 +10,7 @@ from aiohttp import web
 
 from raftlock.audit import Oldest
 from raftlock.audit.query.rows import OPERATIONS
-from raftlock.gateways.http.fields import check_text, only, show
+from raftlock.gateways.http.fields import check_text, only, show, text_up_to
 from raftlock.gateways.http.locks import caller_of
 from raftlock.gateways.http.problems import bad_field, line
 from raftlock.gateways.http.queries import number, query_of
@@ -76,7 +76,7 @@ def records_page(query: Mapping[str, str]) -> AuditRequest:
     texts = {name: query.get(name) for name in _TEXTS}
     for name, text in texts.items():
         if text is not None:
-            check_text(text, name, _TEXTS[name], f"a string of 1 to {_TEXTS[name]} bytes of UTF-8")
+            check_text(text, name, _TEXTS[name], text_up_to(_TEXTS[name]))
     operation = texts["operation"]
     if operation is not None and operation not in OPERATIONS:
         raise bad_field(

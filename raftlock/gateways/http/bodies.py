@@ -1,111 +1,72 @@
-"""Parses and validates JSON bodies, and the headers of lock requests.
+"""Turns the bodies and headers of lock requests into requests of the local client.
 
-Invalid input raises a `Problem` that names the field and its allowed values.
+`structs` states what each field may be, and this module the rules that span several. Invalid input raises a `Problem`.
 """
 
-import json
-from collections.abc import Mapping
 from typing import Any
 
-from raftlock.gateways.http import fields
-from raftlock.gateways.http.claims import CLAIM_FIELDS, claims_of
+from msgspec import UNSET, Struct
+
+from raftlock.gateways.http import fields, structs
+from raftlock.gateways.http.decoding import convert, fields_of
 from raftlock.gateways.http.fields import show
 from raftlock.gateways.http.problems import Problem, bad_field
 from raftlock.gateways.local.model import (
     AcquireRequest,
+    Claim,
     ForceReleaseRequest,
     Grant,
     MetadataRequest,
 )
 from raftlock_wire import limits
+from raftlock_wire.codec import pack
 
-WAIT_S_DEFAULT = 30
-
-REASON = f"a string of 1 to {limits.REASON_SIZE_MAX} bytes of UTF-8"
-TTL = f"seconds, a number from {limits.TTL_MS_MIN / 1_000} to {limits.TTL_MS_MAX // 1_000}"
-WAIT = f"seconds, a number from 0 to {limits.HTTP_WAIT_S_MAX}"
-TOKEN = fields.up_to(limits.NUMBER_MAX)
 IDEMPOTENCY_KEY = f"1 to {limits.HTTP_IDEMPOTENCY_KEY_SIZE_MAX} printable ASCII characters"
-
-ACQUIRE_FIELDS = (*CLAIM_FIELDS, "claims", "ttl", "clientId", "blocking", "timeout", "metadata")
-GRANT_FIELDS = ("resourceId", "lockToken")
-METADATA_FIELDS = (*GRANT_FIELDS, "metadata", "serial")
-ENDING_FIELDS = ("resourceId", "lockToken", "reason", "now")
 ANSWER_FIELDS = (
     "success", "lockId", "expiresAt", "expiresInMs", "state", "session", "acquiredAt", "principal",
     "clientAddress", "waiters", "ageMs", "elapsedMs", "names", "offer", "holderCount", "totalWeight",
     "smallestLimit", "holders", "queue", "forcings", "cursor", "value",
 )  # fmt: skip
 """Fields that appear only in responses."""
-KNOWN_FIELDS = frozenset((*ACQUIRE_FIELDS, *METADATA_FIELDS, *ENDING_FIELDS, *ANSWER_FIELDS))
+KNOWN_FIELDS = frozenset(ANSWER_FIELDS).union(*map(fields_of, structs.BODIES))
 """Accepted in any body, because clients reuse one record for all requests or send a response back."""
 
 
-def decode(data: bytes) -> dict[str, Any]:
-    """Decode a body, which must be one JSON object without duplicate keys, NaN or Infinity."""
-    try:
-        value = json.loads(data, object_pairs_hook=_unique, parse_constant=_no_constant)
-    except RecursionError:
-        raise bad_field("body", "it is nested too deeply", "one JSON object") from None
-    except ValueError as error:
-        raise bad_field("body", f"invalid JSON: {error}", "one JSON object") from None
-    if type(value) is not dict:
-        raise bad_field("body", f"{show(value)} is not an object", "one JSON object")
-    return value
+def acquire_order(given: dict[str, Any]) -> AcquireRequest:
+    """Read the parsed body of an acquire."""
+    if "timeout" in given and given.get("blocking") is not True:
+        given = {name: value for name, value in given.items() if name != "timeout"}
+    body = _read(given, structs.Acquire)
+    return AcquireRequest(
+        _claims(body),
+        body.client_id,
+        round(body.ttl * 1_000),
+        round(body.timeout * 1_000) if body.blocking else 0,
+        None if body.metadata is UNSET else _metadata(body.metadata),
+    )
 
 
-def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) != len(pairs):
-        raise ValueError("an object has a duplicate key")
-    return found
+def grant(given: dict[str, Any]) -> Grant:
+    """Read the parsed body of a renew, a release or a check."""
+    body = _read(given, structs.Grant)
+    return Grant(body.resource_id, body.lock_token)
 
 
-def _no_constant(name: str) -> Any:
-    raise ValueError(f"{name} is not a JSON number")
+def metadata_change(given: dict[str, Any]) -> MetadataRequest:
+    """Read the parsed body of a change of metadata."""
+    body = _read(given, structs.MetadataChange)
+    held = Grant(body.resource_id, body.lock_token)
+    return MetadataRequest(held, _metadata(body.metadata), body.serial or None)
 
 
-def acquire_order(body: Mapping[str, Any]) -> AcquireRequest:
-    """Read the body of an acquire."""
-    body = _given(body, ACQUIRE_FIELDS)
-    claims = claims_of(body)
-    owner = fields.text(body, "clientId", limits.OWNER_SIZE_MAX, fields.OWNER)
-    ttl_ms = fields.milliseconds(body, "ttl", limits.TTL_MS_MIN, limits.TTL_MS_MAX, TTL)
-    blocking = fields.boolean(body, "blocking")
-    wait_ms = 0
-    if blocking and "timeout" in body:
-        wait_ms = fields.milliseconds(body, "timeout", 0, limits.HTTP_WAIT_S_MAX * 1_000, WAIT)
-    elif blocking:
-        wait_ms = WAIT_S_DEFAULT * 1_000
-    return AcquireRequest(claims, owner, ttl_ms, wait_ms, fields.metadata(body))
-
-
-def grant(body: Mapping[str, Any]) -> Grant:
-    """Read the body of a renew, a release or a check."""
-    body = _given(body, GRANT_FIELDS)
-    token = _token(body)
-    return Grant(fields.resource(body), token)
-
-
-def metadata_change(body: Mapping[str, Any]) -> MetadataRequest:
-    """Read the body of a change of metadata."""
-    body = _given(body, METADATA_FIELDS)
-    held = grant(body)
-    fields.present(body, "metadata", fields.METADATA)
-    serial = fields.whole(body, "serial", limits.NUMBER_MAX) if "serial" in body else None
-    return MetadataRequest(held, fields.metadata(body), serial)
-
-
-def ending(body: Mapping[str, Any]) -> ForceReleaseRequest:
-    """Read the body of a force-release."""
-    body = _given(body, ENDING_FIELDS)
-    if "lockId" in body and "lockToken" not in body:
+def ending(given: dict[str, Any]) -> ForceReleaseRequest:
+    """Read the parsed body of a force-release."""
+    body = _read(given, structs.Ending)
+    if "lockId" in given and body.lock_token is UNSET:
         # The caller means one grant. Ignoring lockId would end whichever grant holds the lock now.
-        raise bad_field("lockToken", "this field is required if you send lockId", TOKEN)
-    token = _token(body) if "lockToken" in body else None
-    resource = fields.resource(body)
-    reason = fields.text(body, "reason", limits.REASON_SIZE_MAX, REASON)
-    return ForceReleaseRequest(resource, token, reason, fields.boolean(body, "now"))
+        problem = "this field is required if you send lockId"
+        raise bad_field("lockToken", problem, fields.up_to(limits.NUMBER_MAX))
+    return ForceReleaseRequest(body.resource_id, body.lock_token or None, body.reason, body.now)
 
 
 def idempotency_key(header: str | None) -> str | None:
@@ -132,12 +93,50 @@ def bearer(header: str | None) -> str | None:
     return token
 
 
-def _given(body: Mapping[str, Any], applicable: tuple[str, ...]) -> dict[str, Any]:
-    """Return the fields that are not null. Refuse a name that the API does not have: it is probably misspelt."""
-    given = fields.without_nulls(body)
-    fields.only([name for name in given if name not in KNOWN_FIELDS], applicable)
-    return given
+def _read[T: Struct](given: dict[str, Any], kind: type[T]) -> T:
+    """Convert a body. Refuse a name that the API does not have: it is probably misspelt."""
+    if not KNOWN_FIELDS.issuperset(given):
+        fields.only([name for name in given if name not in KNOWN_FIELDS], tuple(fields_of(kind)))
+    return convert(given, kind)
 
 
-def _token(body: Mapping[str, Any]) -> int:
-    return fields.whole(body, "lockToken", limits.NUMBER_MAX)
+def _claims(body: structs.Acquire) -> tuple[Claim, ...]:
+    if body.claims is UNSET:
+        return (_claim(body, ""),)
+    beside = (body.resource_id, body.shared, body.limit, body.weight)
+    for name, value in zip(fields_of(structs.Claim), beside, strict=True):
+        if value:
+            raise bad_field(name, "with claims, put it in each claim", "null or absent")
+    found: dict[str, Claim] = {}
+    for position, item in enumerate(body.claims):
+        if item.resource_id in found:
+            problem = f"{show(item.resource_id)} is named twice"
+            raise bad_field(f"claims[{position}].resourceId", problem, structs.CLAIMS)
+        found[item.resource_id] = _claim(item, f"claims[{position}].")
+    return tuple(found.values())
+
+
+def _claim(asked: structs.Acquire | structs.Claim, path: str) -> Claim:
+    if asked.resource_id is UNSET:
+        raise bad_field("resourceId", "this field is required", fields.NAME)
+    if asked.shared and asked.limit:
+        raise bad_field(f"{path}limit", "a shared lock has no limit", "shared or limit, not both")
+    weight, limit = asked.weight or 1, asked.limit or 1
+    if weight > limit:
+        allowed = (
+            f"a whole number from 1 to the limit, {limit}"
+            if asked.limit
+            else "1, unless you send a limit"
+        )
+        raise bad_field(f"{path}weight", f"{weight} is not allowed", allowed)
+    return Claim(asked.resource_id, weight, 0 if asked.shared else limit)
+
+
+def _metadata(metadata: dict[str, str]) -> dict[str, str]:
+    try:
+        size = len(pack(metadata))
+    except UnicodeEncodeError:
+        raise bad_field("metadata", "it contains an unpaired surrogate", structs.METADATA) from None
+    if size > limits.METADATA_SIZE_MAX:
+        raise bad_field("metadata", f"it is {size} bytes long when encoded", structs.METADATA)
+    return metadata

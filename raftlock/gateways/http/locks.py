@@ -6,7 +6,7 @@ from typing import Any, cast
 
 from aiohttp import web
 
-from raftlock.gateways.http import bodies, queries, views
+from raftlock.gateways.http import bodies, decoding, queries, views
 from raftlock.gateways.http.problems import Problem, bad_field, line
 from raftlock.gateways.http.protocol import Protocol
 from raftlock.gateways.local.client import LocalClient
@@ -161,9 +161,9 @@ async def read(request: web.Request) -> dict[str, Any]:
             data = await request.read()
     except TimeoutError:
         raise bad_field(
-            "body", f"it was not received within {HTTP_HEADER_TIMEOUT_S} s", "one JSON object"
+            "body", f"it was not received within {HTTP_HEADER_TIMEOUT_S} s", decoding.OBJECT
         ) from None
-    return bodies.decode(data)
+    return decoding.parse(data)
 
 
 def caller_of(request: web.Request) -> Caller:

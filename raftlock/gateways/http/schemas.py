@@ -1,46 +1,21 @@
-"""The JSON schemas of the API's bodies, for its OpenAPI document."""
+"""The JSON schemas of the API's bodies, for its OpenAPI document. Those of requests are derived from `structs`."""
 
 from typing import Any
 
+import msgspec
+
+from raftlock.gateways.http import structs
 from raftlock.gateways.http.bodies import KNOWN_FIELDS
 from raftlock.gateways.http.problems import KINDS, URN
 from raftlock.gateways.http.watch import CLOSED, GONE
-from raftlock_wire import limits
 from raftlock_wire.messages import GrantState
 from raftlock_wire.watching import Kind
 
-NAME = {
-    "type": "string",
-    "minLength": 1,
-    "maxLength": limits.RESOURCE_SIZE_MAX,
-    "description": f"The lock's name, at most {limits.RESOURCE_SIZE_MAX} bytes of UTF-8.",
-}
-OWNER = {
-    "type": "string",
-    "minLength": 1,
-    "maxLength": limits.OWNER_SIZE_MAX,
-    "description": "The owner: a label that identifies the holder to others. It is not authenticated.",
-}
-TOKEN = {
-    "type": "integer",
-    # Without it, generated clients use 32 bits.
-    "format": "int64",
-    "minimum": 1,
-    "maximum": limits.NUMBER_MAX,
-    "description": "The fencing token. It is larger than every token granted before it.",
-}
-_TTL = {
-    "type": "number",
-    "minimum": limits.TTL_MS_MIN / 1_000,
-    "maximum": limits.TTL_MS_MAX // 1_000,
-    "description": "Lease duration in seconds. The lock expires unless it is renewed within this time.",
-}
-_METADATA = {
-    "type": ["object", "null"],
-    "additionalProperties": {"type": "string"},
-    "maxProperties": limits.METADATA_KEYS_MAX,
-    "description": f"Strings stored with the lock; at most {limits.METADATA_SIZE_MAX} bytes when encoded.",
-}
+_schema = msgspec.json.schema
+NAME, OWNER, TOKEN = _schema(structs.Name), _schema(structs.Owner), _schema(structs.Token)
+_SERIAL = _schema(structs.Serial)
+_METADATA = {**_schema(structs.Metadata), "type": ["object", "null"]}
+_LIMIT = {**_schema(structs.Limit), "type": ["integer", "null"]}
 _MS = {"type": ["integer", "null"], "format": "int64", "minimum": 0}
 _MAYBE_TOKEN = {"type": ["integer", "null"], "format": "int64", "minimum": 1}
 _CURRENT_TOKEN = {
@@ -67,22 +42,35 @@ def _object(properties: dict[str, Any], *, optional: tuple[str, ...] = ()) -> di
     }
 
 
-def _input(properties: dict[str, Any], *, optional: tuple[str, ...]) -> dict[str, Any]:
-    """Describe an object in a request, in which null means absent."""
-    nullable = {
-        name: {**schema, "type": [schema["type"], "null"]} if name in optional else schema
-        for name, schema in properties.items()
-    }
-    return {**_object(nullable, optional=optional), "additionalProperties": {"type": "null"}}
-
-
-def _body(properties: dict[str, Any], *, optional: tuple[str, ...] = ()) -> dict[str, Any]:
+def _body(kind: type[msgspec.Struct]) -> dict[str, Any]:
     """Describe a request body, in which the API's other fields are ignored."""
-    ignored = "|".join(sorted(KNOWN_FIELDS - properties.keys()))
+    (reference,), components = msgspec.json.schema_components([kind], ref_template="{name}")
+    schema = _null_is_absent(reference, components)
+    ignored = "|".join(sorted(KNOWN_FIELDS - schema["properties"].keys()))
     return {
-        **_input(properties, optional=optional),
+        **schema,
         "patternProperties": {f"^({ignored})$": {"description": "Ignored by this endpoint."}},
     }
+
+
+def _null_is_absent(schema: dict[str, Any], components: dict[str, Any]) -> dict[str, Any]:
+    """Return a schema without references, whose objects allow null wherever they allow a member to be absent."""
+    schema = components.get(schema.get("$ref", ""), schema)
+    if "items" in schema:
+        return {**schema, "items": _null_is_absent(schema["items"], components)}
+    if "properties" in schema:
+        properties = {
+            name: _null_is_absent(one if name in schema["required"] else _or_null(one), components)
+            for name, one in schema["properties"].items()
+        }
+        return {**schema, "properties": properties, "additionalProperties": {"type": "null"}}
+    if "additionalProperties" in schema:
+        return {**schema, "additionalProperties": _or_null(schema["additionalProperties"])}
+    return schema
+
+
+def _or_null(schema: dict[str, Any]) -> dict[str, Any]:
+    return {**schema, "type": [schema["type"], "null"]}
 
 
 _COUNT = {"type": "integer", "minimum": 0}
@@ -91,30 +79,10 @@ _ELAPSED = {
     "format": "int64",
     "description": "Milliseconds since acquiredAt, by this node's clock.",
 }
-_SERIAL = {
-    **TOKEN,
-    "description": "The number of a change of metadata, counted from 1 for each grant.",
-}
-_NEW_METADATA = {
-    **_METADATA,
-    "type": "object",
-    "additionalProperties": {"type": ["string", "null"]},
-}
-_AMOUNT = {"type": "integer", "minimum": 1, "maximum": limits.CLAIM_LIMIT_MAX}
-_TERMS: dict[str, Any] = {
-    "shared": {
-        "type": "boolean",
-        "description": "A shared lock, which admits any number of other shared holders. It has no limit.",
-    },
-    "limit": {
-        **_AMOUNT,
-        "description": "A semaphore: the most that all holders may weigh together. 1 is an exclusive lock.",
-    },
-    "weight": {**_AMOUNT, "description": "How much of the limit this holder takes; 1 by default."},
-}
 _SHOWN_TERMS = {
-    **_TERMS,
-    "limit": {**_TERMS["limit"], "type": ["integer", "null"]},
+    "shared": _schema(structs.Shared),
+    "limit": _LIMIT,
+    "weight": _schema(structs.Weight),
     "offer": {
         "type": "boolean",
         "description": "True if the lock was offered to a waiter that has not taken it up.",
@@ -182,8 +150,7 @@ _DESCRIPTION = {
     "holderCount": {**_COUNT, "description": "The holders on all pages."},
     "totalWeight": {**_COUNT, "format": "int64", "description": "What they weigh together."},
     "smallestLimit": {
-        **_AMOUNT,
-        "type": ["integer", "null"],
+        **_LIMIT,
         "description": "The smallest limit that a holder has stated.",
     },
     "waiters": _LOCK["waiters"],
@@ -229,43 +196,8 @@ _RECORD = {
 }
 
 SCHEMAS: dict[str, Any] = {
-    "Acquire": _body(
-        {
-            "resourceId": {
-                **NAME,
-                "description": "The lock's name. Required unless you send claims.",
-            },
-            **_TERMS,
-            "claims": {
-                "type": "array",
-                "items": _input({"resourceId": NAME, **_TERMS}, optional=(*_TERMS,)),
-                "minItems": 1,
-                "maxItems": limits.CLAIMS_MAX,
-                "description": "Distinct names to acquire all or none, under one token and one lease, instead of resourceId.",
-            },
-            "clientId": OWNER,
-            "ttl": _TTL,
-            "blocking": {
-                "type": "boolean",
-                "default": False,
-                "description": "Wait in the queue if the lock is held.",
-            },
-            "timeout": {
-                "type": "number",
-                "minimum": 0,
-                "maximum": limits.HTTP_WAIT_S_MAX,
-                "description": "Seconds to wait; the default is 30. Ignored unless blocking is true.",
-            },
-            "metadata": _NEW_METADATA,
-        },
-        optional=("resourceId", *_TERMS, "claims", "blocking", "timeout", "metadata"),
-    ),
-    "MetadataChange": _body(
-        {"resourceId": NAME, "lockToken": TOKEN, "metadata": _NEW_METADATA, "serial": _SERIAL},
-        optional=("serial",),
-    ),
+    **{kind.__name__: _body(kind) for kind in structs.BODIES},
     "MetadataChanged": _object({"success": {"const": True}, "serial": _SERIAL}),
-    "Grant": _body({"resourceId": NAME, "lockToken": TOKEN}),
     "Granted": _object(
         {
             "success": {"const": True},
@@ -293,27 +225,6 @@ SCHEMAS: dict[str, Any] = {
             "forcing": _FORCING,
         },
         optional=("forcing",),
-    ),
-    "Ending": _body(
-        {
-            "resourceId": NAME,
-            "lockToken": {
-                **TOKEN,
-                "description": "Release the lock only if this token holds it. Without it, a retry could release the next holder's lock. Required if the lock has several holders.",
-            },
-            "reason": {
-                "type": "string",
-                "minLength": 1,
-                "maxLength": limits.REASON_SIZE_MAX,
-                "description": "Why you are doing this; recorded in the audit log.",
-            },
-            "now": {
-                "type": "boolean",
-                "default": False,
-                "description": "Free the lock immediately, even though its holder may still be working. By default, renewals are refused and the lock is freed when its lease expires.",
-            },
-        },
-        optional=("lockToken", "now"),
     ),
     "Ended": _object(
         {

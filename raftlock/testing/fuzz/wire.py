@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from raftlock.gateways.http import bodies, queries
+from raftlock.gateways.http import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.local.acquire import acquire_fields
 from raftlock.locks import VERSIONS, LockTable, listing
@@ -314,7 +314,7 @@ def _first(data: bytes) -> handshake.FirstFrame:
 
 
 def _http(data: bytes) -> Any:
-    body = bodies.decode(data)
+    body = decoding.parse(data)
     if "serial" in body:
         return bodies.metadata_change(body)
     if "lockToken" in body:

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftlock.gateways.http import bodies, queries
+from raftlock.gateways.http import bodies, decoding, queries
 from raftlock.gateways.http.locks import answer
 from raftlock.gateways.http.problems import Problem, bad_field
 from raftlock.gateways.http.schemas import SCHEMAS
@@ -110,7 +110,7 @@ def test_null_is_absent_and_what_does_not_apply_is_ignored(
     read = {"Acquire": bodies.acquire_order, "Grant": bodies.grant, "Ending": bodies.ending}[schema]
     body = {**ACQUIRE, **more}
 
-    assert read(body) == meant
+    assert read(decoding.parse(json.dumps(body).encode())) == meant
     jsonschema.validate(body, SCHEMAS[schema])
 
 
@@ -159,7 +159,7 @@ def test_whatever_is_let_in_the_core_takes(extra: dict[str, Any]) -> None:
 def test_a_body_is_one_json_object(data: bytes) -> None:
     """Anything else is refused as the body's fault: no duplicate keys, no NaN, no endless nesting."""
     with pytest.raises(Problem) as refused:
-        bodies.decode(data)
+        decoding.parse(data)
 
     assert refused.value.extra["field"] == "body"
 
@@ -168,7 +168,7 @@ def test_a_body_is_one_json_object(data: bytes) -> None:
 def test_decoding_never_fails_otherwise(value: Any) -> None:
     """Whatever Python calls JSON decodes to an object or is a Problem."""
     try:
-        decoded = bodies.decode(json.dumps(value).encode("utf-8", "surrogatepass"))
+        decoded = decoding.parse(json.dumps(value).encode("utf-8", "surrogatepass"))
     except Problem:
         return
     assert type(decoded) is dict

@@ -5,7 +5,7 @@ import json
 import jsonschema
 import pytest
 
-from raftlock.gateways.http import bodies, queries
+from raftlock.gateways.http import bodies, decoding, queries
 from raftlock.gateways.http.problems import Problem
 from raftlock.gateways.http.schemas import SCHEMAS
 from raftlock.gateways.local.model import Claim, WatchRequest
@@ -39,7 +39,9 @@ def refusal(read, *given):
     ],
 )
 def test_claims_are_read_as_the_document_allows(body, claims):
-    assert bodies.acquire_order(TERMS | body).claims == tuple(Claim(*one) for one in claims)
+    parsed = decoding.parse(json.dumps(TERMS | body).encode())
+
+    assert bodies.acquire_order(parsed).claims == tuple(Claim(*one) for one in claims)
     jsonschema.validate(TERMS | body, SCHEMAS["Acquire"])
 
 
@@ -56,7 +58,7 @@ def test_claims_are_read_as_the_document_allows(body, claims):
         ({"claims": [{**A, "limit": 2, "weight": 3}]}, "claims[0].weight", "1 to the limit, 2"),
         ({**A, "claims": [A]}, "resourceId", "absent"),
         ({"shared": True, "claims": [A]}, "shared", "absent"),
-        ({"limit": 0, "claims": [A]}, "limit", "absent"),
+        ({"limit": 2, "claims": [A]}, "limit", "absent"),
         ({**A, "shared": 1}, "shared", "true or false"),
         ({**A, "shared": True, "limit": 2}, "limit", "not both"),
         ({**A, "shared": True, "weight": 2}, "weight", "send a limit"),
