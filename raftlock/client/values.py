@@ -16,7 +16,7 @@ class LockInfo:
     resource: str
     """The lock's name."""
     state: GrantState
-    """`HELD`, `OFFERED` (to a waiter), `ENDING` (force-released and expiring) or `WAITING`."""
+    """`HELD`, `OFFERED` (and maybe in use), `ENDING` (force-released and expiring) or `WAITING`."""
     token: int
     """The fencing token, or 0 for a waiter."""
     rev: int
