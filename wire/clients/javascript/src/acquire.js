@@ -37,8 +37,14 @@ import {
  * @property {number} wait
  * @property {Record<string, string> | null} metadata
  * @property {[string, number][]} holding the grants that the caller keeps while it waits (rule P6)
+ * @property {boolean} entersOnOffer the caller need not wait until an offer is taken up (rule P8)
  *
- * @typedef {{token: number, rev: number, deadline: number, renewNow: boolean}} Grant
+ * @typedef {object} Grant
+ * @property {number} token
+ * @property {number} rev
+ * @property {number} deadline its own; Infinity if only its session ends it
+ * @property {boolean} [renewNow]
+ * @property {boolean} [offer] it is yet to be taken up
  *
  * @typedef {{grant: Grant} | {refused: Error} | {cancel: Error} | {expired: true}} Outcome
  * `refused`: it ended, and nothing is left. `cancel`: it must be cancelled before the error is
@@ -162,7 +168,7 @@ export class Acquire {
           break;
         }
         case Status.OFFERED:
-          return this.#takeUp(answer.token, pauses);
+          return this.#onOffer(answer) ?? this.#takeUp(answer.token, pauses);
         case Status.QUEUED: {
           const woken = await this.#queued();
           if (woken === STOPPED) return { cancel: this.#reason("timeout") };
@@ -170,7 +176,7 @@ export class Acquire {
           if (woken.code === Event.TIMEOUT)
             return { refused: new NotAcquired(this.label, { reason: "timeout" }) };
           if (woken.code === Event.DEADLOCK) return this.#deadlocked(woken.cycle);
-          return this.#takeUp(woken.token, pauses);
+          return this.#onOffer(woken) ?? this.#takeUp(woken.token, pauses);
         }
         default:
           return this.#ended(answer);
@@ -282,11 +288,31 @@ export class Acquire {
 
   /** @param {number} token @param {number} rev @returns {Outcome} */
   #inSession(token, rev) {
-    return { grant: { token, rev, deadline: this.session.alive, renewNow: false } };
+    return { grant: { token, rev, deadline: Number.POSITIVE_INFINITY } };
   }
 
   /**
-   * Rule L10: nobody holds an offer until a RENEW of it is answered.
+   * Rule P8: use an offer as a short lease, if at least half of it is left.
+   *
+   * It counts from the first attempt, which no leader can have applied before it was sent. Counting
+   * from its arrival would make two holders: a delayed offer may have passed on already.
+   *
+   * @param {Record<string, any>} offered the answer or the event @returns {Outcome | undefined}
+   */
+  #onOffer({ token, rev, count }) {
+    const { session, wish } = this;
+    if (!wish.entersOnOffer) return undefined;
+    // Rule L9: a later event, which found no lease to tell, may have ended it.
+    if (wish.ttl === 0 && count < session.hi) return undefined;
+    const span = Math.min(wish.ttl || session.ttl, Limits.OFFER_MS_MAX);
+    const deadline = this.first + span - margin(span);
+    const end = wish.ttl === 0 ? Math.min(deadline, session.alive) : deadline;
+    if (end - this.clock.now() < span / 2) return undefined;
+    return { grant: { token, rev, deadline, offer: true } };
+  }
+
+  /**
+   * Rule L10: take up an offer with a RENEW, and wait for the answer.
    *
    * @param {number} token
    * @param {Backoff} pauses
@@ -306,7 +332,7 @@ export class Acquire {
       const deadline = sent + ttl - margin(ttl);
       // An answer that took longer than the lease makes no lock: it would be lost at once.
       if (ttl > 0 && this.clock.now() < deadline)
-        return { grant: { token, rev: item.rev, deadline, renewNow: false } };
+        return { grant: { token, rev: item.rev, deadline } };
       if (ttl === 0 && item.item_count >= this.session.hi) return this.#inSession(token, item.rev);
       await this.clock.sleep(pauses.next(), this.stopping.signal);
     }

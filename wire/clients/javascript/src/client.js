@@ -211,7 +211,7 @@ export class Client {
     checkOptions(options, ACQUIRE_OPTIONS, "acquire");
     const wanted = wantedOf(names, options);
     const blocks = mayBeNested(this, wanted) ? await enclosing(this) : [];
-    return new Lock(await this.holder.acquire(wanted, blocks), this);
+    return new Lock(await this.holder.acquire(wanted, blocks, false), this);
   }
 
   /**
@@ -234,7 +234,13 @@ export class Client {
   /**
    * Acquire a lock, call `work`, and release the lock. `work` must stop when `lock.signal` aborts,
    * because someone else may hold the lock from then on. The acquires that `work` awaits take
-   * part in deadlock detection, and can be `reentrant`. Throws what `acquire` throws, and also:
+   * part in deadlock detection, and can be `reentrant`.
+   *
+   * After a short wait, `work` starts before the cluster has confirmed the handover. Until it has,
+   * the lease is at most 2 seconds long, and other clients' checks of the token fail. Await
+   * `lock.check()` first if that matters, or if `work` blocks the event loop.
+   *
+   * Throws what `acquire` throws, and also:
    *
    * @template T
    * @param {Names} names
@@ -256,7 +262,7 @@ export class Client {
       const wait = Math.max(Math.round(wanted.wait - entered.waited), 0);
       return await this.withLock(names, { ...options, wait }, work);
     }
-    const lock = new Lock(await this.holder.acquire(wanted, blocks), this);
+    const lock = new Lock(await this.holder.acquire(wanted, blocks, true), this);
     let result;
     try {
       result = await new Block(lock).run(work);
@@ -305,6 +311,8 @@ export class Client {
    * @returns {Promise<boolean>}
    */
   async check(name, token) {
+    const own = this.holder.leases.get(tokenOf(token));
+    if (own?.offer) await this.holder.renewer.takenUp(own);
     return (await ask(this, Op.CHECK, [name, tokenOf(token)])).status === Status.OK;
   }
 

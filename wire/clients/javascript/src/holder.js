@@ -37,12 +37,14 @@ export class Holder {
    *
    * @param {Wanted} wanted
    * @param {Block[]} blocks those that enclose the caller
+   * @param {boolean} forBlock a block may begin on an offer (rule P8), unless it has a minimum hold
    * @returns {Promise<Lease>}
    */
-  async acquire(wanted, blocks) {
+  async acquire(wanted, blocks, forBlock) {
     const { claims, metadata, signal } = wanted;
     const { owner, timeout } = this.client;
     const ttl = Math.max(wanted.ttl, wanted.minHold);
+    const entersOnOffer = forBlock && wanted.minHold === 0;
     if (this.client.closed) throw new ClientClosed("the client is closed");
     signal?.throwIfAborted();
     const waitUntil = this.clock.now() + wanted.wait;
@@ -58,7 +60,7 @@ export class Holder {
       const left = Math.max(Math.round(waitUntil - this.clock.now()), 0);
       const wait = Math.min(left, Limits.WAIT_MS_MAX);
       const holding = wait > 0 ? holdingOf(kept) : [];
-      const wish = { claims, owner, ttl, wait, metadata, holding };
+      const wish = { claims, owner, ttl, wait, metadata, holding, entersOnOffer };
       const acquire = new Acquire(this.cluster, session, wish, limit);
       try {
         return await this.#run(acquire, wanted);
@@ -137,7 +139,8 @@ export class Holder {
   }
 
   /** @param {Wanted} wanted @param {Acquire} acquire @param {import("./acquire.js").Grant} grant */
-  #hold({ claims, ttl, minHold }, { session, wish }, { token, rev, deadline, renewNow }) {
+  #hold({ claims, ttl, minHold }, { session, wish }, grant) {
+    const { token, rev, deadline, renewNow = false, offer = false } = grant;
     const holdUntil = this.clock.now() + minHold;
     const lease = new Lease({
       clock: this.clock,
@@ -147,6 +150,7 @@ export class Holder {
       ttl: wish.ttl,
       session,
       deadline,
+      offer,
       onEnd: (ended) => {
         this.leases.delete(token);
         this.renewer.remove(ended);
@@ -154,7 +158,8 @@ export class Holder {
       tell: (ended) => this.#releaseAfter(ended, holdUntil),
     });
     this.leases.set(token, lease);
-    if (minHold > ttl) {
+    if (offer) this.renewer.addOffer(lease);
+    else if (minHold > ttl) {
       bringDown(this.cluster, lease, ttl, holdUntil).then(
         (renews) => renews && this.renewer.add(lease, false),
       );

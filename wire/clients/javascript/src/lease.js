@@ -19,11 +19,12 @@ export class Lease {
    * @param {number} grant.rev
    * @param {number} grant.ttl 0: it lives in `session`
    * @param {import("./session.js").Session} grant.session
-   * @param {number} grant.deadline of its own; of no account if it lives in the session
+   * @param {number} grant.deadline of its own; Infinity if only the session ends it
+   * @param {boolean} grant.offer it lasts only until `deadline` unless it is taken up (rule P8)
    * @param {(lease: Lease) => void} grant.onEnd
    * @param {(lease: Lease) => Promise<number | undefined>} grant.tell sends RELEASE; the status that answered it, or undefined: none did
    */
-  constructor({ clock, claims, token, rev, ttl, session, deadline, onEnd, tell }) {
+  constructor({ clock, claims, token, rev, ttl, session, deadline, offer, onEnd, tell }) {
     this.clock = clock;
     this.claims = claims;
     /** Any name identifies a grant (rule P3). */
@@ -36,6 +37,9 @@ export class Lease {
     /** @type {LeaseState} */
     this.state = "held";
     this.frozen = false;
+    this.offer = offer;
+    /** Resolves when the offer is taken up, or never will be. @type {PromiseWithResolvers<void> | undefined} */
+    this.takeUp = offer ? Promise.withResolvers() : undefined;
     /** @type {import("./errors.js").Forcing | undefined} */
     this.forcing = undefined;
     this.ending = new AbortController();
@@ -47,12 +51,12 @@ export class Lease {
     /** What `release` returns. @type {Promise<number | undefined> | undefined} */
     this.released = undefined;
     this.cancelWatch = () => {};
-    if (this.session) this.session.leases.set(token, this);
-    else this.#watch();
+    this.session?.leases.set(token, this);
+    this.#watch();
   }
 
   get deadline() {
-    return this.session ? this.session.alive : this.ownDeadline;
+    return this.session ? Math.min(this.session.alive, this.ownDeadline) : this.ownDeadline;
   }
 
   /** Whether it may be believed in now. The clock decides, not a timer that may come late. */
@@ -76,8 +80,12 @@ export class Lease {
         this.rev = item.rev;
         // The ttl is the lease's of now: somebody may have changed it.
         if (item.ttl_ms > 0) this.ttl = item.ttl_ms;
-        if (!this.frozen)
-          this.ownDeadline = Math.max(this.ownDeadline, sent + this.ttl - margin(this.ttl));
+        if (this.frozen) return true;
+        this.ownDeadline = this.session
+          ? Number.POSITIVE_INFINITY
+          : Math.max(this.ownDeadline, sent + this.ttl - margin(this.ttl));
+        this.offer = false;
+        this.takeUp?.resolve();
         return true;
       case Status.ENDING:
         this.freeze(item.forcing);
@@ -100,11 +108,13 @@ export class Lease {
     if (this.frozen || !this.held) return;
     this.ownDeadline = this.deadline;
     this.frozen = true;
-    if (this.session) {
+    this.takeUp?.resolve();
+    // The cluster does not cut an offer from its session, so that still ends it.
+    if (this.session && !this.offer) {
       this.session.leases.delete(this.token);
       this.session = null;
-      this.#watch();
     }
+    this.#watch();
   }
 
   /**
@@ -141,6 +151,7 @@ export class Lease {
     if (this.state !== "held") return;
     this.state = state;
     this.cancelWatch();
+    this.takeUp?.resolve();
     this.session?.leases.delete(this.token);
     this.ending.abort(new LockLost(this.name, this.token, why, this.forcing));
     this.onEnd(this);
@@ -149,11 +160,12 @@ export class Lease {
   /** Rule L8: count on no more than a shorter TTL from the moment it is sent. @param {number} ttl */
   shorten(ttl) {
     this.ownDeadline = Math.min(this.ownDeadline, this.clock.now() + ttl - margin(ttl));
-    this.cancelWatch();
     this.#watch();
   }
 
   #watch() {
+    this.cancelWatch();
+    if (this.ownDeadline === Number.POSITIVE_INFINITY) return;
     const left = Math.max(this.ownDeadline - this.clock.now(), 0);
     this.cancelWatch = this.clock.after(left, () => {
       if (this.held) this.#watch();

@@ -1,9 +1,12 @@
-/** Renews leases with a ttl of their own, every ttl/3, many in one RENEW. */
+/** Takes up offers, and renews leases with a ttl of their own every ttl/3, many in one RENEW. */
 
 import { Backoff, renewalAt } from "./clock.js";
 import { Limits, Op } from "./protocol.js";
 
 /** @typedef {import("./lease.js").Lease} Lease */
+
+/** How long an offer that is in use waits for its take-up. A shorter block saves that commit. */
+const TAKE_UP_MS = 10;
 
 export class Renewer {
   /** @param {import("./cluster.js").Cluster} cluster */
@@ -16,6 +19,9 @@ export class Renewer {
     this.pauses = new WeakMap();
     this.planned = Number.POSITIVE_INFINITY;
     this.cancelTimer = () => {};
+    /** Offers before their first RENEW. Their timer does not have to scan `due`. @type {Set<Lease>} */
+    this.offers = new Set();
+    this.cancelTakeUp = () => {};
   }
 
   /** @param {Lease} lease @param {boolean} atOnce */
@@ -23,8 +29,22 @@ export class Renewer {
     this.#plan(lease, atOnce ? this.clock.now() : renewalAt(lease.deadline, lease.ttl));
   }
 
+  /** Take up an offer soon (rule P8), and renew it from then on. @param {Lease} lease */
+  addOffer(lease) {
+    if (this.offers.size === 0)
+      this.cancelTakeUp = this.clock.after(TAKE_UP_MS, () => this.#takeUp());
+    this.offers.add(lease);
+  }
+
+  /** Take up an offer now. Resolves when that is done, or never will be. @param {Lease} lease */
+  async takenUp(lease) {
+    if (this.offers.has(lease)) this.#takeUp();
+    await lease.takeUp?.promise;
+  }
+
   /** @param {Lease} lease */
   remove(lease) {
+    if (this.offers.delete(lease) && this.offers.size === 0) this.cancelTakeUp();
     this.due.delete(lease);
     if (this.due.size === 0) this.#arm(Number.POSITIVE_INFINITY);
   }
@@ -58,6 +78,18 @@ export class Renewer {
     }
     for (const lease of batch) this.due.set(lease, Number.POSITIVE_INFINITY);
     this.#arm(next);
+    this.#renewAll(batch);
+  }
+
+  #takeUp() {
+    const batch = [...this.offers].filter((lease) => lease.held && !lease.frozen);
+    this.offers.clear();
+    this.cancelTakeUp();
+    this.#renewAll(batch);
+  }
+
+  /** @param {Lease[]} batch */
+  #renewAll(batch) {
     while (batch.length > 0) this.#renew(batch.splice(0, Limits.RENEW_ITEMS_MAX));
   }
 
@@ -78,11 +110,14 @@ export class Renewer {
   /** @param {Lease} lease @param {number} sent */
   #settled(lease, sent) {
     this.pauses.delete(lease);
-    this.#plan(lease, sent + lease.ttl / 3);
+    if (lease.session) this.remove(lease);
+    else this.#plan(lease, sent + lease.ttl / 3);
   }
 
   /** @param {Lease} lease @param {number} least */
   #soon(lease, least) {
+    // An offer has too little time left to back off.
+    if (lease.offer) this.pauses.delete(lease);
     const pauses = this.pauses.getOrInsertComputed(lease, () => new Backoff(this.cluster.random));
     this.#plan(lease, this.clock.now() + Math.max(pauses.next(), least));
   }

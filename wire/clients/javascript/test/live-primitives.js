@@ -163,3 +163,30 @@ live(
     assert.deepEqual([error instanceof LockLost, error.forcing.reason], [true, "maintenance"]);
   },
 );
+
+for (const ttl of [10_000, 0]) {
+  live(`a block begins on an offer, and takes it up; ttl ${ttl}`, async ({ a, b, c, x }) => {
+    const work = async (lock) => {
+      const onOffer = lock.remaining < 2_000;
+      const refused = await c.tryAcquire(x);
+      while (lock.held && lock.remaining < 2_000) await sleep(5);
+      return { onOffer, refused, checked: await c.check(x, lock.token) };
+    };
+    let seen;
+    // On a busy machine a handover can take so long that the offer is renewed first, or expires.
+    for (let round = 0; round < 20 && !seen?.onOffer; round += 1) {
+      const first = await a.acquire(x);
+      const block = b.withLock(x, { ttl, ...WAIT }, work).catch((error) => {
+        if (!(error instanceof LockLost)) throw error;
+      });
+      await queued(a, x, 1);
+      await first.release();
+      seen = await block;
+    }
+
+    assert.deepEqual(
+      [seen, await c.get(x)],
+      [{ onOffer: true, refused: null, checked: true }, null],
+    );
+  });
+}

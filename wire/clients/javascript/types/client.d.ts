@@ -238,7 +238,13 @@ export declare class Client {
     /**
      * Acquire a lock, call `work`, and release the lock. `work` must stop when `lock.signal` aborts,
      * because someone else may hold the lock from then on. The acquires that `work` awaits take
-     * part in deadlock detection, and can be `reentrant`. Throws what `acquire` throws, and also:
+     * part in deadlock detection, and can be `reentrant`.
+     *
+     * After a short wait, `work` starts before the cluster has confirmed the handover. Until it has,
+     * the lease is at most 2 seconds long, and other clients' checks of the token fail. Await
+     * `lock.check()` first if that matters, or if `work` blocks the event loop.
+     *
+     * Throws what `acquire` throws, and also:
      *
      * @template T
      * @param {Names} names
