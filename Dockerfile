@@ -3,7 +3,6 @@
 #   docker build -t raftlock .
 #   docker run --rm raftlock --version
 #   docker build --build-arg EXTRAS=audit -t raftlock .            # can ship the audit log to S3
-#   docker build --build-arg BUILD=compiled -t raftlock .          # compiled with mypyc
 #
 # The server listens on all interfaces, so it needs authentication (docs/security.md) or RAFTLOCK_INSECURE=true.
 # To run a cluster, see docs/operations.md#containers.
@@ -24,22 +23,10 @@ print(*p['dependencies'], *(need for need in extras if not need.startswith('raft
  && python -m venv /opt/build \
  && /opt/build/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \
       --constraint requirements.lock hatchling
-# plain or compiled. The C compiler does not end up in the final image.
-ARG BUILD=plain
-RUN case "$BUILD" in \
-      plain) ;; \
-      compiled) \
-        apt-get update -qq && apt-get install -y -qq --no-install-recommends gcc libc6-dev >/dev/null \
-        && /opt/build/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \
-             --constraint requirements.lock msgspec mypy setuptools ;; \
-      *) echo "BUILD is '$BUILD'; it must be plain or compiled" >&2; exit 1 ;; \
-    esac
 COPY README.md LICENSE ./
-COPY deploy/compiled_hook.py deploy/
 COPY wire wire
 COPY raftlock raftlock
-RUN if [ "$BUILD" = compiled ]; then export HATCH_BUILD_HOOK_ENABLE_CUSTOM=true; fi \
- && /opt/build/bin/pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir /dist . \
+RUN /opt/build/bin/pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir /dist . \
  && pip --python /opt/raftlock/bin/python install --quiet --no-cache-dir --disable-pip-version-check --no-deps \
       /dist/*.whl
 

@@ -9,7 +9,7 @@ RUN_STAMP := $(VENV)/.set-up-to-run
 SHIP_STAMP := $(VENV)/.set-up-to-ship
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled compiled-test compiled-proof compiled-bench cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs image docker-cluster docker-test compose-test clean
+.PHONY: help setup cluster test test-slow test-all test-oldest sim chaos abuse lint bench etcd go setup-etcd-clients etcd-clients etcd-go etcd-patroni etcd-table docs image docker-cluster docker-test compose-test clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-19s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -43,37 +43,6 @@ $(STAMP): $(RUN_STAMP)
 $(SHIP_STAMP): $(RUN_STAMP)
 	@$(PIP) --no-build-isolation --editable '.[audit]'
 	@touch $@
-
-# The compiled build has a venv of its own: nothing else here ever sees it (docs/operations.md#the-compiled-build).
-COMPILED := .venv-compiled
-COMPILED_STAMP := $(COMPILED)/.set-up
-COMPILED_PIP = $(COMPILED)/bin/python -m pip install --quiet --disable-pip-version-check --constraint requirements.lock
-# Tests and benches come from here, raftlock from the venv: the folder must not be searched first.
-COMPILED_RUN = PYTHONPATH= PYTHONSAFEPATH=1 $(COMPILED)/bin/python
-COMPILED_SUITES := tests/unit/replica tests/unit/server tests/unit/gateways tests/unit/wire tests/unit/locks tests/unit/raft tests/paper \
-	tests/model tests/contract tests/unit/telemetry tests/unit/deploy/test_compiled_hook.py tests/e2e
-
-$(COMPILED_STAMP): pyproject.toml requirements.lock deploy/compiled_hook.py $(shell find raftlock wire -name '*.py')
-	@$(call make_venv,$(COMPILED),some minutes)
-	@$(COMPILED_PIP) hatchling msgspec mypy setuptools
-	@HATCH_BUILD_HOOK_ENABLE_CUSTOM=true $(COMPILED_PIP) --no-build-isolation --force-reinstall --no-deps .
-	@$(COMPILED_PIP) --requirement requirements.lock
-	@pwd > "$$($(COMPILED)/bin/python -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/tests-of-raftlock.pth"
-	@touch $@
-
-compiled: $(COMPILED_STAMP) ## Make .venv-compiled, with Raft and the replica compiled by mypyc (needs a C compiler)
-	@$(COMPILED_RUN) -c 'from raftlock.replica import replica; print("compiled:", replica.__file__)'
-
-compiled-test: $(COMPILED_STAMP) ## Run the tests of the compiled modules against the compiled build
-	@$(COMPILED_RUN) -m pytest --import-mode=append --quiet --numprocesses 3 --dist loadgroup $(COMPILED_SUITES)
-
-compiled-proof: $(COMPILED_STAMP) ## Run seeds (SEEDS=0-199), planted bugs and chaos against the compiled build
-	@$(COMPILED_RUN) -m raftlock.testing.sim --seeds $(or $(SEEDS),0-199) --profile everything --jobs 2
-	@$(COMPILED_RUN) -m raftlock.testing.mutants --jobs 2
-	@$(COMPILED)/bin/python jepsen-style
-
-compiled-bench: $(STAMP) $(COMPILED_STAMP) ## Measure the compiled build beside the plain one (WORKLOAD=closed_1)
-	@$(BIN)/python -m bench against --compiled --workload $(or $(WORKLOAD),closed_1)
 
 cluster: $(if $(AUDIT_S3),$(SHIP_STAMP),$(RUN_STAMP)) ## Run three nodes on loopback until Ctrl-C; data in .raftlock/ (AUDIT_S3=s3://BUCKET/PREFIX ships the audit)
 	@exec $(BIN)/raftlock dev --nodes 3 --data .raftlock --base-port 7401 $(if $(AUDIT_S3),--audit-s3 '$(AUDIT_S3)')
@@ -161,7 +130,7 @@ docs: $(STAMP) ## Build the documentation as a site, into .site/
 
 DEPLOY = $(PYTHON) -m deploy.$(1)
 
-image: ## Build the container image (CONTAINER_ENGINE=docker|podman|..., IMAGE_EXTRAS=audit, IMAGE_BUILD=compiled)
+image: ## Build the container image (CONTAINER_ENGINE=docker|podman|..., IMAGE_EXTRAS=audit)
 	@exec $(call DEPLOY,image)
 
 docker-cluster: ## Run three nodes in containers until Ctrl-C
@@ -174,4 +143,4 @@ compose-test: ## Test compose.yaml: up, use, down and up again
 	@exec $(call DEPLOY,compose_test)
 
 clean: ## Remove .venv, caches and the cluster's data
-	rm -rf $(VENV) $(COMPILED) .raftlock .raftlock-* .site .pytest_cache .mypy_cache .ruff_cache .hypothesis .coverage* dist
+	rm -rf $(VENV) .raftlock .raftlock-* .site .pytest_cache .mypy_cache .ruff_cache .hypothesis .coverage* dist

@@ -78,13 +78,13 @@ class Engine:
     def build(self, tag: str) -> None:
         """Build the image. Health checks are Docker's, so podman must be told to keep them."""
         is_podman = "podman" in self.call("--version").stdout.lower()
-        chosen = {name: os.environ.get(f"IMAGE_{name}") for name in ("EXTRAS", "BUILD")}
+        extras = os.environ.get("IMAGE_EXTRAS")
         # Not by an ARG: what changes at each commit would build all below it anew.
         labels = {"version": _version(), "revision": _revision()}
         self.call(
             "build",
             *(["--format=docker"] if is_podman else []),
-            *(f"--build-arg={name}={value}" for name, value in chosen.items() if value),
+            *([f"--build-arg=EXTRAS={extras}"] if extras else []),
             *(f"--label=org.opencontainers.image.{name}={value}" for name, value in labels.items()),
             f"--tag={tag}",
             ".",

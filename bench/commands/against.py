@@ -2,7 +2,6 @@
 
   against main~3                    the baseline runs that commit's server
   against --env RAFTLOCK_AUDIT=off  the baseline runs with another setting
-  against --compiled                the compiled build against the plain one
   against                           two equal clusters, which shows the noise
 
 Both clusters run at once, and this tree's load generator alternates between them in short slices.
@@ -18,8 +17,6 @@ import argparse
 import contextlib
 import os
 import subprocess
-import sys
-import sysconfig
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
@@ -32,7 +29,6 @@ from bench.report.results import write
 from bench.report.table import table
 
 ROOT = Path(__file__).parents[2]
-COMPILED_VENV = ROOT / ".venv-compiled"
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -40,7 +36,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("commit", type=commit_of, nargs="?", metavar="COMMIT", help="the baseline's source")
     add("--python", help="the baseline's interpreter: another venv's bin/python")
     add("--env", action="append", metavar="NAME=VALUE", help="a variable for the baseline's nodes")
-    add("--compiled", action="store_true", help="measure the build of `make compiled`")
     add("--workload", choices=paired.ALL, default="pipelined", help="see above")
     add("--rate", type=positive, help="op/s of an open loop, instead of a closed one")
     add("--restart", action="store_true", help="at the end, time a killed follower's recovery")
@@ -71,7 +66,6 @@ def run(options: argparse.Namespace) -> int:
 @contextlib.contextmanager
 def sides_of(options: argparse.Namespace) -> Iterator[paired.Sides]:
     """Yield the environments of the candidate and the baseline, by their labels."""
-    candidate = {"compiled": compiled_build()} if options.compiled else {"here": importing(ROOT)}
     label, variables = [options.commit or "baseline"], {}
     for setting in options.env or ():
         name, equals, value = setting.partition("=")
@@ -85,19 +79,7 @@ def sides_of(options: argparse.Namespace) -> Iterator[paired.Sides]:
         options.python = version_of(options.python)
         label.append(f"on {options.python}")
     with source_of(options.commit) if options.commit else contextlib.nullcontext(ROOT) as source:
-        yield {**candidate, " ".join(label): importing(source) | variables}
-
-
-def compiled_build() -> dict[str, str]:
-    """Return the environment that selects the compiled build. Raise UsageError if there is none."""
-    site = sysconfig.get_path("platlib", "venv", {"platbase": str(COMPILED_VENV)})
-    variables = importing(Path(site))
-    # Without it the nodes would silently fall back to the source, and both sides be the same.
-    ask = "from raftlock.server.runtime.build import build_name; print(build_name())"
-    build = subprocess.check_output([sys.executable, "-c", ask], env=os.environ | variables)
-    if build.strip() != b"compiled":
-        raise UsageError(f"{COMPILED_VENV} has no compiled build: run `make compiled`")
-    return variables
+        yield {"here": importing(ROOT), " ".join(label): importing(source) | variables}
 
 
 def commit_of(text: str) -> str:

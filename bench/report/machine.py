@@ -13,8 +13,6 @@ from typing import Any
 
 import msgpack
 
-from raftlock.server.runtime.build import build_name
-
 
 def yardstick_ms(repeat: int = 15) -> float:
     """Time a fixed piece of Python. Rates from two runs are comparable only if this is similar."""
@@ -44,14 +42,13 @@ _AT_START = cpu_ticks(_STAT.read_text())
 
 
 def machine() -> dict[str, Any]:
-    """Describe the hardware, and the versions and build of this process."""
+    """Describe the hardware, and the versions of this process."""
     model = re.search(r"model name.*: (.*)", Path("/proc/cpuinfo").read_text())
     return {
         "cpu": model[1] if model else "unknown",
         "cores": os.cpu_count(),
         "kernel": platform.release(),
         "python": platform.python_version(),
-        "build": build_name(),
         "uvloop": version("uvloop"),
         "msgpack": ".".join(map(str, msgpack.version)),
         "load_average": round(os.getloadavg()[0], 2),
@@ -78,5 +75,5 @@ def machine_line(setup: str = "3 nodes, fsync on, load generator on the same mac
     return (
         f"{setup}; {about['cores']} cores ({about['cpu']}), load average {about['load_average']}, "
         f"CPU yardstick {about['yardstick_ms']} ms, steal {about['steal']:.0%}; "
-        f"Python {about['python']}, {about['build']} build"
+        f"Python {about['python']}"
     )

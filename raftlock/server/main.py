@@ -16,7 +16,6 @@ from raftlock.server.config.load import ServerConfig
 from raftlock.server.config.variables import unread
 from raftlock.server.data_dir import DataDir, halt, open_store, replace_advice
 from raftlock.server.node import Node
-from raftlock.server.runtime.build import build_name
 from raftlock.server.runtime.rlimit import raise_file_limit
 from raftlock.storage import Damaged, OsDisk, StorageError
 from raftlock.telemetry import logs
@@ -33,7 +32,7 @@ SWITCH_INTERVAL_S = 0.0005
 def serve(config: ServerConfig) -> None:
     """Run a node until SIGTERM, SIGINT or SIGHUP. Raise StorageError or OSError when it cannot start or the disk fails."""
     logs.configure(level=config.log_level, log_format=config.log_format, node_id=config.node_id)
-    logs.event(log, "starting", data_dir=config.data_dir, pid=os.getpid(), build=build_name())
+    logs.event(log, "starting", data_dir=config.data_dir, pid=os.getpid())
     for name, near in unread(os.environ):
         logs.event(
             log, "variable_unread", level=logging.WARNING, variable=name, nearest=near or "none"

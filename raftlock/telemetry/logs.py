@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import TextIO
 
 EVENTS = {
-    "starting": "The node is opening its data directory. `build` is plain or compiled.",
+    "starting": "The node is opening its data directory.",
     "variable_unread": "An unknown `RAFTLOCK_` variable is set. `nearest` suggests the intended name.",
     "listening": "The node accepts connections.",
     "insecure": "`insecure` is set: these `ports` accept unauthenticated connections.",

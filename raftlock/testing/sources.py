@@ -7,8 +7,6 @@ them.
 import ast
 import hashlib
 from collections.abc import Iterator
-from importlib.machinery import ExtensionFileLoader
-from importlib.util import find_spec
 from pathlib import Path
 
 import raftlock
@@ -59,18 +57,9 @@ def _imports(source: bytes) -> Iterator[str]:
             yield from (f"{node.module}.{alias.name}" for alias in node.names)
 
 
-def is_compiled(module: str) -> bool:
-    """Return whether a module is compiled, in which case its internal calls cannot be patched."""
-    spec = find_spec(module)
-    return spec is not None and isinstance(spec.loader, ExtensionFileLoader)
-
-
 def source_id(module: str) -> str:
-    """Return a hash of the source that `module` depends on, including uncommitted changes.
-
-    Compiled modules hash differently, because results for one build say nothing about the other.
-    """
+    """Return a hash of the source that `module` depends on, including uncommitted changes."""
     digest = hashlib.sha256()
     for name, path in sorted(sources_of(module).items()):
-        digest.update(name.encode() + bytes([is_compiled(name)]) + path.read_bytes())
+        digest.update(name.encode() + path.read_bytes())
     return digest.hexdigest()[:12]

@@ -13,7 +13,6 @@ from raftlock.raft import (
     Role,
     TimeoutNow,
 )
-from raftlock.testing.sources import is_compiled
 from raftlock_wire.entry import EntryKind
 from raftlock_wire.ids import NO_NODE, Index, NodeId, Term
 from raftlock_wire.invariant import InvariantViolation
@@ -338,7 +337,6 @@ def test_a_removed_peer_is_forgotten() -> None:
 # Copies
 
 
-@pytest.mark.skipif(is_compiled(Raft.__module__), reason="a compiled core cannot be copied")
 def test_a_clone_is_independent_and_digests_tell() -> None:
     """A copy goes its own way; equal states have equal digests, and a vote changes them."""
     raft = leader()

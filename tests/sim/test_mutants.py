@@ -22,7 +22,6 @@ from raftlock.testing.mutants.bugs import BUGS, share
 from raftlock.testing.mutants.directed import play
 from raftlock.testing.mutants.hunt import hunt
 from raftlock.testing.mutants.planting import DoesNotApply, Edit, Mutant, codes, planted
-from raftlock.testing.sources import is_compiled
 
 QUORUM = "raftlock.raft.quorum:majority"
 GENEROUS = Mutant(
@@ -172,17 +171,3 @@ def test_a_planted_bug_is_caught(name: str) -> None:
     hunted = hunt(name, range(100))
 
     assert (hunted.error, hunted.by != "") == ("", True), hunted
-
-
-def test_a_bug_of_a_compiled_module_is_named_and_left_out(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """There is no source to plant it in; it must not count as caught."""
-    compiled = [is_compiled(name) for name in ("uvloop.loop", "raftlock.locks.state_machine")]
-    monkeypatch.setattr("raftlock.testing.mutants.__main__.is_compiled", lambda _: True)
-
-    code = main(["--only", "a vote that is not persisted"])
-
-    said = capsys.readouterr().out
-    assert (compiled, "skipped" in said, "0 bugs, 0 caught" in said) == ([True, False], True, True)
-    assert code == 1

@@ -38,7 +38,6 @@ from raftlock.testing.checks.rounds import RoundChecks
 from raftlock.testing.checks.table import all_grants
 from raftlock.testing.sim.next_version import WITH_NEXT
 from raftlock.testing.sim.world.world import World
-from raftlock.testing.sources import is_compiled
 from raftlock_wire.answers import LeaseAnswer, LeaseState
 from raftlock_wire.codec import unpack
 from raftlock_wire.messages import GrantState
@@ -107,9 +106,6 @@ def watching(cluster: SimCluster) -> Iterator[None]:
             renewal.items = [*convert(unpack(data)[0][3], list[LeaseState])]
             return data
 
-        # Probes cannot see these answers in the compiled build. Equal trace hashes show that it
-        # behaves like the source.
-        checks.sees_renewals = not is_compiled(Renewals.__module__)
         _before(stack, Renewals, "_item_done", answered)
         around(Renewal, "encoded", encoded)
         around(Renewals, "_answer_together", all_answered)

@@ -66,7 +66,6 @@ class TableChecks:
         """How many commands of that entry were checked."""
         self.not_reported: Counter[tuple[int, int]] = Counter()
         """(node, status) to the number of refusals that are not yet counted in the log."""
-        self.sees_renewals = True
         self.not_counted: Counter[int] = Counter()
         """Token to the number of successful unlogged renewals that are not yet counted in the log."""
         self.mixed: Callable[[LockTable], None] | None = None
@@ -284,7 +283,7 @@ class TableChecks:
     def _renewals_counted(self, request: RenewalCounts) -> None:
         for token, count in request.counts:
             self.not_counted[token] -= count
-            if count < 1 or (self.sees_renewals and self.not_counted[token] < 0):
+            if count < 1 or self.not_counted[token] < 0:
                 text = f"{count} renewals of {token} are counted, more than were answered OK"
                 raise Violation("counted once", text)
 

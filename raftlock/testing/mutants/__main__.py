@@ -17,7 +17,6 @@ from functools import partial
 from raftlock.testing.mutants.bugs import BUGS, share
 from raftlock.testing.mutants.hunt import Hunted, hunt, plays_sound, sound
 from raftlock.testing.sim.command import seeds_of
-from raftlock.testing.sources import is_compiled
 
 
 def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
@@ -53,17 +52,6 @@ def _arguments(argv: Sequence[str] | None) -> argparse.Namespace:
 def _names(options: argparse.Namespace) -> list[str]:
     names = share(options.share, options.part) if options.share else list(BUGS)
     return [name for name in names if not options.only or options.only in name]
-
-
-def _without_compiled(names: Sequence[str]) -> list[str]:
-    """Return the bugs that can be planted in this build, and print those that cannot."""
-    left = []
-    for name in names:
-        if any(is_compiled(edit.where.partition(":")[0]) for edit in BUGS[name].edits):
-            print(f"{name:<58} skipped: its module is compiled")
-        else:
-            left.append(name)
-    return left
 
 
 def _each[Item, Result](
@@ -114,7 +102,6 @@ def main(argv: Sequence[str] | None = None) -> int:
         for name in names:
             print(f"{name:<58} {BUGS[name].breaks}")
         return 0
-    names = _without_compiled(names)
     began = time.perf_counter()
     hunted: list[Hunted] = []
     if options.share:

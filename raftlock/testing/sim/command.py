@@ -24,7 +24,7 @@ from raftlock.testing.sim.ledger import Ledger
 from raftlock.testing.sim.profiles import PROFILES, Fault
 from raftlock.testing.sim.run import SeedResult, run_seed
 from raftlock.testing.sim.shrink import shrink
-from raftlock.testing.sources import is_compiled, source_id
+from raftlock.testing.sources import source_id
 
 EXIT_RARE, EXIT_CRASH, EXIT_LIVENESS, EXIT_SAFETY = 1, 127, 128, 129
 CODES = {"crash": EXIT_CRASH, "liveness": EXIT_LIVENESS, "safety": EXIT_SAFETY}
@@ -108,12 +108,7 @@ def _arguments() -> argparse.Namespace:
         metavar="N",
         help="repeat N of the seeds under different PYTHONHASHSEED values, and fail if a trace differs",
     )
-    options = parser.parse_args()
-    if options.require_all and is_compiled("raftlock.replica.replica"):
-        parser.error(
-            "--require-all needs the plain build: rare situations cannot be observed in compiled code"
-        )
-    return options
+    return parser.parse_args()
 
 
 def _run(seed: int, profile: str, *, keep_trace: bool) -> SeedResult:

@@ -138,17 +138,6 @@ def test_against_compares_only_what_both_sides_measured() -> None:
     }
 
 
-def test_against_refuses_to_measure_the_source_as_the_compiled_build(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr(against, "COMPILED_VENV", tmp_path)
-
-    assert (main(["against", "--compiled"]), "make compiled" in capsys.readouterr().err) == (
-        2,
-        True,
-    )
-
-
 @pytest.mark.parametrize(("late_s", "early"), [(2.0, 0), (-0.5, 10_000), (61.0, 0)])
 def test_expiry_sees_how_late_or_early_leases_end(
     late_s: float, early: int, monkeypatch: pytest.MonkeyPatch

@@ -42,15 +42,13 @@ def test_an_image_that_cannot_be_built_is_no_missing_engine(
 def test_what_is_chosen_for_the_image_reaches_its_build(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What is not chosen is left to the Dockerfile."""
     said = tmp_path / "said"
-    monkeypatch.setenv("IMAGE_BUILD", "compiled")
-    monkeypatch.setenv("IMAGE_EXTRAS", "")
+    monkeypatch.setenv("IMAGE_EXTRAS", "audit")
 
     Engine(["sh", "-c", f'echo "$@" > {said}', "engine"]).build("raftlock")
 
     chosen = [word for word in said.read_text().split() if word.startswith("--build-arg")]
-    assert chosen == ["--build-arg=BUILD=compiled"]
+    assert chosen == ["--build-arg=EXTRAS=audit"]
 
 
 def test_podman_is_tried_after_docker_unless_an_engine_is_chosen(

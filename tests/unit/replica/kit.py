@@ -4,12 +4,9 @@ In one step each node takes a turn, and what it sends and writes arrives at the 
 everything takes a known number of steps, and a test can stop between any two of them.
 """
 
-import inspect
 import random
 from collections import defaultdict, deque
 from typing import Any
-
-import pytest
 
 from raftlock.locks import VERSIONS, LockTable, Versions
 from raftlock.raft import Raft, RaftConfig
@@ -33,10 +30,6 @@ ACQUIRE, RELEASE, RENEW = int(Op.ACQUIRE), int(Op.RELEASE), int(Op.RENEW)
 SNAPSHOT_LOG_SIZE = 128 << 20
 LATE_MS = 250
 """A lease ends within its ttl and this (guarantee 4)."""
-replaces_a_method = pytest.mark.skipif(
-    not inspect.getsourcefile(Replica), reason="a method of a compiled class cannot be replaced"
-)
-"""For tests that look into a core by a method of their own (`make compiled-test`)."""
 
 type Message = tuple[Any, ...]
 

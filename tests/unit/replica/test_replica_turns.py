@@ -21,7 +21,6 @@ from tests.unit.replica.kit import (
     Nodes,
     held,
     renew,
-    replaces_a_method,
     with_lock,
 )
 from tests.unit.replica.test_replica_clients import one_node
@@ -262,7 +261,6 @@ def test_a_renewal_that_may_go_on_asks_the_majority_at_once(
     assert (before, reads.awaits_round) == (False, True)
 
 
-@replaces_a_method
 def test_renewals_of_one_lease_wait_for_each_other_once() -> None:
     """Each goes through the log after the one before, and the work does not grow quadratically."""
     instructions = []

@@ -5,7 +5,7 @@ import pytest
 from raftlock.replica.leases.timers import TICK_US
 from raftlock_wire.limits import EXPIRIES_PER_ENTRY_MAX
 from tests.unit.instructions import counted
-from tests.unit.replica.kit import ACQUIRE, MS, RELEASE, Nodes, held, replaces_a_method, with_lock
+from tests.unit.replica.kit import ACQUIRE, MS, RELEASE, Nodes, held, with_lock
 
 SOON_US = 10
 
@@ -19,7 +19,6 @@ def tick(nodes: Nodes) -> int:
     return tick_us
 
 
-@replaces_a_method
 def test_a_turn_between_ticks_does_far_less() -> None:
     """Counted in instructions, on a leader with nothing to do."""
     nodes, *_ = with_lock(count=1)

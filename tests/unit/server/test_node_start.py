@@ -25,7 +25,6 @@ from raftlock_wire.errors import BadFrame
 from raftlock_wire.ids import NO_NODE, NodeId
 from raftlock_wire.membership import Member, cluster_id_of, membership
 from tests.e2e.conftest import free_ports
-from tests.unit.replica.kit import replaces_a_method
 
 
 @pytest.fixture
@@ -73,7 +72,6 @@ async def test_a_bootstrap_before_the_node_listens_everywhere_starts_one_core(
     assert "raftlock-disk" not in [thread.name for thread in threading.enumerate()]
 
 
-@replaces_a_method
 @pytest.mark.usefixtures("_collector")
 async def test_a_node_that_fails_while_it_stops_ends_all_the_same(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

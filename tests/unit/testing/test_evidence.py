@@ -54,16 +54,3 @@ def test_a_seed_is_run_again_in_another_process(monkeypatch: pytest.MonkeyPatch)
     lines = [line(3, trace_hash="3 network 1"), line(4, trace_hash="4 network 1")]
 
     assert list(sim.run_again(lines, "network", 5)) == [(3, True), (4, False)]
-
-
-def test_a_compiled_build_refuses_to_require_what_it_cannot_see(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """At once, and not after an hour of seeds that all passed."""
-    monkeypatch.setattr(sim, "is_compiled", lambda _module: True)
-    monkeypatch.setattr("sys.argv", ["sim", "--seeds", "0", "--require-all"])
-
-    with pytest.raises(SystemExit, match="2"):
-        sim.main()
-
-    assert "--require-all needs the plain build" in capsys.readouterr().err

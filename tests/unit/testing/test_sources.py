@@ -2,7 +2,6 @@
 
 import sys
 from subprocess import run
-from unittest.mock import patch
 
 import pytest
 
@@ -42,11 +41,3 @@ def test_the_hash_is_of_what_it_says() -> None:
     """The same source has the same hash, and another program has another one."""
     assert source_id(SIMULATOR) == source_id(SIMULATOR) != source_id("raftlock.testing.explore")
     assert len(source_id(SIMULATOR)) == 12
-
-
-def test_the_compiled_build_has_a_hash_of_its_own() -> None:
-    """Given the plain build's ledger, it would else run no seed and report them all as passed."""
-    with patch("raftlock.testing.sources.is_compiled", "raftlock.raft.core".__eq__):
-        compiled = source_id(SIMULATOR)
-
-    assert compiled != source_id(SIMULATOR)

@@ -19,7 +19,7 @@ from raftlock.replica.replica import Replica
 from raftlock_wire.entry import Entry, EntryKind, HardState, SnapshotMeta, Write
 from raftlock_wire.ids import Index, NodeId, Term
 from tests.unit.raft.kit import append, entry
-from tests.unit.replica.kit import make_replica, members_of, replaces_a_method
+from tests.unit.replica.kit import make_replica, members_of
 
 
 def test_a_term_is_written_before_a_snapshot_of_it_is_installed() -> None:
@@ -59,7 +59,6 @@ def reads_for(replica: Replica, *wanted: ReadChunkJob) -> list[ReadChunkJob]:
     return [job for job in replica.turn(1_000, 1).jobs if isinstance(job, ReadChunkJob)]
 
 
-@replaces_a_method
 def test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for() -> None:
     """A leader has at most one snapshot read queued per peer.
 
@@ -75,7 +74,6 @@ def test_a_slow_disk_has_one_read_for_each_peer_however_often_it_is_asked_for() 
     assert send.call_args_list == [call(*read_of(2, 0)[:3], b"0123", False)]
 
 
-@replaces_a_method
 def test_another_read_that_was_asked_for_meanwhile_comes_next() -> None:
     """The last one alone, and at once: what was read before it is not wanted any more."""
     replica = make_replica(1, 3, logged_renewal_ttl_ms=60_000)
