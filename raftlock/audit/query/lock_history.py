@@ -81,9 +81,9 @@ class Holding(Claimed):
     offered: str | None = None
     """When it was offered to a waiter."""
     since: str | None = None
-    """When the hold began; None if before the first record, or for an unaccepted offer."""
+    """When the hold began; None if before the first record, or for an unconfirmed offer."""
     taken_up: bool = True
-    """False for an offer that was never accepted."""
+    """False for an offer that was neither renewed nor released. It may still have been in use."""
     until: str | None = None
     waited_ms: float | None = None
     """From acquire to offer; None if it did not wait, or was queued before the first record."""
@@ -98,6 +98,11 @@ class Holding(Claimed):
     """Acquires refused with HELD while this was the oldest grant."""
     metadata: dict[str, str] | None = None
     """What its metadata was last changed to, if it was changed."""
+
+    def take_up(self) -> None:
+        """Count an offer as a hold from its start, since a client may enter on it at once (P8)."""
+        if not self.taken_up:
+            self.taken_up, self.since = True, self.offered
 
 
 @dataclass(slots=True, kw_only=True)
@@ -217,10 +222,9 @@ class LockHistory:
     def _renew(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
             grant = self._grant_of(row)
-            if not grant.taken_up:
-                grant.taken_up, grant.since = True, row["time"]
-            else:
+            if grant.taken_up:
                 grant.renewals += 1
+            grant.take_up()
         yield from ()
 
     def _change_ttl(self, row: Row) -> Iterator[Episode]:
@@ -246,7 +250,9 @@ class LockHistory:
 
     def _release(self, row: Row) -> Iterator[Episode]:
         if row["status"] == "OK":
-            self._grant_of(row).ended_by = row.get("address")
+            grant = self._grant_of(row)
+            grant.ended_by = row.get("address")
+            grant.take_up()
             yield from self._finish(row, RELEASED)
 
     def _expire(self, row: Row) -> Iterator[Episode]:

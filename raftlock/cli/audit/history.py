@@ -189,12 +189,15 @@ def _holding(holding: Holding) -> str:
     who = holding.owner or "an unknown owner"
     verb = "held the lock" if holding.taken_up else "was offered the lock"
     if holding.end == OPEN:
-        verb = "still holds the lock" if holding.taken_up else f"{verb} and has not accepted yet"
+        verb = "still holds the lock" if holding.taken_up else f"{verb} and may be using it"
     parts = [f"{_clock(began)}  {who} {verb}{_how_long(began, holding.until)}"]
     if holding.end == FORCED:
         parts.append(f"force-released {_by(holding.forced)}")
     elif holding.end != OPEN:
         parts.append(_HELD[holding.end] + _from_elsewhere(holding))
+    # A client may enter on an offer (P8), but never cancels one that it has entered.
+    if not holding.taken_up and holding.end not in (OPEN, CANCELLED):
+        parts.append("it may have been in use")
     if holding.forced is not None and holding.end != FORCED:
         parts.append(f"renewals blocked {_by(holding.forced)}")
     parts += _claimed(holding)

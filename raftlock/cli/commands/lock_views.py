@@ -120,6 +120,8 @@ def _shown(value: Any) -> str:
 
 def _fields(info: LockInfo) -> str:
     cells = _cells(info)
+    if info.offer:
+        cells["state"] += " (its waiter may already be using it)"
     width = max(map(len, cells)) + 1
     return "\n".join(f"{name + ':':<{width}} {_shown(value)}" for name, value in cells.items())
 

@@ -46,6 +46,8 @@ class Twin:
         for key in [key for key in self.waiting if key not in waiting and key != to]:
             self.told.append((key, self.waiting.pop(key), time, self._why_waiter(request, key)))
         if self.grant is not None and (grant is None or grant.token != self.grant.token):
+            if request[0] == Op.RELEASE:
+                self.since = self.since or self.offered
             self.told.append((*self._holding(), time, self._why(request)))
             self.grant = None
         if grant is not None and self.grant is None:
@@ -54,7 +56,7 @@ class Twin:
             if to is not None:
                 self.waiting.pop(to, None)
         if grant is not None and self.since is None and not grant.offer:
-            self.since = time
+            self.since = self.offered
         self.grant = grant
         for key in waiting - self.waiting.keys():
             self.waiting[key] = time

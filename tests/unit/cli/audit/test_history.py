@@ -452,7 +452,7 @@ def test_words() -> None:
         "2026-11-25T10:00:01.000Z  w held the lock for 2.5 s, until 2026-11-25T10:00:03.500Z; force-released by root at a:1: "
         "'drain'; waited 40 ms in the queue; 2 acquires refused meanwhile; token 9",
         "2026-11-25T10:00:04.000Z  v was offered the lock for 2 s, until 2026-11-25T10:00:06.000Z; the offer was not accepted in "
-        "time; token 10",
+        "time; it may have been in use; token 10",
         "2026-11-25T10:00:02.000Z  u waited for 1 s, until 2026-11-25T10:00:03.000Z; timed out",
         "earlier                   w held the lock until 2026-11-25T10:00:03.000Z; released; token 9",
     ]
@@ -462,9 +462,10 @@ def test_words() -> None:
     )
     assert [in_words(episode).removeprefix("earlier").lstrip() for episode in unfinished] == [
         "u is still waiting",
-        "v was offered the lock and has not accepted yet; token 10",
+        "v was offered the lock and may be using it; token 10",
     ]
     assert to_json(offered)["what"] == "offered"
+    assert "in use" not in in_words(Holding(token=10, taken_up=False, end="cancelled"))
     assert [duration(ms) for ms in (0.5, 90_000, 600_000, 7_200_000, 864_000_000)] == [
         "0.5 ms", "90 s", "10 min", "2 h", "10 days",
     ]  # fmt: skip
