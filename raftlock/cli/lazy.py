@@ -3,10 +3,33 @@
 `raftlock lock` runs in shell loops, and must not pay for importing the server or the audit code.
 """
 
-from collections.abc import Iterator, Mapping, MutableMapping, Sequence
+import contextlib
+import gc
+import signal
+from collections.abc import Iterator, Mapping, MutableMapping
 from importlib import import_module
 
 import click
+
+from raftlock.cli.output import die_of
+
+
+@contextlib.contextmanager
+def importing() -> Iterator[None]:
+    """Import modules quickly. A loop of short locks spends most of its time here, and Ctrl-C must stop it.
+
+    What an import creates lives until the exit, so the garbage collector is kept away from it.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    except KeyboardInterrupt:
+        die_of(signal.SIGINT)
+    finally:
+        gc.freeze()
+        if was_enabled:
+            gc.enable()
 
 
 class Commands(MutableMapping[str, click.Command]):
@@ -20,7 +43,8 @@ class Commands(MutableMapping[str, click.Command]):
         found = self._found[name]
         if isinstance(found, str):
             module, _, attribute = found.partition(":")
-            found = getattr(import_module(f"raftlock.cli.{module}"), attribute)
+            with importing():
+                found = getattr(import_module(f"raftlock.cli.{module}"), attribute)
             assert isinstance(found, click.Command)
             self._found[name] = found
         return found
@@ -41,14 +65,15 @@ class Commands(MutableMapping[str, click.Command]):
 class Group(click.Group):
     """A group whose help lists each command with its untruncated summary."""
 
-    sections: Mapping[str, Sequence[str]] = {}
-    """Command names by section title. If empty, all are listed under "Commands"."""
+    def summaries(self, ctx: click.Context) -> dict[str, list[tuple[str, str]]]:
+        """Return the commands' names and summaries, by the title of their section."""
+        return {"Commands": [(name, self._summary(name)) for name in self.list_commands(ctx)]}
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write one list per section."""
-        for title, names in (self.sections or {"Commands": self.list_commands(ctx)}).items():
+        for title, rows in self.summaries(ctx).items():
             with formatter.section(title):
-                formatter.write_dl([(name, self._summary(name)) for name in names])
+                formatter.write_dl(rows)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

@@ -3,11 +3,9 @@
 import contextlib
 import errno
 import os
-import signal
 import sys
 import threading
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import click
@@ -15,42 +13,51 @@ from click.core import ParameterSource
 
 from raftlock.cli.connection_flags import group_options
 from raftlock.cli.lazy import Commands, Group
-from raftlock.cli.output import EXIT_INTERRUPTED, EXIT_PIPE_CLOSED, die_of, fail, printable_lines
+from raftlock.cli.output import EXIT_INTERRUPTED, EXIT_PIPE_CLOSED, fail, printable_lines
 
 SECTIONS = {
     "Locks": {
-        "lock": "commands.run_locked:lock",
-        "acquire": "commands.locks:acquire",
-        "renew": "commands.locks:renew",
-        "release": "commands.locks:release",
-        "check": "commands.inspect:check",
-        "get": "commands.inspect:get",
-        "list": "commands.list_locks:list_locks",
-        "watch": "commands.watch:watch",
-        "force-release": "commands.force_release:force_release",
-        "history": "audit.history:history",
+        "lock": ("commands.run_locked:lock", "Run a command while holding a lock."),
+        "acquire": ("commands.locks:acquire", "Acquire a lock and print its fencing token."),
+        "renew": ("commands.locks:renew", "Renew a lock's lease by name and token."),
+        "release": ("commands.locks:release", "Release a lock by name and token."),
+        "check": ("commands.inspect:check", "Check whether a token still holds a lock."),
+        "get": ("commands.inspect:get", "Show who holds a lock, and who waits for it."),
+        "list": ("commands.list_locks:list_locks", "List locks, sorted by name."),
+        "watch": ("commands.watch:watch", "Print the changes of locks as they happen, until Ctrl-C."),
+        "force-release": ("commands.force_release:force_release", "Revoke locks that are held by someone else."),
+        "history": ("audit.history:history", "Show who held or waited for a lock, and why each hold ended."),
     },
-    "Elections": {"elect": "commands.elections:elect", "leader": "commands.elections:leader"},
+    "Elections": {
+        "elect": ("commands.elections:elect", "Run a command as the leader of an election."),
+        "leader": ("commands.elections:leader", "Print the value of an election's leader."),
+    },
     "Cluster": {
-        "dev": "commands.dev:dev",
-        "status": "commands.status:status",
-        "members": "commands.members:members_group",
-        "settings": "commands.cluster_settings:settings_group",
-        "bench": "commands.bench:bench",
+        "dev": ("commands.dev:dev", "Run a local cluster for development, until Ctrl-C."),
+        "status": ("commands.status:status", "Show the role and health of each node."),
+        "members": ("commands.members:members_group", "List, add, promote or remove cluster members."),
+        "settings": ("commands.cluster_settings:settings_group", "Show or change cluster-wide settings."),
+        "bench": ("commands.bench:bench", "Measure the throughput and latency of a running cluster."),
     },
     "Nodes": {
-        "server": "commands.server:server",
-        "bootstrap": "commands.server:bootstrap",
-        "recover": "commands.recover:recover",
-        "shorten-wait": "commands.shorten_wait:shorten_wait",
-        "config": "commands.server:config_group",
-        "access": "commands.access:access_group",
-        "healthcheck": "commands.healthcheck:healthcheck",
-        "audit": "audit.group:audit",
+        "server": ("commands.server:server", "Run one node, until SIGTERM or Ctrl-C."),
+        "bootstrap": ("commands.server:bootstrap", "Form a cluster from new, empty nodes."),
+        "recover": ("commands.recover:recover", "Rebuild a cluster from one node after losing the quorum."),
+        "shorten-wait": ("commands.shorten_wait:shorten_wait", "Let a recovered cluster grant locks sooner."),
+        "config": ("commands.server:config_group", "Generate or check a node's configuration."),
+        "access": ("commands.access:access_group", "Create API keys and inspect access files."),
+        "healthcheck": ("commands.healthcheck:healthcheck", "Check the health of one node, for container probes."),
+        "audit": ("audit.group:audit", "Query, verify and ship the audit log."),
     },
-    "Other": {"completion": "commands.about:completion", "version": "commands.about:version"},
-}
-"""All commands by help section, each as MODULE:ATTRIBUTE relative to `raftlock.cli`."""
+    "Other": {
+        "completion": ("commands.about:completion", "Print a shell completion script for bash, zsh or fish."),
+        "version": ("commands.about:version", "Print the versions of raftlock, its protocol and Python."),
+    },
+}  # fmt: skip
+"""All commands by help section, each as MODULE:ATTRIBUTE relative to `raftlock.cli` and a summary.
+
+The summary repeats the first line of the command's help, so that `raftlock --help` imports no command.
+"""
 SERVER_PACKAGES = (
     "uvloop",
     "crc32c",
@@ -67,18 +74,24 @@ SERVER_PACKAGES = (
 class Sections(Group):
     """The root group: help in sections, and uniform handling of Ctrl-C and failed writes."""
 
-    sections = {title: tuple(places) for title, places in SECTIONS.items()}
-
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the names in the order of the help, which completion follows too."""
         del ctx
         return [name for names in SECTIONS.values() for name in names]
 
+    def summaries(self, ctx: click.Context) -> dict[str, list[tuple[str, str]]]:
+        """Return the names and summaries by section, without importing a command."""
+        del ctx
+        return {
+            title: [(name, summary) for name, (_, summary) in commands.items()]
+            for title, commands in SECTIONS.items()
+        }
+
     def main(self, *args: Any, **kwargs: Any) -> Any:
         """Run a command line, keeping its exit code even if stdout cannot be written."""
         if sys.stderr is None:  # closed by the parent, as some daemons do
             # Writing a message must not crash a node or a command.
-            sys.stderr = Path(os.devnull).open("w")  # noqa: SIM115 - open until the end
+            sys.stderr = open(os.devnull, "w")  # noqa: SIM115, PTH123 - open until the end
         try:
             return super().main(*args, **kwargs)
         except SystemExit as end:
@@ -91,13 +104,6 @@ class Sections(Group):
         """Read the arguments. `--help` and `--version` write here."""
         with reporting_failures():
             return super().make_context(*args, **kwargs)
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import a command. A loop of short locks spends most of its time here, and Ctrl-C must stop it."""
-        try:
-            return super().get_command(ctx, cmd_name)
-        except KeyboardInterrupt:
-            die_of(signal.SIGINT)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command."""
@@ -174,7 +180,7 @@ def name_variable(error: click.BadParameter) -> None:
 
 @click.group(
     cls=Sections,
-    commands=Commands({name: at for places in SECTIONS.values() for name, at in places.items()}),
+    commands=Commands({name: at for each in SECTIONS.values() for name, (at, _) in each.items()}),
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.version_option(package_name="raftlock")

@@ -3,39 +3,38 @@
 import importlib
 from typing import TYPE_CHECKING
 
-from raftlock.client.async_client import AsyncClient
-from raftlock.client.core.results import AcquireResult
-from raftlock.client.errors import (
-    BadRequest,
-    ChangeRefused,
-    ClientClosed,
-    Deadlock,
-    Forbidden,
-    Forcing,
-    LockLost,
-    NotAcquired,
-    OutcomeUnknown,
-    Overloaded,
-    QuotaExceeded,
-    RaftlockError,
-    Refused,
-    TooManyRequests,
-    Unauthenticated,
-    Unavailable,
-)
-from raftlock.client.guard import FencingGuard, StaleToken
-from raftlock.client.lock import Lock
-from raftlock.client.sync_client import Client
-from raftlock.client.sync_lock import SyncLock
-from raftlock.client.terms import Claim
-
 if TYPE_CHECKING:
+    from raftlock.client.async_client import AsyncClient
     from raftlock.client.core.changes import Change, Leader
+    from raftlock.client.core.results import AcquireResult
+    from raftlock.client.errors import (
+        BadRequest,
+        ChangeRefused,
+        ClientClosed,
+        Deadlock,
+        Forbidden,
+        Forcing,
+        LockLost,
+        NotAcquired,
+        OutcomeUnknown,
+        Overloaded,
+        QuotaExceeded,
+        RaftlockError,
+        Refused,
+        TooManyRequests,
+        Unauthenticated,
+        Unavailable,
+    )
+    from raftlock.client.guard import FencingGuard, StaleToken
+    from raftlock.client.lock import Lock
     from raftlock.client.observe.election import Election, Term
     from raftlock.client.observe.sync_election import SyncElection, SyncTerm
     from raftlock.client.observe.sync_watch import SyncWatch
     from raftlock.client.observe.watch import Watch
     from raftlock.client.records import AuditPage, AuditQuestion, RecordsMissing
+    from raftlock.client.sync_client import Client
+    from raftlock.client.sync_lock import SyncLock
+    from raftlock.client.terms import Claim
     from raftlock.client.values import (
         Description,
         LockDetails,
@@ -45,33 +44,38 @@ if TYPE_CHECKING:
         NodeStatus,
     )
 
-_ON_FIRST_USE = {
-    "AuditPage": "records",
-    "AuditQuestion": "records",
-    "RecordsMissing": "records",
-    "Description": "values",
-    "LockDetails": "values",
-    "LockInfo": "values",
-    "MemberInfo": "values",
-    "Members": "values",
-    "NodeStatus": "values",
-    "Change": "core.changes",
-    "Leader": "core.changes",
-    "Election": "observe.election",
-    "Term": "observe.election",
-    "SyncElection": "observe.sync_election",
-    "SyncTerm": "observe.sync_election",
-    "SyncWatch": "observe.sync_watch",
-    "Watch": "observe.watch",
+_EXPORTS = {
+    "async_client": "AsyncClient",
+    "core.changes": "Change Leader",
+    "core.results": "AcquireResult",
+    "errors": """BadRequest ChangeRefused ClientClosed Deadlock Forbidden Forcing LockLost NotAcquired
+        OutcomeUnknown Overloaded QuotaExceeded RaftlockError Refused TooManyRequests
+        Unauthenticated Unavailable""",
+    "guard": "FencingGuard StaleToken",
+    "lock": "Lock",
+    "observe.election": "Election Term",
+    "observe.sync_election": "SyncElection SyncTerm",
+    "observe.sync_watch": "SyncWatch",
+    "observe.watch": "Watch",
+    "records": "AuditPage AuditQuestion RecordsMissing",
+    "sync_client": "Client",
+    "sync_lock": "SyncLock",
+    "terms": "Claim",
+    "values": "Description LockDetails LockInfo MemberInfo Members NodeStatus",
 }
-"""A program that only takes locks does not pay for importing these."""
+"""The names of each module. It is imported on first use, so that a program pays only for what it uses."""
 
 if not TYPE_CHECKING:  # Otherwise a type checker would accept any misspelt name.
 
     def __getattr__(name: str) -> object:
-        if name not in _ON_FIRST_USE:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(importlib.import_module(f"{__name__}.{_ON_FIRST_USE[name]}"), name)
+        for module, names in _EXPORTS.items():
+            if name in names.split():
+                globals()[name] = getattr(importlib.import_module(f"{__name__}.{module}"), name)
+                return globals()[name]
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})
 
 
 __all__ = [

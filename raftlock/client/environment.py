@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Callable, Iterable, Mapping
-from pathlib import Path
 from typing import Any, TypedDict
 
 from raftlock.client import arguments
@@ -75,7 +74,7 @@ def access_key(flags: Mapping[str, str]) -> str | None:
         return _checked_key(text, ACCESS_KEY_VARIABLE) if text.strip() else None
     where = f"{source_of('access_key_file', flags)}: {path}"
     try:
-        with Path(path).open(encoding="utf-8") as file:
+        with open(path, encoding="utf-8") as file:  # noqa: PTH123 - pathlib is slow to import
             return _checked_key(file.read(_READ_SIZE_MAX), where)
     except OSError as error:
         raise ValueError(f"{where}: {error.strerror}") from error

@@ -7,7 +7,6 @@ import re
 import socket
 import ssl
 from collections.abc import Iterable
-from pathlib import Path
 
 from raftlock_wire.limits import PRINCIPAL_SIZE_MAX
 
@@ -125,7 +124,7 @@ def _check_layout(path: str) -> None:
 def _read(path: str) -> bytes | None:
     """Return a file's content, or None for a pipe, which can be read only once. Raise BadPem."""
     try:
-        with Path(path).open("rb") as file:
+        with open(path, "rb") as file:  # noqa: PTH123 - pathlib is slow to import
             if not file.seekable():
                 return None
             data = file.read(PEM_SIZE_MAX + 1)
@@ -165,7 +164,8 @@ def earliest_expiry(path: str) -> float | None:
     from cryptography import x509
 
     try:
-        certificates = x509.load_pem_x509_certificates(Path(path).read_bytes())
+        with open(path, "rb") as file:  # noqa: PTH123
+            certificates = x509.load_pem_x509_certificates(file.read())
     except ValueError:
         # OpenSSL accepted the file, but a replacement may be half-written by now.
         return None

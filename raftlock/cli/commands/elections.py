@@ -4,19 +4,18 @@ from dataclasses import asdict
 
 import click
 
-from raftlock.cli.commands.acquiring import new_name, refuse, wait_for
-from raftlock.cli.commands.run_locked import Ended, LockCommand, exit_as, supervise
+from raftlock.cli.commands.run_locked import LockCommand
+from raftlock.cli.commands.under_lock import run_under_lock
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option
 from raftlock.cli.following import follow
-from raftlock.cli.output import EXIT_NOT_HELD, emit, fail, printable
+from raftlock.cli.lock_flags import new_name
+from raftlock.cli.output import EXIT_NOT_HELD, EXIT_USAGE, emit, fail, printable
 from raftlock.cli.params import TTL, WAIT, json_option
-from raftlock.cli.signals import unless_stopped
-from raftlock.cli.supervise.job import grace_s
-from raftlock.client import AcquireResult, Leader
+from raftlock.cli.supervise.standby import Standby
+from raftlock.client import Leader
 from raftlock.client.core.changes import LeaderTracker
 from raftlock.client.observe.election import value_metadata
-from raftlock.client.owners import default_owner
 
 
 class ElectCommand(LockCommand):
@@ -88,19 +87,23 @@ def elect(
     """
     del as_json  # `fail` reads this flag from the context
 
-    async def main() -> Ended | AcquireResult:
+    try:
         metadata = value_metadata(value)
-        async with connect(endpoints, timeout, owner or default_owner()) as client:
-            campaign = wait_for(client, name, ttl=ttl, wait=wait, metadata=metadata)
-            term = await unless_stopped(campaign)
-            if isinstance(term, AcquireResult):
-                return term
-            return await supervise(client, term, command, grace_s(ttl))
-
-    ended = run(main())
-    if isinstance(ended, AcquireResult):
-        refuse(name, ended, wait)
-    exit_as(ended)
+    except ValueError as error:
+        fail(str(error), EXIT_USAGE)
+    standby = Standby()
+    click.get_current_context().call_on_close(standby.close)
+    run_under_lock(
+        command,
+        name,
+        standby,
+        endpoints=endpoints,
+        timeout=timeout,
+        owner=owner,
+        ttl=ttl,
+        wait=wait,
+        metadata=metadata,
+    )
 
 
 @click.command()

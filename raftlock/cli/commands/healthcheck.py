@@ -12,7 +12,7 @@ from raftlock.cli.params import Duration, json_option, origin
 from raftlock.cli.progress import Progress
 from raftlock.cli.tls import tls
 from raftlock.client import Unavailable
-from raftlock.client.async_client import fetch_status
+from raftlock.client.net.connection import fetch_status
 
 
 @click.command()

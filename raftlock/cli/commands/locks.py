@@ -7,16 +7,10 @@ from typing import Any
 
 import click
 
-from raftlock.cli.commands.acquiring import (
-    acquiring_options,
-    claim_options,
-    claims_of,
-    new_name,
-    refuse,
-    wait_for,
-)
+from raftlock.cli.commands.acquiring import claims_of, refuse, wait_for
 from raftlock.cli.connect import asking, connect, run
 from raftlock.cli.connection_flags import endpoints_option
+from raftlock.cli.lock_flags import acquiring_options, claim_options, new_name
 from raftlock.cli.output import (
     EXIT_ERROR,
     EXIT_NOT_HELD,

@@ -1,47 +1,21 @@
-"""`raftlock lock NAME -- COMMAND`: runs a command only while a lock is held."""
+"""`raftlock lock NAME -- COMMAND`: runs a command only while a lock is held.
 
-import asyncio
-import contextlib
-import os
-from collections.abc import Sequence
-from typing import NamedTuple, NoReturn
+This module only reads the arguments, so that the supervisor starts before the client is imported.
+"""
+
+from typing import TYPE_CHECKING
 
 import click
-from click.shell_completion import CompletionItem
 
-from raftlock.cli.commands.acquiring import (
-    acquiring_options,
-    claim_options,
-    claims_of,
-    named,
-    new_name,
-    refuse,
-    wait_for,
-)
-from raftlock.cli.connect import connect, run
 from raftlock.cli.connection_flags import endpoints_option
-from raftlock.cli.output import EXIT_NOT_ACQUIRED, die_of, fail, warn
+from raftlock.cli.lazy import importing
+from raftlock.cli.lock_flags import acquiring_options, claim_options, new_name
+from raftlock.cli.output import EXIT_NOT_ACQUIRED
 from raftlock.cli.params import Duration, Integer, json_option
-from raftlock.cli.signals import on_signal, unless_stopped
-from raftlock.cli.supervise.job import PASSED_ON, grace_s, run_job
-from raftlock.cli.supervise.supervisor import Outcome
-from raftlock.client import AcquireResult, AsyncClient, Forcing, Lock, RaftlockError
-from raftlock.client.owners import default_owner
+from raftlock.cli.supervise.standby import Standby
 
-EXIT_LOST = 70
-"""The lock was lost while the command ran, and the command was ended."""
-NAMED_PROCESSES_MAX = 5
-FORCING_TIMEOUT_S = 1.0
-"""How long to ask who forced out a lost lock. The cluster may well be unreachable."""
-
-
-class Ended(NamedTuple):
-    """How a job under a lock ended."""
-
-    outcome: Outcome
-    names: Sequence[str]
-    grace: float
-    forcing: Forcing | None = None
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 
 class LockCommand(click.Command):
@@ -59,6 +33,8 @@ class LockCommand(click.Command):
 
 def _files(context: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Complete COMMAND with file names."""
+    from click.shell_completion import CompletionItem
+
     del context, param
     return [CompletionItem(incomplete, type="file")]
 
@@ -142,104 +118,23 @@ def lock(
     """
     del as_json  # `fail` reads this flag from the context
 
-    claims = claims_of(name, others, shared=shared, limit=limit, weight=weight)
+    with importing():
+        standby = Standby()
+        click.get_current_context().call_on_close(standby.close)
+        from raftlock.cli.commands.acquiring import claims_of
+        from raftlock.cli.commands.under_lock import run_under_lock
 
-    async def main() -> Ended | AcquireResult:
-        async with connect(endpoints, timeout, owner or default_owner()) as client:
-            acquiring = wait_for(
-                client,
-                claims,
-                ttl=ttl,
-                wait=wait,
-                metadata=metadata,
-                min_hold=min_hold,
-                quiet=quiet,
-            )
-            held = await unless_stopped(acquiring)
-            if isinstance(held, AcquireResult):
-                return held
-            return await supervise(client, held, command, grace_s(ttl))
-
-    ended = run(main())
-    if isinstance(ended, AcquireResult):
-        refuse(name, ended, wait, busy_code=busy_exit_code, quiet=quiet)
-    exit_as(ended)
-
-
-async def supervise(client: AsyncClient, held: Lock, command: Sequence[str], grace: float) -> Ended:
-    """Run a command for as long as a lock is held, and then release the lock."""
-    names = [claim.resource for claim in held.claims]
-    outcome = await run_job(command, held, grace)
-    if outcome.lost or held.overtaken:
-        held.release_later()
-        return Ended(outcome._replace(lost=True), names, grace, await _forcing(client, held))
-    await _release(held)
-    return Ended(outcome, names, grace, held.forcing)
-
-
-async def _forcing(client: AsyncClient, lost: Lock) -> Forcing | None:
-    """Return who forced out a lock. A process that was stopped or cut off has not been told."""
-    if lost.forcing is None:
-        with contextlib.suppress(TimeoutError, RaftlockError):
-            async with asyncio.timeout(FORCING_TIMEOUT_S):
-                found = await client.describe(lost.resource, entries_max=1)
-                return next((each for each in found.forcings if each.token == lost.token), None)
-    return lost.forcing
-
-
-def exit_as(ended: Ended) -> NoReturn:
-    """Say what happened to a job, unless it simply ended, and exit as its command did."""
-    _report(ended)
-    outcome = ended.outcome
-    if outcome.code < 0:
-        # A script stops at Ctrl-C only if its shell gets the signal too, which it did not while the job had the terminal.
-        die_of(-outcome.code, whole_group=outcome.from_keyboard)
-    # Skip interpreter shutdown, where a late signal would print a traceback. Windows exit codes are
-    # unsigned 32-bit (0xC000013A after Ctrl-C), so convert to a signed C int.
-    os._exit(outcome.code if outcome.code < 2**31 else outcome.code - 2**32)
-
-
-def _report(ended: Ended) -> None:
-    """Say what happened to the job, unless it simply ended. Exit if the lock was lost."""
-    outcome, names, grace, forcing = ended
-    if outcome.error:
-        warn(outcome.error)
-    if outcome.ended:
-        warn(
-            f"terminated processes that were still running {grace:g} s after the command exited: {_some(outcome.ended)}"
-        )
-    fate = "the command was terminated"
-    if outcome.survivors:
-        fate = f"could not kill {_some(outcome.survivors)}: still running, without the lock"
-    if outcome.lost:
-        how = f"lost, {forcing};" if forcing else "lost or about to expire:"
-        told = {} if forcing is None else {"forcing": forcing._asdict()}
-        fail(
-            f"the lock {named(names)} was {how} {fate}",
-            EXIT_LOST,
-            answered=False,
-            status="LOST",
-            **told,
-        )
-    if forcing is not None:
-        warn(
-            f"the lock {named(names)} was {forcing}; the command finished before the lease expired"
-        )
-    if outcome.survivors:
-        warn(fate)
-
-
-def _some(processes: Sequence[str]) -> str:
-    more = len(processes) - NAMED_PROCESSES_MAX
-    return ", ".join(processes[:NAMED_PROCESSES_MAX]) + (f" and {more} more" if more > 0 else "")
-
-
-async def _release(lock: Lock) -> None:
-    """Release the lock. A failure is only a warning, since the command's exit code must be kept."""
-    releasing = asyncio.create_task(lock.release())
-    for number in PASSED_ON:
-        # With no command left to forward it to, a signal means "stop waiting".
-        on_signal(number, releasing.cancel)
-    await asyncio.wait({releasing})
-    if not releasing.cancelled() and (error := releasing.exception()) is not None:
-        warn(f"could not release {lock.resource!r}, so it will expire after its TTL: {error}")
+    run_under_lock(
+        command,
+        claims_of(name, others, shared=shared, limit=limit, weight=weight),
+        standby,
+        endpoints=endpoints,
+        timeout=timeout,
+        owner=owner,
+        ttl=ttl,
+        wait=wait,
+        metadata=metadata,
+        min_hold=min_hold,
+        busy_code=busy_exit_code,
+        quiet=quiet,
+    )

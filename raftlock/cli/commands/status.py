@@ -14,7 +14,7 @@ from raftlock.cli.params import json_option
 from raftlock.cli.times import shown
 from raftlock.cli.tls import tls
 from raftlock.client import NodeStatus, Unavailable
-from raftlock.client.async_client import fetch_status
+from raftlock.client.net.connection import fetch_status
 from raftlock_wire.limits import PROMOTE_BEHIND_MAX
 
 TIMEOUT_S = 2.0

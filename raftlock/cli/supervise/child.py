@@ -3,12 +3,10 @@
 import ctypes
 import errno
 import os
-import shutil
 import signal
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Any
 
 PR_SET_PDEATHSIG = 1
@@ -42,7 +40,7 @@ def adopt_orphans() -> None:
 def spawn(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
     """Start a command. Like execvp(3), run a script without a #! line with the shell. Raise OSError."""
     # Popen's own search would pass over such a script, and run another program of that name from later in the PATH.
-    program = shutil.which(command[0]) or command[0]
+    program = _find(command[0]) or command[0]
     try:
         return subprocess.Popen(command, executable=program, **options)
     except OSError as error:
@@ -51,11 +49,20 @@ def spawn(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
     return subprocess.Popen([SHELL, "--", program, *command[1:]], **options)
 
 
+def _find(program: str) -> str | None:
+    """Search the PATH like `shutil.which`, whose module loads four compression libraries."""
+    for directory in [""] if "/" in program else os.get_exec_path():
+        path = os.path.join(directory, program)  # noqa: PTH118
+        if os.access(path, os.X_OK) and not os.path.isdir(path):  # noqa: PTH112
+            return path
+    return None
+
+
 def why_not_started(program: str, error: OSError) -> tuple[int, str]:
     """Return the exit code that env(1) gives for a program that did not start, and the reason."""
     if error.errno != errno.ENOENT and program:
         return EXIT_COMMAND_NOT_RUN, f"{program}: {error.strerror}"
-    path = shutil.which(program)
+    path = _find(program)
     why = "command not found" if path is None else _missing_interpreter(path)
     return EXIT_COMMAND_NOT_FOUND, f"{program}: {why}"
 
@@ -63,7 +70,7 @@ def why_not_started(program: str, error: OSError) -> tuple[int, str]:
 def _missing_interpreter(path: str) -> str:
     """Explain ENOENT for a file that exists."""
     try:
-        with Path(path).open("rb") as file:
+        with open(path, "rb") as file:  # noqa: PTH123 - pathlib is slow to import
             line = file.readline(_SHEBANG_SIZE_MAX)
     except OSError:
         line = b""

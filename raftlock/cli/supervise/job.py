@@ -11,14 +11,13 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 from collections.abc import Sequence
 from functools import partial
-from pathlib import Path
 
 from raftlock.cli.signals import on_signal
 from raftlock.cli.supervise.child import EXIT_COMMAND_NOT_RUN, adopt_orphans, why_not_started
 from raftlock.cli.supervise.process_tree import ProcessTree, processes
+from raftlock.cli.supervise.standby import Standby
 from raftlock.cli.supervise.supervisor import POLL_S, Outcome, Plan, encode, now
 from raftlock.cli.supervise.terminal import Terminal
 from raftlock.client import Lock
@@ -31,7 +30,6 @@ PASSED_ON = tuple(
 )
 _DEADLINE_STEP_S = 0.001
 """A smaller change of the deadline is noise from reading two clocks."""
-_BOOTSTRAP = "import sys; sys.path.append(sys.argv[1]); from raftlock.cli.supervise.supervisor import main; main(int(sys.argv[2]))"
 
 
 def grace_s(ttl_s: float) -> float:
@@ -39,25 +37,24 @@ def grace_s(ttl_s: float) -> float:
     return min(GRACE_MAX_S, ttl_s / 5)
 
 
-async def run_job(command: Sequence[str], lock: Lock, grace: float) -> Outcome:
+async def run_job(command: Sequence[str], lock: Lock, grace: float, standby: Standby) -> Outcome:
     """Run a command under a lock, and return when nothing is left of it."""
     variables = {"RAFTLOCK_TOKEN": str(lock.token), "RAFTLOCK_RESOURCE": lock.resource}
     if not hasattr(os, "killpg"):
         return await _run_alone(command, variables, lock, grace)
-    ours, theirs = socket.socketpair()
-    with ours:
-        try:
-            supervisor = _start_supervisor(theirs)
-        except OSError as error:
-            return Outcome(
-                EXIT_COMMAND_NOT_RUN, error=f"cannot start the supervisor process: {error}"
-            )
+    try:
+        supervisor, channel = standby.take()
+    except OSError as error:
+        return Outcome(EXIT_COMMAND_NOT_RUN, error=f"cannot start the supervisor process: {error}")
+    with channel:
         # If the supervisor dies, its descendants become ours. Children from before an `exec raftlock` are not the job's.
         adopt_orphans()
         tree = ProcessTree()
-        tree.excluded = {p.pid for p in processes() if p.parent == os.getpid()} - {supervisor.pid}
+        if standby.has_siblings:
+            children = {p.pid for p in processes() if p.parent == os.getpid()}
+            tree.excluded = children - {supervisor.pid}
         plan = Plan(command, variables, grace, _deadline(lock), os.getpgrp())
-        outcome = await _follow(supervisor, ours, plan, lock)
+        outcome = await _follow(supervisor, channel, plan, lock)
     if outcome is not None:
         supervisor.wait()
         return outcome
@@ -65,17 +62,6 @@ async def run_job(command: Sequence[str], lock: Lock, grace: float) -> Outcome:
     Terminal(os.getpgrp(), 0, lent=True).reclaim()
     why = "the supervisor process died, so the command was killed"
     return Outcome(-signal.SIGKILL, error=why, survivors=survivors)
-
-
-def _start_supervisor(channel: socket.socket) -> subprocess.Popen[bytes]:
-    packages = str(Path(__file__).parents[3])
-    with channel:
-        channel.set_inheritable(True)
-        return subprocess.Popen(
-            [sys.executable, "-P", "-S", "-c", _BOOTSTRAP, packages, str(channel.fileno())],
-            process_group=0,
-            close_fds=False,
-        )
 
 
 def _deadline(lock: Lock) -> float:

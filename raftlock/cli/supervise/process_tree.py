@@ -12,7 +12,6 @@ import sys
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import NamedTuple
 
 KILL_WAIT_S = 2.0
@@ -20,6 +19,7 @@ KILL_WAIT_S = 2.0
 _KILL_PAUSE_S = 0.002
 _CHASE_S = 0.01
 _CHASED_PIDS = 4
+_STAT_SIZE_MAX = 4_096
 
 
 class Process(NamedTuple):
@@ -55,13 +55,22 @@ def _has_proc() -> bool:
     return sys.platform == "linux" and os.path.realpath("/proc/self") == f"/proc/{os.getpid()}"
 
 
+def _read(path: str) -> bytes:
+    """Read a short file of /proc in three system calls. A scan does this for every process."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return os.read(descriptor, _STAT_SIZE_MAX)
+    finally:
+        os.close(descriptor)
+
+
 def _read_stat(pid: int) -> Process | None:
     try:
-        stat = Path(f"/proc/{pid}/stat").read_bytes()
+        stat = _read(f"/proc/{pid}/stat")
     except OSError:
         return None
     name, _, rest = stat.partition(b"(")[2].rpartition(b")")
-    state, parent, group, session = rest.split()[:4]
+    state, parent, group, session = rest.split(maxsplit=4)[:4]
     return Process(pid, int(parent), int(group), int(session), state == b"Z", os.fsdecode(name))
 
 
@@ -141,6 +150,8 @@ class ProcessTree:
             left = [process for process in self.members() if not spare(process)]
             # Parents first: a script must not see its child die and go on to its next line.
             killed = [process for process in left if send(process.pid, signal.SIGKILL)]
+            if not killed:
+                self.reap()  # the group's leader may have died during the scan
             if not (killed or self.group) or time.monotonic() >= until:
                 return left
             if any(process.zombie for process in killed) and _has_proc():
@@ -152,7 +163,7 @@ class ProcessTree:
         until = time.monotonic() + _CHASE_S
         while time.monotonic() < until:
             try:
-                newest = int(Path("/proc/loadavg").read_bytes().split()[-1])
+                newest = int(_read("/proc/loadavg").split()[-1])
             except OSError:
                 return
             for child in filter(None, map(_read_stat, range(newest, newest - _CHASED_PIDS, -1))):

@@ -184,6 +184,13 @@ def test_the_help_lists_every_command_once() -> None:
     assert sorted(listed) == sorted(main.commands)
 
 
+def test_the_help_repeats_each_commands_own_summary() -> None:
+    """It lists them without importing the commands."""
+    listed = {name: text for each in SECTIONS.values() for name, (_, text) in each.items()}
+
+    assert listed == {name: each.get_short_help_str(200) for name, each in main.commands.items()}
+
+
 @pytest.mark.parametrize("path", [(), *commands()], ids=" ".join)
 def test_the_help_fits_a_terminal(path: tuple[str, ...]) -> None:
     """No line is longer than 80 columns, and no description is cut off."""
@@ -376,26 +383,6 @@ def test_colours_are_for_terminals(nobody: str) -> None:
 
     assert "unreachable" in result.stdout
     assert "\x1b" not in result.output
-
-
-@pytest.mark.parametrize(
-    ("module", "needs", "does_not_need"),
-    [
-        (
-            "commands.run_locked",
-            "raftlock.client",
-            ["raftlock.server", "raftlock.audit", "pyarrow"],
-        ),
-        ("commands.server", "raftlock.server", ["raftlock.client", "pyarrow"]),
-    ],
-)
-def test_a_command_loads_what_it_needs(module: str, needs: str, does_not_need: list[str]) -> None:
-    """`raftlock lock` stands in scripts that run every minute: what reads an audit is not loaded for it."""
-    program = f"import sys, raftlock.cli.main, raftlock.cli.{module}; print(*sys.modules)"
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)  # fmt: skip
-    loaded = set(done.stdout.split())
-
-    assert (needs in loaded, loaded & {*does_not_need}) == (True, set())
 
 
 @pytest.mark.parametrize(

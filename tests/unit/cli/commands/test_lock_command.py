@@ -12,8 +12,8 @@ from typing import Any, cast
 import pytest
 from click.testing import CliRunner
 
-from raftlock.cli.commands import run_locked as lock_command
-from raftlock.cli.commands.run_locked import Ended, _release
+from raftlock.cli.commands import under_lock
+from raftlock.cli.commands.under_lock import Ended, _release
 from raftlock.cli.main import main
 from raftlock.cli.supervise.supervisor import Outcome
 from raftlock.client import Lock, OutcomeUnknown
@@ -128,7 +128,7 @@ def test_a_command_that_windows_ended_has_its_own_code(monkeypatch: pytest.Monke
         locked.close()
         return Ended(Outcome(0xC000013A), ["job"], 1.0)
 
-    monkeypatch.setattr(lock_command, "run", run)
+    monkeypatch.setattr(under_lock, "run", run)
     monkeypatch.setattr(os, "_exit", codes.append)
     CliRunner().invoke(main, ["lock", "job", "--", "true"])
 

@@ -23,6 +23,7 @@ import pytest
 from raftlock.cli.signals import on_signal
 from raftlock.cli.supervise import job, process_tree
 from raftlock.cli.supervise.job import grace_s, run_job
+from raftlock.cli.supervise.standby import Standby
 from raftlock.client import Lock
 from raftlock_wire.messages import Op
 from raftlock_wire.status import Status
@@ -178,6 +179,45 @@ def test_the_wrapper_kills_the_job_of_a_dead_supervisor(start: Start, tmp_path: 
     )
 
 
+def waiting_supervisor(process: Process, node: FakeNode) -> int:
+    """Wait until the acquire has arrived, and return the wrapper's only child."""
+    node.wait_for(Op.ACQUIRE)
+    (supervisor,) = (p.pid for p in process_tree.processes() if p.parent == process.pid)
+    return supervisor
+
+
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+def test_a_supervisor_that_is_hit_during_the_wait_does_not_cost_the_job(
+    start: Start, node: FakeNode, number: int
+) -> None:
+    """It starts before the lock is granted, which can take hours."""
+    node.unanswered = {Op.ACQUIRE}
+    process = start("echo ran")
+    supervisor = waiting_supervisor(process, node)
+    os.kill(supervisor, number)
+    while number == signal.SIGKILL and not any(
+        p.zombie for p in process_tree.processes() if p.pid == supervisor
+    ):
+        time.sleep(0.01)
+    node.unanswered = set()
+    node.hang_up()
+
+    assert end(process) == (0, "ran\n", "")
+
+
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
+def test_the_supervisor_does_not_outlive_a_wrapper_that_waits(
+    start: Start, node: FakeNode, number: int
+) -> None:
+    """It has the pipe too."""
+    node.unanswered = {Op.ACQUIRE}
+    process = start("echo ran")
+    waiting_supervisor(process, node)
+    process.send_signal(number)
+
+    assert end(process) == (-number, "", "")
+
+
 @pytest.mark.parametrize("wrap", ["", "setsid"])
 def test_the_group_dies_when_wrapper_and_supervisor_are_killed_together(
     start: Start, wrap: str
@@ -329,7 +369,7 @@ def test_without_process_groups_the_command_is_ended_alone(
     monkeypatch.delattr(os, "killpg")
     monkeypatch.setattr(job, "PASSED_ON", ())
     lock = SimpleNamespace(token=1, resource="job", held=True, remaining=remaining)
-    outcome = asyncio.run(run_job(["sh", "-c", script], cast("Lock", lock), 1.0))
+    outcome = asyncio.run(run_job(["sh", "-c", script], cast("Lock", lock), 1.0, Standby()))
 
     assert (outcome.code, outcome.lost) == (code, lost)
 
