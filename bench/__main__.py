@@ -14,7 +14,8 @@ from typing import Any
 
 COMMANDS = (
     *("throughput", "latency", "turnover", "contended", "renew", "expiry", "scale", "soak"),
-    *("failover", "compare", "etcd", "against", "primitives", "micro", "audit-bytes", "plot"),
+    *("failover", "compare", "etcd", "against", "primitives", "interfaces"),
+    *("micro", "audit-bytes", "plot"),
 )
 
 try:

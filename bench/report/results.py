@@ -16,6 +16,12 @@ class BenchError(Exception):
     """A benchmark cannot produce a valid result. The command exits with 1."""
 
 
+def expect(found: object, expected: object, what: str) -> None:
+    """Raise BenchError for a wrong answer, so that it is not timed."""
+    if found != expected:
+        raise BenchError(f"{what}: expected {expected!r}, found {found!r}")
+
+
 def write(options: argparse.Namespace, results: Any, top: Mapping[str, Any] | None = None) -> None:
     """Write the result file, if `--json` names one. `top` adds keys beside "results"."""
     if not options.json:

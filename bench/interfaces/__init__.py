@@ -1,0 +1,1 @@
+"""`python -m bench interfaces`: what users do, timed through each interface."""
