@@ -1,5 +1,6 @@
 """A timer heap, so that the cost of a tick does not grow with the number of locks held."""
 
+from collections.abc import Iterator
 from heapq import heapify, heappop, heappush
 
 STALE_MIN = 64
@@ -21,6 +22,9 @@ class Timers[T]:
 
     def __len__(self) -> int:
         return len(self._items)
+
+    def __iter__(self) -> Iterator[T]:
+        return iter(self._items)
 
     def schedule(self, item: T, due_us: int | None) -> None:
         """Add an item or change its due time. With None, it keeps its place but is never due."""

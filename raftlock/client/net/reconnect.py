@@ -13,6 +13,7 @@ from typing import Any
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.core import ClientSession
 from raftlock.client.errors import Unauthenticated, Unavailable
+from raftlock.client.net.alarm import Alarm
 from raftlock.client.net.connection import CONNECT_TIMEOUT_S, Connection, check_hello, why_unreached
 from raftlock.transport.dialer import Dialer
 from raftlock_wire.codec import unpack
@@ -69,9 +70,11 @@ class Link:
         self._endpoints = endpoints
         self._rng = rng
         self._dialer = Dialer()
-        self._timer: asyncio.TimerHandle | None = None
+        self._alarm = Alarm(self._tick)
         self._soon: asyncio.Handle | None = None
         self._runner: asyncio.Task[None] | None = None
+        self._idle: asyncio.Event | None = None
+        """What `settle` waits for. `flush` sets it when no call is unfinished."""
         self._follow_from = 0.0
         self.wire: Connection | None = None
         self.failures: dict[str, str] = {}
@@ -95,8 +98,9 @@ class Link:
         """Wait up to `timeout_s` for unfinished calls, unless no node was ever reached."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                while self._core.busy and self._core.node_id:  # noqa: ASYNC110 - the core has no idle callback
-                    await asyncio.sleep(0.005)
+                while self._core.busy and self._core.node_id:
+                    self._idle = asyncio.Event()
+                    await self._idle.wait()
 
     async def stop(self) -> None:
         """Close the connection and cancel the timer."""
@@ -109,8 +113,7 @@ class Link:
             # Wait for the TLS shutdown, because the caller's loop may stop right after this.
             await asyncio.wait({wire.lost}, timeout=SHUTDOWN_TIMEOUT_S)
             wire.abort()
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.cancel()
 
     async def _run(self) -> None:
         """Stay connected: to the leader if it is known, otherwise to the next node in rotation."""
@@ -277,17 +280,15 @@ class Link:
         if outbox and self.wire is not None:
             self.wire.send(outbox)
             outbox.clear()
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
         next_us = self._core.next_deadline_us()
         if next_us is not None:
             # The loop's timers stop during suspend, so cap the delay to notice a resume soon.
             delay_s = min(max(0.0, (next_us - client_now_us()) / 1e6), WAKE_UP_S)
-            self._timer = asyncio.get_running_loop().call_later(delay_s, self._tick)
+            self._alarm.ring_within(delay_s)
+        if self._idle is not None and not self._core.busy:
+            self._idle.set()
 
     def _tick(self) -> None:
-        self._timer = None
         self._core.tick(client_now_us())
         if self._core.asking.silent and self.wire is not None:
             # The node may have vanished without closing the connection. Try the next one.

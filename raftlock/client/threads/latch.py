@@ -1,7 +1,6 @@
 """A one-shot event whose `set` never blocks."""
 
 import threading
-from collections import deque
 from typing import Protocol
 
 from raftlock.transport.threads import gevent_patched
@@ -28,14 +27,14 @@ class Latch(threading.Event):
 
     `threading.Event.wait` can leave its internal mutex locked if a signal handler raises at the
     wrong moment (Ctrl-C). `set` would then block forever, and on the client's loop that would stop
-    all renewals. This class shares no mutex: it uses only atomic operations on a deque and one lock
+    all renewals. This class shares no mutex: it uses only atomic operations on a list and one lock
     per waiter.
     """
 
     def __init__(self) -> None:
-        super().__init__()
+        # Event's constructor is not called: its Condition would be unused, and is slow to create.
         self._over = False
-        self._waiting: deque[_Waiter] = deque()
+        self._waiting: list[_Waiter] = []
         """One lock per waiting thread, which `set` releases."""
 
     def __repr__(self) -> str:
@@ -49,7 +48,7 @@ class Latch(threading.Event):
         """Wake all waiters. Later waits return immediately."""
         if not self._over:
             self._over = True
-            for mine in list(self._waiting):
+            for mine in self._waiting.copy():
                 mine.release()
 
     def clear(self) -> None:

@@ -1,6 +1,8 @@
 """An event loop on a background thread, blocking calls into it, and a thread for callbacks."""
 
 import asyncio
+import contextlib
+import contextvars
 import os
 import selectors
 import sys
@@ -39,6 +41,8 @@ def can_wait() -> bool:
 class _Call[Value]:
     """A coroutine that another thread waits for. Until `done` is set, only the loop touches it."""
 
+    __slots__ = ("_left", "_task", "_unwanted", "_work", "done", "error", "value")
+
     def __init__(
         self,
         work: Callable[[], Coroutine[Any, Any, Value]],
@@ -46,16 +50,15 @@ class _Call[Value]:
     ) -> None:
         self._work = work
         self._unwanted = unwanted
-        self._task: asyncio.Task[Value] | None = None
+        self._task: asyncio.Task[None] | None = None
         self._left = False
         self.done = Latch()
-        self.error: BaseException | None = None
+        self.error: Exception | None = None
         self.value: Value | None = None
 
     def begin(self) -> None:
-        """Start the coroutine."""
-        self._task = asyncio.get_running_loop().create_task(self._work())
-        self._task.add_done_callback(self._ended)
+        """Run the coroutine up to its first wait, so that the calls of one wake-up share a frame."""
+        self._task = asyncio.Task(self._run(), loop=asyncio.get_running_loop(), eager_start=True)
 
     def leave(self) -> None:
         """Handle an interrupted wait: cancel the coroutine, or pass its result to `unwanted`."""
@@ -65,13 +68,13 @@ class _Call[Value]:
         elif self._task is not None:
             self._task.cancel()
 
-    def _ended(self, task: asyncio.Task[Value]) -> None:
-        if task.cancelled():
+    async def _run(self) -> None:
+        try:
+            self.value = await self._work()
+        except asyncio.CancelledError:
             self.error = ClientClosed("the client was closed during the call")
-        elif (error := task.exception()) is not None:
+        except Exception as error:  # noqa: BLE001 - the waiting thread raises it
             self.error = error
-        else:
-            self.value = task.result()
         self.done.set()
         if self._left:
             self._discard_result()
@@ -92,6 +95,10 @@ class LoopThread:
         self._pid = os.getpid()
         self._selector: selectors.BaseSelector | None = None
         self._loop = self._new_loop()
+        self._posted: deque[Callable[[], None]] = deque()
+        self._woken = False
+        """Whether `_run_posted` is scheduled, or a thread is about to schedule it."""
+        self._context = contextvars.Context()
         self._thread = start_thread(self._main, name)
 
     @property
@@ -151,6 +158,7 @@ class LoopThread:
             while not call.done.wait(WAIT_SLICE_S):
                 if not self._alive and not call.done.is_set():
                     raise ClientClosed("the client is closed")
+                self._remind()
             waited = True
         finally:
             if not waited and self._alive:
@@ -161,10 +169,44 @@ class LoopThread:
 
     def post(self, function: Callable[[], None]) -> None:
         """Schedule a function on the loop. Raise ClientClosed if the loop is closed."""
+        if self._loop.is_closed():
+            raise ClientClosed("the client is closed")
+        self._posted.append(function)
+        # One wake-up serves all threads: each is a system call, and hands over the GIL.
+        if not self._woken:
+            try:
+                self._woken = True
+                self._wake()
+            except BaseException:
+                # A signal handler raised, perhaps before the wake-up that other threads rely on.
+                self._woken = False
+                self._remind()
+                raise
+
+    def _wake(self) -> None:
         try:
-            self._loop.call_soon_threadsafe(function)
+            self._loop.call_soon_threadsafe(self._run_posted, context=self._context)
         except RuntimeError as error:
             raise ClientClosed("the client is closed") from error
+
+    def _remind(self) -> None:
+        """Wake the loop for what is still posted, whatever `_woken` says.
+
+        A signal handler or a finalizer may be waiting for the loop in the middle of a `post`.
+        """
+        if self._posted and self._alive:
+            with contextlib.suppress(ClientClosed):
+                self._wake()
+
+    def _run_posted(self) -> None:
+        # Cleared first, so that a function that is posted too late for this run gets another.
+        self._woken = False
+        try:
+            for _ in range(len(self._posted)):
+                self._posted.popleft()()
+        except BaseException:
+            self._remind()
+            raise
 
     def stop(self) -> None:
         """Stop the loop soon, cancelling its coroutines."""
@@ -174,7 +216,7 @@ class LoopThread:
         """Wait for the thread to end, unless the caller may not block."""
         if can_wait():
             while not self._ended.wait(WAIT_SLICE_S):
-                pass
+                self._remind()
             if self._thread is not None:
                 self._thread.join()
 

@@ -91,7 +91,7 @@ async def test_a_closed_client_does_not_say_that_it_let_a_lock_go(node: FakeNode
     left.release_later()
 
     assert (left.held, node.seen(Op.RELEASE)) == (True, [])
-    assert client._link._timer is None or client._link._timer.cancelled()
+    assert not client._link._alarm.is_set
 
 
 async def test_a_body_may_close_its_own_client(node: FakeNode) -> None:

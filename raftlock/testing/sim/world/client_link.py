@@ -11,9 +11,6 @@ from typing import Any, Protocol
 from raftlock.client.core.core import ClientSession
 from raftlock.client.net import reconnect
 
-_TIMER = SimpleNamespace(cancel=lambda: None)
-"""Cancelling does nothing: the client keeps only its earliest timer, and an early tick is harmless."""
-
 
 class Process(Protocol):
     """The simulated process that a link runs in: its core, clock, socket and timer."""
@@ -44,13 +41,11 @@ class SimLink(reconnect.Link):
     def __init__(self, client: Process) -> None:
         self._client = client
         self._core = client.core
-        self._timer = self._soon = self.wire = None
+        self._soon = self._idle = self.wire = None
         self._stalled_us = 0
-        loop = SimpleNamespace(call_later=self._call_later)
-        self._ports = {
-            "client_now_us": lambda: client.now_us() + self._stalled_us,
-            "asyncio": SimpleNamespace(get_running_loop=lambda: loop),
-        }
+        alarm: Any = SimpleNamespace(ring_within=self._ring_within)
+        self._alarm = alarm
+        self._ports = {"client_now_us": lambda: client.now_us() + self._stalled_us}
 
     def connect(self) -> None:
         """Attach the link to the client's current connection."""
@@ -58,7 +53,7 @@ class SimLink(reconnect.Link):
         self.wire = wire
 
     def run(self, step: Callable[..., None], *arguments: Any) -> None:
-        """Call a method of `Link` with this client's clock and timer in place of the real ones."""
+        """Call a method of `Link` with this client's clock in place of the real one."""
         names = vars(reconnect)
         real = {name: names[name] for name in self._ports}
         names.update(self._ports)
@@ -72,6 +67,5 @@ class SimLink(reconnect.Link):
         self._client.send(requests)
         self._stalled_us += self._client.stall_perhaps()
 
-    def _call_later(self, delay_s: float, _tick: object) -> SimpleNamespace:
+    def _ring_within(self, delay_s: float) -> None:
         self._client.tick_after(round(delay_s * 1e6))
-        return _TIMER
