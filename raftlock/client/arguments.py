@@ -144,24 +144,27 @@ def flag(name: str, value: bool) -> None:
 
 def resource(value: str) -> str:
     """Return a valid resource name."""
-    value = plain(value)
-    checked(lambda: check_resource(value))
-    utf8("resource", value)
-    return value
+    return _text("resource", value, check_resource)
 
 
 def grant(name: str, token: int) -> tuple[str, int]:
     """Return a valid resource name and token."""
     name, token = resource(name), plain(token)
-    checked(lambda: check_request((int(Op.CHECK), 1, name, token)))
+    checked(check_request, (int(Op.CHECK), 1, name, token))
     return name, token
 
 
 def owner(value: str) -> str:
     """Return a valid owner label."""
-    value = plain(value)
-    checked(lambda: check_owner(value))
-    utf8("owner", value)
+    return _text("owner", value, check_owner)
+
+
+def _text(name: str, value: str, check: Callable[[str], None]) -> str:
+    if type(value) is not str:
+        value = plain(value)
+    checked(check, value)
+    if not value.isascii():
+        utf8(name, value)
     return value
 
 
@@ -169,15 +172,15 @@ def metadata(value: Mapping[str, str] | None) -> dict[str, str] | None:
     """Return a copy, so that every attempt sends the same even if the caller changes the original."""
     if isinstance(value, Mapping):
         value = {plain(key): plain(item) for key, item in value.items()}
-    checked(lambda: check_metadata(value))
+    checked(check_metadata, value)
     return dict(value) if value else None
 
 
 def request(value: tuple[Any, ...]) -> tuple[Any, ...]:
     """Return a valid request. One that cannot be encoded would block all those behind it."""
     value = tuple(map(plain, value))
-    checked(lambda: check_request(value))
-    checked(lambda: pack(value))
+    checked(check_request, value)
+    checked(pack, value)
     return value
 
 
@@ -227,10 +230,10 @@ def node_id(value: int) -> int:
     return integer("node_id", value, 1, limits.NODE_ID_MAX)
 
 
-def checked[Value](check: Callable[[], Value]) -> Value:
+def checked[*Given, Value](check: Callable[[*Given], Value], *given: *Given) -> Value:
     """Run a check of the wire package, converting its errors to ValueError."""
     try:
-        return check()
+        return check(*given)
     except UnicodeEncodeError as error:
         raise ValueError(f"{error.object!r} is not UTF-8") from error
     except BadField as error:

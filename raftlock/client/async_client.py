@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack, cast
+from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack
 
 from raftlock.client import arguments
 from raftlock.client.acquiring import Acquiring
@@ -20,7 +20,7 @@ from raftlock.client.blocks import Holding
 from raftlock.client.clock import client_now_us
 from raftlock.client.core.core import ClientSession
 from raftlock.client.core.handles import Handle, HandleState
-from raftlock.client.core.results import AcquireResult, check_taken, not_acquired
+from raftlock.client.core.results import AcquireResult, check_taken
 from raftlock.client.deferred import environment
 from raftlock.client.errors import (
     ClientClosed,
@@ -214,17 +214,7 @@ class AsyncClient(Acquiring):
         If the lock is lost, the block is cancelled and raises LockLost. The result also decorates
         `async def` functions. The arguments and errors are those of `Client.lock`.
         """
-        wanted = terms(resource, True, True, **options)
-
-        async def acquired(kind: type[Lock]) -> Lock:
-            # Observers see a leader only once its offer is taken up, so a term waits for that.
-            asked = wanted if kind is Lock else wanted._replace(renews_first=True)
-            result = await self.take(asked, current_caller(), kind)
-            if isinstance(result, AcquireResult):
-                raise not_acquired(result)
-            return result
-
-        return Holding(acquired)
+        return Holding(self.take, terms(resource, True, True, **options))
 
     async def acquire(
         self, resource: Names, *, renew: bool = True, **options: Unpack[Options]
@@ -295,14 +285,15 @@ class AsyncClient(Acquiring):
 
     async def _release(self, handle: Handle) -> tuple[Any, ...]:
         self._nesting.leave(handle)
-        try:
-            async with asyncio.timeout(self._timeout_ms / 1_000):
-                return await self._call(
-                    lambda done: self._core.release(handle, client_now_us(), done)
-                )
-        except TimeoutError:
-            why = f"the release of {handle.resource!r} timed out"
-            raise OutcomeUnknown(why) from None
+        self._check_process()
+        call = PendingCall()
+        self._core.release(handle, client_now_us(), call.resolve)
+        self._link.flush_soon()
+        # The core retries for as long as the lease may last, which can be far longer.
+        await self._waiting.wait(call, self._timeout_ms / 1_000)
+        if not call.done:
+            raise OutcomeUnknown(f"the release of {handle.resource!r} timed out")
+        return self._answer(call)
 
     def release_later(self, lock: Lock) -> None:
         """Release a lock in the background. If the client is closed, the lock is left to expire."""
@@ -450,10 +441,13 @@ class AsyncClient(Acquiring):
         begin(call.resolve)
         self._link.flush_soon()
         await self._waiting.wait(call)
-        result = call.result
+        return self._answer(call)
+
+    def _answer(self, call: PendingCall) -> tuple[Any, ...]:
+        result: tuple[Any, ...] | RaftlockError = call.result
         if isinstance(result, RaftlockError):
             raise self._explained(result)
-        return cast("tuple[Any, ...]", result)
+        return result
 
     def _check_process(self) -> None:
         if os.getpid() != self._pid:

@@ -4,9 +4,14 @@ import functools
 import inspect
 from collections.abc import Callable, Coroutine
 from types import TracebackType
-from typing import Any, cast
+from typing import Any
 
+from raftlock.client.core.results import AcquireResult, not_acquired
 from raftlock.client.lock import Lock
+from raftlock.client.nesting import Caller, current_caller
+from raftlock.client.terms import Terms
+
+type Take = Callable[[Terms, Caller, type[Lock]], Coroutine[Any, Any, Lock | AcquireResult]]
 
 IN_USE = "this context manager is in use: call client.lock() once for each block"
 
@@ -14,17 +19,17 @@ IN_USE = "this context manager is in use: call client.lock() once for each block
 class Holding[Held: Lock = Lock]:
     """The context manager and decorator that `AsyncClient.lock` returns."""
 
-    def __init__(
-        self, acquire: Callable[[type[Lock]], Coroutine[Any, Any, Lock]], kind: type[Lock] = Lock
-    ) -> None:
-        self._acquire = acquire
+    def __init__(self, take: Take, wanted: Terms, kind: type[Lock] = Lock) -> None:
+        self._take = take
+        self._wanted = wanted
         self._kind = kind
         self._in_use = False
         self._lock: Lock | None = None
 
     def yielding[Other: Lock](self, kind: type[Other]) -> Holding[Other]:
         """Internal: return a block like this one whose new grant is of a subclass."""
-        return Holding(self._acquire, kind)
+        # Observers see a leader only once its offer is taken up, so a term waits for that.
+        return Holding(self._take, self._wanted._replace(renews_first=True), kind)
 
     async def __aenter__(self) -> Held:
         # Check before acquiring, or two tasks that share this object would release each other's
@@ -33,8 +38,11 @@ class Holding[Held: Lock = Lock]:
             raise RuntimeError(IN_USE)
         self._in_use = True
         try:
-            self._lock = await self._acquire(self._kind)
-            return cast("Held", await self._lock.__aenter__())
+            result = await self._take(self._wanted, current_caller(), self._kind)
+            if isinstance(result, AcquireResult):
+                raise not_acquired(result)
+            self._lock = result
+            return await result.__aenter__()  # type: ignore[return-value]
         except BaseException:
             self._in_use = False
             raise
@@ -62,7 +70,7 @@ class Holding[Held: Lock = Lock]:
 
         @functools.wraps(function)
         async def locked(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Value:
-            async with Holding(self._acquire, self._kind):
+            async with Holding(self._take, self._wanted, self._kind):
                 return await function(*args, **kwargs)
 
         return locked

@@ -3,6 +3,7 @@
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 
@@ -13,12 +14,10 @@ def choose_clock(platform: str, source: Any) -> Callable[[], int]:
     long ago.
     """
     if hasattr(source, "CLOCK_BOOTTIME"):
-        boot_time = source.CLOCK_BOOTTIME
-        return lambda: int(source.clock_gettime_ns(boot_time))
+        return partial(source.clock_gettime_ns, source.CLOCK_BOOTTIME)
     if platform == "darwin" and hasattr(source, "clock_gettime_ns"):
         # On macOS, CLOCK_MONOTONIC includes sleep, but time.monotonic() does not.
-        monotonic = source.CLOCK_MONOTONIC
-        return lambda: int(source.clock_gettime_ns(monotonic))
+        return partial(source.clock_gettime_ns, source.CLOCK_MONOTONIC)
     if platform == "win32":
         # The performance counter includes sleep.
         return lambda: int(source.perf_counter_ns())

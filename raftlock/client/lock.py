@@ -107,7 +107,8 @@ class Lock:
                 raise self.loss() from error
             return
         try:
-            await asyncio.shield(self.release())
+            # The release begins before its first wait, so a cancellation ends only that wait.
+            await self.release()
         except RaftlockError:
             # The release is retried in the background. The block's own exception matters more,
             # especially a cancellation.

@@ -5,40 +5,46 @@ import inspect
 import threading
 from collections.abc import Callable
 from types import TracebackType
-from typing import cast
 
 from raftlock.client.blocks import IN_USE, is_async, name_of
+from raftlock.client.core.results import AcquireResult, not_acquired
 from raftlock.client.sync_lock import SyncLock
+from raftlock.client.terms import Terms
+
+type Take = Callable[[Terms, type[SyncLock]], SyncLock | AcquireResult]
 
 
 class SyncHolding[Held: SyncLock = SyncLock]:
     """The context manager and decorator that `Client.lock` returns."""
 
-    def __init__(
-        self, acquire: Callable[[type[SyncLock]], SyncLock], kind: type[SyncLock] = SyncLock
-    ) -> None:
-        self._acquire = acquire
+    def __init__(self, take: Take, wanted: Terms, kind: type[SyncLock] = SyncLock) -> None:
+        self._take = take
+        self._wanted = wanted
         self._kind = kind
         self._in_use = threading.Lock()
         self._lock: SyncLock | None = None
 
     def yielding[Other: SyncLock](self, kind: type[Other]) -> SyncHolding[Other]:
         """Internal: return a block like this one whose lock is of a subclass."""
-        return SyncHolding(self._acquire, kind)
+        # Observers see a leader only once its offer is taken up, so a term waits for that.
+        return SyncHolding(self._take, self._wanted._replace(renews_first=True), kind)
 
     def __enter__(self) -> Held:
         # Check before acquiring, or two threads that share this object would release each other's
         # locks.
         if not self._in_use.acquire(blocking=False):
             raise RuntimeError(IN_USE)
+        result = None
         try:
-            self._lock = None
-            self._lock = self._acquire(self._kind)
-            return cast("Held", self._lock.__enter__())
+            result = self._take(self._wanted, self._kind)
+            if isinstance(result, AcquireResult):
+                raise not_acquired(result)
+            self._lock = result
+            return result.__enter__()  # type: ignore[return-value]
         except BaseException:
-            if self._lock is not None:
+            if isinstance(result, SyncLock):
                 # Interrupted after the acquire, so no block will release the lock.
-                self._lock.leave()
+                result.leave()
             self._in_use.release()
             raise
 
@@ -66,7 +72,7 @@ class SyncHolding[Held: SyncLock = SyncLock]:
 
         @functools.wraps(function)
         def locked(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Value:
-            with SyncHolding(self._acquire, self._kind):
+            with SyncHolding(self._take, self._wanted, self._kind):
                 result = function(*args, **kwargs)
             if inspect.iscoroutine(result):
                 # Another decorator hid an `async def`, whose body would run after the release.

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any, Self, Unpack
 from raftlock.client import arguments
 from raftlock.client.arguments import Seconds, Tls
 from raftlock.client.async_client import CLOSE_TIMEOUT_S, REQUEST_TIMEOUT_S, AsyncClient
-from raftlock.client.core.results import AcquireResult, check_taken, not_acquired
+from raftlock.client.core.results import AcquireResult, check_taken
 from raftlock.client.deferred import environment
 from raftlock.client.errors import ClientClosed
 from raftlock.client.lock import Lock
-from raftlock.client.nesting import current_caller
+from raftlock.client.nesting import Caller, current_caller
 from raftlock.client.sync_blocks import SyncHolding
 from raftlock.client.sync_lock import SyncLock
 from raftlock.client.sync_queries import SyncQueries
@@ -210,17 +210,7 @@ class Client(SyncQueries):
             Unavailable: No node accepted the request in time.
             OutcomeUnknown: No node responded in time to the acquire, or to the release.
         """
-        wanted = terms(resource, True, True, **options)
-
-        def acquired(kind: type[SyncLock]) -> SyncLock:
-            # Observers see a leader only once its offer is taken up, so a term waits for that.
-            asked = wanted if kind is SyncLock else wanted._replace(renews_first=True)
-            result = self._take(asked, kind)
-            if isinstance(result, AcquireResult):
-                raise not_acquired(result)
-            return result
-
-        return SyncHolding(acquired)
+        return SyncHolding(self._take, terms(resource, True, True, **options))
 
     def acquire(
         self, resource: Names, *, renew: bool = True, **options: Unpack[Options]
@@ -254,18 +244,15 @@ class Client(SyncQueries):
         return self._take(terms(resource, False, renew, **options), SyncLock)
 
     def _take(self, wanted: Terms, kind: type[SyncLock]) -> SyncLock | AcquireResult:
-        engine, caller = self._running(), current_caller()
+        engine = self._running()
+        return engine.run(partial(self._taken, engine, wanted, current_caller(), kind), _give_back)
 
-        async def work() -> SyncLock | AcquireResult:
-            result = await engine.client.take(wanted, caller)
-            # Create it on the loop, so that it is listening before a loss can be reported.
-            return kind(engine, result, self) if isinstance(result, Lock) else result
-
-        def unwanted(result: SyncLock | AcquireResult) -> None:
-            if isinstance(result, SyncLock):
-                result.abandon()
-
-        return engine.run(work, unwanted)
+    async def _taken(
+        self, engine: Engine, wanted: Terms, caller: Caller, kind: type[SyncLock]
+    ) -> SyncLock | AcquireResult:
+        result = await engine.client.take(wanted, caller)
+        # Create it on the loop, so that it is listening before a loss can be reported.
+        return kind(engine, result, self) if isinstance(result, Lock) else result
 
     def release(self, lock: SyncLock) -> None:
         """Release a lock, as `lock.release()` does."""
@@ -315,6 +302,11 @@ class Client(SyncQueries):
         from raftlock.client.observe.sync_election import SyncElection
 
         return SyncElection(self, name)
+
+
+def _give_back(result: SyncLock | AcquireResult) -> None:
+    if isinstance(result, SyncLock):
+        result.abandon()
 
 
 def _after_fork_in_child() -> None:

@@ -58,7 +58,7 @@ class SyncLock:
         """Keeps the client from being garbage-collected while the program has one of its locks."""
         self._engine = engine
         self._lock = lock
-        self._pid = os.getpid()
+        self._pid = engine.pid
         self._loss = _Loss(engine.callbacks)
         self._entered = False
         lock.on_lost(self._loss.happened)

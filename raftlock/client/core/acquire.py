@@ -52,6 +52,7 @@ class _State(Enum):
 
 
 _RETRY = frozenset({Status.NO_QUORUM, Status.UNKNOWN, Status.OVERLOADED})
+_REFUSED = frozenset({Status.BAD_REQUEST, Status.QUOTA_EXCEEDED, *NOT_ALLOWED})
 
 
 def _is_too_old(answer: Answer) -> bool:
@@ -131,20 +132,8 @@ class Acquire:
         """Send the acquire under the key (session, slot, n)."""
         self._session, self.slot, self.n = session, slot, n
         self._state = _State.REQUESTING
-        session_id = session.session_id
-
-        def build(request_id: int) -> tuple[Any, ...]:
-            if self._exclusive and not self.holding:
-                return (
-                    int(Op.ACQUIRE), request_id, session_id, slot, n,
-                    self.resource, self.owner, self.ttl_ms, self.wait_ms, self.metadata,
-                )  # fmt: skip
-            return (
-                int(Op.ACQUIRE_CLAIMS), request_id, session_id, slot, n,
-                self.claims, self.owner, self.ttl_ms, self.wait_ms, self.metadata, self.holding,
-            )  # fmt: skip
-
-        self._start(Call(build, self._answered, self._at_limit, self.limit_us, session_id), now_us)
+        ask = Call(self._build, self._answered, self._at_limit, self.limit_us, session.session_id)
+        self._start(ask, now_us)
 
     def give_up(self, now_us: int) -> None:
         """Abandon the acquire. The cancel is retried until answered, so no grant is orphaned."""
@@ -208,6 +197,18 @@ class Acquire:
         ask.on_rejected = self._rejected
         self.client.asking.start(ask, now_us)
 
+    def _build(self, request_id: int) -> tuple[Any, ...]:
+        session_id = self.session.session_id
+        if self._exclusive and not self.holding:
+            return (
+                int(Op.ACQUIRE), request_id, session_id, self.slot, self.n,
+                self.resource, self.owner, self.ttl_ms, self.wait_ms, self.metadata,
+            )  # fmt: skip
+        return (
+            int(Op.ACQUIRE_CLAIMS), request_id, session_id, self.slot, self.n,
+            self.claims, self.owner, self.ttl_ms, self.wait_ms, self.metadata, self.holding,
+        )  # fmt: skip
+
     def _answered(self, ask: Call, answer: Answer, sent_us: int) -> bool:
         del sent_us
         status = Status(answer[1])
@@ -216,7 +217,8 @@ class Acquire:
         if status is not Status.OK and _is_too_old(answer):
             self._met_old_version(ask)
             return False
-        if not (status.known or answer[2]):
+        known = status is Status.OK or status.known
+        if not (known or answer[2]):
             self._refusal = status.name
             return False
         if status in _RETRY:
@@ -227,12 +229,7 @@ class Acquire:
         if status is Status.SESSION_EXPIRED:
             self._find_orphan(self.client.now_us)
             return True
-        if not status.known or status in (
-            Status.BAD_REQUEST,
-            Status.FORBIDDEN,
-            Status.QUOTA_EXCEEDED,
-            Status.UNAUTHENTICATED,
-        ):
+        if not known or status in _REFUSED:
             return self._refused(ask, answer)
         session, in_session = self.session, not self.ttl_ms
         session.hi = max(session.hi, answer[3])

@@ -7,16 +7,8 @@ server expires the lease.
 from collections.abc import Callable, Sequence
 
 from raftlock.client.core.handles import Handle, HandleState, margin_us
-from raftlock.client.core.retry import (
-    BACKOFF_MAX_US,
-    NOT_ALLOWED,
-    Answer,
-    Call,
-    Calls,
-    Request,
-    Result,
-    failure,
-)
+from raftlock.client.core.release import Release
+from raftlock.client.core.retry import BACKOFF_MAX_US, NOT_ALLOWED, Answer, Call, Calls, Result
 from raftlock.client.core.timers import Timers
 from raftlock.client.errors import RaftlockError, TooManyRequests, Unavailable
 from raftlock_wire.limits import RENEW_ITEMS_MAX
@@ -307,50 +299,19 @@ class Leases:
         """End a grant on the server: now, or at the end of its minimum hold."""
         until_us = self._lease_end_us(handle)
         held_back = None if handle.hold is None else handle
-        self._ask_release(handle.resource, handle.token, done, now_us, until_us, held_back)
+        Release(self._asking, handle.resource, handle.token, done, held_back).start(
+            now_us, until_us
+        )
 
     def release_token(
         self, resource: str, token: int, now_us: int, until_us: int, done: Result
     ) -> None:
         """Release a lock that this client has no handle for."""
-        self._ask_release(resource, token, done, now_us, until_us)
+        Release(self._asking, resource, token, done).start(now_us, until_us)
 
     def _lease_end_us(self, handle: Handle) -> int:
         """Return when to stop retrying a release: by then the lease has expired anyway."""
         return self._asking.now_us + max(handle.ttl_us or self._session_ttl_us, 1_000_000)
-
-    def _ask_release(
-        self,
-        resource: str,
-        token: int,
-        done: Result | None,
-        now_us: int,
-        until_us: int,
-        held_back: Handle | None = None,
-    ) -> None:
-        def build(request_id: int) -> Request:
-            if held_back and (hold := held_back.hold) and self._asking.now_us < hold.until_us:
-                # The lease then expires on time, whether or not this client is still there.
-                ttl_ms = hold.covering_ms(self._asking.now_us)
-                return (int(Op.CHANGE_TTL), request_id, resource, token, ttl_ms, held_back.rev)
-            return (int(Op.RELEASE), request_id, resource, token)
-
-        def answered(ask: Call, answer: Answer, sent_us: int) -> bool:
-            del ask, sent_us
-            if not answer[2] and answer[1] not in NOT_ALLOWED:
-                return False
-            if held_back and answer[1] == Status.HELD:
-                held_back.learn(answer[3], answer[4] * 1_000)
-                return False
-            if done is not None:
-                done(answer)
-            return True
-
-        def timed_out(ask: Call) -> None:
-            if done is not None:
-                done(failure(ask, f"the release of {resource!r} timed out"))
-
-        self._asking.start(Call(build, answered, timed_out, until_us=until_us), now_us)
 
     def change_ttl(
         self, handle: Handle, ttl_ms: int, now_us: int, until_us: int, done: Result

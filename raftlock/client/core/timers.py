@@ -10,13 +10,13 @@ STALE_MIN = 64
 class Timers[T]:
     """Items with an optional due time each, in a heap with lazy deletion.
 
-    Rescheduling leaves the old heap entry in place. An entry is stale if it disagrees with
+    Rescheduling leaves the old heap entry in place. An entry is stale unless it is the one in
     `_items`.
     """
 
     def __init__(self) -> None:
-        self._items: dict[T, tuple[int, int | None]] = {}
-        """Each item's insertion number and due time."""
+        self._items: dict[T, tuple[int | None, int, T]] = {}
+        """Each item's entry: its due time, its insertion number and itself."""
         self._heap: list[tuple[int, int, T]] = []
         self._number = 0
 
@@ -28,29 +28,21 @@ class Timers[T]:
 
     def schedule(self, item: T, due_us: int | None) -> None:
         """Add an item or change its due time. With None, it keeps its place but is never due."""
-        known = self._items.get(item)
-        if known is None:
-            self._number += 1
-            number = self._number
-        elif known[1] == due_us:
-            return
+        items, heap = self._items, self._heap
+        if item not in items:
+            number = self._number = self._number + 1
         else:
-            number = known[0]
-        self._items[item] = (number, due_us)
-        if due_us is not None:
-            if len(self._heap) >= 2 * len(self._items) + STALE_MIN:
-                self._rebuild()
-            else:
-                heappush(self._heap, (due_us, number, item))
-
-    def _rebuild(self) -> None:
-        """Rebuild the heap without its stale entries."""
-        self._heap = [
-            (due_us, number, item)
-            for item, (number, due_us) in self._items.items()
-            if due_us is not None
-        ]
-        heapify(self._heap)
+            known_us, number, _ = items[item]
+            if known_us == due_us:
+                return
+        if due_us is None:
+            items[item] = (None, number, item)
+            return
+        if len(heap) >= 2 * len(items) + STALE_MIN:
+            heap[:] = [entry for entry in heap if items.get(entry[2]) is entry]
+            heapify(heap)
+        items[item] = entry = (due_us, number, item)
+        heappush(heap, entry)
 
     def drop(self, item: T) -> None:
         """Remove an item, if it is present."""
@@ -58,11 +50,12 @@ class Timers[T]:
 
     def next_us(self) -> int | None:
         """Return the earliest due time, or None."""
-        while self._heap:
-            due_us, number, item = self._heap[0]
-            if self._items.get(item) == (number, due_us):
-                return due_us
-            heappop(self._heap)
+        items, heap = self._items, self._heap
+        while heap:
+            entry = heap[0]
+            if items.get(entry[2]) is entry:
+                return entry[0]
+            heappop(heap)
         return None
 
     def take_due(self, now_us: int) -> list[T]:
@@ -70,7 +63,7 @@ class Timers[T]:
         due: list[tuple[int, T]] = []
         while (due_us := self.next_us()) is not None and due_us <= now_us:
             _, number, item = heappop(self._heap)
-            self._items[item] = (number, None)
+            self._items[item] = (None, number, item)
             due.append((number, item))
         due.sort(key=lambda pair: pair[0])
         return [item for _, item in due]
